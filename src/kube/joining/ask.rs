@@ -10,7 +10,7 @@ use orc_base::{Clock, Context as _, Error, Kind, Result};
 use orc_store::Extent;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -115,11 +115,11 @@ impl Door {
     }
 }
 
-async fn ask<T: for<'de> Deserialize<'de>>(
+pub(super) async fn ask<T: for<'de> Deserialize<'de>>(
     to: SocketAddr,
     name: ServerName<'static>,
     mut tls: ClientConfig,
-    question: &Question,
+    question: &impl Serialize,
 ) -> Result<T> {
     tls.alpn_protocols = vec![PROTOCOL.into()];
     let connect = async {

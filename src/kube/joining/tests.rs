@@ -246,4 +246,10 @@ async fn a_machine_is_told_why_it_cannot_join() {
     assert_eq!(error.kind(), Kind::Denied);
     let nobody = refusal(&token, (Ipv4Addr::LOCALHOST, 1).into()).await;
     assert_eq!(nobody.kind(), Kind::Unavailable);
+    // What only a newer orc asks.
+    let tls = tls::joining(token.digest, &[PROTOCOL], clock()).unwrap();
+    let question = serde_json::json!({ "Dance": {} });
+    let answer = super::ask::ask::<()>(address, address.ip().into(), tls, &question).await;
+    let error = answer.unwrap_err().to_string();
+    assert!(error.contains("its orc is another version"), "{error}");
 }
