@@ -134,7 +134,7 @@ async fn serve(options: &Options) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context(|| "listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context(|| "listen for SIGINT")?;
     let engine = open(options).await?;
-    let member = Member::open(&options.dirs, engine.clone()).await?;
+    let member = Member::open(&options.dirs, &options.socket, engine.clone()).await?;
     let listener = listen(&options.socket)?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),

@@ -38,7 +38,7 @@ use orc_host::volume::{Volume, VolumeSpec};
 
 use crate::body;
 use crate::client::address::Address;
-use crate::client::connection::Connections;
+use crate::client::connection::{Connections, Socket};
 use crate::client::request::Ask;
 use crate::convert::{
     archive, build, container, create, disk, endpoint, event, exec, filter, image, info, kind,
@@ -47,7 +47,9 @@ use crate::convert::{
 use crate::stream::{Frames, parse_line};
 use crate::wire;
 
-/// A machine behind a unix socket. Clones share its connections.
+pub use crate::client::connection::Dial;
+
+/// A machine behind its daemon's socket. Clones share its connections.
 #[derive(Clone)]
 pub struct Client {
     connections: Arc<Connections>,
@@ -59,16 +61,16 @@ impl Client {
     /// `Unavailable` when nobody does: a caller may start one. `Denied` when the socket may not be
     /// opened, `Unsupported` when something else than orc answers.
     pub async fn connect(socket: &Path) -> Result<Self> {
-        let client = Self {
-            connections: Arc::new(Connections::new(socket)),
-        };
+        let client = Self::through(Socket(socket.to_owned()));
         client.ping().await?;
         Ok(client)
     }
 
-    /// Where the daemon listens.
-    pub fn socket(&self) -> &Path {
-        self.connections.socket()
+    /// A daemon that is reached in another way. Nothing is asked yet.
+    pub fn through(daemon: impl Dial + 'static) -> Self {
+        Self {
+            connections: Arc::new(Connections::new(Box::new(daemon))),
+        }
     }
 
     /// Sees that the daemon answers.
@@ -84,7 +86,7 @@ impl Client {
             Some(server) if server.starts_with("orc") => Ok(()),
             _ => Err(Error::unsupported(format!(
                 "what answers at {} is {}, not orc",
-                self.socket().display(),
+                self.connections.daemon,
                 server.unwrap_or("something unknown")
             ))),
         }
@@ -756,6 +758,6 @@ impl Host for Client {
 
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Client({})", self.socket().display())
+        write!(f, "Client({})", self.connections.daemon)
     }
 }

@@ -12,14 +12,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orc_base::{Error, Result, Time};
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
 
 use crate::Host;
 use crate::container::{ContainerSpec, Content, NetworkMode, Resources};
 use crate::exec::ExecSpec;
 use crate::image::Credentials;
 use crate::network::{Network, NetworkSpec, Protocol};
-use crate::stream::{Attached, Begin, Bytes, LogLine, LogOptions, Stream, TerminalSize};
+use crate::stream::{Bytes, LogLine, LogOptions, Stream};
 
 mod machines;
 
@@ -80,6 +79,13 @@ pub trait Membership: Send + Sync {
 
     /// What the cluster runs.
     async fn services(&self) -> Result<Arc<dyn Services>>;
+
+    /// The other node that has a container of the cluster, found by the beginning of the container's id. Nothing when
+    /// none has it, or this machine is no manager.
+    async fn host_of(&self, container: &str) -> Result<Option<Arc<dyn Host>>> {
+        let _ = container;
+        Ok(None)
+    }
 
     /// All that the cluster remembers, sealed by a key of 64 hexadecimal digits.
     async fn back_up(&self, key: &str) -> Result<Stream<Bytes>> {
@@ -162,26 +168,6 @@ pub trait Services: Send + Sync {
     /// All tasks, newest first.
     async fn list_tasks(&self) -> Result<Vec<Task>>;
 
-    /// Runs a process in the container of a task, found by the container's id, on whichever node it is. It ends
-    /// with its output. `NotFound` when no task has that container.
-    async fn run_in_task(&self, container: &str, spec: &ExecSpec) -> Result<TaskExec> {
-        let _ = spec;
-        Err(Error::not_found(format!("No such container: {container}")))
-    }
-
-    /// Connects to the program of a task, found by its container's id, on whichever node it is. `NotFound` when no
-    /// task has that container.
-    async fn attach_to_task(&self, container: &str, from: Begin) -> Result<TaskExec> {
-        let _ = from;
-        Err(Error::not_found(format!("No such container: {container}")))
-    }
-
-    /// Sends a signal to the program of a task, as [`Host::kill_container`] does.
-    async fn signal_task(&self, container: &str, signal: Option<&str>) -> Result<()> {
-        let _ = signal;
-        Err(Error::not_found(format!("No such container: {container}")))
-    }
-
     /// Makes a secret or a config. `Conflict` when the name is taken.
     async fn create_source(&self, kind: SourceKind, spec: &SourceSpec) -> Result<String>;
 
@@ -210,16 +196,6 @@ pub trait Services: Send + Sync {
 
     /// Removes an overlay network. `Invalid` while a service uses it: the error names them.
     async fn remove_network(&self, name: &str) -> Result<()>;
-}
-
-/// Somebody's part in a process in the container of a task.
-pub struct TaskExec {
-    /// Its input and output.
-    pub attached: Attached,
-    /// Tells its terminal how large it is.
-    pub resize: Box<dyn Fn(TerminalSize) + Send + Sync>,
-    /// Its exit code, known before its output ends; nothing when it was lost.
-    pub exit_code: oneshot::Receiver<i32>,
 }
 
 /// The one that `wanted` names: by name, by id, or by the beginning of an id that no other has.

@@ -25,7 +25,7 @@ mod running;
 mod tokens;
 mod wiring;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ use orc_base::dirs::Dirs;
 use orc_base::task::Tasks;
 use orc_base::{Clock, Context as _, Error, Kind, Result, fs};
 use orc_cluster::id;
-use orc_cluster::swarm::Swarm;
+use orc_cluster::swarm::{self, Swarm};
+use orc_docker::Client;
 use orc_engine::Engine;
 use orc_host::Host;
 use orc_host::stream::{Bytes, Stream};
@@ -54,6 +55,7 @@ use tokio::sync::{Mutex, mpsc};
 
 use crate::member::follow::Turn;
 use crate::member::manager::{Manager, store_directory};
+use crate::member::node::OtherDaemon;
 use crate::member::places::Wanted;
 use crate::member::record::{Identity, Record};
 use crate::member::running::{Beginning, Running};
@@ -69,6 +71,8 @@ const TURNS: usize = 1;
 /// A machine's part in a cluster.
 pub(crate) struct Member {
     directory: PathBuf,
+    /// Where this daemon listens.
+    socket: PathBuf,
     engine: Arc<Engine>,
     clock: Arc<dyn Clock>,
     part: Mutex<Part>,
@@ -85,7 +89,7 @@ enum Part {
 
 impl Member {
     /// Takes up what this machine was before. What keeps it from that is tried again, and told meanwhile.
-    pub(crate) async fn open(dirs: &Dirs, engine: Arc<Engine>) -> Result<Arc<Self>> {
+    pub(crate) async fn open(dirs: &Dirs, socket: &Path, engine: Arc<Engine>) -> Result<Arc<Self>> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let directory = dirs.cluster();
         let known = Identity::load(&directory, clock.clone())?;
@@ -97,6 +101,7 @@ impl Member {
         let (turns, taken) = mpsc::channel(TURNS);
         let member = Arc::new(Self {
             directory,
+            socket: socket.to_owned(),
             engine,
             clock,
             part: Mutex::new(part),
@@ -120,8 +125,8 @@ impl Member {
     }
 
     async fn start(&self, identity: Arc<Identity>, beginning: Beginning<'_>) -> Result<Running> {
-        let turns = self.turns.clone();
-        Running::start(&self.directory, &self.engine, identity, beginning, turns).await
+        let (directory, socket, turns) = (&self.directory, &self.socket, self.turns.clone());
+        Running::start(directory, socket, &self.engine, identity, beginning, turns).await
     }
 
     /// Begins again after a halt that may pass; whether there is nothing more to try.
@@ -514,6 +519,25 @@ impl Membership for Member {
             streams,
             self.clock.clone(),
         )))
+    }
+
+    async fn host_of(&self, container: &str) -> Result<Option<Arc<dyn Host>>> {
+        let (objects, calls, own) = match &*self.part.lock().await {
+            Part::AtWork(Running {
+                manager: Some(manager),
+                calls,
+                identity,
+                ..
+            }) => (
+                manager.objects.clone(),
+                calls.clone(),
+                identity.record().node,
+            ),
+            _ => return Ok(None),
+        };
+        let node = swarm::node_of(&*objects, container).await?;
+        let other = node.filter(|node| *node != own);
+        Ok(other.map(|node| Arc::new(Client::through(OtherDaemon { calls, node })) as _))
     }
 
     async fn back_up(&self, key: &str) -> Result<Stream<Bytes>> {

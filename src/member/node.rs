@@ -1,5 +1,6 @@
 //! What every node has: the agent that runs pods, the way to other nodes, and its images for them.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,9 @@ use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use orc_base::{Context as _, Error, Result};
 use orc_cluster::agent::Peers;
+use orc_docker::client::Dial;
 use orc_host::Host;
+use orc_host::sandbox::Connection;
 use orc_host::stream::{Bytes, Stream};
 use orc_kube::calls::{Calls, Find, Images};
 use orc_kube::kinds::NODE;
@@ -42,6 +45,25 @@ impl Images for OwnImages {
         // Looked for first: an archive that ends early says less.
         self.0.inspect_image(name).await?;
         self.0.save_images(&[name.to_owned()]).await
+    }
+}
+
+/// The daemon of another node, as a manager reaches it.
+pub(crate) struct OtherDaemon {
+    pub(crate) calls: Calls,
+    pub(crate) node: String,
+}
+
+#[async_trait]
+impl Dial for OtherDaemon {
+    async fn dial(&self) -> Result<Box<dyn Connection>> {
+        Ok(Box::new(self.calls.daemon(&self.node).await?))
+    }
+}
+
+impl fmt::Display for OtherDaemon {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "node {}", self.node)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,7 +59,8 @@ pub(crate) enum Beginning<'a> {
 impl Running {
     /// Begins to work. Turns that the node has to take are told by `turns`.
     pub(crate) async fn start(
-        directory: &std::path::Path,
+        directory: &Path,
+        socket: &Path,
         engine: &Arc<Engine>,
         identity: Arc<Identity>,
         beginning: Beginning<'_>,
@@ -114,6 +116,7 @@ impl Running {
             manager.as_ref(),
             agent.clone(),
             engine,
+            socket,
         )?);
         let stop = watch::Sender::new(false);
         let tasks = Tasks::default();
@@ -201,6 +204,7 @@ fn own_door(
     manager: Option<&Manager>,
     agent: Arc<Agent>,
     engine: &Arc<Engine>,
+    socket: &Path,
 ) -> Result<Door> {
     let protocols = &[calls::PROTOCOL];
     let gate = manager.map_or_else(|| identity.gate(), |manager| manager.known.gate());
@@ -211,6 +215,7 @@ fn own_door(
             streams: agent,
             images: Arc::new(OwnImages(engine.clone())),
             figures: figures::of(manager.map(|manager| manager.store.clone())),
+            socket: socket.to_owned(),
         }),
     })
 }

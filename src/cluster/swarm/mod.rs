@@ -6,11 +6,11 @@
 
 pub(crate) mod applied;
 mod commit;
-mod exec;
 mod find;
 pub(crate) mod identity;
 pub(crate) mod known;
 mod lift;
+mod locate;
 mod logs;
 pub(crate) mod lower;
 mod merge;
@@ -33,12 +33,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::{Clock, Kind, Result};
-use orc_host::exec::ExecSpec;
 use orc_host::network::{Network, NetworkSpec};
-use orc_host::stream::{Begin, LogOptions, Stream};
+use orc_host::stream::{LogOptions, Stream};
 use orc_host::swarm::{
-    LogsOf, Made, Service, ServiceSpec, Services, Source, SourceKind, SourceSpec, Task, TaskExec,
-    TaskLine,
+    LogsOf, Made, Service, ServiceSpec, Services, Source, SourceKind, SourceSpec, Task, TaskLine,
 };
 use orc_kube::Objects;
 use orc_kube::server::streams::node::NodeStreams;
@@ -46,6 +44,8 @@ use orc_kube::server::streams::node::NodeStreams;
 use crate::swarm::find::find;
 use crate::swarm::logs::Reader;
 use crate::swarm::tasks::Pods;
+
+pub use crate::swarm::locate::node_of;
 
 /// How often a change is decided anew when others change the same objects meanwhile: their status does so
 /// all the time.
@@ -125,24 +125,6 @@ impl Services for Swarm {
             streams: self.streams.clone(),
         };
         reader.logs(of, options).await
-    }
-
-    async fn run_in_task(&self, container: &str, spec: &ExecSpec) -> Result<TaskExec> {
-        let pods = Pods::read(&*self.objects).await?;
-        let target = exec::find(&pods, container)?;
-        Ok(exec::run(self.streams.clone(), target, spec))
-    }
-
-    async fn attach_to_task(&self, container: &str, from: Begin) -> Result<TaskExec> {
-        let pods = Pods::read(&*self.objects).await?;
-        let target = exec::find(&pods, container)?;
-        Ok(exec::attach(self.streams.clone(), target, from))
-    }
-
-    async fn signal_task(&self, container: &str, signal: Option<&str>) -> Result<()> {
-        let pods = Pods::read(&*self.objects).await?;
-        let target = exec::find(&pods, container)?;
-        self.streams.signal(&target, signal).await
     }
 
     async fn list_tasks(&self) -> Result<Vec<Task>> {

@@ -3,9 +3,11 @@
 //! A kept connection may have been closed by the daemon in the meantime. hyper hands a request back
 //! that was not sent, and it is sent again on a new one; a request that was sent never is.
 
-use std::path::{Path, PathBuf};
+use std::fmt;
+use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -13,6 +15,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use orc_base::{Context, Error, Kind, Result};
+use orc_host::sandbox::Connection;
 use tokio::net::UnixStream;
 
 use crate::body::Body;
@@ -22,23 +25,49 @@ const MAX_IDLE: usize = 4;
 /// The longest answer that is read as a whole.
 const MAX_ANSWER: usize = 64 << 20;
 
+/// Opens connections to one daemon, and shows itself as where that is.
+#[async_trait]
+pub trait Dial: fmt::Display + Send + Sync {
+    /// A new connection. `Unavailable` when no daemon answers, `Denied` without the right to speak to it.
+    async fn dial(&self) -> Result<Box<dyn Connection>>;
+}
+
+/// The unix socket of a daemon of this machine.
+pub(crate) struct Socket(pub(crate) PathBuf);
+
+#[async_trait]
+impl Dial for Socket {
+    async fn dial(&self) -> Result<Box<dyn Connection>> {
+        let stream = UnixStream::connect(&self.0).await.map_err(|error| {
+            let kind = match error.kind() {
+                std::io::ErrorKind::PermissionDenied => Kind::Denied,
+                _ => Kind::Unavailable,
+            };
+            Error::from(error).with_kind(kind)
+        });
+        let stream = stream.context(|| format!("connect to the orc daemon at {self}"))?;
+        Ok(Box::new(stream))
+    }
+}
+
+impl fmt::Display for Socket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.display().fmt(f)
+    }
+}
+
 /// The way to one daemon.
 pub(crate) struct Connections {
-    socket: PathBuf,
+    pub(crate) daemon: Box<dyn Dial>,
     idle: Mutex<Vec<SendRequest<Body>>>,
 }
 
 impl Connections {
-    pub(crate) fn new(socket: &Path) -> Self {
+    pub(crate) fn new(daemon: Box<dyn Dial>) -> Self {
         Self {
-            socket: socket.to_owned(),
+            daemon,
             idle: Mutex::default(),
         }
-    }
-
-    /// Where the daemon listens.
-    pub(crate) fn socket(&self) -> &Path {
-        &self.socket
     }
 
     /// Sends a request and reads the whole answer.
@@ -78,9 +107,7 @@ impl Connections {
     }
 
     async fn connect(&self) -> Result<SendRequest<Body>> {
-        let stream = UnixStream::connect(&self.socket)
-            .await
-            .map_err(|error| self.unreachable(error))?;
+        let stream = self.daemon.dial().await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| self.broken(&error))?;
@@ -106,28 +133,14 @@ impl Connections {
         }
     }
 
-    /// No daemon, or no right to speak to it: callers start one or give up.
-    fn unreachable(&self, error: std::io::Error) -> Error {
-        let kind = match error.kind() {
-            std::io::ErrorKind::PermissionDenied => Kind::Denied,
-            _ => Kind::Unavailable,
-        };
-        Error::from(error).with_kind(kind).within(format!(
-            "connect to the orc daemon at {}",
-            self.socket.display()
-        ))
-    }
-
     /// What hyper says; where a stream of ours broke off a request, what that says.
     fn broken(&self, error: &hyper::Error) -> Error {
         let own =
             std::error::Error::source(error).and_then(|source| source.downcast_ref::<Error>());
         match own {
             Some(error) => error.clone(),
-            None => Error::unavailable(error.to_string()).within(format!(
-                "talk to the orc daemon at {}",
-                self.socket.display()
-            )),
+            None => Error::unavailable(error.to_string())
+                .within(format!("talk to the orc daemon at {}", self.daemon)),
         }
     }
 }

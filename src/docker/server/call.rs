@@ -32,11 +32,11 @@ const DRAIN: Duration = Duration::from_secs(10);
 
 /// A request.
 pub(crate) struct Call {
-    /// Who answers it.
+    /// Who answers it: this machine, or the node that has the container.
     pub(crate) host: Arc<dyn Host>,
     /// The machine's part in a cluster.
     pub(crate) membership: Arc<dyn Membership>,
-    /// Processes in containers of other nodes.
+    /// What is known of other nodes.
     pub(crate) elsewhere: Arc<Elsewhere>,
     /// The time.
     pub(crate) clock: Arc<dyn Clock>,

@@ -18,7 +18,6 @@ use crate::convert::{
 };
 use crate::server::call::Call;
 use crate::server::disk;
-use crate::server::elsewhere::{self, or_elsewhere};
 use crate::server::reply::{self, Reply};
 use crate::wire::container as wire;
 use crate::wire::host_config::HostConfig;
@@ -101,9 +100,7 @@ pub(crate) async fn create(mut call: Call) -> Result<Reply> {
 
 /// `GET /containers/{}/json`
 pub(crate) async fn inspect(call: Call) -> Result<Reply> {
-    let here = call.host.inspect_container(&call.name).await;
-    let there = elsewhere::container(&*call.membership, &call.name);
-    let found = or_elsewhere(here, there).await?;
+    let found = call.host.inspect_container(&call.name).await?;
     let mut inspect = container::to_wire(&found, call.extended())?;
     if call.query.flag("size") {
         let sizes = disk::container_sizes(&call, vec![found.id.clone()]).await?;
@@ -167,9 +164,7 @@ fn timeout(call: &Call) -> Result<Option<Duration>> {
 /// `POST /containers/{}/kill`
 pub(crate) async fn kill(call: Call) -> Result<Reply> {
     let signal = call.query.get("signal");
-    let here = call.host.kill_container(&call.name, signal).await;
-    let elsewhere = elsewhere::signal(&*call.membership, &call.name, signal);
-    or_elsewhere(here, elsewhere).await?;
+    call.host.kill_container(&call.name, signal).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -217,9 +212,7 @@ pub(crate) async fn remove(call: Call) -> Result<Reply> {
 /// `POST /containers/{}/resize`
 pub(crate) async fn resize(call: Call) -> Result<Reply> {
     let size = size(&call)?;
-    let here = call.host.resize_container(&call.name, size).await;
-    let elsewhere = async { call.elsewhere.resize(&call.name, size) };
-    or_elsewhere(here, elsewhere).await?;
+    call.host.resize_container(&call.name, size).await?;
     Ok(reply::empty(StatusCode::OK))
 }
 
@@ -263,18 +256,10 @@ pub(crate) async fn wait(call: Call) -> Result<Reply> {
             )));
         }
     };
-    let here = call.host.inspect_container(&call.name).await;
-    let is_here = here.is_ok();
-    let elsewhere = elsewhere::container(&*call.membership, &call.name);
-    let found = or_elsewhere(here, elsewhere).await?;
-    let extended = call.extended();
-    let (host, membership) = (call.host, call.membership);
-    let mut exit: BoxFuture<'static, Result<Exit>> = Box::pin(async move {
-        match is_here {
-            true => host.wait_container(&found.id, until).await,
-            false => elsewhere::wait(&*membership, &found.id).await,
-        }
-    });
+    let found = call.host.inspect_container(&call.name).await?;
+    let (extended, host) = (call.extended(), call.host);
+    let mut exit: BoxFuture<'static, Result<Exit>> =
+        Box::pin(async move { host.wait_container(&found.id, until).await });
     // Polled once, the host has registered it.
     match poll_fn(|context| Poll::Ready(exit.as_mut().poll(context))).await {
         Poll::Ready(exit) => reply::ok(&waited(exit?, extended)),

@@ -9,7 +9,6 @@ use hyper::body::Incoming;
 use hyper::header::{HeaderValue, SERVER, UPGRADE};
 use hyper::{HeaderMap, Request, StatusCode};
 use orc_base::{Clock, Error, Result};
-use orc_host::Host;
 use orc_host::swarm::Membership;
 use tokio::task::JoinHandle;
 
@@ -24,7 +23,6 @@ use crate::server::routes::ROUTES;
 
 /// What all requests share.
 pub(crate) struct Shared {
-    pub(crate) host: Arc<dyn Host>,
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) elsewhere: Arc<Elsewhere>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -77,7 +75,7 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
     let upgrade = wants_connection.then(|| hyper::upgrade::on(&mut request));
     let (parts, body) = request.into_parts();
     let call = Call {
-        host: shared.host.clone(),
+        host: shared.elsewhere.host(route.pattern, &name).await?,
         membership: shared.membership.clone(),
         elsewhere: shared.elsewhere.clone(),
         clock: shared.clock.clone(),

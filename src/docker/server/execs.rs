@@ -1,13 +1,11 @@
-//! Further processes in containers, of this machine or, where a manager is asked, of tasks on other nodes.
+//! Further processes in containers.
 
 use hyper::StatusCode;
 use orc_base::Result;
-use orc_host::stream::TerminalSize;
 
 use crate::convert::exec;
 use crate::server::call::Call;
 use crate::server::containers;
-use crate::server::elsewhere::or_elsewhere;
 use crate::server::hijack;
 use crate::server::output;
 use crate::server::reply::{self, Reply};
@@ -17,23 +15,18 @@ use crate::wire::exec as wire;
 pub(crate) async fn create(mut call: Call) -> Result<Reply> {
     let body: wire::CreateBody = call.json().await?;
     let spec = exec::spec(&body)?;
-    let here = call.host.create_exec(&call.name, &spec).await;
-    let elsewhere = call.elsewhere.create(&*call.membership, &call.name, spec);
-    let id = or_elsewhere(here, elsewhere).await?;
+    let id = call.host.create_exec(&call.name, &spec).await?;
+    call.elsewhere.remember(&call.host, &id, &call.name);
     reply::json(StatusCode::CREATED, &wire::CreateReply { id })
 }
 
 /// `POST /exec/{}/start`
 pub(crate) async fn start(mut call: Call) -> Result<Reply> {
     let body: wire::StartBody = call.json_or_default().await?;
-    let here = call.host.start_exec(&call.name, body.detach).await;
-    let elsewhere = call
-        .elsewhere
-        .start(&*call.membership, &call.name, body.detach);
-    let attached = or_elsewhere(here, elsewhere).await?;
+    let attached = call.host.start_exec(&call.name, body.detach).await?;
     if let Some(size) = body.console_size.and_then(exec::size) {
         // It may have ended already.
-        let _ = resized(&call, size).await;
+        let _ = call.host.resize_exec(&call.name, size).await;
     }
     if body.detach {
         return Ok(reply::empty(StatusCode::OK));
@@ -44,21 +37,13 @@ pub(crate) async fn start(mut call: Call) -> Result<Reply> {
 
 /// `GET /exec/{}/json`
 pub(crate) async fn inspect(call: Call) -> Result<Reply> {
-    let here = call.host.inspect_exec(&call.name).await;
-    let elsewhere = async { call.elsewhere.inspect(&call.name) };
-    let found = or_elsewhere(here, elsewhere).await?;
+    let found = call.host.inspect_exec(&call.name).await?;
     reply::ok(&exec::to_wire(&found, call.extended()))
 }
 
 /// `POST /exec/{}/resize`
 pub(crate) async fn resize(call: Call) -> Result<Reply> {
     let size = containers::size(&call)?;
-    resized(&call, size).await?;
+    call.host.resize_exec(&call.name, size).await?;
     Ok(reply::empty(StatusCode::OK))
-}
-
-async fn resized(call: &Call, size: TerminalSize) -> Result<()> {
-    let here = call.host.resize_exec(&call.name, size).await;
-    let elsewhere = async { call.elsewhere.resize(&call.name, size) };
-    or_elsewhere(here, elsewhere).await
 }

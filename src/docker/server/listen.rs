@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
 use crate::server::dispatch::{self, Shared};
+use crate::server::elsewhere::Elsewhere;
 
 /// How many connections may be open; more wait to be accepted.
 const MAX_CONNECTIONS: usize = 4096;
@@ -62,9 +63,8 @@ pub async fn serve(
     let server = HeaderValue::from_str(&format!("orc/{} (linux)", options.version))
         .unwrap_or(HeaderValue::from_static("orc"));
     let shared = Arc::new(Shared {
-        host,
+        elsewhere: Arc::new(Elsewhere::new(host, membership.clone())),
         membership,
-        elsewhere: Arc::default(),
         clock: options.clock,
         server,
     });

@@ -8,7 +8,6 @@ use orc_host::stream::{Attached, Begin, Chunk, LogLine, LogOptions, Output, Stre
 
 use crate::convert::time;
 use crate::server::call::Call;
-use crate::server::elsewhere::{self, or_elsewhere};
 use crate::server::hijack::{self, InputEnds, Stdio};
 use crate::server::reply::{self, Reply};
 use crate::stream::{self, FRAMES, RAW};
@@ -101,10 +100,7 @@ impl Wanted {
 
 /// `POST /containers/{}/attach`
 pub(crate) async fn attach(call: Call) -> Result<Reply> {
-    let here = call.host.inspect_container(&call.name).await;
-    let elsewhere = elsewhere::container(&*call.membership, &call.name);
-    let is_here = here.is_ok();
-    let container = or_elsewhere(here, elsewhere).await?;
+    let container = call.host.inspect_container(&call.name).await?;
     let wanted = Wanted {
         stdout: call.query.flag("stdout"),
         stderr: call.query.flag("stderr"),
@@ -112,13 +108,7 @@ pub(crate) async fn attach(call: Call) -> Result<Reply> {
     let (stream, past) = (call.query.flag("stream"), call.query.flag("logs"));
     let from = if past { Begin::Start } else { Begin::Now };
     let attached = match stream {
-        true if is_here => call.host.attach_container(&container.id, from).await?,
-        true => {
-            let elsewhere = &call.elsewhere;
-            elsewhere
-                .attach(&*call.membership, &container.id, from)
-                .await?
-        }
+        true => call.host.attach_container(&container.id, from).await?,
         false => nothing(&container),
     };
     let past = match past && !stream {

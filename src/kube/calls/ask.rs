@@ -23,7 +23,7 @@ use crate::object::Object;
 use crate::pki::identity::{NodeIdentity, Role};
 use crate::pki::tls::explain;
 use crate::server::streams::node::{
-    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Program, Terminal,
+    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Terminal,
 };
 
 /// How long a node may take to take a connection.
@@ -68,6 +68,11 @@ impl Calls {
         Ok(String::from_utf8_lossy(&pieces.concat()).into_owned())
     }
 
+    /// A connection to the socket of a node's daemon.
+    pub async fn daemon(&self, node: &str) -> Result<Box<dyn Connection>> {
+        self.connect(node, &Question::Daemon).await
+    }
+
     async fn ask(&self, node: &str, question: &Question) -> Result<TlsStream<TcpStream>> {
         let ask = async {
             let address = self.find.find(node).await?;
@@ -89,6 +94,13 @@ impl Calls {
             Ok::<_, Error>(stream)
         };
         ask.await.context(|| format!("ask node {node}"))
+    }
+
+    /// A question that is answered by a connection. The first frame says that it stands.
+    async fn connect(&self, node: &str, question: &Question) -> Result<Box<dyn Connection>> {
+        let mut stream = self.ask(node, question).await?;
+        begun(&mut stream).await?;
+        Ok(Box::new(stream))
     }
 
     /// A question that is answered by bytes. The first frame says that they come.
@@ -208,12 +220,12 @@ impl NodeStreams for Calls {
     async fn exec(
         &self,
         target: &ContainerTarget,
-        program: &Program,
+        command: &[String],
         terminal: Terminal,
     ) -> Result<i32> {
         let question = Question::Exec {
             container: container(target),
-            program: program.clone(),
+            command: command.to_vec(),
             streams: Streams::of(&terminal),
         };
         self.run(node_of(&target.pod)?, &question, terminal).await
@@ -227,15 +239,6 @@ impl NodeStreams for Calls {
         self.run(node_of(&target.pod)?, &question, terminal).await
     }
 
-    async fn signal(&self, target: &ContainerTarget, signal: Option<&str>) -> Result<()> {
-        let question = Question::Signal {
-            container: container(target),
-            signal: signal.map(str::to_owned),
-        };
-        let answer = self.stream(node_of(&target.pod)?, &question).await?;
-        answer.try_for_each(async |_| Ok(())).await
-    }
-
     async fn logs(&self, target: &ContainerTarget, options: &LogOptions) -> Result<Log> {
         let question = Question::Logs {
             container: container(target),
@@ -247,8 +250,6 @@ impl NodeStreams for Calls {
     async fn forward(&self, pod: &Object, port: u16) -> Result<Box<dyn Connection>> {
         let node = node_of(pod)?;
         let pod = pod.clone().into_value();
-        let mut stream = self.ask(node, &Question::Forward { pod, port }).await?;
-        begun(&mut stream).await?;
-        Ok(Box::new(stream))
+        self.connect(node, &Question::Forward { pod, port }).await
     }
 }

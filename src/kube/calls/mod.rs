@@ -1,4 +1,4 @@
-//! Calls from one node to another: a program in a pod, its output, a port of it, an image, the figures of a node.
+//! Calls from one node to another: a program in a pod, its output, a port of it, an image, a node's figures, its daemon.
 //!
 //! Each call is a connection of its own to the port of the node that is asked. [`Calls`] is the side that
 //! asks, [`Serve`] the one that answers. The first message is the question as JSON; what follows are pieces
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::frame::Frame;
-use crate::server::streams::node::{Log, LogOptions, Program, Terminal};
+use crate::server::streams::node::{Log, LogOptions, Terminal};
 use crate::status::Status;
 
 pub use ask::{Calls, Find};
@@ -50,16 +50,12 @@ pub trait Images: Send + Sync {
 enum Question {
     Exec {
         container: Container,
-        program: Program,
+        command: Vec<String>,
         streams: Streams,
     },
     Attach {
         container: Container,
         streams: Streams,
-    },
-    Signal {
-        container: Container,
-        signal: Option<String>,
     },
     Logs {
         container: Container,
@@ -73,6 +69,7 @@ enum Question {
         name: String,
     },
     Figures,
+    Daemon,
 }
 
 /// A container of a pod.
@@ -89,8 +86,6 @@ struct Streams {
     output: bool,
     complaints: bool,
     tty: bool,
-    #[serde(default)]
-    from_start: bool,
 }
 
 impl Streams {
@@ -100,7 +95,6 @@ impl Streams {
             output: terminal.stdout.is_some(),
             complaints: terminal.stderr.is_some(),
             tty: terminal.tty,
-            from_start: terminal.from_start,
         }
     }
 }

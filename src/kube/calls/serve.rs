@@ -1,14 +1,16 @@
 //! The side that answers.
 
 use std::future::Future;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use orc_base::{Error, Result};
+use orc_base::{Context as _, Error, Result};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 use crate::calls::{
@@ -19,7 +21,7 @@ use crate::object::Object;
 use crate::pki::identity::{NodeIdentity, Role};
 use crate::port::{Answer, Client, Stop};
 use crate::server::state::Figures;
-use crate::server::streams::node::{ContainerTarget, Log, NodeStreams, Terminal};
+use crate::server::streams::node::{Connection, ContainerTarget, Log, NodeStreams, Terminal};
 
 /// How long a node that calls may take to say what it wants.
 const QUESTION: Duration = Duration::from_secs(10);
@@ -34,6 +36,8 @@ pub struct Serve {
     pub images: Arc<dyn Images>,
     /// What it counts.
     pub figures: Figures,
+    /// Where its daemon listens. Managers gain no power by that: they may run any pod on any node.
+    pub socket: PathBuf,
 }
 
 #[async_trait]
@@ -80,26 +84,22 @@ impl Serve {
     async fn carry_out(
         &self,
         question: Question,
-        mut stream: impl AsyncRead + AsyncWrite + Send + Unpin,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin,
     ) -> Result<()> {
         let node = &*self.streams;
         match question {
             Question::Exec {
                 container,
-                program,
+                command,
                 streams,
             } => {
                 let target = target(container)?;
-                let run = |terminal| node.exec(&target, &program, terminal);
+                let run = |terminal| node.exec(&target, &command, terminal);
                 converse(stream, streams, run).await
             }
             Question::Attach { container, streams } => {
                 let target = target(container)?;
                 converse(stream, streams, |terminal| node.attach(&target, terminal)).await
-            }
-            Question::Signal { container, signal } => {
-                let sent = node.signal(&target(container)?, signal.as_deref()).await;
-                finish(&mut stream, sent.map(|()| 0)).await
             }
             Question::Logs { container, options } => {
                 let log = node.logs(&target(container)?, &options).await;
@@ -113,17 +113,25 @@ impl Serve {
             }
             Question::Forward { pod, port } => {
                 let pod = Object::from_value(pod)?;
-                match node.forward(&pod, port).await {
-                    Err(error) => finish(&mut stream, Err(error)).await,
-                    Ok(mut port) => {
-                        begin(&mut stream).await?;
-                        let copied = tokio::io::copy_bidirectional(&mut stream, &mut port);
-                        Ok(copied.await.map(drop)?)
-                    }
-                }
+                lead(stream, node.forward(&pod, port).await).await
+            }
+            Question::Daemon => {
+                let daemon = UnixStream::connect(&self.socket).await;
+                lead(stream, daemon.context(|| "connect to the node's daemon")).await
             }
         }
     }
+}
+
+/// Joins the one who asks with a connection, until both have ended.
+async fn lead(mut stream: impl Connection, to: Result<impl Connection>) -> Result<()> {
+    let mut to = match to {
+        Ok(to) => to,
+        Err(error) => return finish(&mut stream, Err(error)).await,
+    };
+    begin(&mut stream).await?;
+    tokio::io::copy_bidirectional(&mut stream, &mut to).await?;
+    Ok(())
 }
 
 fn target(container: Container) -> Result<ContainerTarget> {
@@ -200,7 +208,6 @@ async fn converse<F: Future<Output = Result<i32>>>(
         stderr: streams.complaints.then_some(stderr),
         sizes,
         tty: streams.tty,
-        from_start: streams.from_start,
     };
     let work = async {
         let (code, told) = tokio::join!(run(terminal), tell(&mut to, output, complaints));

@@ -23,7 +23,7 @@ use crate::pki::tls::{self, ClientCertificates};
 use crate::pki::trust::{Trust, open_gate};
 use crate::port::{self, Door};
 use crate::server::streams::node::{
-    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Program, Size, Terminal,
+    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Size, Terminal,
 };
 
 struct Echo;
@@ -33,7 +33,7 @@ impl NodeStreams for Echo {
     async fn exec(
         &self,
         _: &ContainerTarget,
-        program: &Program,
+        command: &[String],
         terminal: Terminal,
     ) -> Result<i32> {
         let Terminal {
@@ -44,7 +44,7 @@ impl NodeStreams for Echo {
             ..
         } = terminal;
         let stdout = stdout.unwrap();
-        if program.command[0] == "size" {
+        if command[0] == "size" {
             let size = sizes.recv().await.unwrap();
             stdout
                 .send(format!("{}x{}", size.width, size.height).into())
@@ -142,6 +142,7 @@ async fn ways() -> (Calls, Calls, watch::Sender<bool>) {
             streams: Arc::new(Echo),
             images: Arc::new(Echo),
             figures: Arc::new(|| "up 1\n".to_owned()),
+            socket: "/nowhere".into(),
         }),
     };
     let stop = watch::Sender::new(false);
@@ -182,12 +183,8 @@ async fn reaches_into_pods_of_other_nodes() {
         stderr: Some(stderr),
         sizes,
         tty: false,
-        from_start: false,
     };
-    let program = |word: &str| Program {
-        command: vec![word.to_owned()],
-        ..Program::default()
-    };
+    let program = |word: &str| [word.to_owned()];
     let cat = program("cat");
     let there = target("n1");
     let talk = async {
@@ -214,7 +211,6 @@ async fn reaches_into_pods_of_other_nodes() {
         stderr: None,
         sizes,
         tty: true,
-        from_start: false,
     };
     let told = calls.exec(&there, &program("size"), terminal).await;
     assert_eq!(told.unwrap(), 0);
@@ -259,6 +255,10 @@ async fn says_why_not() {
         reaches.to_string(),
         "node w1 is no manager and may not reach into pods"
     );
+    let denied = worker.daemon("n1").await.err().unwrap();
+    assert_eq!(denied.kind(), Kind::Denied);
+    let absent = manager.daemon("n1").await.err().unwrap().to_string();
+    assert!(absent.contains("connect to the node's daemon"), "{absent}");
     let missing = worker.image("n1", "nope").await.err().unwrap();
     assert_eq!(missing.kind(), Kind::NotFound);
     let mut image = worker.image("n1", "large").await.unwrap();

@@ -16,7 +16,7 @@ use crate::object::Object;
 use crate::objects::Target;
 use crate::server::reply::Reply;
 use crate::server::state::{Call, State};
-use crate::server::streams::node::{ContainerTarget, LogOptions, Program};
+use crate::server::streams::node::{ContainerTarget, LogOptions};
 use crate::server::streams::websocket::accept_key;
 use crate::server::streams::{channels, forward};
 use crate::status::{Result, Status};
@@ -92,10 +92,6 @@ fn run(
     if executes && (command.is_empty() || command.len() > MAX_WORDS) {
         return Err(Status::bad_request("you must specify a command to run"));
     }
-    let program = Program {
-        command,
-        ..Program::default()
-    };
     let (reply, upgrade) = switch(headers, upgrade, channels::PROTOCOLS)?;
     let permit = service.stream_permit()?;
     let service = service.clone();
@@ -105,7 +101,7 @@ fn run(
         let node = service.node_streams();
         let run = |terminal| async move {
             match executes {
-                true => node.exec(&target, &program, terminal).await,
+                true => node.exec(&target, &command, terminal).await,
                 // How the container ended is the pod's to tell: `kubectl run` asks it.
                 false => node.attach(&target, terminal).await.map(|_| 0),
             }

@@ -25,7 +25,7 @@ use orc_kube::server::listen;
 use orc_kube::server::service::Service;
 use orc_kube::server::state::Parts;
 use orc_kube::server::streams::node::{
-    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Program, Terminal,
+    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Terminal,
 };
 use orc_kube::{LocalObjects, Object, Objects, Scope, Settings, WriteOptions};
 use orc_store::{Limits, MemoryStore};
@@ -302,7 +302,7 @@ impl NodeStreams for Pods {
     async fn exec(
         &self,
         _: &ContainerTarget,
-        program: &Program,
+        command: &[String],
         terminal: Terminal,
     ) -> Result<i32> {
         let say = async |to: &Option<tokio::sync::mpsc::Sender<Bytes>>, text: String| {
@@ -310,7 +310,7 @@ impl NodeStreams for Pods {
                 let _ = to.send(text.into()).await;
             }
         };
-        let words: Vec<&str> = program.command.iter().map(String::as_str).collect();
+        let words: Vec<&str> = command.iter().map(String::as_str).collect();
         match &words[..] {
             ["echo", rest @ ..] => {
                 say(&terminal.stdout, format!("{}\n", rest.join(" "))).await;
@@ -343,10 +343,7 @@ impl NodeStreams for Pods {
     }
 
     async fn attach(&self, target: &ContainerTarget, terminal: Terminal) -> Result<i32> {
-        let hello = Program {
-            command: ["echo", "attached"].map(str::to_owned).into(),
-            ..Program::default()
-        };
+        let hello = ["echo", "attached"].map(str::to_owned);
         self.exec(target, &hello, terminal).await
     }
 

@@ -9,7 +9,7 @@ use orc_host::exec::ExecSpec;
 use orc_host::stream::Begin;
 use orc_kube::Object;
 use orc_kube::server::streams::node::{
-    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Program, Terminal,
+    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Terminal,
 };
 
 use crate::agent::probe::ask::exit_code;
@@ -24,7 +24,7 @@ impl NodeStreams for Agent {
     async fn exec(
         &self,
         target: &ContainerTarget,
-        program: &Program,
+        command: &[String],
         mut terminal: Terminal,
     ) -> Result<i32> {
         let host = self.host();
@@ -35,16 +35,13 @@ impl NodeStreams for Agent {
             false => Ok(None),
         };
         let spec = ExecSpec {
-            command: program.command.clone(),
-            env: program.env.clone(),
-            working_dir: program.working_dir.clone(),
-            user: program.user.clone(),
-            privileged: program.privileged,
+            command: command.to_vec(),
             tty: terminal.tty,
             stdin: terminal.stdin.is_some(),
             stdout: terminal.stdout.is_some(),
             stderr: terminal.stderr.is_some() || terminal.tty,
             size: size.ok().flatten().map(copy::size),
+            ..ExecSpec::default()
         };
         let exec = host.create_exec(&running.id, &spec).await?;
         let attached = host.start_exec(&exec, false).await?;
@@ -59,13 +56,9 @@ impl NodeStreams for Agent {
     async fn attach(&self, target: &ContainerTarget, terminal: Terminal) -> Result<i32> {
         let host = self.host();
         let started = find::started(&**host, target).await?;
-        let from = match terminal.from_start {
-            true => Begin::Start,
-            false => Begin::Now,
-        };
-        let mut attached = host.attach_container(&started.id, from).await?;
+        let mut attached = host.attach_container(&started.id, Begin::Now).await?;
         // A short program may be over before its client has found it. Its output would never come: it is in the log.
-        if from == Begin::Now && !find::started(&**host, target).await?.runs() {
+        if !find::started(&**host, target).await?.runs() {
             attached = copy::said(&**host, &started.id).await?;
         }
         copy::copy(attached, terminal, |size| {
@@ -77,12 +70,6 @@ impl NodeStreams for Agent {
             .wait_container(&started.id, WaitFor::NotRunning)
             .await?;
         Ok(exit.code)
-    }
-
-    async fn signal(&self, target: &ContainerTarget, signal: Option<&str>) -> Result<()> {
-        let host = self.host();
-        let running = find::running(&**host, target).await?;
-        host.kill_container(&running.id, signal).await
     }
 
     async fn logs(&self, target: &ContainerTarget, options: &LogOptions) -> Result<Log> {

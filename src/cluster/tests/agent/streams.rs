@@ -2,9 +2,7 @@
 
 use futures_util::StreamExt as _;
 use orc_base::Kind;
-use orc_kube::server::streams::node::{
-    ContainerTarget, LogOptions, NodeStreams as _, Program, Terminal,
-};
+use orc_kube::server::streams::node::{ContainerTarget, LogOptions, NodeStreams as _, Terminal};
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -32,12 +30,8 @@ async fn a_program_runs_beside() {
         stderr: None,
         sizes,
         tty: false,
-        from_start: false,
     };
-    let program = Program {
-        command: ["sh", "-c", "echo hi; exit 3"].map(String::from).into(),
-        ..Program::default()
-    };
+    let program = ["sh", "-c", "echo hi; exit 3"].map(String::from);
     let code = bench.agent().exec(&target(&pod), &program, terminal).await;
     assert_eq!(code.unwrap(), 3);
     assert_eq!(&said.recv().await.unwrap()[..], b"hi\n");

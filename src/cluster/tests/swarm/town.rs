@@ -12,7 +12,7 @@ use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::swarm::{ServiceSpec, Services as _, Task, TaskSpec, TaskState};
 use orc_kube::kinds::{LEASE, NAMESPACE, NODE, POD};
 use orc_kube::server::streams::node::{
-    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Program, Terminal,
+    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Terminal,
 };
 use orc_kube::{
     DeleteOptions, ListOptions, LocalObjects, Object, Objects, Patch, Scope,
@@ -253,7 +253,7 @@ struct Paper;
 
 #[async_trait]
 impl NodeStreams for Paper {
-    async fn exec(&self, _: &ContainerTarget, _: &Program, _: Terminal) -> Result<i32> {
+    async fn exec(&self, _: &ContainerTarget, _: &[String], _: Terminal) -> Result<i32> {
         Err(Error::unsupported("paper runs nothing"))
     }
 

@@ -67,7 +67,6 @@ where
         stderr: (wanted.stderr && !wanted.tty).then_some(program_stderr),
         sizes: program_sizes,
         tty: wanted.tty,
-        from_start: false,
     };
     // Tells clients that wait for a first message that the program is about to run.
     let first = if wanted.stdout { STDOUT } else { ERROR };

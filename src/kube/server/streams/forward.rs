@@ -264,7 +264,7 @@ impl<W: AsyncWrite + Unpin> Forwarding<W> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::streams::node::{ContainerTarget, Log, LogOptions, Program, Terminal};
+    use crate::server::streams::node::{ContainerTarget, Log, LogOptions, Terminal};
     use crate::server::streams::spdy::testing::Client;
 
     /// A pod that says everything twice on port 80, and has no other.
@@ -272,7 +272,7 @@ mod tests {
 
     #[async_trait::async_trait]
     impl NodeStreams for Echo {
-        async fn exec(&self, _: &ContainerTarget, _: &Program, _: Terminal) -> Result<i32> {
+        async fn exec(&self, _: &ContainerTarget, _: &[String], _: Terminal) -> Result<i32> {
             unreachable!("port-forward runs no programs")
         }
 

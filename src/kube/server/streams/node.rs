@@ -5,7 +5,7 @@ use std::pin::Pin;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::Stream;
-use orc_base::{Error, Result};
+use orc_base::Result;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
@@ -19,22 +19,6 @@ pub struct ContainerTarget {
     pub pod: Object,
     /// The container's name.
     pub container: String,
-}
-
-/// A program to run in a container. Kubernetes' clients say the command alone; the rest is the container's own
-/// where it is absent.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Program {
-    /// The program and its arguments.
-    pub command: Vec<String>,
-    /// `NAME=value`, over the container's own.
-    pub env: Vec<String>,
-    /// Where it starts.
-    pub working_dir: Option<String>,
-    /// As whom it runs.
-    pub user: Option<String>,
-    /// All capabilities, no seccomp filter.
-    pub privileged: bool,
 }
 
 /// A size of a terminal.
@@ -59,8 +43,6 @@ pub struct Terminal {
     pub sizes: mpsc::Receiver<Size>,
     /// Whether there is a terminal.
     pub tty: bool,
-    /// Of a program that runs already: whether all that it ever printed comes, not just what comes from now on.
-    pub from_start: bool,
 }
 
 /// Which lines of a log.
@@ -98,21 +80,12 @@ pub trait NodeStreams: Send + Sync {
     async fn exec(
         &self,
         target: &ContainerTarget,
-        program: &Program,
+        command: &[String],
         terminal: Terminal,
     ) -> Result<i32>;
 
     /// Connects to the container's own program until it ends; its exit code.
     async fn attach(&self, target: &ContainerTarget, terminal: Terminal) -> Result<i32>;
-
-    /// Sends a signal to the container's own program; the one that ends it when absent.
-    async fn signal(&self, target: &ContainerTarget, signal: Option<&str>) -> Result<()> {
-        let _ = signal;
-        Err(Error::unsupported(format!(
-            "the program of container {} takes no signals from here",
-            target.container
-        )))
-    }
 
     /// Opens a container's log.
     async fn logs(&self, target: &ContainerTarget, options: &LogOptions) -> Result<Log>;
