@@ -33,6 +33,8 @@ struct Inner {
     record: Arc<ContainerRecord>,
     state: StateRecord,
     run: Option<Arc<Run>>,
+    /// See [`Cell::bridge`].
+    bridged: Option<Phase>,
 }
 
 /// A container's program while it runs.
@@ -76,6 +78,7 @@ impl Cell {
                 record: Arc::new(record),
                 state,
                 run: None,
+                bridged: None,
             }),
             disk: Mutex::new(()),
             pulse: watch::Sender::new(pulse),
@@ -100,6 +103,21 @@ impl Cell {
     /// Where it is in its life.
     pub(crate) fn state(&self) -> StateRecord {
         self.lock().state.clone()
+    }
+
+    /// Where it is in its life, as others are told.
+    pub(crate) fn shown_state(&self) -> StateRecord {
+        let inner = self.lock();
+        let mut state = inner.state.clone();
+        if let (Some(before), false) = (&inner.bridged, state.life.phase.is_running()) {
+            state.life.phase = before.clone();
+        }
+        state
+    }
+
+    /// Shows `phase` to others whenever it does not run, until this is told nothing.
+    pub(crate) fn bridge(&self, phase: Option<Phase>) {
+        self.lock().bridged = phase;
     }
 
     /// Its phase.

@@ -11,7 +11,7 @@ use crate::{mounts, system, wiring};
 
 /// All that is known of one container.
 pub(crate) fn container(core: &Core, cell: &Cell) -> Container {
-    let (record, state) = (cell.record(), cell.state());
+    let (record, state) = (cell.record(), cell.shown_state());
     let runs = state.life.phase.is_running();
     let sandbox = state.sandbox.as_ref().filter(|_| runs);
     Container {

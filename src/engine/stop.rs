@@ -29,14 +29,26 @@ pub(crate) async fn stop(core: &Arc<Core>, cell: &Arc<Cell>, how: &StopOptions) 
 /// Stops a container when it runs, and starts it.
 pub(crate) async fn restart(core: &Arc<Core>, cell: &Arc<Cell>, how: &StopOptions) -> Result<()> {
     let _turn = cell.turn.lock().await;
+    // Who keeps a sandbox replaces what has ended in it: to them this one runs throughout.
+    let is_kept = cell.record().sandbox.is_some();
+    cell.bridge(is_kept.then(|| cell.phase()));
+    let restarted = end_and_launch(core, cell, how).await;
+    cell.bridge(None);
+    match restarted {
+        Ok(()) => core.say(cell, "restart", &[]),
+        Err(_) if is_kept && cell.run().is_none() => core.say(cell, "die", &[]),
+        Err(_) => {}
+    }
+    restarted
+}
+
+async fn end_and_launch(core: &Arc<Core>, cell: &Arc<Cell>, how: &StopOptions) -> Result<()> {
     match end(core, cell, how).await {
         Ok(()) => core.say(cell, "stop", &[]),
         Err(error) if error.kind() == Kind::Unchanged => {}
         Err(error) => return Err(error),
     }
-    launch(core, cell, Event::Start).await?;
-    core.say(cell, "restart", &[]);
-    Ok(())
+    launch(core, cell, Event::Start).await
 }
 
 /// Ends a container in the caller's turn. `Unchanged` when it does not run.

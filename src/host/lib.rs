@@ -85,7 +85,7 @@ pub trait Host: Send + Sync {
     /// Sends `signal` (`TERM`, `SIGTERM` or `15`; default `SIGKILL`) to the container's first process.
     async fn kill_container(&self, name: &str, signal: Option<&str>) -> Result<()>;
 
-    /// Stops when running, then starts.
+    /// Stops when running, then starts. A container of a sandbox is not seen to have ended in between.
     async fn restart_container(&self, name: &str, how: &StopOptions) -> Result<()>;
 
     /// Freezes all processes of the container.

@@ -7,6 +7,9 @@ use orc_host::container::{Container, Exit, State};
 
 use crate::agent::marks::Mark;
 
+/// The events of the machine that change the life of a container.
+pub(crate) const LIFE: [&str; 5] = ["start", "restart", "die", "oom", "destroy"];
+
 /// One container of the machine: an attempt at a unit of its pod.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Attempt {
@@ -73,6 +76,15 @@ impl Attempt {
     /// Whether its program runs.
     pub(crate) fn runs(&self) -> bool {
         matches!(self.life, Life::Runs { .. })
+    }
+
+    /// When its program began last: somebody may restart a container by hand.
+    pub(crate) fn began(&self) -> Option<Time> {
+        match &self.life {
+            Life::Made => None,
+            Life::Runs { since } => Some(*since),
+            Life::Ended(exit) => exit.started_at,
+        }
     }
 
     /// How it ended, if it has.

@@ -142,15 +142,17 @@ impl Known {
 
     /// The machine shows a container.
     pub(crate) fn see(&mut self, attempt: Attempt, now: Time) {
+        let began = self.attempts.get(&attempt.id).and_then(Attempt::began);
+        let is_restarted = began.is_some() && began < attempt.began();
         if let Life::Runs { since } = attempt.life
-            && !self.memory.probes.contains_key(&attempt.id)
+            && (is_restarted || !self.memory.probes.contains_key(&attempt.id))
             && let Some(wish) = self.wish().cloned()
             && let Some(unit) = wish
                 .units
                 .iter()
                 .find(|one| one.name() == attempt.mark.unit)
         {
-            let before = told(&wish, &attempt.id);
+            let before = told(&wish, &attempt.id).filter(|_| !is_restarted);
             let probes = Probes::begin(&unit.container, since, before, now);
             self.memory.probes.insert(attempt.id.clone(), probes);
         }

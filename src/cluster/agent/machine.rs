@@ -12,13 +12,11 @@ use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::stream::Stream;
 use tokio::sync::Notify;
 
-use crate::agent::attempt::Attempt;
+use crate::agent::attempt::{Attempt, LIFE};
 use crate::agent::mailbox::Observed;
 use crate::agent::marks;
 use crate::agent::pods::Pods;
 
-/// What changes the life of a container.
-const LIFE: [&str; 4] = ["start", "die", "oom", "destroy"];
 /// How long to wait before the machine is asked again that did not answer.
 const AGAIN: Duration = Duration::from_secs(1);
 

@@ -16,6 +16,7 @@ use orc_host::swarm::{LogsOf, TaskLine};
 use orc_kube::kinds::POD;
 use orc_kube::server::streams::node::{self, ContainerTarget, NodeStreams};
 use orc_kube::{Object, Objects, Scope, Watch, WatchEvent, WatchOptions};
+use serde_json::Value;
 
 use crate::swarm::find::find;
 use crate::swarm::task::{container, id_of};
@@ -47,9 +48,6 @@ struct Writer {
     service: String,
     container: Option<String>,
 }
-
-/// Which run of a pod's container: its uid, and how often it was started again.
-type Run = (String, u64);
 
 impl Reader {
     /// The log of a service or a task. `NotFound` when there is none.
@@ -83,17 +81,14 @@ impl Reader {
             group.service.id == of.service && meant
         });
         let own: Vec<Source> = own.map(|(pod, _)| source(pod, &of, &pods.nodes)).collect();
-        let begun: Vec<&Source> = own
-            .iter()
-            .filter(|one| run(&one.pod, &of).is_some())
-            .collect();
+        let begun: Vec<&Source> = own.iter().filter(|one| has_begun(&one.pod, &of)).collect();
         let options = options.clone();
         let logs = begun.iter().map(|one| self.log((*one).clone(), &options));
         let logs: Vec<_> = logs.collect();
         if !options.follow {
             return Ok(in_order(logs));
         }
-        let seen = begun.iter().filter_map(|one| run(&one.pod, &of)).collect();
+        let seen = begun.iter().map(|one| one.pod.uid().to_owned()).collect();
         let coming = match task {
             None => self.coming(&group.workload, of, pods.nodes.clone(), seen),
             Some(_) => stream::empty().boxed(),
@@ -149,7 +144,7 @@ impl Reader {
         workload: &Object,
         of: Writer,
         nodes: BTreeMap<String, String>,
-        seen: BTreeSet<Run>,
+        seen: BTreeSet<String>,
     ) -> futures_util::stream::BoxStream<'static, Stream<TaskLine>> {
         let labels = workload.texts(&["spec", "selector", "matchLabels"]);
         let news = News {
@@ -176,7 +171,8 @@ struct News {
     watch: Option<Watch>,
     of: Writer,
     nodes: BTreeMap<String, String>,
-    seen: BTreeSet<Run>,
+    /// The uids of the pods that are followed: their nodes go on over restarts.
+    seen: BTreeSet<String>,
 }
 
 impl News {
@@ -201,7 +197,7 @@ impl News {
                     }
                 },
             };
-            if run(&pod, &self.of).is_some_and(|run| self.seen.insert(run)) {
+            if has_begun(&pod, &self.of) && self.seen.insert(pod.uid().to_owned()) {
                 let whole = LogOptions {
                     follow: true,
                     ..LogOptions::default()
@@ -222,13 +218,11 @@ fn source(pod: &Object, of: &Writer, nodes: &BTreeMap<String, String>) -> Source
     }
 }
 
-/// The present run of a pod's container; nothing before it has begun.
-fn run(pod: &Object, of: &Writer) -> Option<Run> {
+/// Whether a pod's container has a log.
+fn has_begun(pod: &Object, of: &Writer) -> bool {
     let status = container(pod, of.container.as_deref());
-    let state = &status["state"];
-    let begun = !state["running"].is_null() || !state["terminated"].is_null();
-    let count = status["restartCount"].as_u64().unwrap_or(0);
-    begun.then(|| (pod.uid().to_owned(), count))
+    let ran = |state: &Value| !state["running"].is_null() || !state["terminated"].is_null();
+    ran(&status["state"]) || ran(&status["lastState"])
 }
 
 /// What a task that cannot be read says instead.

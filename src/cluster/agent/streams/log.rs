@@ -10,7 +10,7 @@ use orc_host::stream::{Bytes, LogLine, LogOptions as Wanted, Stream};
 use orc_kube::server::streams::node::{ContainerTarget, Log, LogOptions};
 use std::sync::Arc;
 
-use crate::agent::attempt::Attempt;
+use crate::agent::attempt::{Attempt, LIFE, Life};
 use crate::agent::marks;
 use crate::agent::restart::{self, Next};
 use crate::agent::streams::find;
@@ -46,7 +46,8 @@ pub(crate) async fn open(
                 host,
                 target: target.clone(),
                 events,
-                current: attempt.id,
+                current: attempt,
+                heard: now,
                 lines: first,
             };
             Box::pin(stream::unfold(follower, Follower::next))
@@ -96,7 +97,7 @@ fn waiting(target: &ContainerTarget) -> Option<&str> {
 async fn events(host: &dyn Host, target: &ContainerTarget) -> Result<Stream<Event>> {
     let filter = EventFilter {
         subjects: vec![Subject::Container],
-        actions: vec!["start".into(), "destroy".into()],
+        actions: LIFE.map(String::from).into(),
         labels: vec![(marks::UID.into(), Some(target.pod.uid().into()))],
         ..EventFilter::default()
     };
@@ -108,7 +109,9 @@ struct Follower {
     host: Arc<dyn Host>,
     target: ContainerTarget,
     events: Stream<Event>,
-    current: String,
+    current: Attempt,
+    /// Up to when the lines of that one are told.
+    heard: Time,
     lines: Stream<LogLine>,
 }
 
@@ -116,6 +119,9 @@ impl Follower {
     async fn next(mut self) -> Option<(Result<LogLine>, Self)> {
         loop {
             if let Some(line) = self.lines.next().await {
+                if let Ok(line) = &line {
+                    self.heard = self.heard.max(line.time);
+                }
                 return Some((line, self));
             }
             match self.go_on().await {
@@ -126,23 +132,25 @@ impl Follower {
         }
     }
 
-    /// Waits for the next attempt; whether there is one.
+    /// Waits for the next run, of the same attempt or another; whether there is one.
     async fn go_on(&mut self) -> Result<bool> {
         loop {
             let attempts = find::attempts(&*self.host, &self.target).await?;
             let Some(last) = attempts.last() else {
                 return Ok(false);
             };
-            if last.id != self.current {
+            let is_same = last.id == self.current.id;
+            if last.life != Life::Made && (!is_same || last.began() != self.current.began()) {
                 let wanted = Wanted {
                     follow: true,
+                    since: is_same.then(|| self.heard.plus(Duration::from_nanos(1))),
                     ..Wanted::default()
                 };
                 self.lines = self.host.logs(&last.id, &wanted).await?;
-                self.current.clone_from(&last.id);
+                self.current = last.clone();
                 return Ok(true);
             }
-            if !self.starts_again(last)? {
+            if last.exit().is_some() && !self.starts_again(last)? {
                 return Ok(false);
             }
             if self.events.next().await.transpose()?.is_none() {
