@@ -4,6 +4,7 @@
 //! a daemon that starts while no manager answers goes on as the one before it did. The network of the
 //! node's pods is an ordinary network of this machine, but that nobody else removes it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orc_base::{Context, Error, Kind, Result};
@@ -63,13 +64,21 @@ pub(crate) async fn set(core: &Arc<Core>, wanted: Option<ClusterNetwork>) -> Res
     Ok(refusals)
 }
 
+/// Makes the rules follow the sandboxes that there are now. Whether there is a cluster to make them of.
+pub(crate) async fn confine(core: &Core) -> Result<bool> {
+    let now = core.cluster.lock().await;
+    if let Some(network) = &*now {
+        core.net.set_segments(segments(core, network)).await?;
+    }
+    Ok(now.is_some())
+}
+
 /// Makes what differs.
 async fn join(
     core: &Arc<Core>,
     before: Option<&ClusterNetwork>,
     wanted: &ClusterNetwork,
 ) -> Result<Vec<Error>> {
-    let mut refusals = Vec::new();
     let ways = |network: &ClusterNetwork| (network.pods, network.own, network.peers.clone());
     if before.is_none_or(|before| ways(before) != ways(wanted)) {
         let mtu = core.net.mtu_of(wanted.own.address).await?;
@@ -77,14 +86,9 @@ async fn join(
         provide(core, wanted.own.pods, mtu).await?;
         core.net.set_overlay(Some(overlay(wanted, mtu)?)).await?;
     }
-    if before.is_none_or(|before| before.segments != wanted.segments) {
-        let segments = wanted.segments.iter().map(segment);
-        core.net.set_segments(segments.collect()).await?;
-    }
-    if before.is_none_or(|before| before.services != wanted.services) {
-        let services = wanted.services.iter().map(service);
-        refusals = core.net.set_services(services.collect()).await?;
-    }
+    core.net.set_segments(segments(core, wanted)).await?;
+    let services = wanted.services.iter().map(service);
+    let refusals = core.net.set_services(services.collect()).await?;
     let names = |network: &ClusterNetwork| (network.domain.clone(), network.names.clone());
     if before.is_none_or(|before| names(before) != names(wanted)) {
         let names = ClusterNames {
@@ -175,11 +179,32 @@ fn overlay(network: &ClusterNetwork, mtu: u32) -> Result<Overlay> {
     })
 }
 
-fn segment(segment: &cluster::Segment) -> Segment {
-    Segment {
-        pods: segment.pods.iter().copied().collect(),
-        internal: segment.internal,
+/// Who is on which segment: the sandboxes of this machine as they say themselves, others as the cluster has heard.
+fn segments(core: &Core, network: &ClusterNetwork) -> Vec<Segment> {
+    let mut sandboxes = core.sandboxes.all();
+    // The address of one that is being removed may be another's already.
+    sandboxes.retain(|one| core.sandboxes.get(&one.id).is_some());
+    let mut own = BTreeMap::new();
+    for sandbox in sandboxes.iter().filter(|one| !one.spec.segments.is_empty()) {
+        let endpoints = sandbox.network.iter().flat_map(|one| &one.endpoints);
+        own.extend(endpoints.map(|endpoint| (endpoint.address, &sandbox.spec.segments)));
     }
+    let heard = network.segments.iter().flat_map(|segment| {
+        let others = segment.pods.iter().filter(|pod| !own.contains_key(*pod));
+        others.map(|pod| (&segment.name, segment.internal, *pod))
+    });
+    let said = own.iter().flat_map(|(pod, segments)| {
+        segments
+            .iter()
+            .map(|(name, internal)| (name, *internal, *pod))
+    });
+    let mut all: BTreeMap<&String, Segment> = BTreeMap::new();
+    for (name, internal, pod) in heard.chain(said) {
+        let segment = all.entry(name).or_default();
+        segment.internal |= internal;
+        segment.pods.insert(pod);
+    }
+    all.into_values().collect()
 }
 
 fn service(port: &cluster::ServicePort) -> Service {

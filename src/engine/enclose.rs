@@ -20,7 +20,7 @@ use crate::core::{Core, blocking};
 use crate::files::{self, Subject};
 use crate::records::{FORMAT, SandboxRecord};
 use crate::translate::{SHM_BYTES, with_defaults};
-use crate::{system, validate, wiring};
+use crate::{cluster, system, validate, wiring};
 
 /// Makes a sandbox for someone.
 pub(crate) async fn create(core: &Arc<Core>, spec: SandboxSpec) -> Result<Sandbox> {
@@ -49,9 +49,7 @@ pub(crate) async fn create(core: &Arc<Core>, spec: SandboxSpec) -> Result<Sandbo
     };
     let id = record.id.clone();
     match make(core, record).await {
-        Ok(record) => {
-            let made = present(&record);
-            core.sandboxes.insert(record);
+        Ok(made) => {
             reservation.keep();
             Ok(made)
         }
@@ -64,7 +62,7 @@ pub(crate) async fn create(core: &Arc<Core>, spec: SandboxSpec) -> Result<Sandbo
     }
 }
 
-async fn make(core: &Arc<Core>, mut record: SandboxRecord) -> Result<SandboxRecord> {
+async fn make(core: &Arc<Core>, mut record: SandboxRecord) -> Result<Sandbox> {
     fs::create_dir_all(&shared_dir(core, &record.id), 0o700)?;
     let namespace = match record.spec.host_network {
         true => None,
@@ -79,7 +77,21 @@ async fn make(core: &Arc<Core>, mut record: SandboxRecord) -> Result<SandboxReco
     let subject = Subject::sandbox(spec, &record.hostname, network, &core.resolv_conf);
     files::write(&core.store.sandbox_dir(&record.id), &subject)?;
     core.store.save_sandbox(&record)?;
-    Ok(record)
+    admit(core, record).await
+}
+
+/// Makes a sandbox known, and puts it on its segments.
+async fn admit(core: &Core, record: SandboxRecord) -> Result<Sandbox> {
+    let (id, made) = (record.id.clone(), present(&record));
+    core.sandboxes.insert(record);
+    let error = match cluster::confine(core).await {
+        Ok(is_node) if is_node || made.spec.segments.is_empty() => return Ok(made),
+        Ok(_) => Error::unavailable("the cluster's network is not made on this machine yet"),
+        Err(error) => error,
+    };
+    core.sandboxes.remove(&id);
+    core.store.forget_sandbox(&id)?;
+    Err(error)
 }
 
 /// Makes what its containers share besides the network.
@@ -144,7 +156,7 @@ pub(crate) async fn remove(core: &Arc<Core>, typed: &str) -> Result<()> {
     let removed = remove.await;
     removed.context(|| format!("remove sandbox {}", record.name))?;
     core.sandboxes.remove(id);
-    Ok(())
+    cluster::confine(core).await.map(drop)
 }
 
 /// The name of a container of a sandbox that runs.

@@ -31,6 +31,9 @@ pub struct SandboxSpec {
     /// The networks it joins; none: it has a loopback interface only. Its peers there know it by the
     /// aliases given here and by its own name, not by its host name.
     pub networks: Vec<EndpointSpec>,
+    /// The [segments](crate::cluster::Segment) of the cluster that it is on from its first packet, before anybody
+    /// else knows its address: their names, and whether they are internal.
+    pub segments: BTreeMap<String, bool>,
     /// What is reachable from outside.
     pub ports: Vec<PortBinding>,
     /// Servers asked for foreign names instead of the machine's.

@@ -1,6 +1,7 @@
 //! The network of this node: what the cluster's objects say, made so on the machine.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use orc_kube::Objects;
 
 /// A pause after a failure.
 const AGAIN: Duration = Duration::from_millis(200);
+/// Between two tries for a port that is taken.
+const TAKEN: Duration = Duration::from_secs(3);
 
 /// Follows the cluster for good. What was made stays while nobody can be asked.
 pub(crate) async fn wire(engine: Arc<Engine>, objects: Arc<dyn Objects>, place: Place) {
@@ -24,14 +27,24 @@ pub(crate) async fn wire(engine: Arc<Engine>, objects: Arc<dyn Objects>, place: 
 async fn follow(engine: &Engine, objects: &Arc<dyn Objects>, place: &Place) -> Result<()> {
     let mut networks = Networks::open(objects.clone(), place.clone()).await?;
     let mut told = BTreeSet::new();
+    let mut network = networks.next().await?;
     loop {
-        let network = networks.next().await?;
-        let refusals = engine.set_cluster_network(Some(network)).await?;
+        let refusals = engine.set_cluster_network(Some(network.clone())).await?;
         let refusals: BTreeSet<String> = refusals.iter().map(ToString::to_string).collect();
         for refusal in refusals.difference(&told) {
             tracing::warn!("{refusal}: no service answers there on this node");
             networks.warn(refusal, SystemClock.now()).await;
         }
         told = refusals;
+        let mut next = pin!(networks.next());
+        network = loop {
+            tokio::select! {
+                next = &mut next => break next?,
+                () = tokio::time::sleep(TAKEN), if !told.is_empty() => {
+                    let refusals = engine.set_cluster_network(Some(network.clone())).await?;
+                    told.retain(|old| refusals.iter().any(|new| new.to_string() == *old));
+                }
+            }
+        };
     }
 }

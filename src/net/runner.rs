@@ -635,9 +635,13 @@ impl Runner {
             let _runtime = self.runtime.enter();
             self.node_ports.hold(&mut services)
         };
+        if self.services.as_ref() == Some(&services) {
+            return Ok(refusals);
+        }
         let gone = services::gone_for_udp(self.services.as_deref().unwrap_or_default(), &services);
-        self.services = Some(services);
-        self.set_service_rules()?;
+        let before = self.services.replace(services);
+        self.set_service_rules()
+            .inspect_err(|_| self.services = before)?;
         if gone.is_empty() {
             return Ok(refusals);
         }
@@ -650,8 +654,12 @@ impl Runner {
 
     /// Makes this who hears whom.
     pub(crate) fn set_segments(&mut self, segments: Vec<Segment>) -> Result<()> {
-        self.segments = Some(segments);
+        if self.segments.as_ref() == Some(&segments) {
+            return Ok(());
+        }
+        let before = self.segments.replace(segments);
         self.set_segment_rules()
+            .inspect_err(|_| self.segments = before)
     }
 
     fn set_segment_rules(&mut self) -> Result<()> {

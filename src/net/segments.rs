@@ -26,7 +26,7 @@ use crate::ruleset::{
 const BEFORE_SERVICES: i32 = -110;
 
 /// The pods of one network, on all nodes.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Segment {
     /// Their addresses.
     pub pods: BTreeSet<Ipv4Addr>,

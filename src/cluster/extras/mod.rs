@@ -65,6 +65,9 @@ pub struct Extras {
     /// Names of the node itself: `host-gateway`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub extra_hosts: Vec<(String, String)>,
+    /// The networks that the sandbox is on, and whether they are internal.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub networks: BTreeMap<String, bool>,
     /// How the container is started again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pace: Option<RestartPace>,
@@ -157,6 +160,7 @@ impl Extras {
             sandbox.hostname = fill(hostname, facts)?;
         }
         sandbox.extra_hosts.extend(self.extra_hosts.iter().cloned());
+        sandbox.segments.clone_from(&self.networks);
         Ok(())
     }
 }

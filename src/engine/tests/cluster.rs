@@ -8,7 +8,7 @@ use std::time::Duration;
 use orc_base::Kind;
 use orc_host::Host;
 use orc_host::cluster::{
-    ClusterNetwork, HostName, Member, NameTarget, POD_NETWORK, ServiceName, ServicePort,
+    ClusterNetwork, HostName, Member, NameTarget, POD_NETWORK, Segment, ServiceName, ServicePort,
 };
 use orc_host::network::{EndpointSpec, Protocol};
 use orc_host::sandbox::SandboxSpec;
@@ -105,6 +105,35 @@ async fn ask(engine: &orc_engine::Engine, client: &str) -> String {
     run_to_end(engine, &spec).await.1
 }
 
+/// Nobody tells the engine of the new pods' addresses.
+async fn a_new_pod_is_confined_at_once(engine: &orc_engine::Engine, server: Ipv4Addr) {
+    let mut network = cluster("10.244.1.0/24", &[server]);
+    network.segments.push(Segment {
+        name: "back".into(),
+        internal: false,
+        pods: vec![server],
+    });
+    engine.set_cluster_network(Some(network)).await.expect("it");
+    for (name, segment, internal, target, is_heard) in [
+        ("friend", "back", false, server, true),
+        ("stranger", "front", false, server, false),
+        ("free", "front", false, NODE, true),
+        ("locked", "vault", true, NODE, false),
+    ] {
+        let spec = SandboxSpec {
+            segments: [(segment.to_owned(), internal)].into(),
+            ..pod(name)
+        };
+        engine.create_sandbox(&spec).await.expect("a sandbox");
+        let knock = orc_host::container::ContainerSpec {
+            sandbox: Some(name.into()),
+            ..shell(&format!("nc -w 1 {target} 9"))
+        };
+        let (_, text) = run_to_end(engine, &knock).await;
+        assert_eq!(text.contains("refused"), is_heard, "{name}: {text}");
+    }
+}
+
 pub(crate) async fn a_node_knows_the_services_of_its_cluster(bed: Arc<Bed>) {
     wire();
     let engine = bed.open_with_image().await;
@@ -132,6 +161,8 @@ pub(crate) async fn a_node_knows_the_services_of_its_cluster(bed: Arc<Bed>) {
         .await
         .expect("an endpoint");
     assert_eq!(ask(&engine, "client").await, "hello\n");
+
+    a_new_pod_is_confined_at_once(&engine, address).await;
 
     // The next daemon knows it all without being told.
     drop(engine);

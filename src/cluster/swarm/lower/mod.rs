@@ -151,11 +151,12 @@ fn services(
     };
     let own = &me.place.name;
     let mut tasks = service(own, ports::inside(&me.selector));
-    let (networks, internal) = networks(spec, known)?;
+    let networks = template::networks(spec, known)?;
+    let internal = networks.keys().filter(|name| networks[*name]);
     for (mark, names) in [
         (ALIASES, aliases(spec, notes)),
-        (NETWORKS, networks),
-        (INTERNAL, internal),
+        (NETWORKS, networks.keys().cloned().collect()),
+        (INTERNAL, internal.cloned().collect()),
     ] {
         if !names.is_empty() {
             let names: Vec<String> = names.into_iter().collect();
@@ -171,19 +172,6 @@ fn services(
         all.push(front);
     }
     Ok(all)
-}
-
-/// The networks of the tasks, and which of them are internal.
-fn networks(spec: &ServiceSpec, known: &Known) -> Result<(BTreeSet<String>, BTreeSet<String>)> {
-    let (mut all, mut internal) = (BTreeSet::new(), BTreeSet::new());
-    for place in &spec.task.container.networks {
-        let network = known.network(&place.network)?;
-        all.insert(network.name.clone());
-        if network.internal {
-            internal.insert(network.name.clone());
-        }
-    }
-    Ok((all, internal))
 }
 
 /// Further names of the tasks.

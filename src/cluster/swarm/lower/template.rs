@@ -36,7 +36,7 @@ pub(super) fn template(
     let facts = of_service(&me.id, &me.name, &spec.labels);
     let mut volumes = Vec::new();
     let mut left = asked(task, &facts)?;
-    networks(&mut left, known, notes)?;
+    leave_places(&mut left, known, notes)?;
     let together = || spec.containers().map(|one| &one.container);
     left.stop_timeout = together()
         .map(|one| one.stop_timeout.unwrap_or(STOP_TIMEOUT))
@@ -61,6 +61,7 @@ pub(super) fn template(
     restarts(spec, &mut main.said, &mut pod);
     let mut containers = vec![main.said.clone()];
     let mut extras = main.extras_of_pod(spec, me)?;
+    extras.networks = networks(spec, known)?;
     for one in &task.beside {
         let mut left = asked(&one.task, &facts)?;
         container::share(&mut left);
@@ -175,8 +176,16 @@ fn listed(items: Vec<Value>) -> Option<Value> {
     (!items.is_empty()).then(|| items.into())
 }
 
-/// What is said of networks beside who is on them, which the Service of the tasks says.
-fn networks(left: &mut Left, known: &Known, notes: &mut Notes) -> Result<()> {
+/// The networks of the tasks, and whether they are internal.
+pub(super) fn networks(spec: &ServiceSpec, known: &Known) -> Result<BTreeMap<String, bool>> {
+    let places = spec.task.container.networks.iter();
+    let all = places.map(|place| known.network(&place.network));
+    all.map(|found| found.map(|network| (network.name.clone(), network.internal)))
+        .collect()
+}
+
+/// What is said of networks beside who is on them is left out.
+fn leave_places(left: &mut Left, known: &Known, notes: &mut Notes) -> Result<()> {
     for place in std::mem::take(&mut left.networks) {
         let network = known.network(&place.network)?;
         let name = &network.name;

@@ -206,4 +206,7 @@ spec: { type: NodePort, selector: { app: web }, ports: [{ port: 80, targetPort: 
     assert_eq!(space.field("pod/host", ".status.podIP"), address("n3"));
     let _ = program.kill();
     let _ = program.wait();
+    until("the service has the port that is free now", || {
+        (get("n2", 30922).stdout == "pod\n").then_some(())
+    });
 }
