@@ -61,7 +61,7 @@ impl Down {
                 until_gone(&project.name, &*session.host().await?).await?;
             }
             if self.rmi.is_some() {
-                forget(&*session.host().await?, &project).await?;
+                forget(&*session.host().await?, &project, &[]).await?;
             }
         }
         let work = Work {

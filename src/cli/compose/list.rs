@@ -120,10 +120,7 @@ impl Ps {
     async fn on_cluster(&self, session: &Session, project: &str) -> Outcome {
         let membership = session.membership().await?;
         let mut found = inside::services(&*membership, project).await?;
-        let short = |service: &Service| {
-            let own = service.spec.name.strip_prefix(&format!("{project}_"));
-            own.unwrap_or(&service.spec.name).to_owned()
-        };
+        let short = |one: &Service| inside::short_name(&one.spec.name, project).to_owned();
         found.retain(|one| self.services.is_empty() || self.services.contains(&short(one)));
         let is_wanted = |task: &Task| match self.status.as_slice() {
             [] => self.all || task.desired == TaskState::Running,

@@ -28,14 +28,17 @@ use crate::cli::compose::names;
 use crate::cli::compose::provide::provided;
 use crate::cli::compose::rollback::take_back;
 use crate::cli::compose::watch::build_each_time;
-use crate::cli::compose::watching::runner::{Options, Watch};
+use crate::cli::compose::watching::cluster::OnCluster;
+use crate::cli::compose::watching::machine::OnMachine;
+use crate::cli::compose::watching::runner::{Runner, Watch};
+use crate::cli::compose::watching::stage::Rebuilds;
 use crate::cli::compose::watching::switch::Switch;
 use crate::cli::failure::{Failure, INTERRUPTED, OK, Outcome, exit_code, or_interrupted};
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::cli::stacks;
-use crate::cli::stacks::bring::Wish;
+use crate::cli::stacks::bring::{Brought, Wish};
 use crate::cli::stacks::images::Resolve;
 use crate::ui::color::Ansi;
 use crate::ui::prefix::Prefixes;
@@ -343,13 +346,7 @@ impl Up {
         }
         let yes = self.make.yes;
         let mut project = flags.load_to_make(session, &self.services, yes).await?;
-        let watch = match self.watch && !flags.dry_run {
-            true => Some(Watch::begin(&project, &self.services)?),
-            false => None,
-        };
-        if self.watch {
-            build_each_time(&mut project);
-        }
+        let watch = self.begin_watch(&mut project, &flags)?;
         for service in self
             .attach
             .iter()
@@ -373,12 +370,8 @@ impl Up {
             return or_interrupted(in_background(&work, session, wanted, seen)).await;
         }
         let services = self.follows(&project)?;
-        let options = Options {
-            up: wanted.clone(),
-            prune: true,
-            quiet: self.make.quiet_build,
-        };
-        let mut switch = Switch::new(&work, &self.services, options);
+        let stage = OnMachine::new(&work, wanted.clone(), self.rebuilds());
+        let mut switch = Switch::new(&work, &self.services, stage);
         if let Some(watch) = watch {
             switch.turn_on_with(watch);
         }
@@ -396,7 +389,6 @@ impl Up {
     /// What only one machine can do is refused, so that nobody waits for it.
     fn check_cluster(&self) -> Result<()> {
         let alone = [
-            ("--watch", self.watch),
             ("--no-start", self.no_start),
             ("--no-deps", self.no_deps),
             ("--no-recreate", self.make.no_recreate),
@@ -423,7 +415,8 @@ impl Up {
     async fn on_cluster(self, session: &Session, mut flags: ProjectFlags) -> Outcome {
         self.check_cluster()?;
         let yes = self.make.yes;
-        let project = flags.load_to_make(session, &self.services, yes).await?;
+        let mut project = flags.load_to_make(session, &self.services, yes).await?;
+        let watch = self.begin_watch(&mut project, &flags)?;
         quiet_pull(&self.make, &mut flags);
         let wanted = self.make.wanted(&flags, &self.services)?;
         let mut project = provided(session, &flags, project, &wanted, "up").await?;
@@ -433,20 +426,17 @@ impl Up {
             false => Until::Started,
         };
         let wish = Wish {
-            verb: "up",
-            build: wanted.build,
             resolve: match self.make.pull {
                 Some(Pull::Always) => Resolve::Always,
                 _ => Resolve::Never,
             },
-            with_accounts: false,
             options: DeployOptions {
                 prune: wanted.remove_orphans,
                 anew: self.make.force_recreate,
             },
             until: Some(until),
             limit: self.wait_timeout.map(Duration::from_secs),
-            job: None,
+            ..Wish::new("up", wanted.build)
         };
         if flags.dry_run {
             stacks::bring::rehearse(session, &project, &wish).await?;
@@ -456,17 +446,49 @@ impl Up {
         if self.detach || self.wait {
             return Ok(OK);
         }
-        let services = self.follows(&project)?;
+        let work = Work {
+            flags: &flags,
+            project: &project,
+            host: session.host().await?,
+        };
+        let watches = async {
+            let Some(watch) = watch else { return Ok(()) };
+            let stage = OnCluster::new(session, &work, &wish, self.rebuilds());
+            Runner::new(&work, stage, watch).run().await.map(drop)
+        };
+        tokio::try_join!(self.show_tasks(&work, &brought), watches)?;
+        Ok(OK)
+    }
+
+    /// Shows the lines of what runs on the cluster.
+    async fn show_tasks(&self, work: &Work<'_>, brought: &Brought) -> Result<()> {
+        let services = self.follows(work.project)?;
         let is_shown = |name: &str| services.shown.as_ref().is_none_or(|all| all.contains(name));
-        let colored = !self.no_color && flags.ansi.stdout();
+        let colored = !self.no_color && work.flags.ansi.stdout();
         let prefixes = Prefixes::new(colored, self.no_log_prefix, self.timestamps);
         out::note("The services go on when you leave: `orc down --cluster` ends them");
         let options = LogOptions {
             follow: true,
             ..LogOptions::default()
         };
-        stacks::follow::follow(&brought, &project.name, &options, is_shown, prefixes).await?;
-        Ok(OK)
+        stacks::follow::follow(brought, &work.project.name, &options, is_shown, prefixes).await
+    }
+
+    /// With `--watch`, changes of files are heard from now on.
+    fn begin_watch(&self, project: &mut Project, flags: &ProjectFlags) -> Result<Option<Watch>> {
+        if !self.watch {
+            return Ok(None);
+        }
+        build_each_time(project);
+        let watch = (!flags.dry_run).then(|| Watch::begin(project, &self.services));
+        watch.transpose()
+    }
+
+    fn rebuilds(&self) -> Rebuilds {
+        Rebuilds {
+            prune: true,
+            quiet: self.make.quiet_build,
+        }
     }
 
     /// The services that this is about, and those whose lines are shown.

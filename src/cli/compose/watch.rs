@@ -5,14 +5,19 @@
 
 use clap::Args;
 use orc_compose::model::Project;
-use orc_compose::plan::{Goal, Up as Wanted};
+use orc_compose::plan::{BuildPolicy, Goal, Up as Wanted};
+use orc_compose::stack::settle::Until;
 
 use crate::cli::compose::carry_out::Work;
 use crate::cli::compose::provide::provided;
-use crate::cli::compose::watching::runner::{Options, Runner, Watch as Watched, rules_of, say};
+use crate::cli::compose::watching::cluster::OnCluster;
+use crate::cli::compose::watching::machine::OnMachine;
+use crate::cli::compose::watching::runner::{Runner, Watch as Watched, rules_of, say};
+use crate::cli::compose::watching::stage::Rebuilds;
 use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
+use crate::cli::stacks::bring::{Wish, bring, narrow};
 use crate::ui::{escape, out};
 
 /// Bring the project up, and follow changes of its files as `develop.watch` says
@@ -31,6 +36,9 @@ pub(crate) struct Watch {
     /// No progress of builds
     #[arg(long)]
     quiet: bool,
+    /// Run it on the cluster; changes reach the containers on all nodes
+    #[arg(long)]
+    cluster: bool,
     /// Only these services and what they need
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -52,30 +60,51 @@ impl Watch {
             services: self.services.clone(),
             ..Wanted::default()
         };
-        let project = provided(session, &flags, project, &up, "up").await?;
+        let mut project = provided(session, &flags, project, &up, "up").await?;
+        if self.cluster {
+            narrow(&mut project, &up.services, &up.scale)?;
+        }
         let work = Work {
             flags: &flags,
             project: &project,
             host: session.host().await?,
         };
-        let ended = or_interrupted(self.follow(&work, watch, up)).await;
+        let ended = match self.cluster {
+            true => or_interrupted(self.on_cluster(session, &work, watch)).await,
+            false => or_interrupted(self.on_machine(&work, watch, up)).await,
+        };
         say("Watch disabled");
         ended
     }
 
-    async fn follow(&self, work: &Work<'_>, watch: Watched, up: Wanted) -> Outcome {
+    async fn on_machine(&self, work: &Work<'_>, watch: Watched, up: Wanted) -> Outcome {
         if !self.no_up {
             let seen = work.look().await?;
             let (up, seen) = work.refresh(up.clone(), seen, "up").await?;
             let plan = work.decide(&Goal::Up(up), &seen)?;
             work.carry_out(&plan, "up").await?;
         }
-        let options = Options {
-            up,
+        let stage = OnMachine::new(work, up, self.rebuilds());
+        match Runner::new(work, stage, watch).run().await? {}
+    }
+
+    async fn on_cluster(&self, session: &Session, work: &Work<'_>, watch: Watched) -> Outcome {
+        let wish = Wish {
+            until: Some(Until::Started),
+            ..Wish::new("up", BuildPolicy::Missing)
+        };
+        if !self.no_up {
+            bring(session, work.flags, work.project, &wish).await?;
+        }
+        let stage = OnCluster::new(session, work, &wish, self.rebuilds());
+        match Runner::new(work, stage, watch).run().await? {}
+    }
+
+    fn rebuilds(&self) -> Rebuilds {
+        Rebuilds {
             prune: self.prune,
             quiet: self.quiet,
-        };
-        match Runner::new(work, watch, options).run().await? {}
+        }
     }
 }
 

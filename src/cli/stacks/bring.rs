@@ -50,6 +50,22 @@ pub(crate) struct Wish {
     pub(crate) job: Option<Job>,
 }
 
+impl Wish {
+    /// No registry is asked, nothing is replaced or removed without need, and nothing is waited for.
+    pub(crate) fn new(verb: &'static str, build: BuildPolicy) -> Self {
+        Self {
+            verb,
+            build,
+            resolve: Resolve::Never,
+            with_accounts: false,
+            options: Options::default(),
+            until: None,
+            limit: None,
+            job: None,
+        }
+    }
+}
+
 /// A project that is on the cluster now.
 pub(crate) struct Brought {
     /// The cluster's services.
@@ -203,6 +219,7 @@ async fn build(
         let is_due = match wish.build {
             BuildPolicy::Always => true,
             BuildPolicy::Never => false,
+            BuildPolicy::Missing if service.pull_policy.as_deref() == Some("build") => true,
             BuildPolicy::Missing => host.inspect_image(&image).await.is_err(),
         };
         if is_due {

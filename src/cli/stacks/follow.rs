@@ -7,6 +7,7 @@ use orc_host::stream::{LogOptions, Output};
 use orc_host::swarm::LogsOf;
 
 use crate::cli::stacks::bring::Brought;
+use crate::cli::stacks::inside::short_name;
 use crate::ui::out;
 use crate::ui::prefix::Prefixes;
 
@@ -20,10 +21,7 @@ pub(crate) async fn follow(
 ) -> Result<()> {
     let mut all = SelectAll::new();
     for name in &brought.names {
-        let short = name
-            .strip_prefix(&format!("{stack}_"))
-            .unwrap_or(name)
-            .to_owned();
+        let short = short_name(name, stack).to_owned();
         if !shown(&short) {
             continue;
         }

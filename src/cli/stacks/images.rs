@@ -64,13 +64,18 @@ async fn built(host: &dyn Host, project: &Project, service: &Service) -> Result<
     Ok(name)
 }
 
-/// Takes the names of [`built`] away from the images of this machine.
-pub(crate) async fn forget(host: &dyn Host, project: &Project) -> Result<()> {
+/// Takes the names of [`built`] away from the images of this machine, but for those that are `kept`.
+pub(crate) async fn forget(host: &dyn Host, project: &Project, kept: &[String]) -> Result<()> {
     let built = project.services.values().filter(|one| one.build.is_some());
     let built: Vec<String> = built.map(|one| one.image_name(&project.name)).collect();
     for image in host.list_images().await? {
         let is_own = |tag: &&String| built.iter().any(|name| own_name(name, &image.id) == **tag);
-        for tag in image.tags.iter().filter(is_own) {
+        for tag in image
+            .tags
+            .iter()
+            .filter(is_own)
+            .filter(|tag| !kept.contains(tag))
+        {
             host.remove_image(tag, false).await?;
         }
     }

@@ -63,3 +63,10 @@ pub(crate) async fn services(membership: &dyn Membership, stack: &str) -> Result
     all.retain(|service| stack_of(&service.spec.labels) == Some(stack));
     Ok(all)
 }
+
+/// What the files call a service of a stack: `shop_web` is `web`.
+pub(crate) fn short_name<'a>(service: &'a str, stack: &str) -> &'a str {
+    service
+        .strip_prefix(&format!("{stack}_"))
+        .unwrap_or(service)
+}

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_compose::model::Project;
-use orc_compose::stack::deploy::Options;
 use orc_compose::stack::job::Job;
 use orc_host::stream::Begin;
 use orc_host::swarm::{Services, Task, TaskState};
@@ -14,7 +13,6 @@ use crate::cli::failure::{INTERRUPTED, OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::cli::stacks::bring::{Wish, bring};
-use crate::cli::stacks::images::Resolve;
 use crate::cli::start::{Attaching, attach};
 use crate::ui::out;
 
@@ -32,16 +30,8 @@ pub(crate) async fn run(
     detach: bool,
 ) -> Outcome {
     let (name, remove) = (job.name(&project.name), job.options.remove);
-    let wish = Wish {
-        verb: "run",
-        build: job.options.build,
-        resolve: Resolve::Never,
-        with_accounts: false,
-        options: Options::default(),
-        until: None,
-        limit: None,
-        job: Some(job),
-    };
+    let mut wish = Wish::new("run", job.options.build);
+    wish.job = Some(job);
     if flags.dry_run {
         out::line(&format!("create and start {name}"));
         return Ok(OK);

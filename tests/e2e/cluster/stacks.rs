@@ -11,13 +11,14 @@ const ON_CLUSTER: &str = r#"#!/bin/sh
 case " $* " in
   " compose stop ") set -- up -d --wait --scale app=0 --cluster ;;
   *" compose run "*) shift 2; set -- compose run --cluster "$@" ;;
-  *" up "* | *" down "* | *" compose "*"logs "* | *" compose "*"ps "*) set -- "$@" --cluster ;;
+  *" up "* | *" watch "* | *" down "* | *" compose "*"logs "* | *" compose "*"ps "*) set -- "$@" --cluster ;;
 esac
 exec "$ORC" "$@"
 "#;
 
-/// What is asked of the containers, volumes, images and addresses of one machine.
-const OF_ONE_MACHINE: [&str; 13] = [
+/// What is asked of the containers, volumes, images and addresses of one machine. Who leaves a cluster stops nothing.
+const OF_ONE_MACHINE: [&str; 14] = [
+    "Ctrl-C has stopped them",
     "fd17:30:7::10",
     "ping -6",
     "orc plan",
@@ -83,6 +84,8 @@ fn examples_do_the_same_on_a_cluster() {
         "migrate",
         "reuse",
         "workers",
+        "watch",
+        "flask-dev",
     ] {
         keeps_its_promise(&cluster, name);
     }

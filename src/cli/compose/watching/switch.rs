@@ -6,23 +6,24 @@ use std::pin::Pin;
 use orc_base::{Error, Result};
 
 use crate::cli::compose::carry_out::Work;
-use crate::cli::compose::watching::runner::{Options, Runner, Watch, say};
+use crate::cli::compose::watching::machine::OnMachine;
+use crate::cli::compose::watching::runner::{Runner, Watch, say};
 
 /// Off at first.
 pub(crate) struct Switch<'a> {
     work: &'a Work<'a>,
     services: &'a [String],
-    options: Options,
+    stage: OnMachine<'a>,
     on: Option<Pin<Box<dyn Future<Output = Error> + 'a>>>,
 }
 
 impl<'a> Switch<'a> {
     /// For `services` and what they need, or for all.
-    pub(crate) fn new(work: &'a Work<'a>, services: &'a [String], options: Options) -> Self {
+    pub(crate) fn new(work: &'a Work<'a>, services: &'a [String], stage: OnMachine<'a>) -> Self {
         Self {
             work,
             services,
-            options,
+            stage,
             on: None,
         }
     }
@@ -34,7 +35,7 @@ impl<'a> Switch<'a> {
 
     /// Goes on with what is watched already.
     pub(crate) fn turn_on_with(&mut self, watch: Watch) {
-        let mut runner = Runner::new(self.work, watch, self.options.clone());
+        let runner = Runner::new(self.work, self.stage.clone(), watch);
         self.on = Some(Box::pin(async move {
             match runner.run().await {
                 Err(error) => error,
