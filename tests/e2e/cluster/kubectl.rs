@@ -84,6 +84,11 @@ fn tells_logs() {
     plays(&CLUSTER.get(), "logs");
 }
 
+#[test]
+fn serves_python() {
+    plays(&CLUSTER.get(), "python");
+}
+
 /// Others would miss a node that is drained, so this has a cluster of its own.
 #[test]
 fn tends_nodes() {

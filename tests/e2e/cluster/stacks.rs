@@ -34,6 +34,21 @@ const OF_ONE_MACHINE: [&str; 14] = [
     "grep -c 172.30.7.10",
 ];
 
+/// A service on both workers.
+const WATCHED: &str = "
+services:
+  web:
+    build: .
+    init: true
+    command: sh -c 'cp /settings /read-at-start; exec sleep 1000'
+    deploy: { mode: global, placement: { constraints: [node.role==worker] } }
+    develop:
+      watch:
+        - { action: sync, path: page, target: /page, initial_sync: true }
+        - { action: sync+restart, path: settings, target: /settings }
+        - { action: rebuild, path: Dockerfile }
+";
+
 /// Runs an example on the cluster, and compares what it prints with its `expect.txt`.
 fn keeps_its_promise(cluster: &Cluster, name: &str) {
     let copy = cluster.host().path().join("on-cluster").join(name);
@@ -89,6 +104,41 @@ fn examples_do_the_same_on_a_cluster() {
     ] {
         keeps_its_promise(&cluster, name);
     }
+}
+
+/// Files, restarts and new images reach the tasks of all nodes, and a task that is new is sent what it missed.
+#[test]
+fn changes_of_files_reach_all_nodes() {
+    let cluster = CLUSTER.get();
+    let sh = |script: &str| cluster.sh(&format!("mkdir -p watched; cd watched; {script}"));
+    sh(&format!(
+        "printf 'FROM {BUSYBOX}\\nENV BUILD=one\\n' >Dockerfile; echo old >page; echo old >settings"
+    ))
+    .ok();
+    cluster.file("watched/compose.yaml", WATCHED);
+    let watcher = sh("timeout 200 orc compose watch --cluster >../watched.log 2>&1 & echo $!").ok();
+    let ids =
+        "docker inspect -f {{.Status.ContainerStatus.ContainerID}} $(orc compose ps -q --cluster)";
+    let all_say = |script: &str, word: &str| {
+        until(&format!("`{script}` says {word} everywhere"), || {
+            let said = sh(&format!(
+                "for id in $({ids}); do docker exec $id {script}; done"
+            ));
+            (said.stdout == format!("{word}\n").repeat(2)).then_some(())
+        });
+    };
+    all_say("cat /page", "old");
+    sh("echo new >page; echo new >settings").ok();
+    all_say("cat /page", "new");
+    all_say("cat /read-at-start", "new");
+    sh("sed -i s/one/two/ Dockerfile").ok();
+    all_say("sh -c 'echo $BUILD'", "two");
+    all_say("cat /page", "new");
+    sh(&format!(
+        "kill {}; orc down --cluster --rmi local",
+        watcher.trim()
+    ))
+    .ok();
 }
 
 /// A stack by each of the two programs; both see the same of it.

@@ -116,6 +116,48 @@ fn programs_run_beside_tasks_of_all_nodes() {
     );
 }
 
+/// What can be asked of a container can be asked of one on a worker.
+#[test]
+fn containers_of_other_nodes_are_as_if_here() {
+    let cluster = CLUSTER.get();
+    let create = "orc service create -q --name afar --init --restart-delay 1s --constraint node.hostname==n5";
+    let program = "cat /word 2>/dev/null || echo nothing; exec sleep 1000";
+    cluster
+        .sh(&format!("{create} {BUSYBOX} sh -c '{program}'"))
+        .ok();
+    let containers = "docker ps -q --filter label=com.docker.swarm.service.name=afar";
+    let before = cluster.line_on("n5", containers).ok();
+    let id = before.trim();
+    let follow = "timeout 100 orc service logs -f --raw afar >afar.log 2>&1 & echo $!";
+    let follower = cluster.sh(follow).ok();
+    let mut log = "nothing\n".to_owned();
+    for program in ["docker", "orc"] {
+        let ask = |line: String| cluster.sh(&format!("{program} {line}")).ok();
+        cluster.file("afar.word", &format!("{program}\n"));
+        ask(format!("cp afar.word {id}:/word"));
+        assert_eq!(ask(format!("cp {id}:/word - | tar -xO")).trim(), program);
+        assert!(ask(format!("diff {id}")).contains("A /word"));
+        assert!(ask(format!("top {id}")).contains("sleep 1000"));
+        // It keeps its files, and its node makes no second one meanwhile.
+        ask(format!("restart {id}"));
+        log += &format!("{program}\n");
+        prints(&cluster, "cat afar.log", &log);
+        assert_eq!(ask(format!("logs {id}")), log);
+        assert_eq!(cluster.line_on("n5", containers).ok(), before);
+    }
+    // One that ends is replaced, and who follows the service hears each line once.
+    cluster.line(&format!("docker kill {id}")).ok();
+    log += "nothing\n";
+    prints(&cluster, "cat afar.log", &log);
+    runs(&cluster, "afar", "1/1");
+    assert_eq!(cluster.line("cat afar.log").ok(), log);
+    let refused = cluster.line_on("n4", &format!("docker top {id}")).refused();
+    assert!(refused.contains("No such container"), "{refused}");
+    cluster
+        .sh(&format!("orc service rm afar; kill {follower}"))
+        .ok();
+}
+
 /// A service from its beginning to its end, by each of the two programs.
 #[test]
 fn services_live() {

@@ -176,6 +176,29 @@ fn a_minority_runs_on_and_writes_nothing() {
 }
 
 #[test]
+fn five_managers_bear_the_loss_of_two() {
+    let cluster = Cluster::new("five", 5, 0);
+    let write = |name: &str| cluster.line_on("n5", &format!("kubectl create configmap {name}"));
+    write("five").ok();
+    cluster.host().orc_line("lab kill n1,n2").ok();
+    cluster.leader("n5");
+    write("three").ok();
+    cluster.host().orc_line("lab kill n3").ok();
+    let refused = write("two").refused();
+    assert!(
+        refused.contains("more than half of its 5 managers"),
+        "{refused}"
+    );
+    // Who is content with what a manager has heard is still answered.
+    let heard = format!("kubectl get --raw {MAPS}?resourceVersion=0");
+    assert!(cluster.line_on("n5", &heard).ok().contains(r#""three""#));
+    cluster.host().orc_line("lab start n1").ok();
+    cluster.leader("n1");
+    cluster.kubectl("get configmap five three").ok();
+    write("again").ok();
+}
+
+#[test]
 fn nothing_is_lost_with_the_power_of_all_machines() {
     let cluster = Cluster::new("power", 3, 1);
     cluster.run_web(4);
