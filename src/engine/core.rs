@@ -48,6 +48,8 @@ pub(crate) struct Core {
     pub containers: Registry,
     /// All sandboxes.
     pub sandboxes: Sandboxes,
+    /// Held while the first process of a sandbox is looked for, so that none has two.
+    pub pauses: tokio::sync::Mutex<()>,
     /// The cluster that this machine is a node of, as far as its network is like that.
     pub cluster: tokio::sync::Mutex<Option<ClusterNetwork>>,
     /// All networks.

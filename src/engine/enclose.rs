@@ -20,7 +20,7 @@ use crate::core::{Core, blocking};
 use crate::files::{self, Subject};
 use crate::records::{FORMAT, SandboxRecord};
 use crate::translate::{SHM_BYTES, with_defaults};
-use crate::{cluster, system, validate, wiring};
+use crate::{cluster, pause, system, validate, wiring};
 
 /// Makes a sandbox for someone.
 pub(crate) async fn create(core: &Arc<Core>, spec: SandboxSpec) -> Result<Sandbox> {
@@ -172,8 +172,9 @@ fn user(core: &Core, id: &Id) -> Option<Name> {
 pub(crate) async fn discard(core: &Arc<Core>, id: &Id) -> Result<()> {
     let shared = shared(core, id);
     let shared = blocking(move || shared.remove());
-    let (network, shared) = tokio::join!(leave_networks(core, id), shared);
-    let results = network.into_iter().chain([shared]);
+    let (network, shared, first) =
+        tokio::join!(leave_networks(core, id), shared, pause::end(core, id));
+    let results = network.into_iter().chain([shared, first]);
     Error::all(results.filter_map(Result::err))?;
     // Last: as long as it is there, the next daemon knows that something may be left.
     fs::remove_dir_all(&core.store.sandbox_dir(id))
@@ -230,10 +231,11 @@ pub(crate) struct Joined {
     pub net: Namespace,
     pub ipc: Namespace,
     pub uts: Namespace,
+    pub pid: Namespace,
 }
 
 /// The namespaces of a sandbox. `Conflict` when it went with the last run of the machine.
-pub(crate) fn joined(core: &Core, id: &Id) -> Result<Joined> {
+pub(crate) async fn joined(core: &Core, id: &Id) -> Result<Joined> {
     let record = core.sandboxes.get(id).ok_or_else(|| {
         Error::conflict("its sandbox is gone: remove the container and make it in a new one")
     })?;
@@ -245,6 +247,10 @@ pub(crate) fn joined(core: &Core, id: &Id) -> Result<Joined> {
         },
         ipc: Namespace::Path(shared.ipc()),
         uts: Namespace::Path(shared.uts()),
+        pid: match record.spec.shares_processes {
+            true => pause::namespace(core, id, &shared.scratch()).await?,
+            false => Namespace::New,
+        },
     })
 }
 

@@ -104,6 +104,7 @@ impl Engine {
             events: Events::new(options.clock.clone()),
             containers: Registry::default(),
             sandboxes: Sandboxes::default(),
+            pauses: Default::default(),
             cluster: Default::default(),
             execs: Execs::default(),
             boot: system::boot_id(),

@@ -39,6 +39,7 @@ mod logs;
 mod mounts;
 mod names;
 mod networks;
+mod pause;
 mod pipes;
 mod present;
 mod probe;

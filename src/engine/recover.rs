@@ -309,14 +309,15 @@ async fn sweep_half(core: &Arc<Core>, id: &Id) -> Result<()> {
     .await
 }
 
-/// Run directories without a container: a program may still run in one.
+/// Run directories without a container or a sandbox: a program may still run in one.
 async fn sweep_runs(core: &Arc<Core>, owned: &BTreeSet<Id>) -> Result<()> {
     let (ids, strangers) = core.store.run_containers()?;
     for path in strangers {
         remove_stranger(&path);
     }
     let mut errors = Vec::new();
-    for id in ids.iter().filter(|id| !owned.contains(id)) {
+    let is_stray = |id: &&Id| !owned.contains(id) && core.sandboxes.get(id).is_none();
+    for id in ids.iter().filter(is_stray) {
         let directory = core.store.dirs().run_container(id);
         if let Ok(Adopted::Running(monitor)) = core.runtime.adopt(&directory).await {
             let _ = monitor.signal(orc_runtime::signal::KILL);

@@ -256,19 +256,23 @@ async fn connect(
         NamespaceMode::Host => Ok(Namespace::Host),
         NamespaceMode::Container(other) => of_other(core, other, name),
     };
-    let Joined { net, ipc, uts } = match &record.sandbox {
-        Some(sandbox) => enclose::joined(core, sandbox)?,
+    let Joined { net, ipc, uts, pid } = match &record.sandbox {
+        Some(sandbox) => enclose::joined(core, sandbox).await?,
         None => Joined {
             net: network(core, cell, record).await?,
             ipc: of(&record.spec.ipc, "ipc")?,
             uts: of(&record.spec.uts, "uts")?,
+            pid: Namespace::New,
         },
     };
     Ok(Namespaces {
         net,
         ipc,
         uts,
-        pid: of(&record.spec.pid, "pid")?,
+        pid: match &record.spec.pid {
+            NamespaceMode::Private => pid,
+            named => of(named, "pid")?,
+        },
         cgroup: of(&record.spec.cgroup, "cgroup")?,
     })
 }

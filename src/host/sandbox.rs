@@ -1,6 +1,6 @@
 //! Sandboxes: a network, IPC and a host name that several containers share.
 //!
-//! A sandbox has no process. What it holds lives until it is removed or the machine starts anew, however
+//! A sandbox needs no process. What it holds lives until it is removed or the machine starts anew, however
 //! often its containers end and start again. After a start of the machine it is gone, name and all:
 //! its containers are there still, can be looked at and removed, and start no more.
 
@@ -46,6 +46,8 @@ pub struct SandboxSpec {
     pub extra_hosts: Vec<(String, String)>,
     /// Namespaced kernel parameters of its network and IPC.
     pub sysctls: BTreeMap<String, String>,
+    /// Its containers see each other's processes, unless they name another PID namespace. None of them has number 1.
+    pub shares_processes: bool,
     /// Size of the `/dev/shm` that its containers share; 64 MiB by default.
     pub shm_bytes: Option<u64>,
 }

@@ -20,7 +20,9 @@ const MAX_ITEMS: usize = 4096;
 
 /// Refuses a container that cannot be meant.
 pub(crate) fn container(spec: &ContainerSpec, state_root: &Path, parent: &str) -> Result<()> {
-    process(&spec.process)?;
+    if !(spec.init && spec.process.args.is_empty()) {
+        process(&spec.process)?;
+    }
     for (what, name) in [
         ("host name", Some(&spec.hostname)),
         ("domain name", spec.domainname.as_ref()),

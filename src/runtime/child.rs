@@ -59,6 +59,10 @@ impl Child<'_> {
         self.confine(&spec.process, &prepared)?;
         match spec.init {
             false => self.execute(&prepared.program),
+            true if spec.process.args.is_empty() => {
+                self.channel.tell(&Tidings::Executing)?;
+                init::pause(self.alone)
+            }
             true => init::with_child(self.alone, spec.stdio.terminal, || {
                 self.execute(&prepared.program)
             }),

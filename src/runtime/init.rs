@@ -37,6 +37,17 @@ pub(crate) fn with_child(
     }
 }
 
+/// Reaps what is orphaned and heeds no signal, as Kubernetes' `pause`.
+pub(crate) fn pause(alone: &Alone) -> ! {
+    linux::block_signals();
+    let _ = rustix::thread::set_name(c"pause");
+    let _ = linux::close_from(alone, FIRST_OTHER);
+    loop {
+        let _ = linux::wait_for_signal();
+        while let Ok(Some(_)) = rustix::process::wait(WaitOptions::NOHANG) {}
+    }
+}
+
 /// A process group of its own, so that what the terminal sends reaches the program once.
 fn lead(terminal: bool) -> Result<()> {
     let lead = || {

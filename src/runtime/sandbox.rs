@@ -5,6 +5,7 @@
 //! ```text
 //! directory ── a tmpfs
 //! ├── ipc, uts    namespaces, bound on files
+//! ├── scratch     for whoever keeps the sandbox
 //! └── shm         what becomes /dev/shm
 //! ```
 //!
@@ -97,6 +98,11 @@ impl Sandbox {
     /// What its containers have at `/dev/shm`.
     pub fn shared_memory(&self) -> PathBuf {
         self.0.join("shm")
+    }
+
+    /// A place in its memory that no container sees, and that goes with it.
+    pub fn scratch(&self) -> PathBuf {
+        self.0.join("scratch")
     }
 
     fn make(&self, spec: &SandboxSpec, settings: &[(PathBuf, &str)]) -> Result<()> {

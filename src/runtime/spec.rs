@@ -48,7 +48,8 @@ pub struct ContainerSpec {
     /// All devices, `/sys` and cgroups writable. The caller also chooses capabilities, seccomp
     /// and empty mask lists.
     pub privileged: bool,
-    /// Whether a small first process forwards signals and reaps.
+    /// Whether a small first process forwards signals and reaps. Without `args` it is all that runs: it keeps a PID
+    /// namespace for others until it is killed.
     pub init: bool,
     /// The kernel's preference for killing this container when memory runs out, -1000 to 1000.
     pub oom_score_adj: Option<i32>,

@@ -280,7 +280,13 @@ impl Worker {
             self.known.memory.told = true;
             return None;
         }
-        let status = phase::status(&self.known, &wish, self.shared.parts.address, now);
+        let status = phase::status(
+            &self.known,
+            &wish,
+            self.shared.parts.address,
+            self.since,
+            now,
+        );
         let old = &wish.object["status"];
         self.count(old, &status, now);
         let changed = patch::patch(old, &status);

@@ -161,6 +161,8 @@ impl Extras {
         }
         sandbox.extra_hosts.extend(self.extra_hosts.iter().cloned());
         sandbox.segments.clone_from(&self.networks);
+        // With `pid: service:app` the program of `app` has number 1, as on one machine.
+        sandbox.shares_processes &= self.beside.is_empty();
         Ok(())
     }
 }

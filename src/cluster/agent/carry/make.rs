@@ -153,14 +153,16 @@ pub(crate) async fn start(job: &Job, unit: &str, number: u32, wait: Duration) ->
     Some(Outcome::Started { attempt, result })
 }
 
-/// The container whose processes this one sees: the target of a look, or any other of a pod that shares them.
+/// The container whose processes this one sees: the target of a look, or any other of a pod that shares them
+/// without the help of its sandbox.
 fn processes<'j>(job: &'j Job, wish: &Wish, unit: &Unit) -> Option<&'j str> {
     let running = |other: &Unit| job.known.running(other).map(|one| one.id.as_str());
     if let Some(target) = unit.target.as_deref().filter(|target| !target.is_empty()) {
         let target = wish.units.iter().find(|other| other.name() == target);
         return target.and_then(running);
     }
-    let shares = wish.spec().share_process_namespace == Some(true);
+    let by_sandbox = job.known.sandbox.as_ref()?.spec.shares_processes;
+    let shares = wish.spec().share_process_namespace == Some(true) && !by_sandbox;
     let others = wish.units.iter().filter(|other| other.role != Role::Init);
     shares
         .then(|| others.into_iter().find_map(running))

@@ -46,6 +46,7 @@ pub(crate) fn sandbox(wish: &Wish, node: &str, settings: &Settings) -> Result<Sa
         },
         labels: marks::of_pod(pod),
         host_network: on_host,
+        shares_processes: spec.share_process_namespace == Some(true),
         networks: match on_host {
             true => Vec::new(),
             false => vec![EndpointSpec {

@@ -12,10 +12,10 @@ use crate::agent::life::outcome::{Outcome, outcome};
 use crate::agent::status::{conditions, containers};
 use crate::agent::unit::{Role, Wish};
 
-/// The status of a pod on the node with this address.
-pub(crate) fn status(known: &Known, wish: &Wish, node: IpAddr, now: Time) -> Value {
+/// The status of a pod on the node with this address, whose agent has known it `since` then.
+pub(crate) fn status(known: &Known, wish: &Wish, node: IpAddr, since: Time, now: Time) -> Value {
     let phase = phase(known, wish, now);
-    let started = wish.started().unwrap_or(now);
+    let started = wish.started().unwrap_or(since);
     let mut status = json!({
         "phase": phase,
         "conditions": conditions::conditions(known, wish, phase, now),

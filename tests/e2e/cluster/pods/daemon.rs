@@ -48,3 +48,46 @@ spec:
     );
     assert_eq!(stays(), before);
 }
+
+/// The first process of such a pod is none of its containers', and not the daemon's either.
+#[test]
+fn containers_that_share_processes_end_alone() {
+    let cluster = Cluster::new("pause", 1, 0);
+    let pod = "
+apiVersion: v1
+kind: Pod
+metadata: { name: two }
+spec:
+  shareProcessNamespace: true
+  terminationGracePeriodSeconds: 0
+  containers:
+  - { name: a, image: example/busybox:1, command: [sleep, '1000'] }
+  - { name: b, image: example/busybox:1, command: [httpd, -f] }
+";
+    cluster.file("two.yaml", pod);
+    cluster.kubectl("apply -f two.yaml").ok();
+    let run_after = |restarts: &str| {
+        let look = "kubectl get pod two -o 'jsonpath={..restartCount} '; \
+            kubectl exec two -c b -- ps -o comm= | sort | xargs";
+        let wanted = format!("{restarts} httpd pause ps sleep\n");
+        until(&wanted, || {
+            (cluster.sh(look).stdout == wanted).then_some(())
+        });
+    };
+    run_after("0 0");
+    cluster.sh("kill -9 $(cat /orc/run/orc.lock)").ok();
+    run_after("0 0");
+    cluster
+        .sh("kubectl exec two -c b -- sh -c 'true & kill 1 $(pidof sleep)'")
+        .ok();
+    run_after("1 0");
+    // A machine of a lab sees no processes but its own.
+    let first = "grep -lsx pause /proc/[0-9]*/comm | cut -d/ -f3";
+    cluster.sh(&format!("kill -9 $({first})")).ok();
+    run_after("2 1");
+    cluster.kubectl("delete pod two").ok();
+    let left = format!("{first}; ls /orc/run/containers");
+    until("nothing is left", || {
+        cluster.sh(&left).ok().is_empty().then_some(())
+    });
+}

@@ -204,7 +204,11 @@ spec: { type: NodePort, selector: { app: web }, ports: [{ port: 80, targetPort: 
     assert_eq!(get("n3", 30923).ok(), "pod\n");
     assert_eq!(get("n3", 30924).ok(), "n3\n");
     assert_eq!(space.field("pod/host", ".status.podIP"), address("n3"));
-    let _ = program.kill();
+    // `lab exec` passes this signal on.
+    cluster
+        .host()
+        .host(["sh", "-c", &format!("kill {}", program.id())])
+        .ok();
     let _ = program.wait();
     until("the service has the port that is free now", || {
         (get("n2", 30922).stdout == "pod\n").then_some(())
