@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::Time;
@@ -56,8 +57,12 @@ pub(crate) struct Whose<'a> {
 
 /// The task that a pod is, and the one that it was before its container last ended. `nodes` are ids by names.
 pub(crate) fn tasks(pod: &Object, whose: Whose<'_>, nodes: &BTreeMap<String, String>) -> Vec<Task> {
-    let now = task(pod, whose, nodes);
+    let mut now = task(pod, whose, nodes);
     let before = before(pod, whose, &now);
+    if let Some(before) = &before {
+        // Clients tell by this which of the two is history; pods know whole seconds only.
+        now.created = before.since.plus(Duration::from_nanos(1));
+    }
     std::iter::once(now).chain(before).collect()
 }
 

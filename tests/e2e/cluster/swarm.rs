@@ -150,6 +150,8 @@ fn containers_of_other_nodes_are_as_if_here() {
     log += "nothing\n";
     prints(&cluster, "cat afar.log", &log);
     runs(&cluster, "afar", "1/1");
+    let history = both(&cluster, "service ps afar --format {{.DesiredState}}");
+    assert_eq!(history, "Running\nShutdown\n");
     assert_eq!(cluster.line("cat afar.log").ok(), log);
     let refused = cluster.line_on("n4", &format!("docker top {id}")).refused();
     assert!(refused.contains("No such container"), "{refused}");
