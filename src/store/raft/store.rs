@@ -44,6 +44,8 @@ use crate::writer::Writer;
 const PAUSE: Duration = Duration::from_millis(15);
 /// How long a leader that lives may take to answer after there is another one.
 const LAST_WORDS: Duration = Duration::from_millis(100);
+/// One that has not answered for so long by then is not waited for.
+const SILENCE: Duration = Duration::from_millis(500);
 /// How long a leader that stops waits for the next one.
 const HANDOVER: Duration = Duration::from_secs(2);
 
@@ -489,12 +491,13 @@ impl Leader {
 
     /// Ends soon after somebody else leads than the member that is asked: one without power never answers.
     async fn replaced(&self, asked: NodeId) {
+        let silent = Instant::now() + SILENCE;
         let mut metrics = self.raft.server_metrics();
         drop(metrics.borrow_and_update());
         while metrics.changed().await.is_ok() {
             let leader = metrics.borrow_and_update().current_leader;
             if leader.is_some_and(|leader| leader != asked) {
-                return tokio::time::sleep(LAST_WORDS).await;
+                return tokio::time::sleep_until(silent.min(Instant::now() + LAST_WORDS)).await;
             }
         }
         // This member has stopped, which its own part of the question tells.
