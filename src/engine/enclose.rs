@@ -170,10 +170,10 @@ fn user(core: &Core, id: &Id) -> Option<Name> {
 
 /// Removes all that a sandbox has on this machine. Does all it can, on whatever is there.
 pub(crate) async fn discard(core: &Arc<Core>, id: &Id) -> Result<()> {
+    let first = pause::end(core, id).await;
     let shared = shared(core, id);
     let shared = blocking(move || shared.remove());
-    let (network, shared, first) =
-        tokio::join!(leave_networks(core, id), shared, pause::end(core, id));
+    let (network, shared) = tokio::join!(leave_networks(core, id), shared);
     let results = network.into_iter().chain([shared, first]);
     Error::all(results.filter_map(Result::err))?;
     // Last: as long as it is there, the next daemon knows that something may be left.

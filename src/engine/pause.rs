@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use orc_base::{Context, Id, Result, fs};
+use orc_base::{Context, Error, Id, Result, fs};
 use orc_runtime::capability::Set;
 use orc_runtime::spec::{
     self, ContainerSpec, Namespace, Namespaces, ProcessSpec, Resources, Rootfs, Stdio,
@@ -19,10 +19,15 @@ use crate::translate::SHM_BYTES;
 
 /// The user of Kubernetes' `pause`, whom no image has.
 const USER: &str = "65535:65535";
+/// Below that of every container of a pod, which would all end with it. The kubelet's.
+const OOM_SCORE: i32 = -998;
 
 /// The PID namespace of a sandbox. `scratch` is where its first process may have an empty root.
 pub(crate) async fn namespace(core: &Core, id: &Id, scratch: &Path) -> Result<Namespace> {
     let _turn = core.pauses.lock().await;
+    if core.sandboxes.get(id).is_none() {
+        return Err(Error::conflict("its sandbox is being removed"));
+    }
     let directory = core.store.dirs().run_container(id);
     fs::create_dir_all(&directory, 0o700)?;
     let monitor = match core.runtime.adopt(&directory).await? {
@@ -38,10 +43,13 @@ pub(crate) async fn namespace(core: &Core, id: &Id, scratch: &Path) -> Result<Na
 
 /// Ends it and removes what it had; fine when there never was one.
 pub(crate) async fn end(core: &Core, id: &Id) -> Result<()> {
+    let turn = core.pauses.lock().await;
     let directory = core.store.dirs().run_container(id);
     if !directory.exists() {
         return Ok(());
     }
+    // Nobody starts another: the sandbox is doomed.
+    drop(turn);
     if let Adopted::Running(monitor) = core.runtime.adopt(&directory).await? {
         // It may have ended in this moment.
         let _ = monitor.signal(signal::KILL);
@@ -91,7 +99,7 @@ fn prepare(core: &Core, id: &Id, scratch: &Path) -> Result<ContainerSpec> {
         readonly_paths: spec::default_readonly_paths(),
         privileged: false,
         init: true,
-        oom_score_adj: None,
+        oom_score_adj: Some(OOM_SCORE),
         shm_bytes: SHM_BYTES,
         stdio: Stdio::default(),
         log: None,

@@ -42,7 +42,9 @@ async fn follow(engine: &Engine, objects: &Arc<dyn Objects>, place: &Place) -> R
                 next = &mut next => break next?,
                 () = tokio::time::sleep(TAKEN), if !told.is_empty() => {
                     let refusals = engine.set_cluster_network(Some(network.clone())).await?;
-                    told.retain(|old| refusals.iter().any(|new| new.to_string() == *old));
+                    if refusals.is_empty() {
+                        told.clear();
+                    }
                 }
             }
         };

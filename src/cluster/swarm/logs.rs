@@ -15,7 +15,7 @@ use orc_host::stream::{Bytes, LogLine, LogOptions, Output, Stream};
 use orc_host::swarm::{LogsOf, TaskLine};
 use orc_kube::kinds::POD;
 use orc_kube::server::streams::node::{self, ContainerTarget, NodeStreams};
-use orc_kube::{Object, Objects, Scope, Watch, WatchEvent, WatchOptions};
+use orc_kube::{Object, Objects, Scope, Target, Watch, WatchEvent, WatchOptions};
 use serde_json::Value;
 
 use crate::swarm::find::find;
@@ -24,7 +24,7 @@ use crate::swarm::tasks::Pods;
 
 /// A line that is longer comes in pieces, as Docker cuts them.
 const LONGEST: usize = 16 << 10;
-/// The pause before tasks are looked for again after that failed.
+/// The pause before tasks or a log are asked for again after that failed.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Reads logs of tasks.
@@ -115,21 +115,21 @@ impl Reader {
             timestamps: true,
             ..node::LogOptions::default()
         };
-        let (streams, until) = (self.streams.clone(), options.until);
-        let opened = stream::once(async move { streams.logs(&target, &wanted).await });
+        let until = options.until;
+        let log = Resumed {
+            reader: self.clone(),
+            target,
+            wanted,
+            lines: None,
+            is_broken: false,
+        };
         let mark = move |line: LogLine| TaskLine {
             task: task.clone(),
             node: source.node.clone(),
             service: source.of.service.clone(),
             line,
         };
-        let lines = opened.flat_map(|log| match log {
-            Ok(log) => lines(log),
-            // It has not written anything yet.
-            Err(error) if error.kind() == Kind::NotFound => stream::empty().boxed(),
-            Err(error) => stream::iter([complaint(&error)]).boxed(),
-        });
-        lines
+        stream::unfold(log, Resumed::next)
             .take_while(move |line| {
                 let wanted = until.is_none_or(|until| line.time <= until);
                 std::future::ready(wanted)
@@ -160,6 +160,64 @@ impl Reader {
             seen,
         };
         stream::unfold(news, News::next).boxed()
+    }
+}
+
+/// The log of a container. One that is followed and breaks says so once, and goes on when its node answers again.
+struct Resumed {
+    reader: Reader,
+    target: ContainerTarget,
+    /// What is still to be told.
+    wanted: node::LogOptions,
+    lines: Option<Stream<LogLine>>,
+    is_broken: bool,
+}
+
+impl Resumed {
+    async fn next(mut self) -> Option<(LogLine, Self)> {
+        loop {
+            if self.is_broken && !self.may_resume().await {
+                return None;
+            }
+            match self.line().await {
+                Ok(line) => {
+                    let line = line?;
+                    self.wanted.since = Some(line.time.plus(Duration::from_nanos(1)));
+                    (self.wanted.tail, self.is_broken) = (None, false);
+                    return Some((line, self));
+                }
+                // It has not written anything yet.
+                Err(error) if error.kind() == Kind::NotFound => return None,
+                Err(_) if self.is_broken => {}
+                Err(error) => {
+                    self.is_broken = true;
+                    return Some((complaint(&error), self));
+                }
+            }
+        }
+    }
+
+    /// After an error the log is opened anew.
+    async fn line(&mut self) -> Result<Option<LogLine>> {
+        let mut open = match self.lines.take() {
+            Some(open) => open,
+            None => lines(self.reader.streams.logs(&self.target, &self.wanted).await?),
+        };
+        let line = open.next().await.transpose()?;
+        self.lines = Some(open);
+        Ok(line)
+    }
+
+    /// Waits a little; whether the pod may still be there.
+    async fn may_resume(&mut self) -> bool {
+        if !self.wanted.follow {
+            return false;
+        }
+        tokio::time::sleep(PAUSE).await;
+        let pod = &self.target.pod;
+        let target = Target::new(&POD, pod.namespace(), pod.name());
+        let found = self.reader.objects.get(&target, "0").await;
+        found.is_ok_and(|found| found.uid() == pod.uid())
     }
 }
 
@@ -235,7 +293,7 @@ fn complaint(error: &orc_base::Error) -> LogLine {
 }
 
 /// Cuts a log into its lines.
-fn lines(log: node::Log) -> stream::BoxStream<'static, LogLine> {
+fn lines(log: node::Log) -> Stream<LogLine> {
     let state = (Some(log), Vec::new());
     stream::unfold(state, |(mut log, mut rest)| async move {
         loop {
@@ -243,17 +301,14 @@ fn lines(log: node::Log) -> stream::BoxStream<'static, LogLine> {
             let end = end.or((rest.len() > LONGEST).then_some(LONGEST));
             if let Some(end) = end {
                 let after = rest.split_off(end);
-                return Some((line(rest), (log, after)));
+                return Some((Ok(line(rest)), (log, after)));
             }
             let Some(open) = &mut log else {
-                return (!rest.is_empty()).then(|| (line(rest), (None, Vec::new())));
+                return (!rest.is_empty()).then(|| (Ok(line(rest)), (None, Vec::new())));
             };
             match open.next().await {
                 Some(Ok(bytes)) => rest.extend_from_slice(&bytes),
-                Some(Err(error)) => {
-                    rest.extend_from_slice(&complaint(&error).bytes);
-                    log = None;
-                }
+                Some(Err(error)) => return Some((Err(error), (None, Vec::new()))),
                 None => log = None,
             }
         }

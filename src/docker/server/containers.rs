@@ -260,7 +260,7 @@ pub(crate) async fn wait(call: Call) -> Result<Reply> {
     let (extended, host) = (call.extended(), call.host);
     let mut exit: BoxFuture<'static, Result<Exit>> =
         Box::pin(async move { host.wait_container(&found.id, until).await });
-    // Polled once, the host has registered it.
+    // Polled once, this machine has registered it; another node has a moment later.
     match poll_fn(|context| Poll::Ready(exit.as_mut().poll(context))).await {
         Poll::Ready(exit) => reply::ok(&waited(exit?, extended)),
         Poll::Pending => {

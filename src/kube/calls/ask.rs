@@ -17,6 +17,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::calls::{
     COMPLAINTS, Container, END, INPUT, OUTPUT, PROTOCOL, Question, SIZE, Streams, ended, frame,
+    keep_alive,
 };
 use crate::frame::{self, Frame};
 use crate::object::Object;
@@ -82,6 +83,7 @@ impl Calls {
             let connect = async {
                 let stream = TcpStream::connect(address).await?;
                 stream.set_nodelay(true)?;
+                keep_alive(&stream)?;
                 self.tls.connect(name, stream).await.map_err(explain)
             };
             let connected = tokio::time::timeout(CONNECT, connect).await;

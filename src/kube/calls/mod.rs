@@ -16,11 +16,15 @@ mod serve;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use orc_base::{Error, Result};
+use rustix::net::sockopt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
 
 use crate::frame::Frame;
 use crate::server::streams::node::{Log, LogOptions, Terminal};
@@ -97,6 +101,15 @@ impl Streams {
             tty: terminal.tty,
         }
     }
+}
+
+/// Lets a call that is silent fail within a minute when the other side is gone (tcp(7)).
+fn keep_alive(stream: &TcpStream) -> Result<()> {
+    const EVERY: Duration = Duration::from_secs(10);
+    sockopt::set_socket_keepalive(stream, true)?;
+    sockopt::set_tcp_keepidle(stream, EVERY)?;
+    sockopt::set_tcp_keepintvl(stream, EVERY)?;
+    Ok(sockopt::set_tcp_keepcnt(stream, 4)?)
 }
 
 fn frame(number: u64, bytes: impl Into<Bytes>) -> Frame {

@@ -1,6 +1,7 @@
 //! The side that answers.
 
 use std::future::Future;
+use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +10,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use orc_base::{Context as _, Error, Result};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::UnixStream;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, Interest};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc;
 
 use crate::calls::{
-    COMPLAINTS, Container, INPUT, Images, OUTPUT, Question, SIZE, Streams, end, frame,
+    COMPLAINTS, Container, INPUT, Images, OUTPUT, Question, SIZE, Streams, end, frame, keep_alive,
 };
 use crate::frame::{self, Frame};
 use crate::object::Object;
@@ -61,8 +62,13 @@ impl Answer for Serve {
         if let Err(error) = allow(&identity, &question) {
             return finish(&mut stream, Err(error)).await;
         }
+        // Nobody reads a connection whose input has ended: that it breaks shows on a second descriptor.
+        let second = stream.get_ref().0.as_fd().try_clone_to_owned()?;
+        let second = TcpStream::from_std(second.into())?;
+        keep_alive(&second)?;
         tokio::select! {
             ended = self.carry_out(question, stream) => ended,
+            _ = second.ready(Interest::ERROR) => Ok(()),
             () = stop.wait() => Ok(()),
         }
     }

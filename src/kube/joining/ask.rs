@@ -125,7 +125,7 @@ pub(super) async fn ask<T: for<'de> Deserialize<'de>>(
     let connect = async {
         let stream = TcpStream::connect(to).await?;
         let connector = TlsConnector::from(Arc::new(tls));
-        connector.connect(name, stream).await.map_err(door_of_none)
+        connector.connect(name, stream).await.map_err(explain)
     };
     let connected = tokio::time::timeout(CONNECT, connect).await;
     let mut stream = connected
@@ -144,17 +144,4 @@ pub(super) async fn ask<T: for<'de> Deserialize<'de>>(
     let answer =
         answer.map_err(|_| Error::timeout(format!("no word in {} s", ANSWER.as_secs())))??;
     read(&answer)
-}
-
-/// A worker listens as well, and does not speak this.
-fn door_of_none(error: std::io::Error) -> Error {
-    let tls = error.get_ref().and_then(|inner| inner.downcast_ref());
-    match tls {
-        Some(rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol)) => {
-            Error::unavailable(
-                "it is no manager, or its orc is much older or newer: `orc node ls` on a manager lists them",
-            )
-        }
-        _ => explain(error),
-    }
 }

@@ -162,6 +162,12 @@ fn refused(alert: AlertDescription) -> Error {
         AlertDescription::ProtocolVersion => {
             "the two sides have no version of TLS in common: members of a cluster speak TLS 1.3 only"
         }
+        AlertDescription::NoApplicationProtocol => {
+            // A worker listens as well: whoever hears this asks the next one.
+            return Error::unavailable(
+                "it is no manager, or its orc is much older or newer: `orc node ls` on a manager lists them",
+            );
+        }
         other => return Error::denied(format!("the other side ended the connection: {other:?}")),
     };
     Error::denied(why)

@@ -71,7 +71,11 @@ impl Stage for OnCluster<'_> {
         let whose = (self.session.membership().await?, self.project.name.clone());
         let looks = stream::repeat(whose).then(|(membership, project)| async move {
             tokio::time::sleep(BETWEEN_LOOKS).await;
-            replicas(membership, project).await
+            match replicas(membership.clone(), project).await {
+                Ok(all) => Ok(all),
+                // The cluster may be choosing a leader: only the end of this machine's daemon is the end.
+                Err(_) => membership.state().await.map(|_| Vec::new()),
+            }
         });
         Ok(looks
             .map_ok(|all| stream::iter(all).map(Ok))

@@ -179,24 +179,31 @@ impl<S: Stage> Runner<S> {
     }
 
     async fn sync(&mut self, sync: &Sync) -> Result<()> {
-        let containers = self.of_service(&sync.service).await?;
+        let sent = self.sent.entry(sync.service.clone()).or_default();
+        sent.service.clone_from(&sync.service);
+        sent.then(sync);
+        let containers = self.of_service(&sync.service).await;
+        let containers = containers.inspect_err(|_| self.known.clear())?;
         if containers.is_empty() {
             say(&format!("{} has no container yet", sync.service));
         }
         for container in containers {
             self.deliver(&container, sync).await;
         }
-        let sent = self.sent.entry(sync.service.clone()).or_default();
-        sent.service.clone_from(&sync.service);
-        sent.then(sync);
         Ok(())
     }
 
-    async fn deliver(&self, container: &Replica, sync: &Sync) {
+    async fn deliver(&mut self, container: &Replica, sync: &Sync) {
         match send(&*self.host, &container.id, sync).await {
             // Another one will come.
             Err(error) if error.kind() == Kind::NotFound => {}
-            Err(error) => say(&format!("sync of {} failed: {error}", container.name)),
+            Err(error) => {
+                say(&format!("sync of {} failed: {error}", container.name));
+                if matches!(error.kind(), Kind::Unavailable | Kind::Timeout) {
+                    // It is sent what it missed when it is heard of next.
+                    self.known.remove(&container.id);
+                }
+            }
             Ok(()) => {}
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::e2e::cluster::promises::output;
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{BUSYBOX, Cluster};
 use crate::support::lab::until;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -249,4 +249,25 @@ fn a_killed_daemon_is_back_and_its_tasks_have_not_noticed() {
     assert_eq!(after, before);
     cluster.wait_for_node("n1", "n1", "{{.Status}}", "Ready");
     assert!(cluster.pods("n1").iter().all(|pod| pod[4] == "0"));
+}
+
+#[test]
+fn a_followed_log_outlives_the_daemon_of_its_node() {
+    let cluster = Cluster::new("log", 1, 1);
+    let count = "for number in $(seq 2000); do echo $number; sleep 0.1; done";
+    let create = "orc service create -d -q --init --name count --constraint node.role==worker";
+    cluster
+        .sh(&format!("{create} {BUSYBOX} sh -c '{count}'"))
+        .ok();
+    let mut follower = cluster.spawn_on("n1", "exec timeout 60 orc service logs -f --raw count");
+    let lines = BufReader::new(follower.stdout.take().expect("a pipe")).lines();
+    let mut numbers = lines.map(|line| line.expect("text").parse::<u32>().expect("a number"));
+    assert_eq!(numbers.next(), Some(1));
+    cluster
+        .on("n2", ["sh", "-c", "kill -9 $(cat /orc/run/orc.lock)"])
+        .ok();
+    assert_eq!(Vec::from_iter(numbers.take(49)), Vec::from_iter(2..=50));
+    let said = follower.wait_with_output().expect("its end").stderr;
+    let said = String::from_utf8_lossy(&said);
+    assert_eq!(said.matches("this log is incomplete").count(), 1, "{said}");
 }
