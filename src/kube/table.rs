@@ -19,7 +19,7 @@ pub(crate) enum Include {
 }
 
 /// A table without its rows. `metadata` is the list's, as in the answer to a plain list.
-pub(crate) fn head(kind: &ObjectKind, metadata: Value) -> Value {
+pub(crate) fn head(kind: &ObjectKind, metadata: &Value) -> Value {
     let columns: Vec<Value> = kind.columns.iter().map(definition).collect();
     json!({
         "kind": "Table",
@@ -66,7 +66,7 @@ mod tests {
         let first = &objects[0];
         let kind = kinds::by_kind(first.api_version(), first.kind()).unwrap();
         let now = "2026-11-21T12:00:00Z".parse().unwrap();
-        let table = head(kind, json!({}));
+        let table = head(kind, &json!({}));
         let mut lines = Vec::new();
         let heads = table["columnDefinitions"].as_array().unwrap().iter();
         lines.push(

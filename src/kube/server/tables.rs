@@ -15,13 +15,13 @@ pub(super) fn of_one(
     object: &Object,
 ) -> Value {
     let about = json!({ "resourceVersion": object.resource_version() });
-    let mut table = head(kind, version, about);
+    let mut table = head(kind, version, &about);
     table["rows"] = json!([row(call, kind, object)]);
     table
 }
 
 /// The table of a list, without its rows.
-pub(super) fn head(kind: &'static ObjectKind, version: &str, about: Value) -> Value {
+pub(super) fn head(kind: &'static ObjectKind, version: &str, about: &Value) -> Value {
     let mut table = table::head(kind, about);
     table["apiVersion"] = format!("meta.k8s.io/{version}").into();
     table

@@ -85,7 +85,7 @@ impl Request<'_> {
     async fn get(&self, target: Target) -> Result<Reply> {
         let version = self.call.query.text("resourceVersion");
         let object = self.service.objects().get(&target, version).await?;
-        Ok(self.one(200, object))
+        Ok(self.one(200, &object))
     }
 
     async fn list(&self) -> Result<Reply> {
@@ -106,7 +106,7 @@ impl Request<'_> {
             .objects()
             .create(&scope, object, &options)
             .await?;
-        Ok(self.written(written))
+        Ok(self.written(&written))
     }
 
     async fn update(&self, target: Target, body: &Bytes) -> Result<Reply> {
@@ -131,7 +131,7 @@ impl Request<'_> {
             .objects()
             .update(&target, object, &options)
             .await?;
-        Ok(self.written(written))
+        Ok(self.written(&written))
     }
 
     async fn patch(&self, target: Target, body: &Bytes) -> Result<Reply> {
@@ -154,7 +154,7 @@ impl Request<'_> {
             .objects()
             .patch(&target, &patch, &options)
             .await?;
-        Ok(self.written(written))
+        Ok(self.written(&written))
     }
 
     async fn delete(&self, body: &Bytes) -> Result<Reply> {
@@ -168,7 +168,7 @@ impl Request<'_> {
             Deleted::Gone(object) => {
                 reply::json(200, &success(self.kind, object.name(), object.uid()))
             }
-            Deleted::Marked(object) => self.one(200, object),
+            Deleted::Marked(object) => self.one(200, &object),
         })
     }
 
@@ -270,13 +270,13 @@ impl Request<'_> {
         }
     }
 
-    fn written(&self, written: Written) -> Reply {
+    fn written(&self, written: &Written) -> Reply {
         let code = if written.created { 201 } else { 200 };
-        reply::warned(self.one(code, written.object), &written.warnings)
+        reply::warned(self.one(code, &written.object), &written.warnings)
     }
 
-    fn one(&self, code: u16, object: Object) -> Reply {
-        let text = text(self.call, self.kind, &object);
+    fn one(&self, code: u16, object: &Object) -> Reply {
+        let text = text(self.call, self.kind, object);
         reply::bytes(code, "application/json", text.into())
     }
 
@@ -291,7 +291,7 @@ impl Request<'_> {
         let items = list.items.into_iter();
         let (api_version, kind) = match self.call.form {
             Form::Table { version } => {
-                let head = tables::head(self.kind, version, about);
+                let head = tables::head(self.kind, version, &about);
                 let row = |object| {
                     tables::row(self.call, self.kind, &object)
                         .to_string()
