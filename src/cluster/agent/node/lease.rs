@@ -12,15 +12,20 @@ use crate::control::node::{LEASES, MISSED};
 
 /// Renews the lease for good. A renewal that takes longer than its period is given up for the next one.
 pub(crate) async fn renew(shared: Arc<Shared>) {
+    let mut heartbeat = shared.parts.heartbeat.clone();
     loop {
-        let period = *shared.parts.heartbeat.borrow();
+        let period = *heartbeat.borrow_and_update();
         let next = Instant::now() + period;
         match tokio::time::timeout(period, renew_once(&shared)).await {
             Ok(Ok(())) => {}
             Ok(Err(status)) => tracing::debug!(why = status.message(), "lease not renewed"),
             Err(_) => tracing::debug!("lease not renewed: no answer"),
         }
-        tokio::time::sleep_until(next).await;
+        tokio::select! {
+            () = tokio::time::sleep_until(next) => {}
+            // A node that has just begun hears only now how soon it is missed.
+            true = async { heartbeat.wait_for(|now| *now != period).await.is_ok() } => {}
+        }
     }
 }
 

@@ -60,6 +60,8 @@ pub(super) struct Bench {
     pub(super) host: FakeHost,
     pub(super) objects: Arc<LocalObjects>,
     pub(super) clock: Arc<dyn Clock>,
+    /// How often the node is to say that it lives.
+    pub(super) heartbeat: watch::Sender<Duration>,
     work: Option<(Arc<Agent>, JoinHandle<()>)>,
 }
 
@@ -100,6 +102,7 @@ impl Bench {
             host,
             objects: Arc::new(objects),
             clock,
+            heartbeat: watch::Sender::new(Duration::from_secs(2)),
             work: None,
         };
         for name in ["default", "kube-node-lease"] {
@@ -123,7 +126,7 @@ impl Bench {
             host: Arc::new(self.host.clone()),
             clock: self.clock.clone(),
             peers: Arc::new(Neighbours),
-            heartbeat: watch::Sender::new(Duration::from_secs(2)).subscribe(),
+            heartbeat: self.heartbeat.subscribe(),
             settings: Settings::default(),
         });
         let own = agent.clone();

@@ -1,5 +1,7 @@
 //! Lives of pods from their binding to their end.
 
+use std::time::Duration;
+
 use orc_base::Time;
 use orc_host::image::ImageConfig;
 use orc_kube::Object;
@@ -417,4 +419,19 @@ async fn a_node_says_how_it_is() {
             lease.is_some_and(|lease| renewed(lease) > before)
         })
         .await;
+}
+
+/// Else it would be missed before its next word.
+#[tokio::test(start_paused = true)]
+async fn a_quicker_heartbeat_counts_at_once() {
+    let bench = Bench::new().await;
+    let lasts = |seconds: u64| {
+        bench.see(&LEASE, "kube-node-lease", NODE_NAME, move |lease| {
+            lease.is_some_and(|lease| lease.as_map()["spec"]["leaseDurationSeconds"] == seconds)
+        })
+    };
+    lasts(8).await;
+    let quicker = Duration::from_millis(500);
+    bench.heartbeat.send_replace(quicker);
+    tokio::time::timeout(quicker, lasts(2)).await.unwrap();
 }
