@@ -182,7 +182,9 @@ impl Resumed {
             match self.line().await {
                 Ok(line) => {
                     let line = line?;
-                    self.wanted.since = Some(line.time.plus(Duration::from_nanos(1)));
+                    // The later pieces of a long line have no time.
+                    let after = line.time.plus(Duration::from_nanos(1));
+                    self.wanted.since = self.wanted.since.max(Some(after));
                     (self.wanted.tail, self.is_broken) = (None, false);
                     return Some((line, self));
                 }
