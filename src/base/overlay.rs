@@ -6,17 +6,19 @@
 //! off (Documentation/filesystems/overlayfs.rst: `index`, `metacopy`, `redirect_dir`).
 //!
 //! Layers are given one a call, `lowerdir+`, since Linux 6.7. Older kernels take them in one value of
-//! 255 bytes, in which they are named by the numbers of their descriptors.
+//! 255 bytes, in which they are named by the numbers of their descriptors. Longer lists go through
+//! mount(2), which accepts a page of options.
 
+use std::ffi::CString;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsconfig_set_flag,
-    fsconfig_set_string, fsmount, fsopen,
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MountPropagationFlags, OpenTreeFlags,
+    UnmountFlags, fsconfig_create, fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen,
 };
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
@@ -24,6 +26,10 @@ use crate::{Context, Error, Result};
 
 /// The longest value that fsconfig(2) takes.
 const MAX_VALUE: usize = 255;
+/// The longest option string of mount(2), which silently truncates at the page size.
+const MAX_OPTIONS: usize = 4095;
+/// Features that would leave references to lower layers in the upper directory.
+const DISABLED: [&str; 3] = ["index", "metacopy", "redirect_dir"];
 /// What overlayfs takes for itself in a path.
 const SPECIAL: &[char] = &[',', ':', '\\'];
 
@@ -122,25 +128,79 @@ impl Layers {
         Ok(self.finish(&overlay, Layer::name)?)
     }
 
-    fn at_once(&self) -> Result<OwnedFd> {
-        let names: Vec<_> = self
+    /// The value of `lowerdir`, relative to the directory of descriptors.
+    fn lowerdir(&self) -> String {
+        let numbers = self
             .lowers
             .iter()
-            .map(|lower| lower.fd.as_raw_fd().to_string())
-            .collect();
-        let names = names.join(":");
+            .map(|lower| lower.fd.as_raw_fd().to_string());
+        numbers.collect::<Vec<_>>().join(":")
+    }
+
+    fn at_once(self) -> Result<OwnedFd> {
+        let names = self.lowerdir();
         if names.len() > MAX_VALUE {
-            return Err(Error::unsupported(format!(
-                "{} layers cannot be stacked by this kernel: use Linux 6.7 or newer, or an image with fewer layers",
-                self.lowers.len()
-            )));
+            return self.legacy_mount();
         }
-        among_descriptors(|| {
+        in_thread(UnshareFlags::FS, || {
+            enter_descriptors()?;
             let overlay = context()?;
             fsconfig_set_string(&overlay, "lowerdir", names)
                 .context(|| format!("stack {} layers at once", self.lowers.len()))?;
             self.finish(&overlay, Layer::number)
         })
+    }
+
+    /// mount(2) needs a mount point, so it runs in a temporary mount namespace, and a detached clone of
+    /// the mount is returned. Copying the namespace makes this the slowest method.
+    fn legacy_mount(mut self) -> Result<OwnedFd> {
+        let count = self.lowers.len();
+        in_thread(UnshareFlags::FS | UnshareFlags::NEWNS, move || {
+            let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
+            rustix::mount::mount_change("/", private)?;
+            // overlayfs rejects directories that were opened in another mount namespace.
+            for layer in self
+                .lowers
+                .iter_mut()
+                .chain(self.changes.iter_mut().flatten())
+            {
+                *layer = open(&layer.path)?;
+            }
+            let target = std::path::absolute(&self.lowers[0].path)?;
+            let mut flags = MountFlags::empty();
+            for (attribute, flag) in [
+                (MountAttrFlags::MOUNT_ATTR_RDONLY, MountFlags::RDONLY),
+                (MountAttrFlags::MOUNT_ATTR_NOSUID, MountFlags::NOSUID),
+                (MountAttrFlags::MOUNT_ATTR_NODEV, MountFlags::NODEV),
+                (MountAttrFlags::MOUNT_ATTR_NOEXEC, MountFlags::NOEXEC),
+            ] {
+                flags.set(flag, self.attributes.contains(attribute));
+            }
+            enter_descriptors()?;
+            rustix::mount::mount("overlay", &target, "overlay", flags, &*self.options()?)?;
+            let clone = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+            let mount = rustix::mount::open_tree(CWD, &target, clone)?;
+            // The namespace outlives the join of its thread, and would keep the upper directory busy.
+            rustix::mount::unmount(&target, UnmountFlags::DETACH)?;
+            Ok(mount)
+        })
+        .context(|| format!("stack {count} layers"))
+    }
+
+    /// The option string for mount(2).
+    fn options(&self) -> Result<CString> {
+        let mut options = format!("lowerdir={}", self.lowerdir());
+        if let Some(changes) = &self.changes {
+            let [upper, work] = changes.each_ref().map(|layer| layer.fd.as_raw_fd());
+            options += &format!(",upperdir={upper},workdir={work},volatile");
+        }
+        options.extend(DISABLED.map(|key| format!(",{key}=off")));
+        if options.len() > MAX_OPTIONS {
+            return Err(Error::unsupported(
+                "too many for this kernel: use Linux 6.7 or newer, or an image with fewer layers",
+            ));
+        }
+        Ok(CString::new(options).map_err(std::io::Error::from)?)
     }
 
     fn finish(&self, overlay: &OwnedFd, name: fn(&Layer) -> PathBuf) -> Result<OwnedFd> {
@@ -151,7 +211,7 @@ impl Layers {
             }
             fsconfig_set_flag(overlay, "volatile").context(|| "set volatile")?;
         }
-        for key in ["index", "metacopy", "redirect_dir"] {
+        for key in DISABLED {
             fsconfig_set_string(overlay, key, "off").context(|| format!("set {key}=off"))?;
         }
         let what = || format!("stack {} layers", self.lowers.len());
@@ -176,14 +236,17 @@ fn options_are_checked() -> Result<bool> {
     Ok(*CHECKED.get_or_init(|| refused))
 }
 
-/// Runs `work` in a thread whose working directory is that of its open descriptors, so that their
-/// numbers are paths.
-fn among_descriptors<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+/// Changes the working directory so that descriptor numbers are valid relative paths.
+fn enter_descriptors() -> Result<()> {
+    rustix::process::chdir("/proc/thread-self/fd").context(|| "enter /proc/thread-self/fd")
+}
+
+/// Runs `work` in a thread with its own working directory (`FS`) or mount namespace (`NEWNS`).
+fn in_thread<T: Send>(own: UnshareFlags, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let enter = || -> Result<T> {
-        // SAFETY: a root and a working directory of the thread's own change no descriptor.
-        unsafe { unshare_unsafe(UnshareFlags::FS) }
-            .context(|| "make a working directory of its own")?;
-        rustix::process::chdir("/proc/thread-self/fd").context(|| "enter the descriptors")?;
+        // SAFETY: without `FILES` the descriptor table stays shared, so every descriptor stays valid.
+        unsafe { unshare_unsafe(own - UnshareFlags::FILES) }
+            .context(|| "unshare the mounting thread")?;
         work()
     };
     std::thread::scope(|scope| {
@@ -226,18 +289,17 @@ mod tests {
         }
     }
 
-    /// Both ways, one after the other on the same directories; the second is that of old kernels.
     #[test]
-    fn both_ways_stack_the_same() {
+    fn all_methods_stack_the_same() {
         let dir = tempfile::tempdir().unwrap();
         let lowers = made(dir.path(), &["top", "with,comma", "bottom"]);
-        for way in [Layers::at_once, |layers: &Layers| {
+        for way in [Layers::at_once, Layers::legacy_mount, |layers: Layers| {
             layers.one_by_one().or_else(|failed| match failed {
                 Failed::Unknown => layers.at_once(),
                 Failed::Layers(error) => Err(error),
             })
         }] {
-            let view = Root::from_fd(way(&layers(&lowers, None)).unwrap());
+            let view = Root::from_fd(way(layers(&lowers, None)).unwrap());
             assert_eq!(read(&view, "which").unwrap(), "top");
             assert_eq!(read(&view, "with,comma").unwrap(), "with,comma");
             assert_eq!(read(&view, "bottom").unwrap(), "bottom");
@@ -250,7 +312,7 @@ mod tests {
                 std::fs::create_dir(path).unwrap();
             }
             let changes = Some([upper.as_path(), work.as_path()]);
-            let root = Root::from_fd(way(&layers(&lowers, changes)).unwrap());
+            let root = Root::from_fd(way(layers(&lowers, changes)).unwrap());
             root.create_dir_all("new", 0o755).unwrap();
             assert!(upper.join("new").is_dir());
             assert!(work.join("work/incompat/volatile").exists());
@@ -258,17 +320,19 @@ mod tests {
     }
 
     #[test]
-    fn old_kernels_take_what_fits_into_one_value() {
+    fn old_kernels_stack_as_many_layers_as_overlayfs_allows() {
         let dir = tempfile::tempdir().unwrap();
-        let names: Vec<String> = (0..40).map(|number| format!("layer-{number}")).collect();
+        let names: Vec<String> = (0..500).map(|number| format!("layer-{number}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let lowers = made(dir.path(), &names);
-        let view = Root::from_fd(layers(&lowers, None).at_once().unwrap());
-        assert_eq!(read(&view, "layer-39").unwrap(), "layer-39");
-
-        let many: Vec<PathBuf> = lowers.iter().cycle().take(200).cloned().collect();
-        let error = layers(&many, None).at_once().unwrap_err();
-        assert_eq!(error.kind(), Kind::Unsupported);
+        for count in [40, 127, 500] {
+            let view = Root::from_fd(layers(&lowers[..count], None).at_once().unwrap());
+            assert_eq!(read(&view, "which").unwrap(), "layer-0");
+            assert_eq!(read(&view, names[count - 1]).unwrap(), names[count - 1]);
+            let flags = rustix::fs::fstatvfs(&view).unwrap().f_flag;
+            assert!(flags.contains(rustix::fs::StatVfsMountFlags::NODEV));
+            assert!(!lowers[0].join("layer-1").exists(), "the mount is attached");
+        }
     }
 
     #[test]
