@@ -17,6 +17,7 @@ mod examples;
 mod flags;
 mod foreground;
 mod hostile;
+mod kernel;
 mod lab;
 mod mounts;
 mod network;

@@ -203,7 +203,7 @@ pub enum Mount {
         target: String,
         /// Its size; half the memory when absent.
         size_bytes: Option<u64>,
-        /// Permissions of its root; 1777 when absent.
+        /// Permissions of its root; by default those of the image's directory, else 1777.
         mode: Option<u32>,
         /// Further options of tmpfs(5) and mount(8): `noexec`, `ro`, `uid=1000`.
         options: Vec<String>,

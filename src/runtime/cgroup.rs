@@ -8,7 +8,7 @@
 //! Our own, because `cgroups-rs` knows no `CLONE_INTO_CGROUP`, treats a hybrid machine as the second
 //! version alone, and brings D-Bus with it.
 
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ pub(crate) mod devices;
 mod files;
 mod layout;
 mod limits;
+mod nested;
 mod stats;
 
 pub use crate::cgroup::layout::Layout;
@@ -39,7 +40,7 @@ const LIMITING: [&str; 5] = ["cpu", "cpuset", "io", "memory", "pids"];
 const REMOVE_TRIES: u32 = 400;
 const REMOVE_PAUSE: Duration = Duration::from_millis(10);
 /// The deepest tree of groups that a container made below its own and that is removed with it.
-const MAX_DEPTH: usize = 16;
+const MAX_DEPTH: usize = 64;
 
 /// One container's group.
 #[derive(Debug, Clone)]
@@ -77,6 +78,17 @@ impl Cgroup {
         let fd = rustix::fs::open(&path, flags, Mode::empty());
         fd.map(Some)
             .context(|| format!("open control group {}", path.display()))
+    }
+
+    /// The v2 cgroup for an additional process of the container whose init process is the pidfd `init`.
+    pub(crate) fn for_exec(&self, init: BorrowedFd<'_>) -> Result<Self> {
+        let mut group = self.clone();
+        if let Some(tree) = self.layout.unified() {
+            group
+                .path
+                .extend(nested::leaf(&tree.mount, &self.path, init)?);
+        }
+        Ok(group)
     }
 
     /// Makes the group in all other trees and writes the limits everywhere. Returns
@@ -477,7 +489,8 @@ fn collect_processes(path: &Path, depth: usize, pids: &mut Vec<i32>) -> Result<(
     }
     for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            collect_processes(&entry.path(), depth - 1, pids)?;
+            // A nested cgroup may be removed meanwhile, or be threaded: then its parent lists the processes.
+            let _ = collect_processes(&entry.path(), depth - 1, pids);
         }
     }
     Ok(())

@@ -154,7 +154,7 @@ impl Start<'_> {
     fn exec(&self, spec: &ExecSpec, container: BorrowedFd<'_>, children: OwnedFd) -> Result<Watch> {
         let cgroup = Cgroup::new(&self.common.layout, &spec.cgroup)?;
         let (program, mut sides) = stdio::open(spec.terminal, spec.stdin, true)?;
-        let unified = cgroup.open_unified()?;
+        let unified = cgroup.for_exec(container)?.open_unified()?;
         namespaces::join_container_for_children(container)?;
         let birth = Birth {
             alone: self.alone,

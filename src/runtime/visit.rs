@@ -52,10 +52,12 @@ pub fn start(
             .join()
             .map_err(|_| Error::internal("a thread that visits a container panicked"))?
     })?;
-    cgroup.take(child.id()).inspect_err(|_| {
-        let _ = child.kill();
-        let _ = child.wait();
-    })?;
+    let leaf = cgroup.for_exec(process);
+    leaf.and_then(|leaf| leaf.take(child.id()))
+        .inspect_err(|_| {
+            let _ = child.kill();
+            let _ = child.wait();
+        })?;
     Ok(child)
 }
 

@@ -86,7 +86,7 @@ services:
             "50000",
             "50000 100000",
         ),
-        ("cpu", &["cpu.shares", "cpu.weight"], "512", "20"),
+        ("cpu", &["cpu.shares", "cpu.weight"], "512", "59"),
         ("cpuset", &["cpuset.cpus"], "0", "0"),
         ("pids", &["pids.max"], "50", "50"),
     ] {

@@ -139,14 +139,10 @@ fn cpu(resources: &Resources, unified: bool, writes: &mut Vec<Write>) -> Result<
     }
     if let Some(shares) = resources.cpu_shares.filter(|shares| *shares > 0) {
         let shares = shares.clamp(2, 262_144);
-        writes.push(match unified {
-            // 2..=262144 onto 1..=10000, as the runtimes of the OCI do it.
-            true => required(
-                "cpu",
-                "cpu.weight",
-                (1 + (shares - 2) * 9_999 / 262_142).to_string(),
-            ),
-            false => required("cpu", "cpu.shares", shares.to_string()),
+        writes.push(if unified {
+            required("cpu", "cpu.weight", cpu_weight(shares).to_string())
+        } else {
+            required("cpu", "cpu.shares", shares.to_string())
         });
     }
     // The second version has neither.
@@ -163,6 +159,13 @@ fn cpu(resources: &Resources, unified: bool, writes: &mut Vec<Write>) -> Result<
         writes.push(if_there("cpu", REALTIME_RUNTIME, runtime.to_string()));
     }
     Ok(())
+}
+
+/// Converts v1 shares to a v2 weight on the curve of runc and crun, which maps minimum, default and
+/// maximum (2, 1024, 262144) to their counterparts (1, 100, 10000).
+fn cpu_weight(shares: u64) -> u64 {
+    let log = (shares as f64).log2();
+    10_f64.powf((log - 1.0) * (log + 126.0) / 612.0).ceil() as u64
 }
 
 /// Weights have one file for each scheduler that knows them; limits are the block layer's own.
@@ -345,7 +348,7 @@ mod tests {
         check(
             &resources,
             "cpu.cfs_period_us=100000 | cpu.cfs_quota_us=150000 | cpu.shares=1024 | cpuset.cpus=0-1 | cpuset.mems=0",
-            "cpu.max=150000 100000 | cpu.weight=39 | cpuset.cpus=0-1 | cpuset.mems=0",
+            "cpu.max=150000 100000 | cpu.weight=100 | cpuset.cpus=0-1 | cpuset.mems=0",
         );
         let unlimited = Resources {
             cpu_quota_us: Some(-1),
@@ -464,5 +467,11 @@ mod tests {
             .map(|write| write.file)
             .collect();
         assert_eq!(optional, ["memory.memsw.limit_in_bytes", "pids.max"]);
+    }
+
+    #[test]
+    fn cpu_weights_match_runc() {
+        let weights = [2, 512, 1024, 2048, 262_144].map(cpu_weight);
+        assert_eq!(weights, [1, 59, 100, 174, 10_000]);
     }
 }
