@@ -15,11 +15,24 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all demo test check unit e2e corpus fuzz soak sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
+.PHONY: all dist demo test check unit e2e corpus fuzz soak sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
 	$(CARGO) build --release --locked --bin orc
+
+# The binary that `dist` packages and `vm` tests. ORC=target/debug/orc skips the release build.
+ORC = target/dist/orc
+
+dist: $(ORC) ## Builds a static binary, a tarball and a .deb in target/dist
+	packaging/dist.sh $(ORC) target/dist
+
+# Only the final link is static, so the dependencies are those of an ordinary release build.
+.PHONY: target/dist/orc
+target/dist/orc:
+	$(call install,$(BUILD_PACKAGES))
+	$(CARGO) rustc --release --locked --package orc --bin orc -- -C target-feature=+crt-static
+	install -D $(or $(CARGO_TARGET_DIR),target)/release/orc $@
 
 deps-demo:
 	$(call install,$(DEMO_PACKAGES))
@@ -54,7 +67,11 @@ test: deps-test ## All that `.ci/run` runs
 	$(MAKE) --no-print-directory --jobs=2 images check
 	$(CARGO) test --workspace --all-features --locked --no-fail-fast
 
+SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find benches images packaging tests -name '*.sh')
+
 check: ## Format and lints
+	$(call install,shellcheck)
+	shellcheck $(SCRIPTS)
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
 
@@ -103,19 +120,22 @@ fuzz: ## Each reader of foreign text and bytes under libFuzzer; docs/fuzzing.md 
 			-artifact_prefix=target/fuzz/artifacts/$$target/ -print_final_stats=1 || exit 1; \
 	done
 
-# Which tests of the whole program run there. It is a machine without hardware: they take ten times as long.
-VM_TESTS ?= e2e::confine e2e::network e2e::compose:: e2e::daemon e2e::mounts e2e::attributes e2e::storage
+# Each stage is a script in tests/vm; tests/vm/README.md describes them.
+VM_STAGES ?= runtime engine systemd package app
+VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs mmdebstrap openssh-client qemu-utils xz-utils
 
-vm: deps-test images all ## The runtime's and the program's tests on Debian's own kernel with cgroup v2 alone, in qemu
-	$(call install,kmod qemu-system-x86)
-	@tests/vm/tests.sh $(VM_TESTS)
+vm: deps-test images dist ## Tests the packages on Debian 12 in QEMU, with systemd, cgroup v2, ufw and dockerd
+	$(call install,$(VM_PACKAGES))
+	tests/vm/disk.sh target/vm/base
+	ORC=$(ORC) tests/vm/run.sh $(VM_STAGES)
 
 # etcd is only what the store is measured beside: in runlevel 1 no package starts it.
 deps-bench: deps-test
+	$(call install,aardvark-dns dnsperf)
 	@command -v etcd >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends etcd-server >/dev/null; }
 
 bench: deps-bench images ## Prints the measured ratios
-	$(CARGO) bench --bench start --bench pull --bench build --bench compose --bench cluster --locked
+	$(CARGO) bench --bench start --bench pull --bench build --bench compose --bench cluster --bench dns --locked
 	$(CARGO) bench -p orc-kube --bench store --profile ci --locked
 	$(CARGO) bench -p orc-cluster --bench sched --profile ci --locked
 

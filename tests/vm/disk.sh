@@ -1,0 +1,93 @@
+#!/bin/bash
+# Builds what vm.sh boots, unless it is up to date: a Debian 12 disk, its kernel, an initramfs and an ssh key.
+#
+#   tests/vm/disk.sh DIRECTORY
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+mkdir -p "$1"
+cd "$1"
+
+system=systemd-sysv,dbus,libpam-systemd,kmod,sudo,openssh-server,procps,iproute2,apparmor,ufw,docker.io
+tools=busybox-static,curl,docker-registry,e2fsprogs,nftables,openssl,strace
+
+# QEMU is unpacked rather than installed: Debian 12's package conflicts with the backported qemu-utils.
+unpack_qemu() {
+    mkdir "$work/qemu"
+    apt-get install --simulate --no-install-recommends qemu-system-x86 | awk '$1 == "Inst" { print $2 }' |
+        (cd "$work/qemu" && xargs apt-get download -qq -o APT::Sandbox::User=root)
+    for package in "$work"/qemu/*.deb; do dpkg-deb --extract "$package" "$work/qemu/root"; done
+    mv "$work/qemu/root" qemu
+}
+
+bootstrap() {
+    # shellcheck disable=SC2016 # mmdebstrap passes the root directory to the hook as $1.
+    mmdebstrap --quiet --variant=apt --include="$system,$tools" --dpkgopt=force-unsafe-io \
+        --customize-hook='cd "$1" && export APT_CONFIG=$MMDEBSTRAP_APT_CONFIG &&
+            apt-cache depends linux-image-amd64 | sed -n "s/.*Depends: //p" |
+            xargs apt-get download -qq -o APT::Sandbox::User=root' bookworm "$root"
+    # Installing the kernel package would pull in udev and initramfs-tools.
+    dpkg-deb --fsys-tarfile "$root"/linux-image-*.deb |
+        tar --extract --keep-directory-symlink --directory "$root" --exclude={sound,gpu,media,wireless,ethernet}
+    rm "$root"/linux-image-*.deb
+    release=$(ls "$root/lib/modules")
+    chroot "$root" depmod "$release"
+    # Decompressing the kernel here saves the guest from doing it at every boot.
+    local kernel=$root/boot/vmlinuz-$release offset
+    offset=$(LC_ALL=C grep -obaP '\xfd7zXZ' "$kernel" | LC_ALL=C sed -n '1s/:.*//p')
+    xz --decompress --single-stream < <(tail -c "+$((offset + 1))" "$kernel") >vmlinux
+}
+
+configure() {
+    rm -f key key.pub
+    ssh-keygen -q -t ed25519 -N '' -C vm -f key
+    install -D -m 644 key.pub "$root/etc/ssh/authorized_keys"
+    chroot "$root" bash -eu <<'END'
+echo vm >/etc/hostname
+printf '127.0.0.1 localhost vm\n::1 localhost\n10.77.0.2 neighbour.test\n' >/etc/hosts
+echo 'nameserver 10.77.0.2' >/etc/resolv.conf
+printf 'AuthorizedKeysFile /etc/ssh/authorized_keys\nHostKey /etc/ssh/ssh_host_ed25519_key\n' >/etc/ssh/sshd_config.d/vm.conf
+useradd --create-home --shell /bin/bash user
+echo 'user ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/user
+mkdir /mnt/share
+systemd-machine-id-setup 2>/dev/null
+
+# Emulation is slow, so nothing starts that the tests do not need.
+systemctl --quiet disable docker-registry
+systemctl --quiet mask user@.service getty.target timers.target apparmor.service e2scrub_reap.service \
+    modprobe@.service systemd-{binfmt,pstore,random-seed}.service sys-kernel-{debug,tracing}.mount dev-hugepages.mount
+find /lib/systemd/system-generators -type f ! -name systemd-debug-generator -delete
+rm -f /etc/update-motd.d/*
+END
+    # ufw probes iptables even while it is disabled, hence the network namespace.
+    unshare --net --mount-proc="$root/proc" chroot "$root" ufw allow 22/tcp >/dev/null
+    sed -i 's/^ENABLED=no/ENABLED=yes/' "$root/etc/ufw/ufw.conf"
+}
+
+# Overlayfs and the netfilter modules are left to load on demand, as on a freshly booted host.
+initramfs() {
+    local directory=$work/initramfs
+    mkdir -p "$directory"/{bin,dev,modules,root}
+    cp "$root/bin/busybox" "$directory/bin"
+    cp "$here/init" "$directory"
+    chroot "$root" modprobe --set-version "$release" --show-depends --all \
+        virtio_pci virtio_blk virtio_net virtio_rng crc32c_generic ext4 9pnet_virtio 9p |
+        awk '$1 == "insmod" && !/crc32c-intel/ && !seen[$2]++ { print 100 + NR, $2 }' |
+        while read -r order module; do cp "$root$module" "$directory/modules/$order.ko"; done
+    (cd "$directory" && find . | bin/busybox cpio -o -H newc 2>/dev/null) >initramfs
+}
+
+work=$(mktemp -d)
+root=$work/root
+trap 'rm -rf --one-file-system "$work"' EXIT
+chmod 755 "$work"
+command -v qemu-system-x86_64 >/dev/null || [ -d qemu ] || unpack_qemu
+
+version=$(cat "$here/disk.sh" "$here/init" | sha256sum)
+[ "$(cat version 2>/dev/null)" != "$version" ] || exit 0
+echo "building the VM's disk in $PWD"
+rm -f version disk.img
+bootstrap
+configure
+initramfs
+mke2fs -q -t ext4 -E lazy_itable_init=0 -d "$root" disk.img 12G >/dev/null
+echo "$version" >version

@@ -1,0 +1,15 @@
+#!/bin/bash
+# Stage: the end-to-end tests that depend most on the kernel, or those that VM_TESTS names.
+# shellcheck source=tests/vm/lib.sh
+. "$(dirname "$0")/lib.sh"
+tests=${VM_TESTS:-$(echo e2e::{attributes,compose::,confine,daemon,kernel,mounts,network,storage})}
+
+copy_tests --package orc --test orc
+# The test executable has the paths of the project and of the debug binary compiled in.
+project=$(pwd -P)
+debug=$(realpath "${CARGO_TARGET_DIR:-target}")/debug
+vm root "mkdir -p ${project@Q}/target/images ${debug@Q}"
+vm copy "$ORC" "$debug/orc"
+vm copy images compose-examples tests "$project"
+vm copy target/images/{busybox,python,redis}.tar "$project/target/images"
+vm root "cd ${project@Q} && CYCLES=2 /root/tests --test-threads 2 $tests"

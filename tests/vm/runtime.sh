@@ -1,0 +1,7 @@
+#!/bin/bash
+# Stage: the runtime's container tests on Linux 6.1 with cgroup v2.
+# shellcheck source=tests/vm/lib.sh
+. "$(dirname "$0")/lib.sh"
+
+copy_tests --package orc-runtime --test containers
+vm root /root/tests
