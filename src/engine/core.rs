@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use orc_base::task::Tasks;
@@ -70,8 +69,6 @@ pub(crate) struct Core {
     pub pulls: Pulls,
     /// Below which cgroup those of containers are.
     pub cgroup_parent: String,
-    /// The machine's resolver configuration.
-    pub resolv_conf: PathBuf,
     /// What is to be done later, by the engine's own loop.
     pub wishes: mpsc::UnboundedSender<Wish>,
     /// Work that ends with the engine.

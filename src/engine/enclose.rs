@@ -74,7 +74,7 @@ async fn make(core: &Arc<Core>, mut record: SandboxRecord) -> Result<Sandbox> {
     record.network = attached?;
     shared?;
     let (spec, network) = (&record.spec, record.network.as_ref());
-    let subject = Subject::sandbox(spec, &record.hostname, network, &core.resolv_conf);
+    let subject = Subject::sandbox(spec, &record.hostname, network, core.net.config());
     files::write(&core.store.sandbox_dir(&record.id), &subject)?;
     core.store.save_sandbox(&record)?;
     admit(core, record).await

@@ -94,7 +94,6 @@ impl Engine {
         }
         let mut config = orc_net::Config::new(dirs.namespaces());
         config.table = dirs.tag();
-        let resolv_conf = config.resolv_conf.clone();
         let net = Net::open(config).await.context(|| "open the network")?;
         let tails = Tails::open();
         let (wishes, wished) = mpsc::unbounded_channel();
@@ -119,7 +118,6 @@ impl Engine {
             images,
             runtime,
             net,
-            resolv_conf,
             wishes,
         });
         core.spawn("log watch", tails.run());

@@ -3,6 +3,7 @@
 //!
 //! They are written in place, never replaced: a running container has them mounted by their inode.
 
+use std::collections::BTreeMap;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
@@ -11,8 +12,12 @@ use std::path::{Path, PathBuf};
 use orc_base::{Context, Result};
 use orc_host::container::{ContainerSpec, NetworkMode};
 use orc_host::sandbox::SandboxSpec;
+use orc_net::Config;
 use orc_net::model::Sandbox;
-use orc_net::resolv::{Resolver, hosts_file, resolv_conf};
+use orc_net::resolv::{EMBEDDED, Resolver, hosts_file, resolv_conf};
+
+use crate::networks::DEFAULT;
+use crate::records::Place;
 
 /// The most bytes of a file of the machine that is handed on.
 const MAX_HOST_FILE: u64 = 1 << 20;
@@ -60,17 +65,20 @@ pub(crate) struct Subject<'a> {
     dns_options: &'a [String],
     /// Its places on networks.
     sandbox: Option<&'a Sandbox>,
-    /// The machine's resolver configuration.
-    resolv_conf: &'a Path,
+    sysctls: &'a BTreeMap<String, String>,
+    /// Whether it is on a network other than the default bridge.
+    user_network: bool,
+    config: &'a Config,
 }
 
 impl<'a> Subject<'a> {
     /// A container with a network of its own, or the machine's.
     pub(crate) fn container(
         spec: &'a ContainerSpec,
+        places: &[Place],
         hostname: &'a str,
         sandbox: Option<&'a Sandbox>,
-        resolv_conf: &'a Path,
+        config: &'a Config,
     ) -> Self {
         Self {
             hostname,
@@ -81,7 +89,9 @@ impl<'a> Subject<'a> {
             dns_search: &spec.dns_search,
             dns_options: &spec.dns_options,
             sandbox,
-            resolv_conf,
+            sysctls: &spec.sysctls,
+            user_network: places.iter().any(|place| place.network_name != DEFAULT),
+            config,
         }
     }
 
@@ -90,7 +100,7 @@ impl<'a> Subject<'a> {
         spec: &'a SandboxSpec,
         hostname: &'a str,
         sandbox: Option<&'a Sandbox>,
-        resolv_conf: &'a Path,
+        config: &'a Config,
     ) -> Self {
         Self {
             hostname,
@@ -101,7 +111,10 @@ impl<'a> Subject<'a> {
             dns_search: &spec.dns_search,
             dns_options: &spec.dns_options,
             sandbox,
-            resolv_conf,
+            sysctls: &spec.sysctls,
+            // A pod's DNS policy decides its options.
+            user_network: false,
+            config,
         }
     }
 }
@@ -160,7 +173,14 @@ fn hosts(subject: &Subject<'_>) -> Result<String> {
         Some(domain) => format!("{}.{domain}", subject.hostname),
         None => subject.hostname.to_owned(),
     };
-    hosts_file(&name, &addresses, &extra)
+    hosts_file(&name, &addresses, &extra, has_ipv6(subject.sysctls))
+}
+
+/// Whether the container's loopback will have `::1`. The sysctl of `lo` is applied after `all`.
+fn has_ipv6(sysctls: &BTreeMap<String, String>) -> bool {
+    let setting = |link| sysctls.get(&format!("net.ipv6.conf.{link}.disable_ipv6"));
+    let disabled = setting("lo").or_else(|| setting("all"));
+    disabled.is_none_or(|value| value.trim() == "0") && Path::new("/proc/sys/net/ipv6").exists()
 }
 
 /// With the machine's network, the machine's names.
@@ -178,31 +198,34 @@ fn machines_hosts(extra: &[(String, IpAddr)]) -> String {
 }
 
 fn resolver(subject: &Subject<'_>) -> Result<String> {
-    let Subject {
-        dns,
-        dns_search,
-        dns_options,
-        ..
-    } = subject;
-    let untouched = dns.is_empty() && dns_search.is_empty() && dns_options.is_empty();
-    if subject.sandbox.is_none() && untouched {
-        let own = orc_base::fs::read_limited(subject.resolv_conf, MAX_HOST_FILE);
+    let servers = subject
+        .dns
+        .iter()
+        .filter_map(|server| server.parse::<IpAddr>().ok());
+    let mut overrides = subject.config.dns.clone();
+    overrides.override_with(&Resolver {
+        nameservers: servers.map(Into::into).collect(),
+        search: subject.dns_search.to_vec(),
+        options: subject.dns_options.to_vec(),
+    });
+    if subject.sandbox.is_some() {
+        overrides.nameservers = vec![IpAddr::V4(EMBEDDED).into()];
+    }
+    let host_file = &subject.config.resolv_conf;
+    if overrides == Resolver::default() {
+        let own = orc_base::fs::read_limited(host_file, MAX_HOST_FILE);
         return Ok(String::from_utf8_lossy(&own.unwrap_or_default()).into_owned());
     }
-    let mut resolver = Resolver::read(subject.resolv_conf)?;
-    match subject.sandbox {
-        Some(sandbox) => resolver.nameservers = sandbox.resolvers(),
-        None if dns.is_empty() => {}
-        None => {
-            let servers = dns.iter().filter_map(|server| server.parse().ok());
-            resolver.nameservers = servers.collect();
-        }
-    }
-    if !dns_search.is_empty() {
-        resolver.search = dns_search.to_vec();
-    }
-    if !dns_options.is_empty() {
-        resolver.options = dns_options.to_vec();
+    let mut resolver = Resolver::read(host_file)?;
+    resolver.override_with(&overrides);
+    // With `ndots:0` a container's name takes one query, but musl ignores the search list. Docker
+    // sets it on user-defined networks only.
+    let has_ndots = resolver
+        .options
+        .iter()
+        .any(|option| option.starts_with("ndots:"));
+    if subject.user_network && !has_ndots {
+        resolver.options.push("ndots:0".into());
     }
     resolv_conf(&resolver)
 }
@@ -217,8 +240,13 @@ mod tests {
     #[test]
     fn says_who_and_where_the_container_is() {
         let dir = tempfile::tempdir().unwrap();
-        let machine = dir.path().join("machine");
-        std::fs::write(&machine, "nameserver 192.0.2.1\nsearch example\n").unwrap();
+        let mut machine = Config::new("/ns");
+        machine.resolv_conf = dir.path().join("machine");
+        std::fs::write(
+            &machine.resolv_conf,
+            "nameserver 192.0.2.1\nsearch example\n",
+        )
+        .unwrap();
         let id = Id::random();
         let sandbox = Sandbox {
             container: id.clone(),
@@ -255,7 +283,7 @@ mod tests {
             ],
             ..ContainerSpec::default()
         };
-        let subject = Subject::container(&spec, "web", Some(&sandbox), &machine);
+        let subject = Subject::container(&spec, &[], "web", Some(&sandbox), &machine);
         write(dir.path(), &subject).unwrap();
         let read = |name| std::fs::read_to_string(dir.path().join(name)).unwrap();
         let hosts = read("hosts");
@@ -270,12 +298,12 @@ mod tests {
         assert_eq!(read("hostname"), "web\n");
         let resolv = read("resolv.conf");
         assert!(
-            resolv.starts_with("nameserver 10.0.0.1\nsearch example\n"),
+            resolv.starts_with("nameserver 127.0.0.11\nsearch example\n"),
             "{resolv}"
         );
 
         let plain = ContainerSpec::default();
-        let alone = Subject::container(&plain, "web", None, &machine);
+        let alone = Subject::container(&plain, &[], "web", None, &machine);
         write(dir.path(), &alone).unwrap();
         assert_eq!(
             read("resolv.conf"),
@@ -295,7 +323,7 @@ mod tests {
         assert!(hosts.contains(own), "{hosts}");
         assert_eq!(
             read("resolv.conf"),
-            "nameserver 10.0.0.1\nsearch shop.svc.cluster.local cluster.local\noptions ndots:5\n"
+            "nameserver 127.0.0.11\nsearch shop.svc.cluster.local cluster.local\noptions ndots:5\n"
         );
     }
 }

@@ -18,6 +18,7 @@ mod commit;
 mod copy;
 mod core;
 mod create;
+mod default_bridge;
 mod devices;
 mod effective;
 mod enclose;

@@ -16,9 +16,9 @@ use orc_net::Net;
 use orc_net::address::{Address, Subnet};
 use orc_net::model::{self, Ipv6Spec};
 
-use crate::names;
 use crate::records::{FORMAT, NetworkRecord};
 use crate::store::Store;
+use crate::{default_bridge, names};
 
 /// The network of containers that name none.
 pub(crate) const DEFAULT: &str = "bridge";
@@ -57,19 +57,38 @@ impl Networks {
             .collect()
     }
 
-    /// Makes the default network when it is missing.
+    /// Creates the default network, or applies changed settings to it. While it is in use, or when
+    /// the settings cannot be applied, it stays as it is.
     pub(crate) async fn ensure_default(&self, net: &Net, now: Time) -> Result<()> {
-        if self.find(DEFAULT).is_ok() {
-            return Ok(());
-        }
-        let spec = NetworkSpec {
-            name: DEFAULT.into(),
-            ..NetworkSpec::default()
+        let Ok(record) = self.find(DEFAULT) else {
+            let spec = default_bridge::spec(DEFAULT, net.config(), None);
+            let created = self.create(net, &spec, now).await;
+            return created.map(drop).context(
+                || "set up the default bridge (`bip` in the daemon's configuration file)",
+            );
         };
-        self.create(net, &spec, now)
-            .await
-            .map(drop)
-            .context(|| "make the default network")
+        if let Some(warning) = default_bridge::outdated(net.config(), &record.network)
+            && let Err(error) = self.recreate_default(net, record).await
+        {
+            tracing::warn!(%error, "{warning}");
+        }
+        Ok(())
+    }
+
+    /// Keeps the id, by which stopped containers refer to the network.
+    async fn recreate_default(&self, net: &Net, mut record: NetworkRecord) -> Result<()> {
+        let spec = default_bridge::spec(DEFAULT, net.config(), Some(&record.network));
+        let wanted = wish(record.network.id, record.network.name, &spec)?;
+        record.network = net.replace_network(wanted).await?;
+        record.spec = filled_in(&spec, &record.network);
+        self.lock()
+            .insert(record.network.id.clone(), record.clone());
+        self.store.save_network(&record)
+    }
+
+    /// A warning while the default network differs from the daemon's settings.
+    pub(crate) fn warning(&self, net: &Net) -> Option<String> {
+        default_bridge::outdated(net.config(), &self.find(DEFAULT).ok()?.network)
     }
 
     /// Makes a network.

@@ -407,7 +407,13 @@ pub(crate) fn write_files(
     sandbox: Option<&Sandbox>,
     hostname: &str,
 ) -> Result<()> {
-    let subject = Subject::container(&record.spec, hostname, sandbox, &core.resolv_conf);
+    let subject = Subject::container(
+        &record.spec,
+        &record.places,
+        hostname,
+        sandbox,
+        core.net.config(),
+    );
     files::write(&core.store.dirs().container(&record.id), &subject)
 }
 

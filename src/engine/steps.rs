@@ -299,8 +299,14 @@ impl Run {
         let generated = directory.join("files");
         fs::create_dir_all(&generated, 0o700)?;
         let hostname = crate::system::hostname(&self.record);
-        let (spec, resolv_conf) = (&self.record.spec, &self.core.resolv_conf);
-        let subject = Subject::container(spec, &hostname, sandbox.as_ref(), resolv_conf);
+        let (record, config) = (&self.record, self.core.net.config());
+        let subject = Subject::container(
+            &record.spec,
+            &record.places,
+            &hostname,
+            sandbox.as_ref(),
+            config,
+        );
         files::write(&generated, &subject)?;
         let mut mounts: Vec<Mount> = files::FILES
             .iter()

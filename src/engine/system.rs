@@ -32,7 +32,10 @@ pub(crate) fn info(core: &Core) -> Info {
         cgroup_version: cgroup_version(),
         data_root: core.store.dirs().data().display().to_string(),
         images: core.images.list().map_or(0, |images| images.len()),
-        warnings: warnings(&core.machine),
+        warnings: warnings(&core.machine)
+            .into_iter()
+            .chain(core.networks.warning(&core.net))
+            .collect(),
         ..Info::default()
     };
     for cell in core.containers.all() {

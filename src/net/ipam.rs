@@ -10,17 +10,7 @@ use orc_base::{Error, Id, Name, Result};
 
 use crate::address::{Address, Subnet, Subnet6};
 use crate::model::Plan;
-
-/// The host's bridges have at most 1023 ports, so more addresses than in a /22 are of no use.
-pub(crate) const POOL_PREFIX: u8 = 22;
-
-/// Docker's pools: 1024 networks of a /22 each.
-pub(crate) fn default_pools() -> Vec<Subnet> {
-    (17..32)
-        .map(|second| Subnet::literal([172, second, 0, 0], 16))
-        .chain([Subnet::literal([192, 168, 0, 0], 16)])
-        .collect()
-}
+use crate::pools::Pool;
 
 /// The IPv6 subnet of a network that names none: a /64 of its own under `fd00::/8` (RFC 4193), which
 /// follows from the network's id and so is the same whenever the network is made again.
@@ -46,6 +36,8 @@ pub(crate) enum TakenBy {
     Link(String),
     /// A route of the host over that interface to somewhere behind a router.
     Route(String),
+    /// The same in a policy routing table, which is usually consulted before the main one.
+    PolicyRoute(String),
     /// One of the host's name servers.
     NameServer,
 }
@@ -56,6 +48,9 @@ impl<A: Address> std::fmt::Display for Taken<A> {
             TakenBy::Network(name) => write!(f, "{} of network `{name}`", self.subnet),
             TakenBy::Link(link) => write!(f, "{} on the host's {link}", self.subnet),
             TakenBy::Route(link) => write!(f, "the host's route to {} over {link}", self.subnet),
+            TakenBy::PolicyRoute(link) => {
+                write!(f, "the host's policy route to {} over {link}", self.subnet)
+            }
             TakenBy::NameServer => {
                 write!(f, "the host's name server {}", self.subnet.address())
             }
@@ -63,21 +58,60 @@ impl<A: Address> std::fmt::Display for Taken<A> {
     }
 }
 
-/// The first part of the pools that overlaps nothing that is taken.
-pub(crate) fn choose_subnet(pools: &[Subnet], prefix: u8, taken: &[Taken]) -> Result<Subnet> {
-    let mut conflict = None;
-    for subnet in pools.iter().flat_map(|pool| pool.split(prefix)) {
-        match taken.iter().find(|taken| taken.subnet.overlaps(subnet)) {
-            None => return Ok(subnet),
-            Some(taken) => conflict = Some((subnet, taken)),
+/// What it costs to give a network addresses that are taken, least first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Harm {
+    /// The network works, and hides a part of a route with this prefix length.
+    HidesRoute(u8),
+    /// The route wins: containers reach each other, but the host may not reach them.
+    HiddenByRoute,
+    Conflict,
+}
+
+impl<A: Address> Taken<A> {
+    fn harm(&self, subnet: Subnet<A>) -> Harm {
+        match self.by {
+            TakenBy::Route(_) if !subnet.covers(self.subnet) => {
+                Harm::HidesRoute(self.subnet.prefix())
+            }
+            TakenBy::Route(_) | TakenBy::PolicyRoute(_) => Harm::HiddenByRoute,
+            TakenBy::Network(_) | TakenBy::Link(_) | TakenBy::NameServer => Harm::Conflict,
         }
     }
-    let why = conflict.map_or_else(
-        || "there is no pool of subnets".to_owned(),
-        |(subnet, taken)| format!("the last one, {subnet}, overlaps {taken}"),
-    );
+}
+
+/// The most harmful of the ranges that `subnet` overlaps.
+pub(crate) fn worst_overlap<A: Address>(
+    subnet: Subnet<A>,
+    taken: &[Taken<A>],
+) -> Option<&Taken<A>> {
+    let overlapping = taken.iter().filter(|taken| taken.subnet.overlaps(subnet));
+    overlapping.max_by_key(|taken| taken.harm(subnet))
+}
+
+/// The first subnet of the pools that overlaps nothing. When routes, such as a VPN's, cover all
+/// that are left, the first one that does the least harm.
+pub(crate) fn choose_subnet(pools: &[Pool], taken: &[Taken]) -> Result<Subnet> {
+    let mut best = None;
+    for subnet in pools.iter().flat_map(Pool::subnets) {
+        let Some(overlap) = worst_overlap(subnet, taken) else {
+            return Ok(subnet);
+        };
+        let harm = overlap.harm(subnet);
+        if best.is_none_or(|(least, _, _)| harm < least) {
+            best = Some((harm, subnet, overlap));
+        }
+    }
+    let why = match best {
+        Some((Harm::Conflict, subnet, taken)) => {
+            format!("the first one, {subnet}, overlaps {taken}")
+        }
+        Some((_, subnet, _)) => return Ok(subnet),
+        None => "there is no address pool".to_owned(),
+    };
     Err(Error::exhausted(format!(
-        "no subnet is left for another network: {why}; remove unused networks or name a subnet"
+        "no subnet is left for another network: {why}; remove unused networks, name a subnet, \
+         or set `default-address-pools` in the daemon's configuration file"
     )))
 }
 
@@ -126,14 +160,9 @@ fn check_special<A: Address>(subnet: Subnet<A>, special: &[Subnet<A>]) -> Result
     }
 }
 
-/// A route to behind a router that is wider than the subnet does no harm: the subnet is the better
-/// route and the rest goes where it went.
+/// Routes do not count: they come and go with a VPN, and the user chose this subnet.
 fn check_free<A: Address>(subnet: Subnet<A>, taken: &[Taken<A>]) -> Result<()> {
-    let conflict = taken.iter().find(|taken| match taken.by {
-        TakenBy::Network(_) | TakenBy::Link(_) => taken.subnet.overlaps(subnet),
-        TakenBy::Route(_) | TakenBy::NameServer => subnet.covers(taken.subnet),
-    });
-    match conflict {
+    match worst_overlap(subnet, taken).filter(|taken| taken.harm(subnet) == Harm::Conflict) {
         None => Ok(()),
         Some(taken) => Err(Error::conflict(format!(
             "subnet {subnet} overlaps {taken}; choose another"
@@ -281,30 +310,46 @@ mod tests {
 
     #[test]
     fn pools_hold_more_than_250_networks() {
-        let all: Vec<_> = default_pools()
-            .into_iter()
-            .flat_map(|pool| pool.split(POOL_PREFIX))
-            .collect();
+        let all: Vec<_> = Pool::defaults().iter().flat_map(Pool::subnets).collect();
         assert_eq!(all.len(), 1024);
         assert_eq!(all[0].to_string(), "172.17.0.0/22");
     }
 
     #[test]
     fn subnets_avoid_what_is_taken_and_say_so() {
-        let route = |text: &str| Taken {
+        use TakenBy::{Link, PolicyRoute, Route};
+        let taken = |by: fn(String) -> TakenBy, text| Taken {
             subnet: subnet(text),
-            by: TakenBy::Route("wlan0".into()),
+            by: by("tun0".into()),
         };
-        let pools = [subnet("172.17.0.0/22")];
-        let chosen = choose_subnet(&pools, 24, &[route("172.17.0.0/24")]).unwrap();
-        assert_eq!(chosen.to_string(), "172.17.1.0/24");
-        let error = choose_subnet(&pools, 24, &[route("172.16.0.0/12")]).unwrap_err();
+        let (first, second) = ("172.16.0.0/12", "192.168.0.0/16");
+        for (taken, expected) in [
+            (vec![taken(Route, "172.17.0.0/24")], "172.17.4.0/22"),
+            (vec![taken(PolicyRoute, first)], "192.168.0.0/22"),
+            (
+                vec![taken(Route, first), taken(Route, second)],
+                "172.17.0.0/22",
+            ),
+            (
+                vec![taken(PolicyRoute, first), taken(Route, second)],
+                "192.168.0.0/22",
+            ),
+            (
+                vec![taken(Link, first), taken(PolicyRoute, second)],
+                "192.168.0.0/22",
+            ),
+        ] {
+            let chosen = choose_subnet(&Pool::defaults(), &taken).unwrap();
+            assert_eq!(chosen, subnet(expected), "{taken:?}");
+        }
+        let lans = [taken(Link, first), taken(Link, second)];
+        let error = choose_subnet(&Pool::defaults(), &lans).unwrap_err();
         assert_eq!(error.kind(), Kind::Exhausted);
         assert!(
-            error.to_string().contains("172.16.0.0/12 over wlan0"),
+            error.to_string().contains("/12 on the host's tun0"),
             "{error}"
         );
-        assert!(choose_subnet(&[], 24, &[]).is_err());
+        assert!(choose_subnet(&[], &[]).is_err());
     }
 
     #[test]

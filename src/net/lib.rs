@@ -14,6 +14,7 @@
 //! relay    published ports that rules cannot lead
 //! interfaces  the machine's own addresses   probe   what this kernel can do
 //! overlay  the way to other nodes   services  addresses that stand for endpoints
+//! pools    address pools       host_subnets  ranges that the host uses
 //! segments who hears whom in a cluster
 //! cuts     wires that are cut, for trying what becomes of it
 //! ```
@@ -23,6 +24,7 @@ pub mod cuts;
 pub mod interfaces;
 pub mod model;
 pub mod overlay;
+pub mod pools;
 pub mod probe;
 pub mod resolv;
 pub mod segments;
@@ -32,6 +34,7 @@ mod bridge;
 mod conntrack;
 mod dns;
 mod driver;
+mod host_subnets;
 mod ipam;
 mod net;
 mod netlink;

@@ -13,6 +13,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::address::{Address, Mac, Subnet, Subnet6};
 
+/// The MTU of a network that sets none.
+pub const DEFAULT_MTU: u32 = 1500;
+
+/// Refuses an MTU outside the range that IPv4 allows.
+pub fn check_mtu(mtu: u32) -> Result<u32> {
+    if (68..=65_535).contains(&mtu) {
+        return Ok(mtu);
+    }
+    Err(Error::invalid(format!(
+        "{mtu} is not an MTU: it goes from 68 to 65535"
+    )))
+}
+
 /// A network to make.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkSpec {
@@ -440,22 +453,6 @@ impl Sandbox {
         self.endpoints
             .iter()
             .find(|endpoint| endpoint.network == *network)
-    }
-
-    /// The name servers for its `resolv.conf`. Each network's server knows the names of all of the
-    /// container's networks; the others are there for when it leaves the first.
-    pub fn resolvers(&self) -> Vec<IpAddr> {
-        let first = self.primary().into_iter();
-        let mut servers: Vec<IpAddr> = Vec::new();
-        for endpoint in first.chain(&self.endpoints) {
-            let server = IpAddr::V4(endpoint.resolver);
-            if !servers.contains(&server) {
-                servers.push(server);
-            }
-        }
-        // resolv.conf(5): MAXNS is 3.
-        servers.truncate(3);
-        servers
     }
 }
 

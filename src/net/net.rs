@@ -17,17 +17,17 @@ use orc_base::{Context, Error, Id, Name, Result};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 
-use crate::address::Subnet;
 use crate::bridge::Bridge;
 use crate::cuts::Cut;
 use crate::dns::cluster::ClusterNames;
 use crate::dns::forward::Forwarder;
-use crate::dns::server::Names;
-use crate::ipam;
+use crate::dns::listeners::Listeners;
 use crate::model::{AttachRequest, Endpoint, EndpointSpec, Network, NetworkSpec, Sandbox};
 use crate::netns;
 use crate::overlay::{self, Overlay};
+use crate::pools::{BridgeAddress, Pool};
 use crate::registry::Registry;
+use crate::resolv::Resolver;
 use crate::runner::{Runner, Settings};
 use crate::segments::{self, Segment};
 use crate::services::{self, Service};
@@ -47,9 +47,15 @@ pub struct Config {
     /// The name of the nftables tables and the tag of links: letters and digits.
     pub table: String,
     /// Where subnets come from.
-    pub pools: Vec<Subnet>,
-    /// How many bits the prefix of a subnet from the pools has.
-    pub pool_prefix: u8,
+    pub pools: Vec<Pool>,
+    /// The address of the default bridge; from the pools when `None`.
+    pub bridge_address: Option<BridgeAddress>,
+    /// The MTU of the default bridge.
+    pub bridge_mtu: Option<u32>,
+    /// The MTU of new networks that set none.
+    pub network_mtu: Option<u32>,
+    /// DNS defaults for containers. Each list that is not empty replaces the host's.
+    pub dns: Resolver,
     /// The host's resolver configuration.
     pub resolv_conf: PathBuf,
     /// Where network namespaces are pinned.
@@ -61,8 +67,11 @@ impl Config {
     pub fn new(namespaces: impl Into<PathBuf>) -> Self {
         Self {
             table: "orc".into(),
-            pools: ipam::default_pools(),
-            pool_prefix: ipam::POOL_PREFIX,
+            pools: Pool::defaults(),
+            bridge_address: None,
+            bridge_mtu: None,
+            network_mtu: None,
+            dns: Resolver::default(),
             resolv_conf: "/etc/resolv.conf".into(),
             namespaces: namespaces.into(),
         }
@@ -89,7 +98,7 @@ impl Config {
 pub struct Net {
     worker: Worker<Runner>,
     registry: Arc<RwLock<Registry>>,
-    namespaces: PathBuf,
+    config: Config,
     _tasks: Tasks,
 }
 
@@ -100,20 +109,24 @@ impl Net {
         orc_base::fs::create_dir_all(&config.namespaces, 0o700)
             .context(|| format!("make {}", config.namespaces.display()))?;
         let registry = Arc::new(RwLock::new(Registry::default()));
-        let names = Arc::new(Names::new(Forwarder::new(config.resolv_conf.clone())));
+        let servers = config.dns.nameservers.iter().map(|server| server.address);
+        let dns = Listeners::new(Forwarder::new(
+            config.resolv_conf.clone(),
+            servers.collect(),
+        ));
         let (rules, links) = (Watch::rules()?, Watch::links()?);
         let worker = {
             let (registry, table) = (Arc::clone(&registry), config.table.clone());
             let runtime = tokio::runtime::Handle::current();
             let settings = Settings {
                 table: config.table.clone(),
-                pools: config.pools,
-                pool_prefix: config.pool_prefix,
-                resolv_conf: config.resolv_conf,
+                pools: config.pools.clone(),
+                bridge_address: config.bridge_address,
+                resolv_conf: config.resolv_conf.clone(),
             };
             Worker::start("orc-net", move || {
                 let driver = Box::new(Bridge::open(&table)?);
-                Runner::new(settings, runtime, registry, driver, names)
+                Runner::new(settings, runtime, registry, driver, dns)
             })
             .await?
         };
@@ -121,7 +134,7 @@ impl Net {
         let tasks = Tasks::default();
         tasks.spawn(
             "firewall-watch",
-            keep_rules(rules, config.table, own, worker.clone()),
+            keep_rules(rules, config.table.clone(), own, worker.clone()),
         );
         tasks.spawn(
             "link-watch",
@@ -130,7 +143,7 @@ impl Net {
         Ok(Self {
             worker,
             registry,
-            namespaces: config.namespaces,
+            config,
             _tasks: tasks,
         })
     }
@@ -145,10 +158,23 @@ impl Net {
     }
 
     /// Makes a network; what was left open in `spec` is chosen.
-    pub async fn create_network(&self, spec: NetworkSpec) -> Result<Network> {
+    pub async fn create_network(&self, mut spec: NetworkSpec) -> Result<Network> {
+        spec.mtu = spec.mtu.or(self.config.network_mtu);
         self.worker
             .run(move |runner| runner.create_network(spec))
             .await
+    }
+
+    /// Recreates the unused network with the id of `spec`. A refused spec changes nothing.
+    pub async fn replace_network(&self, spec: NetworkSpec) -> Result<Network> {
+        self.worker
+            .run(move |runner| runner.replace_network(spec))
+            .await
+    }
+
+    /// The settings it was opened with.
+    pub fn config(&self) -> &Config {
+        &self.config
     }
 
     /// Removes a network; fine when there is none. While containers are on it, that is a conflict
@@ -177,7 +203,7 @@ impl Net {
 
     /// Where the network namespace of a container is pinned.
     pub fn namespace_path(&self, container: &Id) -> PathBuf {
-        self.namespaces.join(container.as_str())
+        self.config.namespaces.join(container.as_str())
     }
 
     /// Connects to a TCP port inside the network namespace of a container: of `127.0.0.1`, or of the container's

@@ -10,6 +10,7 @@ use orc_base::{Error, Kind, Result};
 use rustix::io::Errno;
 use rustix::net::netlink::NETFILTER;
 
+use crate::model::Protocol;
 use crate::netlink::{ACK, CREATE, Message, Request, Socket};
 use crate::ruleset::{
     By, Chain, Cidr, Elements, Family, Field, Frame, HookKind, MapTo, Ruleset, Set, Statement,
@@ -458,6 +459,15 @@ fn put_statement(list: &mut Message, statement: &Statement) {
             load(list, fields);
             lookup(list, map, Some(VERDICT_REGISTER));
         }
+        Statement::Equals(field, value) => {
+            load(list, &[*field]);
+            match value {
+                Value::Protocol(protocol) => compare(list, EQUAL, &[protocol.number()]),
+                Value::Port(port) => compare(list, EQUAL, &port.to_be_bytes()),
+                other => compare(list, EQUAL, &bytes(std::slice::from_ref(other))),
+            }
+        }
+        Statement::SetPort(protocol, field, port) => set_port(list, *protocol, *field, *port),
         Statement::Masquerade => expression(list, "masq", |_| {}),
         Statement::Reject => expression(list, "reject", |data| {
             const UNREACHABLE: u32 = 0;
@@ -506,6 +516,7 @@ fn load(list: &mut Message, fields: &[Field]) {
             Field::Destination6 => payload(list, (NETWORK, 24, 16), register, Type::Address6),
             Field::Icmp6Type => payload(list, (TRANSPORT, 0, 1), register, Type::Icmp6),
             Field::Icmp6Target => payload(list, (TRANSPORT, 8, 16), register, Type::Address6),
+            Field::SourcePort => payload(list, (TRANSPORT, 0, 2), register, Type::Port),
             Field::DestinationPort => payload(list, (TRANSPORT, 2, 2), register, Type::Port),
             Field::SourceMac => payload(list, (LINK, 6, 6), register, Type::Mac),
             Field::ArpSourceMac => payload(list, (NETWORK, 8, 6), register, Type::Mac),
@@ -547,6 +558,30 @@ fn rewrite_destination(list: &mut Message, family: Family, address: Type) {
             .put_be32(2, u32::from(number(family)))
             .put_be32(3, REGISTER)
             .put_be32(5, REGISTER + registers(address));
+    });
+}
+
+/// Overwrites a port in the transport header and updates the checksum.
+fn set_port(list: &mut Message, protocol: Protocol, field: Field, port: u16) {
+    const TRANSPORT: u32 = 2;
+    const INTERNET_CHECKSUM: u32 = 1;
+    let offset = if field == Field::SourcePort { 0 } else { 2 };
+    let checksum_offset = match protocol {
+        Protocol::Tcp => 16,
+        Protocol::Udp => 6,
+    };
+    expression(list, "immediate", |data| {
+        data.put_be32(1, REGISTER).nest(2, |value| {
+            value.put(1, &port.to_be_bytes());
+        });
+    });
+    expression(list, "payload", |data| {
+        data.put_be32(5, REGISTER)
+            .put_be32(2, TRANSPORT)
+            .put_be32(3, offset)
+            .put_be32(4, 2)
+            .put_be32(6, INTERNET_CHECKSUM)
+            .put_be32(7, checksum_offset);
     });
 }
 

@@ -145,7 +145,11 @@ impl Tables {
 
     fn read(routes: &mut Routes, link: u32) -> Result<Self> {
         let mut tables = Self::default();
-        for route in routes.routes()? {
+        for route in routes
+            .routes()?
+            .into_iter()
+            .filter(|route| route.main_table)
+        {
             if let (true, Some(by)) = (route.link == link, route.gateway) {
                 tables.routes.insert((route.subnet, by));
             }

@@ -12,14 +12,11 @@ use crate::address::{Address, Mac, Subnet, Subnet6, shown};
 use crate::bridge;
 use crate::ipam::{self, Taken, TakenBy, Used};
 use crate::model::{
-    AttachRequest, Endpoint, EndpointSpec, Ipv6Place, Ipv6Spec, Network, NetworkSpec, Plan,
-    PublishedPort, Sandbox,
+    AttachRequest, DEFAULT_MTU, Endpoint, EndpointSpec, Ipv6Place, Ipv6Spec, Network, NetworkSpec,
+    Plan, PublishedPort, Sandbox, check_mtu,
 };
+use crate::pools::Pool;
 
-/// The size of packet that every wire takes.
-const DEFAULT_MTU: u32 = 1500;
-/// The smallest that IPv4 needs and the largest that it knows.
-const MTU: std::ops::RangeInclusive<u32> = 68..=65_535;
 /// The smallest that IPv6 needs (RFC 8200, 5).
 const LEAST_MTU_OF_IPV6: u32 = 1280;
 /// The most addresses of a network that something else has.
@@ -74,8 +71,7 @@ impl Registry {
     pub(crate) fn plan_network(
         &self,
         spec: NetworkSpec,
-        pools: &[Subnet],
-        pool_prefix: u8,
+        pools: &[Pool],
         elsewhere: &Elsewhere,
     ) -> Result<Network> {
         if self.networks.contains_key(&spec.id) {
@@ -94,16 +90,9 @@ impl Registry {
                     spec.name
                 )));
             }
-            None => ipam::choose_subnet(pools, pool_prefix, &taken)?,
+            None => ipam::choose_subnet(pools, &taken)?,
         };
-        let mtu = spec.mtu.unwrap_or(DEFAULT_MTU);
-        if !MTU.contains(&mtu) {
-            return Err(Error::invalid(format!(
-                "{mtu} is not an MTU: it goes from {} to {}",
-                MTU.start(),
-                MTU.end()
-            )));
-        }
+        let mtu = check_mtu(spec.mtu.unwrap_or(DEFAULT_MTU))?;
         let bridge = match &spec.bridge_name {
             None => bridge::bridge_name(&spec.id),
             Some(name) => bridge::check_interface_name(name).map(|()| name.clone())?,
@@ -433,12 +422,15 @@ mod tests {
 
     use super::*;
 
+    fn pools() -> [Pool; 1] {
+        [Pool::new("172.17.0.0/16".parse().unwrap(), 24).unwrap()]
+    }
+
     fn with_network(registry: &mut Registry, name: &str, internal: bool) -> Id {
         let mut spec = NetworkSpec::new(Id::random(), name.parse().unwrap());
         spec.internal = internal;
-        let pools = ipam::default_pools();
         let nothing = Elsewhere::default();
-        let network = registry.plan_network(spec, &pools, 24, &nothing).unwrap();
+        let network = registry.plan_network(spec, &pools(), &nothing).unwrap();
         let id = network.id.clone();
         registry.networks.insert(id.clone(), network);
         id
@@ -473,14 +465,8 @@ mod tests {
             .map(|endpoint| format!("{} {}", endpoint.interface, endpoint.address))
             .collect();
         assert_eq!(texts, ["eth0 172.17.0.2", "eth1 172.17.1.2"]);
-        // The way out is by the one that is not internal; so is the first name server.
+        // The way out is by the one that is not internal.
         assert_eq!(sandbox.primary().unwrap().network, front);
-        let servers: Vec<_> = sandbox
-            .resolvers()
-            .iter()
-            .map(ToString::to_string)
-            .collect();
-        assert_eq!(servers, ["172.17.1.1", "172.17.0.1"]);
 
         registry
             .sandboxes
@@ -533,7 +519,7 @@ mod tests {
 
         let spec = || NetworkSpec::new(Id::random(), "n".parse().unwrap());
         let nothing = Elsewhere::default();
-        let plan = |spec| registry.plan_network(spec, &ipam::default_pools(), 24, &nothing);
+        let plan = |spec| registry.plan_network(spec, &pools(), &nothing);
         let mut wish = spec();
         wish.subnet = Some("172.17.0.0/16".parse().unwrap());
         assert_eq!(plan(wish).unwrap_err().kind(), Kind::Conflict);
@@ -570,7 +556,7 @@ mod tests {
         });
         spec.reserved = vec!["fd00:6::2".parse().unwrap()];
         let plan = |registry: &Registry, spec: NetworkSpec| {
-            registry.plan_network(spec, &ipam::default_pools(), 24, &Elsewhere::default())
+            registry.plan_network(spec, &pools(), &Elsewhere::default())
         };
         let six = plan(&registry, spec.clone()).unwrap();
         registry.networks.insert(six.id.clone(), six.clone());

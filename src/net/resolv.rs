@@ -1,6 +1,7 @@
 //! `/etc/resolv.conf`: the host's is read, the container's is written (resolv.conf(5)).
 
-use std::net::IpAddr;
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use orc_base::{Error, Result};
@@ -12,11 +13,51 @@ pub(crate) const FILE_LIMIT: u64 = 256 << 10;
 /// The most servers, search domains and options that are taken from it.
 const LIST_LIMIT: usize = 32;
 
+/// The address of the embedded DNS server inside every container, as in Docker.
+pub const EMBEDDED: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
+/// The value of a `nameserver` line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Nameserver {
+    /// Its address.
+    pub address: IpAddr,
+    /// The interface name or index of a link-local address: `eth0` in `fe80::1%eth0`.
+    pub zone: Option<String>,
+}
+
+impl Nameserver {
+    fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.splitn(2, '%');
+        Some(Self {
+            address: parts.next()?.parse().ok()?,
+            zone: parts.next().map(str::to_owned),
+        })
+    }
+}
+
+impl From<IpAddr> for Nameserver {
+    fn from(address: IpAddr) -> Self {
+        Self {
+            address,
+            zone: None,
+        }
+    }
+}
+
+impl fmt::Display for Nameserver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.zone {
+            Some(zone) => write!(f, "{}%{zone}", self.address),
+            None => self.address.fmt(f),
+        }
+    }
+}
+
 /// How names are looked up.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Resolver {
     /// Whom to ask, in order.
-    pub nameservers: Vec<IpAddr>,
+    pub nameservers: Vec<Nameserver>,
     /// Domains that names without one are tried in.
     pub search: Vec<String>,
     /// Words such as `ndots:2`.
@@ -30,6 +71,27 @@ impl Resolver {
             Ok(bytes) => Ok(Self::parse(&String::from_utf8_lossy(&bytes))),
             Err(error) if error.kind() == orc_base::Kind::NotFound => Ok(Self::default()),
             Err(error) => Err(error),
+        }
+    }
+
+    /// The servers to query: the local machine when none is listed.
+    pub(crate) fn servers(self) -> Vec<Nameserver> {
+        if self.nameservers.is_empty() {
+            return vec![IpAddr::V4(Ipv4Addr::LOCALHOST).into()];
+        }
+        self.nameservers
+    }
+
+    /// Replaces each list for which `other` has entries.
+    pub fn override_with(&mut self, other: &Self) {
+        if !other.nameservers.is_empty() {
+            self.nameservers.clone_from(&other.nameservers);
+        }
+        if !other.search.is_empty() {
+            self.search.clone_from(&other.search);
+        }
+        if !other.options.is_empty() {
+            self.options.clone_from(&other.options);
         }
     }
 
@@ -47,7 +109,7 @@ impl Resolver {
             match key {
                 "nameserver" => resolver
                     .nameservers
-                    .extend(words.take(1).filter_map(|word| word.parse::<IpAddr>().ok())),
+                    .extend(words.take(1).filter_map(|word| Nameserver::parse(&word))),
                 // The last of these lines counts.
                 "search" | "domain" => resolver.search = words.collect(),
                 "options" => resolver.options.extend(words),
@@ -62,9 +124,6 @@ impl Resolver {
 }
 
 /// Writes a container's `/etc/resolv.conf`.
-///
-/// `ndots:0` is added unless the options say otherwise: names are first tried as they are, so that
-/// the name of a container is one question.
 pub fn resolv_conf(resolver: &Resolver) -> Result<String> {
     let mut text = String::new();
     for server in &resolver.nameservers {
@@ -86,29 +145,30 @@ pub fn resolv_conf(resolver: &Resolver) -> Result<String> {
     for option in &resolver.options {
         check_word("resolver option", option)?;
     }
-    let mut options: Vec<&str> = resolver.options.iter().map(String::as_str).collect();
-    if !options.iter().any(|option| option.starts_with("ndots:")) {
-        options.push("ndots:0");
+    if !resolver.options.is_empty() {
+        text.push_str(&format!("options {}\n", resolver.options.join(" ")));
     }
-    text.push_str(&format!("options {}\n", options.join(" ")));
     Ok(text)
 }
 
 /// Writes a container's `/etc/hosts`: the loopback, its own name at its addresses, and what was
-/// asked for.
+/// asked for. The standard IPv6 entries are left out unless the container has `ipv6`.
 pub fn hosts_file(
     hostname: &str,
     addresses: &[IpAddr],
     extra: &[(String, IpAddr)],
+    ipv6: bool,
 ) -> Result<String> {
-    let mut text = String::from(
-        "127.0.0.1\tlocalhost\n\
-         ::1\tlocalhost ip6-localhost ip6-loopback\n\
-         fe00::\tip6-localnet\n\
-         ff00::\tip6-mcastprefix\n\
-         ff02::1\tip6-allnodes\n\
-         ff02::2\tip6-allrouters\n",
-    );
+    let mut text = String::from("127.0.0.1\tlocalhost\n");
+    if ipv6 {
+        text.push_str(
+            "::1\tlocalhost ip6-localhost ip6-loopback\n\
+             fe00::\tip6-localnet\n\
+             ff00::\tip6-mcastprefix\n\
+             ff02::1\tip6-allnodes\n\
+             ff02::2\tip6-allrouters\n",
+        );
+    }
     for (name, address) in extra {
         check_word("host name", name)?;
         text.push_str(&format!("{address}\t{name}\n"));
@@ -126,7 +186,7 @@ pub fn hosts_file(
 }
 
 /// Refuses what would be more than one word of one line.
-fn check_word(what: &str, word: &str) -> Result<()> {
+pub fn check_word(what: &str, word: &str) -> Result<()> {
     let valid = (1..=255).contains(&word.len())
         && word
             .chars()
@@ -146,11 +206,15 @@ mod tests {
 
     #[test]
     fn reads_what_the_c_library_reads() {
-        let text = "# made by dhcp\nnameserver 192.0.2.53 # first\nnameserver ::1\nnameserver nonsense\n\
+        let text = "# made by dhcp\nnameserver 192.0.2.53 # first\nnameserver fe80::1%eth0\nnameserver nonsense\n\
                     domain old.example\nsearch a.example b.example\noptions edns0 ndots:2\nlookup file\n";
         let resolver = Resolver::parse(text);
-        let servers: [IpAddr; 2] = ["192.0.2.53".parse().unwrap(), "::1".parse().unwrap()];
-        assert_eq!(resolver.nameservers, servers);
+        let servers: Vec<_> = resolver
+            .nameservers
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        assert_eq!(servers, ["192.0.2.53", "fe80::1%eth0"]);
         assert_eq!(resolver.search, ["a.example", "b.example"]);
         assert_eq!(resolver.options, ["edns0", "ndots:2"]);
         let missing = Resolver::read(Path::new("/no/such/file")).unwrap();
@@ -162,13 +226,13 @@ mod tests {
     #[test]
     fn writes_exact_lines() {
         let mut resolver = Resolver {
-            nameservers: vec!["172.17.0.1".parse().unwrap()],
+            nameservers: vec![Nameserver::parse("172.17.0.1").unwrap()],
             search: vec!["a.example".into()],
             options: vec!["edns0".into()],
         };
         assert_eq!(
             resolv_conf(&resolver).unwrap(),
-            "nameserver 172.17.0.1\nsearch a.example\noptions edns0 ndots:0\n"
+            "nameserver 172.17.0.1\nsearch a.example\noptions edns0\n"
         );
         resolver.search = vec![".".into()];
         resolver.options = vec!["ndots:3".into()];
@@ -180,6 +244,7 @@ mod tests {
             "web.example",
             &["172.17.0.2".parse().unwrap()],
             &[("db".into(), "192.0.2.7".parse().unwrap())],
+            true,
         )
         .unwrap();
         let ending = "ff02::2\tip6-allrouters\n192.0.2.7\tdb\n172.17.0.2\tweb.example web\n";
@@ -205,9 +270,9 @@ mod tests {
             };
             assert!(resolv_conf(&resolver(&[bad], &[])).is_err(), "{bad:?}");
             assert!(resolv_conf(&resolver(&[], &[bad])).is_err(), "{bad:?}");
-            assert!(hosts_file(bad, &[], &[]).is_err(), "{bad:?}");
+            assert!(hosts_file(bad, &[], &[], true).is_err(), "{bad:?}");
             let extra = [(bad.to_owned(), IpAddr::from([192, 0, 2, 1]))];
-            assert!(hosts_file("web", &[], &extra).is_err(), "{bad:?}");
+            assert!(hosts_file("web", &[], &extra, true).is_err(), "{bad:?}");
         }
     }
 }

@@ -81,6 +81,10 @@ const AF_INET6: u8 = 10;
 const AF_BRIDGE: u8 = 7;
 /// The main routing table, `RT_TABLE_MAIN`.
 const MAIN_TABLE: u8 = 254;
+/// `RT_TABLE_LOCAL`: the host's own and broadcast addresses.
+const LOCAL_TABLE: u8 = 255;
+/// `RTN_THROW`: exempts a subnet from a policy routing table.
+const THROW: u8 = 9;
 
 /// A link as the kernel lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -106,13 +110,15 @@ pub(crate) struct Inside<'a> {
     pub(crate) mac: Mac,
 }
 
-/// A route of the main table to a subnet.
+/// A route to a subnet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RouteTo<A: Address = Ipv4Addr> {
     pub(crate) subnet: Subnet<A>,
     pub(crate) link: u32,
     /// The router that its hosts are behind; none when they are on the wire.
     pub(crate) gateway: Option<A>,
+    /// False for a policy routing table.
+    pub(crate) main_table: bool,
 }
 
 /// One end of a VXLAN.
@@ -207,12 +213,12 @@ impl Routes {
         Ok(all)
     }
 
-    /// The IPv4 routes of the main table, without the default route.
+    /// The IPv4 routes of all tables, without the default route.
     pub(crate) fn routes(&mut self) -> Result<Vec<RouteTo>> {
         self.routes_of(AF_INET, address4)
     }
 
-    /// The IPv6 routes of the main table, without the default route and those of single wires.
+    /// The IPv6 routes of all tables, without the default route and those of single wires.
     pub(crate) fn routes6(&mut self) -> Result<Vec<RouteTo<Ipv6Addr>>> {
         let mut routes = self.routes_of(AF_INET6, address6)?;
         routes.retain(|route| {
@@ -576,7 +582,7 @@ fn parse_route<A: Address>(
 ) -> Option<RouteTo<A>> {
     let (prefix, table) = (*bytes.get(1)?, *bytes.get(4)?);
     let attributes = bytes.get(12..)?;
-    if table != MAIN_TABLE || prefix == 0 {
+    if table == LOCAL_TABLE || *bytes.get(7)? == THROW || prefix == 0 {
         return None;
     }
     let to = address(netlink::attribute(attributes, RTA_DST)?)?;
@@ -587,6 +593,7 @@ fn parse_route<A: Address>(
         subnet: Subnet::of(to, prefix).ok()?,
         link,
         gateway: netlink::attribute(attributes, RTA_GATEWAY).and_then(&address),
+        main_table: table == MAIN_TABLE,
     })
 }
 

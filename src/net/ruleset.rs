@@ -229,6 +229,10 @@ pub(crate) enum Statement {
     Spread(By, String),
     /// Do what the map has for the key, if it has.
     Choose(Vec<Field>, &'static str),
+    /// An address, protocol or port field has this value.
+    Equals(Field, Value),
+    /// Overwrite a port field in a packet of this protocol, without connection tracking.
+    SetPort(Protocol, Field, u16),
     /// Rewrite the source to the address of the interface it leaves by.
     Masquerade,
     /// Drop it and tell the client that the port is closed.
@@ -269,6 +273,7 @@ pub(crate) enum Field {
     Source6,
     Destination6,
     Protocol,
+    SourcePort,
     DestinationPort,
     SourceMac,
     ArpSourceMac,
@@ -420,6 +425,8 @@ impl fmt::Display for Statement {
             }
             Self::Spread(by, map) => write!(f, "dnat ip to {by} map @{map}"),
             Self::Choose(fields, map) => write!(f, "{} vmap @{map}", joined(fields, " . ")),
+            Self::Equals(field, value) => write!(f, "{field} {value}"),
+            Self::SetPort(_, field, port) => write!(f, "{field} set {port}"),
             Self::Masquerade => f.write_str("masquerade"),
             Self::Reject => f.write_str("reject"),
             Self::Do(verdict) => verdict.fmt(f),
@@ -448,6 +455,7 @@ impl fmt::Display for Field {
             Self::Source6 => "ip6 saddr",
             Self::Destination6 => "ip6 daddr",
             Self::Protocol => "meta l4proto",
+            Self::SourcePort => "th sport",
             Self::DestinationPort => "th dport",
             Self::SourceMac => "ether saddr",
             Self::ArpSourceMac => "arp saddr ether",

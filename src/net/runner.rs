@@ -17,14 +17,14 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use orc_base::{Context, Error, Id, Kind, Name, Result};
 use tokio::sync::oneshot;
 
-use crate::address::{Address, Subnet};
 use crate::conntrack::Connections;
 use crate::cuts::{self, Cut};
 use crate::dns::cluster::{Cluster, ClusterNames};
-use crate::dns::server::{Names, Server};
+use crate::dns::listeners::Listeners;
 use crate::dns::zone::Zone;
 use crate::driver::{Driver, Place};
-use crate::ipam::{Taken, TakenBy};
+use crate::host_subnets;
+use crate::ipam::{self, Taken, TakenBy};
 use crate::model::{
     AttachRequest, Endpoint, EndpointSpec, Network, NetworkSpec, Protocol, PublishedPort, Sandbox,
 };
@@ -32,11 +32,11 @@ use crate::netns;
 use crate::nft::Nft;
 use crate::node_ports::NodePorts;
 use crate::overlay::{self, Overlay};
+use crate::pools::{BridgeAddress, Pool};
 use crate::port::{self, Reach, Reservation};
 use crate::registry::{Elsewhere, Registry};
 use crate::relay::Relays;
-use crate::resolv::Resolver;
-use crate::route::{RouteTo, Routes};
+use crate::route::Routes;
 use crate::rules::{self, Model};
 use crate::ruleset::Ruleset;
 use crate::segments::{self, Own, Segment};
@@ -46,8 +46,8 @@ use crate::services::{self, Service};
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) table: String,
-    pub(crate) pools: Vec<Subnet>,
-    pub(crate) pool_prefix: u8,
+    pub(crate) pools: Vec<Pool>,
+    pub(crate) bridge_address: Option<BridgeAddress>,
     pub(crate) resolv_conf: std::path::PathBuf,
 }
 
@@ -61,8 +61,7 @@ pub(crate) struct Runner {
     nft: Nft,
     /// Off when the kernel cannot filter on bridges.
     bridge_filter: bool,
-    names: Arc<Names>,
-    resolvers: BTreeMap<Id, Server>,
+    dns: Listeners,
     ports: BTreeMap<Id, Ports>,
     overlay: Option<Overlay>,
     /// Unknown until somebody says; what an earlier daemon set goes on until then.
@@ -80,13 +79,13 @@ struct Ports {
 }
 
 impl Runner {
-    /// `runtime` is where the name servers run.
+    /// `runtime` is where the port relays run.
     pub(crate) fn new(
         settings: Settings,
         runtime: tokio::runtime::Handle,
         registry: Arc<RwLock<Registry>>,
         driver: Box<dyn Driver>,
-        names: Arc<Names>,
+        dns: Listeners,
     ) -> Result<Self> {
         Ok(Self {
             settings,
@@ -96,8 +95,7 @@ impl Runner {
             routes: Routes::open()?,
             nft: Nft::open()?,
             bridge_filter: true,
-            names,
-            resolvers: BTreeMap::new(),
+            dns,
             ports: BTreeMap::new(),
             overlay: None,
             services: None,
@@ -130,9 +128,13 @@ impl Runner {
     }
 
     pub(crate) fn create_network(&mut self, spec: NetworkSpec) -> Result<Network> {
-        let taken = self.elsewhere()?;
-        let (pools, prefix) = (&self.settings.pools, self.settings.pool_prefix);
-        let network = self.registry().plan_network(spec, pools, prefix, &taken)?;
+        let taken = self.elsewhere(&spec)?;
+        let network = self
+            .registry()
+            .plan_network(spec, &self.settings.pools, &taken)?;
+        if let Some(route) = ipam::worst_overlap(network.subnet, &taken.ipv4) {
+            tracing::warn!(network = %network.name, "subnet {} overlaps {route}; choose another or set `default-address-pools`", network.subnet);
+        }
         self.start_network(&network)?;
         if let Err(error) = self.publish() {
             self.forget_network(&network);
@@ -142,16 +144,19 @@ impl Runner {
         Ok(network)
     }
 
+    pub(crate) fn replace_network(&mut self, spec: NetworkSpec) -> Result<Network> {
+        let (taken, mut others) = (self.elsewhere(&spec)?, self.registry().clone());
+        others.networks.remove(&spec.id);
+        others.plan_network(spec.clone(), &self.settings.pools, &taken)?;
+        self.remove_network(&spec.id)?;
+        self.create_network(spec)
+    }
+
     /// Makes a network and records it; the rules are still to be set.
     fn start_network(&mut self, network: &Network) -> Result<()> {
         self.driver.create_network(network)?;
-        let server = {
-            let _runtime = self.runtime.enter();
-            Server::start(network.gateway, &self.names)
-        };
-        match server {
-            Ok(server) => {
-                self.resolvers.insert(network.id.clone(), server);
+        match self.dns.add_network(network) {
+            Ok(()) => {
                 self.registry()
                     .networks
                     .insert(network.id.clone(), network.clone());
@@ -166,43 +171,25 @@ impl Runner {
 
     fn forget_network(&mut self, network: &Network) {
         self.registry().networks.remove(&network.id);
-        self.resolvers.remove(&network.id);
+        self.dns.remove(&network.id);
     }
 
     /// Subnets that the host reaches some other way.
-    fn elsewhere(&mut self) -> Result<Elsewhere> {
-        let mut links: BTreeMap<u32, String> = self
-            .routes
-            .links()?
-            .into_iter()
-            .map(|link| (link.index, link.name))
-            .collect();
-        let ours: HashSet<String> = self
+    fn elsewhere(&mut self, spec: &NetworkSpec) -> Result<Elsewhere> {
+        let bridges: Vec<String> = self
             .registry()
             .networks
             .values()
             .map(|network| network.bridge.clone())
             .collect();
-        let own: HashSet<u32> = links
-            .extract_if(.., |_, name| ours.contains(name))
-            .map(|(index, _)| index)
-            .collect();
-        let mut elsewhere = Elsewhere {
-            ipv4: taken(self.routes.routes()?, &links, &own),
-            ipv6: taken(self.routes.routes6()?, &links, &own),
-        };
-        let resolver = Resolver::read(&self.settings.resolv_conf).unwrap_or_default();
-        for server in resolver.nameservers {
-            match server {
-                IpAddr::V4(address) => elsewhere.ipv4.push(Taken {
-                    subnet: Subnet::of(address, 32)?,
-                    by: TakenBy::NameServer,
-                }),
-                IpAddr::V6(address) => elsewhere.ipv6.push(Taken {
-                    subnet: Subnet::of(address, 128)?,
-                    by: TakenBy::NameServer,
-                }),
-            }
+        let mut elsewhere =
+            host_subnets::read(&mut self.routes, &bridges, &self.settings.resolv_conf)?;
+        // The default bridge may still have to move there.
+        if let (None, Some(address)) = (spec.subnet, self.settings.bridge_address) {
+            elsewhere.ipv4.push(Taken {
+                subnet: address.subnet,
+                by: TakenBy::Network("bridge".into()),
+            });
         }
         Ok(elsewhere)
     }
@@ -260,7 +247,7 @@ impl Runner {
             return Err(error);
         }
         self.record(sandbox.clone());
-        if let Err(error) = self.publish() {
+        if let Err(error) = self.dns.add_sandbox(&sandbox).and_then(|()| self.publish()) {
             log_undo(self.detach(&sandbox.container));
             return Err(error);
         }
@@ -345,6 +332,7 @@ impl Runner {
             outcomes.push(self.driver.detach(container, endpoint));
         }
         self.ports.remove(container);
+        self.dns.remove(container);
         Error::all(outcomes.into_iter().filter_map(Result::err))
     }
 
@@ -469,8 +457,20 @@ impl Runner {
             owners.insert(sandbox.container.clone());
             self.restore_sandbox(sandbox);
         }
+        self.restore_dns();
         self.publish()?;
         self.driver.remove_orphans(&|owner| owners.contains(owner))
+    }
+
+    /// Names first: a listener with an empty zone would refuse queries.
+    fn restore_dns(&mut self) {
+        self.publish_names();
+        let sandboxes = self.registry().sandboxes.clone();
+        for sandbox in sandboxes.values() {
+            if let Err(error) = self.dns.add_sandbox(sandbox) {
+                tracing::error!(%error, container = %sandbox.name, "DNS cannot be restored");
+            }
+        }
     }
 
     /// A container whose namespace is gone has ended; its record is the engine's to clear.
@@ -569,7 +569,7 @@ impl Runner {
                 self.cluster.clone(),
             )
         };
-        self.names.publish(zone);
+        self.dns.publish(zone);
     }
 
     /// Sets the rules, which somebody else may have removed.
@@ -714,11 +714,7 @@ impl Runner {
     /// The rules for what is recorded.
     pub(crate) fn ruleset(&self) -> Ruleset {
         let registry = self.registry();
-        let resolvers = self
-            .resolvers
-            .iter()
-            .map(|(network, server)| (network.clone(), server.port))
-            .collect();
+        let resolvers = self.dns.gateway_ports(&registry);
         rules::render(&Model {
             table: &self.settings.table,
             networks: &registry.networks,
@@ -728,30 +724,6 @@ impl Runner {
             overlay: self.overlay.as_ref(),
         })
     }
-}
-
-/// The subnets of routes that do not go by our `own` links.
-fn taken<A: Address>(
-    routes: Vec<RouteTo<A>>,
-    links: &BTreeMap<u32, String>,
-    own: &HashSet<u32>,
-) -> Vec<Taken<A>> {
-    let others = routes
-        .into_iter()
-        .filter(|route| !own.contains(&route.link));
-    others
-        .map(|route| {
-            let link = links.get(&route.link);
-            let link = link.map_or("an interface", String::as_str).to_owned();
-            Taken {
-                subnet: route.subnet,
-                by: match route.gateway {
-                    None => TakenBy::Link(link),
-                    Some(_) => TakenBy::Route(link),
-                },
-            }
-        })
-        .collect()
 }
 
 /// What could not be undone is told here: the caller hears why there was something to undo.

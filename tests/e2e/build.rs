@@ -270,7 +270,7 @@ fn a_step_runs_like_a_container_and_leaves_no_trace() {
     let told = built(&lab, &directory, "-t traced --add-host db:10.9.8.7");
     for line in [
         "10.9.8.7\tdb",
-        "nameserver 172.17.0.1",
+        "nameserver 127.0.0.11",
         " build\n",
         " context\n",
         "CapEff:\t00000000a80425fb",

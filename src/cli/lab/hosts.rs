@@ -27,7 +27,10 @@ pub(crate) fn files(record: &Record, node: &Node) -> Result<BTreeMap<&'static st
         .map(|path| Resolver::read(Path::new(path)).unwrap_or_default());
     let all = [
         ("hostname", format!("{}\n", node.name)),
-        ("hosts", hosts_file(node.name.as_str(), &own, &others)?),
+        (
+            "hosts",
+            hosts_file(node.name.as_str(), &own, &others, true)?,
+        ),
         ("machine-id", format!("{}\n", &node.id.as_str()[..32])),
         ("resolv.conf", servers(resolvers)),
     ];
@@ -44,7 +47,7 @@ fn servers(resolvers: impl Iterator<Item = Resolver>) -> String {
         let servers = resolver
             .nameservers
             .iter()
-            .filter(|server| !server.is_loopback());
+            .filter(|server| !server.address.is_loopback() && server.zone.is_none());
         for server in servers {
             text += &format!("nameserver {server}\n");
         }

@@ -12,6 +12,7 @@ use orc_net::cuts::Cut;
 use orc_net::model::{
     AttachRequest, EndpointSpec, Network, NetworkSpec, PortRange, PortSpec, PublishedPort, Sandbox,
 };
+use orc_net::pools::Pool;
 use orc_net::{Config, Net};
 
 use crate::cli::lab::record::{Node, Places, Record};
@@ -32,8 +33,7 @@ impl Wires {
     pub(crate) async fn open(record: &Record, places: &Places) -> Result<Self> {
         let mut config = Config::new(places.namespaces());
         config.table = format!("lab_{}", record.id.short());
-        config.pools = vec![POOL.parse::<Subnet>()?];
-        config.pool_prefix = PREFIX;
+        config.pools = vec![Pool::new(POOL.parse::<Subnet>()?, PREFIX)?];
         let net = Net::open(config).await?;
         let networks = record.network.iter().cloned().collect();
         let plugged = record.nodes.iter().filter(|node| node.plugged);

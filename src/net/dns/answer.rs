@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::dns::message;
+use hickory_proto::rr::RecordType;
 
 /// What to tell a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,11 +26,11 @@ pub(crate) enum Answer {
 
 impl Answer {
     /// The addresses of the kind that is asked for, another one first each time.
-    pub(crate) fn of(addresses: &[IpAddr], kind: u16, turn: usize) -> Self {
+    pub(crate) fn of(addresses: &[IpAddr], kind: RecordType, turn: usize) -> Self {
         let asked = |address: &&IpAddr| match kind {
-            message::A => address.is_ipv4(),
-            message::AAAA => address.is_ipv6(),
-            _ => kind == message::ANY,
+            RecordType::A => address.is_ipv4(),
+            RecordType::AAAA => address.is_ipv6(),
+            _ => kind == RecordType::ANY,
         };
         let mut addresses: Vec<IpAddr> = addresses.iter().filter(asked).copied().collect();
         if addresses.is_empty() {

@@ -11,8 +11,9 @@
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
+use hickory_proto::rr::RecordType;
+
 use crate::dns::answer::Answer;
-use crate::dns::message;
 use crate::model::Protocol;
 
 /// What the records of [`ClusterNames`] say the specification is.
@@ -193,7 +194,7 @@ impl Cluster {
 
     /// What is said about a name of the cluster; nothing when it is none of its domain, nor one that
     /// Swarm's users know.
-    pub(crate) fn resolve(&self, name: &str, kind: u16, turn: usize) -> Option<Answer> {
+    pub(crate) fn resolve(&self, name: &str, kind: RecordType, turn: usize) -> Option<Answer> {
         if let Some(answer) = self.named(name, kind, turn) {
             return Some(answer);
         }
@@ -202,7 +203,7 @@ impl Cluster {
         }
         let version = name.strip_suffix(&self.domain) == Some("dns-version");
         Some(match (version, self.between.contains(name)) {
-            (true, _) if matches!(kind, message::TXT | message::ANY) => {
+            (true, _) if matches!(kind, RecordType::TXT | RecordType::ANY) => {
                 Answer::Text(VERSION.to_owned())
             }
             (false, false) if self.aliases.contains_key(name) => Answer::Empty,
@@ -214,13 +215,15 @@ impl Cluster {
         })
     }
 
-    fn named(&self, name: &str, kind: u16, turn: usize) -> Option<Answer> {
+    fn named(&self, name: &str, kind: RecordType, turn: usize) -> Option<Answer> {
         if let Some(addresses) = self.addresses.get(name) {
             return Some(Answer::of(addresses, kind, turn));
         }
         let ports = self.ports.get(name)?;
         Some(match kind {
-            message::SRV | message::ANY if !ports.is_empty() => Answer::Services(ports.clone()),
+            RecordType::SRV | RecordType::ANY if !ports.is_empty() => {
+                Answer::Services(ports.clone())
+            }
             _ => Answer::Empty,
         })
     }
@@ -291,7 +294,7 @@ mod tests {
         })
     }
 
-    fn told(name: &str, kind: u16) -> String {
+    fn told(name: &str, kind: RecordType) -> String {
         match cluster().resolve(name, kind, 0) {
             None => "not ours".into(),
             Some(Answer::Addresses(all)) => all
@@ -310,7 +313,7 @@ mod tests {
 
     #[test]
     fn services_and_hosts_have_names() {
-        use message::{A, AAAA, SRV, TXT};
+        use RecordType::{A, AAAA, SRV, TXT};
         assert_eq!(told("web.shop.svc.cluster.local", A), "10.96.0.7");
         assert_eq!(told("web.shop.svc.cluster.local", AAAA), "Empty");
         assert_eq!(told("db.shop.svc.cluster.local", A), "10.1.0.3 10.1.0.4");
@@ -351,12 +354,12 @@ mod tests {
         ] {
             assert_eq!(cluster.meant(name), meant);
         }
-        assert_eq!(told("round.shop.svc.cluster.local", message::A), "Empty");
+        assert_eq!(told("round.shop.svc.cluster.local", RecordType::A), "Empty");
     }
 
     #[test]
     fn nothing_leaves_the_cluster() {
-        use message::A;
+        use RecordType::A;
         for empty in [
             "idle.shop.svc.cluster.local",
             "shop.svc.cluster.local",

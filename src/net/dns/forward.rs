@@ -1,182 +1,235 @@
-//! The way upstream: a client's question goes on as it is, and the answer comes back as it is.
+//! Relays queries to upstream servers and returns their responses unchanged, without a cache.
 //!
-//! Nothing is kept and nothing is made up. Every question leaves from a port of its own under a
-//! number of its own, and only an answer to the same question from the server that was asked is
-//! passed on, so there is little to guess for who would forge one.
+//! Each query leaves from its own port with a random id, and only a response to the same question
+//! is accepted. As in Docker, the host's servers are queried from the host's network namespace,
+//! and explicitly configured ones from the container's.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::unix::fs::MetadataExt;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use hickory_proto::op::{Header, MessageType, Query, ResponseCode};
+use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
+use hickory_server::net::xfer::Protocol;
 use orc_base::{Error, Result};
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::dns::answer::Upstream;
-use crate::dns::message::{Code, Query, Transport};
-use crate::resolv::Resolver;
+use crate::netns;
+use crate::resolv::{EMBEDDED, Nameserver, Resolver};
+use crate::rules::DNS_PORT;
 
-/// How long one server has to answer.
-const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many servers are asked, one after the other.
+/// How long a server has to respond: Docker's value, just under the C library's 5 s.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(4);
+/// After this much silence the next server is queried as well.
+const STAGGER: Duration = Duration::from_secs(2);
+/// How many servers are tried.
 const SERVERS: usize = 4;
-/// How many questions may be under way.
-const IN_FLIGHT: usize = 512;
-/// The longest answer by UDP: no server sends more, whatever a client says it takes.
+/// How many queries of all containers may be in flight.
+const IN_FLIGHT: usize = 4096;
+/// The longest UDP response, in bytes.
 const DATAGRAM: usize = 8192;
-/// How many answers to something else one question puts up with.
+/// How many mismatched responses one query tolerates.
 const STRAYS: usize = 64;
-/// How often the host's configuration is looked at.
+/// How long the host's `resolv.conf` is cached.
 const FRESH: Duration = Duration::from_secs(1);
-/// The port of the service.
-const PORT: u16 = 53;
 
-/// Asks the servers of the host or of a container.
+/// Queries the servers of the host, the daemon's configuration or a container.
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     resolv_conf: PathBuf,
-    host: Mutex<Option<Host>>,
+    defaults: Vec<IpAddr>,
+    host: Mutex<Option<(Instant, Vec<Nameserver>)>>,
     slots: Semaphore,
 }
 
-/// The host's servers and the file they were read from.
-#[derive(Debug)]
-struct Host {
-    looked: Instant,
-    stamp: Option<Stamp>,
-    servers: Arc<[IpAddr]>,
+/// One query to relay.
+pub(super) struct Exchange {
+    pub(super) message: Vec<u8>,
+    pub(super) protocol: Protocol,
+    /// The client's network namespace; `None` for the host's.
+    pub(super) namespace: Option<PathBuf>,
 }
 
-/// What is different when a file is: change time, inode and size.
-type Stamp = (i64, i64, u64, u64);
-
 impl Forwarder {
-    pub(crate) fn new(resolv_conf: PathBuf) -> Self {
+    /// `defaults`, if any, replace the servers in `resolv_conf`.
+    pub(crate) fn new(resolv_conf: PathBuf, defaults: Vec<IpAddr>) -> Self {
         Self {
             resolv_conf,
+            defaults,
             host: Mutex::new(None),
             slots: Semaphore::new(IN_FLIGHT),
         }
     }
 
-    /// The answer of the first server that has one.
-    pub(crate) async fn ask(
-        &self,
-        upstream: &Upstream,
-        query: &Query,
-        message: &[u8],
-        transport: Transport,
-    ) -> Result<Vec<u8>> {
-        let _slot = self.slots.try_acquire().map_err(|_| {
-            Error::exhausted(format!("{IN_FLIGHT} questions are under way already"))
-        })?;
-        let servers = match upstream {
-            Upstream::None => Arc::default(),
-            Upstream::Host => self.host_servers(),
-            Upstream::Servers(servers) => Arc::clone(servers),
+    pub(super) fn defaults(&self) -> &[IpAddr] {
+        &self.defaults
+    }
+
+    /// The first useful response, or else the last refusal.
+    pub(super) async fn ask(&self, upstream: &Upstream, mut exchange: Exchange) -> Result<Vec<u8>> {
+        let _slot = self
+            .slots
+            .try_acquire()
+            .map_err(|_| Error::exhausted(format!("{IN_FLIGHT} queries are already in flight")))?;
+        let mut last = Err(Error::unavailable("no upstream server responded"));
+        let own = match upstream {
+            Upstream::None => return last,
+            Upstream::Host => None,
+            Upstream::Servers(servers) => external(servers),
         };
-        let mut failure = Error::unavailable("there is no server to ask");
-        let mut excuse = None;
-        for server in servers.iter().take(SERVERS) {
-            let server = SocketAddr::new(*server, PORT);
-            let answer = match transport {
-                Transport::Udp => timeout(SERVER_TIMEOUT, ask_udp(server, query, message)).await,
-                Transport::Tcp => timeout(SERVER_TIMEOUT, ask_tcp(server, query, message)).await,
+        let servers = own.or_else(|| external(&self.defaults)).unwrap_or_else(|| {
+            exchange.namespace = None;
+            self.host_servers()
+        });
+        let mut servers = servers.into_iter().take(SERVERS);
+        let exchange = Arc::new(exchange);
+        let mut attempts = JoinSet::new();
+        loop {
+            if let Some(server) = servers.next() {
+                attempts.spawn(timeout(SERVER_TIMEOUT, Arc::clone(&exchange).with(server)));
+            }
+            let Ok(finished) = timeout(STAGGER, attempts.join_next()).await else {
+                continue;
             };
-            match answer {
-                Ok(Ok(reply)) if is_excuse(&reply) => excuse = Some(reply),
-                Ok(Ok(reply)) => return Ok(reply),
-                Ok(Err(error)) => failure = error,
-                Err(_) => failure = Error::timeout(format!("{server} does not answer")),
+            match finished {
+                None => return last,
+                Some(Ok(Ok(Ok(reply)))) if !is_refusal(&reply) => return Ok(reply),
+                Some(Ok(Ok(outcome))) if outcome.is_ok() || last.is_err() => last = outcome,
+                Some(_) => {}
             }
         }
-        excuse.ok_or(failure)
     }
 
-    fn host_servers(&self) -> Arc<[IpAddr]> {
+    fn host_servers(&self) -> Vec<Nameserver> {
         let mut host = self.host.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(host) = &*host
-            && host.looked.elapsed() < FRESH
-        {
-            return Arc::clone(&host.servers);
-        }
-        let stamp = std::fs::metadata(&self.resolv_conf)
-            .ok()
-            .map(|file| (file.ctime(), file.ctime_nsec(), file.ino(), file.size()));
-        let servers = match &*host {
-            Some(host) if host.stamp == stamp => Arc::clone(&host.servers),
-            _ => Resolver::read(&self.resolv_conf)
-                .inspect_err(|error| tracing::warn!(%error, "the host's name servers are unknown"))
-                .unwrap_or_default()
-                .nameservers
-                .into(),
-        };
-        *host = Some(Host {
-            looked: Instant::now(),
-            stamp,
-            servers: Arc::clone(&servers),
+        host.take_if(|(read, _)| read.elapsed() >= FRESH);
+        let (_, servers) = host.get_or_insert_with(|| {
+            let resolver = Resolver::read(&self.resolv_conf)
+                .inspect_err(|error| tracing::warn!(%error, "read the host's name servers"));
+            (Instant::now(), resolver.unwrap_or_default().servers())
         });
-        servers
+        servers.clone()
     }
 }
 
-/// Whether a server says that it cannot or will not; another one may.
-fn is_excuse(reply: &[u8]) -> bool {
-    [Code::ServerFailure, Code::NotImplemented, Code::Refused]
+/// `servers` without the embedded one, which would forward to itself; `None` if none is left.
+fn external(servers: &[IpAddr]) -> Option<Vec<Nameserver>> {
+    let others = servers
         .iter()
-        .any(|code| reply[3] & 0x0f == *code as u8)
+        .filter(|server| server.to_canonical() != EMBEDDED);
+    let others: Vec<Nameserver> = others.copied().map(Nameserver::from).collect();
+    (!others.is_empty()).then_some(others)
 }
 
-/// The message under a new number, and the number.
-fn renumbered(message: &[u8]) -> (Vec<u8>, [u8; 2]) {
-    let number = orc_base::id::random_bytes::<2>();
-    let mut message = message.to_vec();
-    message[..2].copy_from_slice(&number);
-    (message, number)
+impl Exchange {
+    async fn with(self: Arc<Self>, server: Nameserver) -> Result<Vec<u8>> {
+        let (address, protocol) = (server.address, self.protocol);
+        if let Some(path) = self.namespace.clone() {
+            let open =
+                move || netns::inside(netns::open(&path)?.as_fd(), || socket(address, protocol));
+            let socket = tokio::task::spawn_blocking(open)
+                .await
+                .map_err(std::io::Error::other)??;
+            match self.over(socket, &server).await {
+                // The server may be on the host's loopback, or only the host may have IPv6.
+                Err(_) if address.is_loopback() || address.is_ipv6() => {}
+                outcome => return outcome,
+            }
+        }
+        self.over(socket(address, protocol)?, &server).await
+    }
+
+    async fn over(&self, socket: OwnedFd, server: &Nameserver) -> Result<Vec<u8>> {
+        let mut address = SocketAddr::new(server.address, DNS_PORT);
+        if let (SocketAddr::V6(address), Some(zone)) = (&mut address, &server.zone) {
+            let index = rustix::net::netdevice::name_to_index(&socket, zone);
+            address.set_scope_id(index.or_else(|errno| zone.parse().map_err(|_| errno))?);
+        }
+        // A message starts with its id.
+        let mut query = self.message.clone();
+        query[..2].copy_from_slice(&orc_base::id::random_bytes::<2>());
+        let reply = if self.protocol == Protocol::Udp {
+            ask_udp(socket, address, &query).await?
+        } else {
+            ask_tcp(socket, address, &query).await?
+        };
+        let mut reply = reply.ok_or_else(|| {
+            Error::unavailable(format!("the response of {server} does not match the query"))
+        })?;
+        reply[..2].copy_from_slice(&self.message[..2]);
+        Ok(reply)
+    }
 }
 
-async fn ask_udp(server: SocketAddr, query: &Query, message: &[u8]) -> Result<Vec<u8>> {
-    let any: IpAddr = match server {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+fn socket(server: IpAddr, protocol: Protocol) -> Result<OwnedFd> {
+    let family = if server.is_ipv4() {
+        AddressFamily::INET
+    } else {
+        AddressFamily::INET6
     };
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let kind = if protocol == Protocol::Udp {
+        SocketType::DGRAM
+    } else {
+        SocketType::STREAM
+    };
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    Ok(rustix::net::socket_with(family, kind, flags, None)?)
+}
+
+async fn ask_udp(socket: OwnedFd, server: SocketAddr, query: &[u8]) -> Result<Option<Vec<u8>>> {
+    let socket = UdpSocket::from_std(socket.into())?;
     socket.connect(server).await?;
-    let (question, number) = renumbered(message);
-    socket.send(&question).await?;
+    socket.send(query).await?;
     let mut reply = vec![0; DATAGRAM];
     for _ in 0..STRAYS {
         let length = socket.recv(&mut reply).await?;
-        let answer = &reply[..length];
-        if answer.starts_with(&number) && query.is_answered_by(message, answer) {
-            let mut answer = answer.to_vec();
-            answer[..2].copy_from_slice(&message[..2]);
-            return Ok(answer);
+        if answers(&reply[..length], query) {
+            reply.truncate(length);
+            return Ok(Some(reply));
         }
     }
-    Err(Error::unavailable(format!(
-        "{server} answers {STRAYS} times what it was not asked"
-    )))
+    Ok(None)
 }
 
-async fn ask_tcp(server: SocketAddr, query: &Query, message: &[u8]) -> Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
-    let (question, number) = renumbered(message);
-    let mut framed = (question.len() as u16).to_be_bytes().to_vec();
-    framed.extend_from_slice(&question);
-    stream.write_all(&framed).await?;
-    let length = stream.read_u16().await?;
-    let mut answer = vec![0; usize::from(length)];
-    stream.read_exact(&mut answer).await?;
-    if !answer.starts_with(&number) || !query.is_answered_by(message, &answer) {
-        return Err(Error::unavailable(format!(
-            "{server} answers what it was not asked"
-        )));
-    }
-    answer[..2].copy_from_slice(&message[..2]);
-    Ok(answer)
+async fn ask_tcp(socket: OwnedFd, server: SocketAddr, query: &[u8]) -> Result<Option<Vec<u8>>> {
+    let mut stream = TcpSocket::from_std_stream(socket.into())
+        .connect(server)
+        .await?;
+    write_framed(&mut stream, query).await?;
+    let mut reply = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut reply).await?;
+    Ok(answers(&reply, query).then_some(reply))
+}
+
+/// Sends a message behind its length, in one write (RFC 7766, 8).
+pub(super) async fn write_framed(stream: &mut TcpStream, message: &[u8]) -> std::io::Result<()> {
+    let length = (message.len() as u16).to_be_bytes();
+    stream.write_all(&[&length, message].concat()).await
+}
+
+/// Whether `reply` is a response with the id and the question of `query`.
+fn answers(reply: &[u8], query: &[u8]) -> bool {
+    let identity = |message, kind| {
+        let mut decoder = BinDecoder::new(message);
+        let header = Header::read(&mut decoder).ok()?;
+        let question = Query::read(&mut decoder).ok()?;
+        (header.message_type == kind && header.counts.queries == 1).then_some((header.id, question))
+    };
+    let answered = identity(reply, MessageType::Response);
+    answered.is_some() && answered == identity(query, MessageType::Query)
+}
+
+/// Whether the server cannot or will not answer; another one might.
+fn is_refusal(reply: &[u8]) -> bool {
+    use ResponseCode::{NotImp, Refused, ServFail};
+    Header::from_bytes(reply)
+        .is_ok_and(|header| matches!(header.response_code, ServFail | NotImp | Refused))
 }

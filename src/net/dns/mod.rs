@@ -1,8 +1,12 @@
-//! The names of containers: messages, zones, the server of each network, and the way upstream.
+//! The embedded DNS server.
+//!
+//! A query arrives at one of the [`listeners`], is read by [`server`], decoded by [`handler`], and
+//! answered from [`zone`] and [`cluster`] or relayed by [`forward`].
 
 pub(crate) mod answer;
 pub(crate) mod cluster;
 pub(crate) mod forward;
-pub(crate) mod message;
-pub(crate) mod server;
+mod handler;
+pub(crate) mod listeners;
+mod server;
 pub(crate) mod zone;

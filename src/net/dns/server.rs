@@ -1,255 +1,140 @@
-//! The DNS server of one network, at the address of its bridge, by UDP and TCP.
+//! The UDP and TCP socket loops of one listener.
 //!
-//! It listens on a port of its own and the firewall rules lead port 53 there, so that a container
-//! may have port 53 of the host. What one client does costs the others nothing: questions for
-//! upstream wait aside, idle connections are closed, and a client has only so many of them.
+//! Clients are untrusted containers, so connections and forwarded queries are bounded. That is why
+//! these loops stand in for `hickory_server::Server`, which accepts any number of connections,
+//! spawns a task for every datagram and cannot relay an upstream response unchanged.
 
 use std::collections::{HashMap, VecDeque};
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
+use hickory_server::net::xfer::Protocol;
+use orc_base::Result;
 use orc_base::task::Tasks;
-use orc_base::{Context, Error, Result};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-use crate::dns::answer::{Answer, Upstream};
-use crate::dns::forward::Forwarder;
-use crate::dns::message::{self, Code, Query, Records, Reject, Transport};
-use crate::dns::zone::Zone;
+use crate::dns::forward::write_framed;
+use crate::dns::handler::{Handler, Outcome};
 
-/// The port that is tried first: with the same one after a restart, clients that keep asking from
-/// one socket still get through.
-const PORT: u16 = 26053;
-/// How often another port is tried.
+/// Tried first. With the same port after a daemon restart, tracked connections stay valid.
+const PREFERRED_PORT: u16 = 26053;
+/// How many ephemeral ports are tried when that one is in use.
 const PORT_TRIES: usize = 16;
-/// The longest question.
-const QUESTION_LIMIT: usize = 4096;
-/// How long a connection may be idle, or slow.
+/// The longest query, in bytes.
+const QUERY_LIMIT: usize = 4096;
+/// How many UDP queries of one listener may wait for an upstream server.
+const PENDING_LIMIT: usize = 1024;
+/// How long a connection may be idle or slow.
 const IDLE: Duration = Duration::from_secs(5);
-/// Connections a client may have: one more, and its oldest is closed.
+/// With one connection more, the client's oldest is closed.
 const CONNECTIONS_PER_CLIENT: usize = 16;
-/// A pause after an error that will not be gone at once, such as too many open files.
+/// The pause after an error that is likely to persist, such as too many open files.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What the servers of all networks have in common.
-#[derive(Debug)]
-pub(crate) struct Names {
-    zone: RwLock<Arc<Zone>>,
-    turn: AtomicUsize,
-    forwarder: Forwarder,
+/// A UDP and a TCP socket on one port, in the network namespace of the thread that bound them.
+pub(super) struct Sockets {
+    pub(super) port: u16,
+    udp: std::net::UdpSocket,
+    tcp: std::net::TcpListener,
 }
 
-impl Names {
-    pub(crate) fn new(forwarder: Forwarder) -> Self {
-        Self {
-            zone: RwLock::default(),
-            turn: AtomicUsize::new(0),
-            forwarder,
+impl Sockets {
+    pub(super) fn bind(address: Ipv4Addr, port: u16) -> std::io::Result<Self> {
+        let udp = std::net::UdpSocket::bind((address, port))?;
+        let port = udp.local_addr()?.port();
+        let tcp = std::net::TcpListener::bind((address, port))?;
+        udp.set_nonblocking(true)?;
+        tcp.set_nonblocking(true)?;
+        Ok(Self { port, udp, tcp })
+    }
+
+    /// Binds a high port, which leaves port 53 to other programs.
+    pub(super) fn bind_high(address: Ipv4Addr) -> std::io::Result<Self> {
+        let mut result = Self::bind(address, PREFERRED_PORT);
+        for _ in 0..PORT_TRIES {
+            match result {
+                Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
+                    result = Self::bind(address, 0);
+                }
+                other => return other,
+            }
         }
-    }
-
-    /// From now on, answers come from `zone`.
-    pub(crate) fn publish(&self, zone: Zone) {
-        *self.zone.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(zone);
-    }
-
-    fn zone(&self) -> Arc<Zone> {
-        Arc::clone(&self.zone.read().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Decides on a message from `source`; an answer is written to `out`.
-    fn handle(
-        &self,
-        source: Ipv4Addr,
-        message: &[u8],
-        transport: Transport,
-        out: &mut Vec<u8>,
-    ) -> Next {
-        let query = match Query::parse(message) {
-            Ok(query) => query,
-            Err(Reject::Ignore) => return Next::Nothing,
-            Err(Reject::Answer(code)) => {
-                message::answer_code(message, code, out);
-                return Next::Answer;
-            }
-        };
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let mut say = |code, records: Records<'_>| {
-            query.answer(message, code, records, transport, out);
-            Next::Answer
-        };
-        match self.zone().resolve(source, &query, turn) {
-            Answer::Addresses(all) => say(Code::NoError, Records::Addresses(&all)),
-            Answer::Pointer(name) => say(Code::NoError, Records::Pointer(&name)),
-            Answer::Text(text) => say(Code::NoError, Records::Text(&text)),
-            Answer::Services(all) => say(Code::NoError, Records::Services(&all)),
-            Answer::Empty => say(Code::NoError, Records::None),
-            Answer::NoSuchName => say(Code::NoSuchName, Records::None),
-            Answer::Refused => {
-                message::answer_code(message, Code::Refused, out);
-                Next::Answer
-            }
-            Answer::Ask(upstream) => Next::Ask(upstream, query),
-            Answer::AskFor(name, upstream) => Next::AskFor(name, upstream, query),
-        }
-    }
-
-    /// The answer of upstream, or that there is none; nothing when none of it is needed.
-    async fn ask(&self, next: &Next, message: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        let (answer, query) = match next {
-            Next::Nothing | Next::Answer => return None,
-            Next::Ask(upstream, query) => {
-                let answer = self.forwarder.ask(upstream, query, message, transport);
-                (answer.await, query)
-            }
-            Next::AskFor(name, upstream, query) => {
-                let answer = self.ask_for(name, upstream, query, message, transport);
-                (answer.await, query)
-            }
-        };
-        Some(match answer {
-            Ok(answer) => answer,
-            Err(error) => {
-                tracing::debug!(%error, name = ?query.name, "no answer from upstream");
-                let mut out = Vec::new();
-                message::answer_code(message, Code::ServerFailure, &mut out);
-                out
-            }
-        })
-    }
-
-    /// The addresses of another name, told of the one that was asked for: programs follow no names themselves.
-    async fn ask_for(
-        &self,
-        name: &str,
-        upstream: &Upstream,
-        query: &Query,
-        message: &[u8],
-        transport: Transport,
-    ) -> Result<Vec<u8>> {
-        let question = message::question(name, query.kind);
-        let asked = Query::parse(&question);
-        let asked = asked.map_err(|_| Error::invalid(format!("`{name}` is no name")))?;
-        let forwarder = &self.forwarder;
-        let reply = forwarder
-            .ask(upstream, &asked, &question, transport)
-            .await?;
-        let found = message::addresses(&reply);
-        let found = found.ok_or_else(|| Error::invalid("the answer cannot be read"))?;
-        let mut out = Vec::new();
-        let records = Records::Addresses(&found);
-        query.answer(message, Code::NoError, records, transport, &mut out);
-        Ok(out)
+        result
     }
 }
 
-/// What follows from a message.
-enum Next {
-    Nothing,
-    Answer,
-    Ask(Upstream, Query),
-    AskFor(String, Upstream, Query),
-}
-
-/// A server that answers while this lives.
+/// Answers queries until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Server {
-    /// The port it listens on.
-    pub(crate) port: u16,
+pub(super) struct Server {
+    pub(super) port: u16,
     _tasks: Tasks,
 }
 
 impl Server {
-    /// Starts the server of the network whose bridge has `address`, in the network namespace of
-    /// the calling thread. Must be called within a runtime.
-    pub(crate) fn start(address: Ipv4Addr, names: &Arc<Names>) -> Result<Self> {
-        let start = || -> Result<Self> {
-            let (udp, tcp) = bind(address)?;
-            udp.set_nonblocking(true)?;
-            tcp.set_nonblocking(true)?;
-            let port = udp.local_addr()?.port();
-            let (udp, tcp) = (UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?);
-            let tasks = Tasks::default();
-            tasks.spawn("dns-udp", serve_udp(Arc::new(udp), Arc::clone(names)));
-            tasks.spawn("dns-tcp", serve_tcp(tcp, Arc::clone(names)));
-            Ok(Self {
-                port,
-                _tasks: tasks,
-            })
-        };
-        start().context(|| format!("start the DNS server at {address}"))
+    /// Must be called within a runtime.
+    pub(super) fn start(sockets: Sockets, handler: Handler) -> Result<Self> {
+        let Sockets { port, udp, tcp } = sockets;
+        let (udp, tcp) = (UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?);
+        let (tasks, handler) = (Tasks::default(), Arc::new(handler));
+        tasks.spawn("dns-udp", serve_udp(Arc::new(udp), Arc::clone(&handler)));
+        tasks.spawn("dns-tcp", serve_tcp(tcp, handler));
+        Ok(Self {
+            port,
+            _tasks: tasks,
+        })
     }
 }
 
-/// Both sockets on one port.
-fn bind(address: Ipv4Addr) -> std::io::Result<(std::net::UdpSocket, std::net::TcpListener)> {
-    let both = |port| -> std::io::Result<_> {
-        let udp = std::net::UdpSocket::bind((address, port))?;
-        let tcp = std::net::TcpListener::bind((address, udp.local_addr()?.port()))?;
-        Ok((udp, tcp))
-    };
-    let mut result = both(PORT);
-    for _ in 0..PORT_TRIES {
-        match result {
-            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => result = both(0),
-            other => return other,
-        }
-    }
-    result
-}
-
-async fn serve_udp(socket: Arc<UdpSocket>, names: Arc<Names>) {
-    let mut message = vec![0; QUESTION_LIMIT];
-    let mut out = Vec::with_capacity(QUESTION_LIMIT);
-    // Bounded by the forwarder; ends with this task.
+async fn serve_udp(socket: Arc<UdpSocket>, handler: Arc<Handler>) {
+    let mut message = vec![0; QUERY_LIMIT];
     let mut waiting = JoinSet::new();
     loop {
-        while waiting.try_join_next().is_some() {}
         let (length, client) = match socket.recv_from(&mut message).await {
-            Ok((length, SocketAddr::V4(client))) => (length, client),
-            Ok(_) => continue,
+            Ok(received) => received,
             Err(error) => {
-                // Such as a client that is gone before its answer.
-                tracing::debug!(%error, "receive a DNS question");
+                tracing::debug!(%error, "receive a DNS query");
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
         };
-        match names.handle(*client.ip(), &message[..length], Transport::Udp, &mut out) {
-            Next::Nothing => {}
-            Next::Answer => send(&socket, &out, client).await,
-            next @ (Next::Ask(..) | Next::AskFor(..)) => {
-                let (socket, names) = (Arc::clone(&socket), Arc::clone(&names));
-                let message = message[..length].to_vec();
+        while waiting.try_join_next().is_some() {}
+        match handler.handle(&message[..length], client, Protocol::Udp) {
+            Outcome::Ignore => {}
+            Outcome::Respond(response) => send(&socket, &response, client).await,
+            Outcome::Forward(pending) if waiting.len() >= PENDING_LIMIT => {
+                send(&socket, &pending.failure(), client).await;
+            }
+            Outcome::Forward(pending) => {
+                let (socket, handler) = (Arc::clone(&socket), Arc::clone(&handler));
                 waiting.spawn(async move {
-                    if let Some(answer) = names.ask(&next, &message, Transport::Udp).await {
-                        send(&socket, &answer, client).await;
-                    }
+                    send(&socket, &handler.forward(&pending).await, client).await;
                 });
             }
         }
     }
 }
 
-/// An answer that cannot be sent is lost, as any datagram may be.
-async fn send(socket: &UdpSocket, answer: &[u8], client: SocketAddrV4) {
-    if let Err(error) = socket.send_to(answer, client).await {
-        tracing::debug!(%error, %client, "send a DNS answer");
+/// A response that cannot be sent is lost, as any datagram may be.
+async fn send(socket: &UdpSocket, response: &[u8], client: SocketAddr) {
+    if let Err(error) = socket.send_to(response, client).await {
+        tracing::debug!(%error, %client, "send a DNS response");
     }
 }
 
-async fn serve_tcp(listener: TcpListener, names: Arc<Names>) {
+async fn serve_tcp(listener: TcpListener, handler: Arc<Handler>) {
     let mut connections = JoinSet::new();
-    let mut of_client: HashMap<Ipv4Addr, VecDeque<AbortHandle>> = HashMap::new();
+    let mut of_client: HashMap<Option<IpAddr>, VecDeque<AbortHandle>> = HashMap::new();
+    // Inside a container there is one client, whichever source address it picks.
+    let shared = listener
+        .local_addr()
+        .is_ok_and(|local| !local.ip().is_loopback());
     loop {
         let (stream, client) = match listener.accept().await {
-            Ok((stream, SocketAddr::V4(client))) => (stream, *client.ip()),
-            Ok(_) => continue,
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "accept a DNS connection");
                 tokio::time::sleep(PAUSE).await;
@@ -261,15 +146,15 @@ async fn serve_tcp(listener: TcpListener, names: Arc<Names>) {
             theirs.retain(|connection| !connection.is_finished());
             !theirs.is_empty()
         });
-        let theirs = of_client.entry(client).or_default();
+        let theirs = of_client.entry(shared.then_some(client.ip())).or_default();
         if theirs.len() >= CONNECTIONS_PER_CLIENT
             && let Some(oldest) = theirs.pop_front()
         {
             oldest.abort();
         }
-        let names = Arc::clone(&names);
+        let handler = Arc::clone(&handler);
         theirs.push_back(connections.spawn(async move {
-            if let Err(error) = serve_connection(stream, client, &names).await {
+            if let Err(error) = serve_connection(stream, client, &handler).await {
                 tracing::debug!(%error, %client, "DNS connection");
             }
         }));
@@ -278,27 +163,23 @@ async fn serve_tcp(listener: TcpListener, names: Arc<Names>) {
 
 async fn serve_connection(
     mut stream: TcpStream,
-    client: Ipv4Addr,
-    names: &Names,
+    client: SocketAddr,
+    handler: &Handler,
 ) -> std::io::Result<()> {
-    let mut out = Vec::new();
+    stream.set_nodelay(true)?;
     while let Ok(length) = timeout(IDLE, stream.read_u16()).await? {
         let length = usize::from(length);
-        if length > QUESTION_LIMIT {
+        if length > QUERY_LIMIT {
             break;
         }
         let mut message = vec![0; length];
         timeout(IDLE, stream.read_exact(&mut message)).await??;
-        let next = names.handle(client, &message, Transport::Tcp, &mut out);
-        if matches!(next, Next::Nothing) {
-            break;
-        }
-        if let Some(answer) = names.ask(&next, &message, Transport::Tcp).await {
-            out = answer;
-        }
-        let mut framed = (out.len() as u16).to_be_bytes().to_vec();
-        framed.extend_from_slice(&out);
-        timeout(IDLE, stream.write_all(&framed)).await??;
+        let response = match handler.handle(&message, client, Protocol::Tcp) {
+            Outcome::Ignore => break,
+            Outcome::Respond(response) => response,
+            Outcome::Forward(pending) => handler.forward(&pending).await,
+        };
+        timeout(IDLE, write_framed(&mut stream, &response)).await??;
     }
     Ok(())
 }

@@ -1,30 +1,41 @@
 //! Who may know which names.
 //!
-//! Pure: built anew from networks and sandboxes after every change, and asked by source address,
-//! which says which container asks. A container knows the containers that it shares a network
+//! Pure: built anew from networks and sandboxes after every change.
+//! A container knows the containers that it shares a network
 //! with, by name, short id and the names given on that network; the first of its networks that
 //! knows a name answers. What a container links to under a name of its own, it alone knows by that
 //! name, and before all others. Names of containers are never asked upstream, and containers on internal
 //! networks only ask nothing upstream at all.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use hickory_proto::op::Query;
+use hickory_proto::rr::{DNSClass, Name, RecordType};
 use orc_base::Id;
 
 use crate::address::{Subnet, Subnet6};
 use crate::dns::answer::{Answer, Upstream};
 use crate::dns::cluster::Cluster;
-use crate::dns::message::{self, Query};
 use crate::model::{Network, Sandbox};
 
 /// The names of all networks of a daemon.
 #[derive(Debug, Default)]
 pub(crate) struct Zone {
-    clients: HashMap<Ipv4Addr, Arc<Client>>,
+    clients: HashMap<IpAddr, Arc<Client>>,
+    containers: HashMap<Id, Arc<Client>>,
     networks: Vec<Names>,
     cluster: Option<Arc<Cluster>>,
+}
+
+/// Who sent a query.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Source<'a> {
+    /// The container in whose namespace it arrived.
+    Container(&'a Id),
+    /// The source address of a query to a gateway.
+    Address(IpAddr),
 }
 
 /// What one container, or the host at a bridge's address, may see.
@@ -69,7 +80,7 @@ impl Zone {
                 links: HashMap::new(),
                 upstream: Upstream::None,
             };
-            zone.clients.insert(network.gateway, Arc::new(host));
+            zone.clients.insert(network.gateway.into(), Arc::new(host));
             zone.networks.push(Names::new(network));
         }
         for sandbox in sandboxes.values() {
@@ -92,11 +103,14 @@ impl Zone {
                 (Some(_), false) => Upstream::Servers(sandbox.dns.as_slice().into()),
             },
         });
+        self.containers
+            .insert(sandbox.container.clone(), Arc::clone(&client));
         for endpoint in &sandbox.endpoints {
             let Some(&index) = index_of.get(&endpoint.network) else {
                 continue;
             };
-            self.clients.insert(endpoint.address, Arc::clone(&client));
+            self.clients
+                .insert(endpoint.address.into(), Arc::clone(&client));
             let own = [sandbox.name.as_str(), sandbox.container.short()];
             let names = own
                 .into_iter()
@@ -114,15 +128,22 @@ impl Zone {
 
     /// What the client at `source` is told. `turn` counts up, so that several containers of one
     /// name take turns in being first.
-    pub(crate) fn resolve(&self, source: Ipv4Addr, query: &Query, turn: usize) -> Answer {
-        let Some(client) = self.clients.get(&source) else {
+    pub(crate) fn resolve(&self, source: Source<'_>, query: &Query, turn: usize) -> Answer {
+        let client = match source {
+            Source::Container(id) => self.containers.get(id),
+            Source::Address(address) => self.clients.get(&address),
+        };
+        let Some(client) = client else {
             return Answer::Refused;
         };
-        let (Some(name), true) = (&query.name, query.internet) else {
+        let kind = query.query_type();
+        let Some(name) = &lookup_key(query) else {
             return client.ask();
         };
-        if let Some(address) = message::reverse_address(name) {
-            return self.reverse(client, address, query.kind);
+        if name.ends_with(".arpa")
+            && let Some(address) = reverse_address(query.name())
+        {
+            return self.reverse(client, address, kind);
         }
         // Who asks nothing outside of his networks asks nothing of the cluster either.
         let cluster = self.cluster.as_ref().filter(|_| client.asks());
@@ -132,15 +153,15 @@ impl Zone {
             let mut networks = client.networks.iter();
             networks.find_map(|index| self.networks[*index].find(name))
         });
-        let service = || cluster?.resolve(name, query.kind, turn);
+        let service = || cluster?.resolve(name, kind, turn);
         match found {
             None if let Some(answer) = service() => answer,
-            Some(addresses) => Answer::of(addresses, query.kind, turn),
+            Some(addresses) => Answer::of(addresses, kind, turn),
             // A name of one label is a container's that is not there (any more): asking the world
             // would be slow and would tell it the project's names.
-            None if is_host_query(query) && !name.contains('.') => Answer::NoSuchName,
+            None if is_host_query(kind) && !name.contains('.') => Answer::NoSuchName,
             None if name == asked => client.ask(),
-            None if !is_host_query(query) => Answer::Empty,
+            None if !is_host_query(kind) => Answer::Empty,
             None => Answer::AskFor(name.to_owned(), client.upstream.clone()),
         }
     }
@@ -155,7 +176,7 @@ impl Zone {
         })
     }
 
-    fn reverse(&self, client: &Client, address: IpAddr, kind: u16) -> Answer {
+    fn reverse(&self, client: &Client, address: IpAddr, kind: RecordType) -> Answer {
         let service = match &self.cluster {
             Some(cluster) if client.asks() => cluster.name_of(address),
             _ => None,
@@ -169,7 +190,7 @@ impl Zone {
             .iter()
             .find_map(|index| self.networks[*index].reverse.get(&address));
         match service.or(found.map(String::as_str)) {
-            Some(name) if matches!(kind, message::PTR | message::ANY) => {
+            Some(name) if matches!(kind, RecordType::PTR | RecordType::ANY) => {
                 Answer::Pointer(name.to_owned())
             }
             Some(_) => Answer::Empty,
@@ -197,6 +218,33 @@ fn links(
     links
 }
 
+/// The queried name in lower case; `None` for a class or a label that no local name can have.
+fn lookup_key(query: &Query) -> Option<String> {
+    let mut key = String::with_capacity(query.name().len());
+    for label in query.name() {
+        if !label
+            .iter()
+            .all(|byte| byte.is_ascii_graphic() && *byte != b'.')
+        {
+            return None;
+        }
+        key.extend(
+            label
+                .iter()
+                .map(|byte| char::from(byte.to_ascii_lowercase())),
+        );
+        key.push('.');
+    }
+    key.pop();
+    matches!(query.query_class(), DNSClass::IN | DNSClass::ANY).then_some(key)
+}
+
+/// The address of a complete `in-addr.arpa` or `ip6.arpa` name.
+fn reverse_address(name: &Name) -> Option<IpAddr> {
+    let subnet = name.parse_arpa_name().ok()?;
+    (subnet.prefix_len() == subnet.max_prefix_len()).then(|| subnet.addr())
+}
+
 /// A name as it is compared.
 fn lower(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
@@ -204,8 +252,8 @@ fn lower(name: &str) -> String {
 
 /// Whether it asks for the address of a host, and not, as a validating resolver does, for the keys
 /// of a top-level domain.
-fn is_host_query(query: &Query) -> bool {
-    matches!(query.kind, message::A | message::AAAA | message::ANY)
+fn is_host_query(kind: RecordType) -> bool {
+    matches!(kind, RecordType::A | RecordType::AAAA | RecordType::ANY)
 }
 
 impl Client {
@@ -264,6 +312,8 @@ impl Names {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
     use crate::address::Mac;
     use crate::model::{Endpoint, Ipv6Place, PeerAlias, Plan};
@@ -374,23 +424,15 @@ mod tests {
             self
         }
 
-        fn ask(&self, from: &str, kind: u16, name: &str) -> Answer {
+        fn ask(&self, from: &str, kind: RecordType, name: &str) -> Answer {
             self.ask_in_turn(from, kind, name, 0)
         }
 
-        fn ask_in_turn(&self, from: &str, kind: u16, name: &str, turn: usize) -> Answer {
+        fn ask_in_turn(&self, from: &str, kind: RecordType, name: &str, turn: usize) -> Answer {
             let zone = Zone::new(&self.networks, &self.sandboxes, None);
-            let mut bytes = vec![0; 12];
-            bytes[5] = 1;
-            for label in name.split('.') {
-                bytes.push(label.len() as u8);
-                bytes.extend_from_slice(label.as_bytes());
-            }
-            bytes.push(0);
-            bytes.extend_from_slice(&kind.to_be_bytes());
-            bytes.extend_from_slice(&[0, 1]);
-            let query = Query::parse(&bytes).unwrap();
-            zone.resolve(from.parse().unwrap(), &query, turn)
+            let name = Name::from_ascii(format!("{name}.")).unwrap();
+            let query = Query::query(name, kind);
+            zone.resolve(Source::Address(from.parse().unwrap()), &query, turn)
         }
     }
 
@@ -415,20 +457,20 @@ mod tests {
             .short()
             .to_owned();
         for name in ["db", "DB", "demo-db-1", "store.local", "db.front", &short] {
-            let answer = world.ask("10.0.0.2", message::A, name);
+            let answer = world.ask("10.0.0.2", RecordType::A, name);
             assert_eq!(answer, addresses(&["10.0.0.3"]), "{name}");
         }
         // Themselves too, and the host at the bridge's address.
         assert_eq!(
-            world.ask("10.0.0.2", message::A, "web"),
+            world.ask("10.0.0.2", RecordType::A, "web"),
             addresses(&["10.0.0.2"])
         );
         assert_eq!(
-            world.ask("10.0.0.1", message::A, "db"),
+            world.ask("10.0.0.1", RecordType::A, "db"),
             addresses(&["10.0.0.3"])
         );
         assert_eq!(
-            world.ask("10.0.0.1", message::A, "example.com"),
+            world.ask("10.0.0.1", RecordType::A, "example.com"),
             Answer::Refused
         );
     }
@@ -439,27 +481,42 @@ mod tests {
             .with("web", 2, &[0], &[])
             .with("api", 3, &[0, 1], &[])
             .with("db", 4, &[1], &[]);
-        assert_eq!(world.ask("10.0.0.2", message::A, "db"), Answer::NoSuchName);
         assert_eq!(
-            world.ask("10.0.0.2", message::A, "db.back"),
+            world.ask("10.0.0.2", RecordType::A, "db"),
+            Answer::NoSuchName
+        );
+        assert_eq!(
+            world.ask("10.0.0.2", RecordType::A, "db.back"),
             Answer::Ask(Upstream::Host)
         );
         // Whichever address it asks from, a container sees all its networks.
         for from in ["10.0.0.3", "10.0.1.3"] {
-            assert_eq!(world.ask(from, message::A, "db"), addresses(&["10.0.1.4"]));
-            assert_eq!(world.ask(from, message::A, "web"), addresses(&["10.0.0.2"]));
+            assert_eq!(
+                world.ask(from, RecordType::A, "db"),
+                addresses(&["10.0.1.4"])
+            );
+            assert_eq!(
+                world.ask(from, RecordType::A, "web"),
+                addresses(&["10.0.0.2"])
+            );
         }
         assert_eq!(
-            world.ask("10.0.0.2", message::A, "api"),
+            world.ask("10.0.0.2", RecordType::A, "api"),
             addresses(&["10.0.0.3"])
         );
         assert_eq!(
-            world.ask("10.0.1.4", message::A, "api"),
+            world.ask("10.0.1.4", RecordType::A, "api"),
             addresses(&["10.0.1.3"])
         );
         // Nobody's address is told nothing.
-        assert_eq!(world.ask("10.0.0.99", message::A, "web"), Answer::Refused);
-        assert_eq!(world.ask("192.0.2.1", message::A, "web"), Answer::Refused);
+        assert_eq!(
+            world.ask("10.0.0.99", RecordType::A, "web"),
+            Answer::Refused
+        );
+        assert_eq!(
+            world.ask("192.0.2.1", RecordType::A, "web"),
+            Answer::Refused
+        );
     }
 
     #[test]
@@ -470,7 +527,7 @@ mod tests {
             .with("web-3", 4, &[0], &["web"]);
         let mut firsts = Vec::new();
         for turn in 0..3 {
-            match world.ask_in_turn("10.0.0.2", message::A, "web", turn) {
+            match world.ask_in_turn("10.0.0.2", RecordType::A, "web", turn) {
                 Answer::Addresses(all) => {
                     assert_eq!(all.len(), 3);
                     firsts.push(all[0]);
@@ -486,7 +543,13 @@ mod tests {
     #[test]
     fn known_names_have_no_other_records() {
         let world = World::new().with("web", 2, &[0], &[]);
-        for kind in [message::AAAA, 15, 16, 33, 65] {
+        for kind in [
+            RecordType::AAAA,
+            RecordType::MX,
+            RecordType::TXT,
+            RecordType::SRV,
+            RecordType::HTTPS,
+        ] {
             assert_eq!(world.ask("10.0.0.2", kind, "web"), Answer::Empty);
         }
     }
@@ -497,25 +560,25 @@ mod tests {
             .with("web", 2, &[0], &[])
             .with("vault", 2, &[2], &[])
             .with("both", 3, &[0, 2], &[]);
-        for kind in [message::A, message::AAAA] {
+        for kind in [RecordType::A, RecordType::AAAA] {
             assert_eq!(world.ask("10.0.0.2", kind, "gone"), Answer::NoSuchName);
             let answer = world.ask("10.0.0.2", kind, "example.com");
             assert_eq!(answer, Answer::Ask(Upstream::Host));
         }
         // The keys of a top-level domain.
         assert_eq!(
-            world.ask("10.0.0.2", 43, "com"),
+            world.ask("10.0.0.2", RecordType::DS, "com"),
             Answer::Ask(Upstream::Host)
         );
         assert_eq!(
-            world.ask("10.0.2.2", message::A, "example.com"),
+            world.ask("10.0.2.2", RecordType::A, "example.com"),
             Answer::Refused
         );
         assert_eq!(
-            world.ask("10.0.2.2", message::A, "both"),
+            world.ask("10.0.2.2", RecordType::A, "both"),
             addresses(&["10.0.2.3"])
         );
-        let answer = world.ask("10.0.2.3", message::A, "example.com");
+        let answer = world.ask("10.0.2.3", RecordType::A, "example.com");
         assert_eq!(answer, Answer::Ask(Upstream::Host));
     }
 
@@ -526,7 +589,7 @@ mod tests {
         for sandbox in world.sandboxes.values_mut() {
             sandbox.dns = servers.to_vec();
         }
-        let answer = world.ask("10.0.0.2", message::A, "example.com");
+        let answer = world.ask("10.0.0.2", RecordType::A, "example.com");
         assert_eq!(
             answer,
             Answer::Ask(Upstream::Servers(servers.as_slice().into()))
@@ -538,7 +601,7 @@ mod tests {
         let world = World::new()
             .with("web", 2, &[0], &["www"])
             .with("db", 3, &[1], &[]);
-        let ask = |name: &str| world.ask("10.0.0.2", message::PTR, name);
+        let ask = |name: &str| world.ask("10.0.0.2", RecordType::PTR, name);
         assert_eq!(
             ask("2.0.0.10.in-addr.arpa"),
             Answer::Pointer("web.front".into())
@@ -556,20 +619,23 @@ mod tests {
             .with("db", 3, &[1], &[])
             .with_ipv6();
         let ask = |kind, name: &str| world.ask("10.0.0.2", kind, name);
-        assert_eq!(ask(message::A, "web"), addresses(&["10.0.0.2"]));
-        assert_eq!(ask(message::AAAA, "www"), addresses(&["fd00::2"]));
+        assert_eq!(ask(RecordType::A, "web"), addresses(&["10.0.0.2"]));
+        assert_eq!(ask(RecordType::AAAA, "www"), addresses(&["fd00::2"]));
         assert_eq!(
-            ask(message::ANY, "web"),
+            ask(RecordType::ANY, "web"),
             addresses(&["10.0.0.2", "fd00::2"])
         );
         let reverse = |last: char| format!("{last}{}{}.ip6.arpa", ".0".repeat(27), ".0.0.d.f");
         let web = Answer::Pointer("web.front".into());
-        assert_eq!(ask(message::PTR, &reverse('2')), web);
-        assert_eq!(ask(message::PTR, &reverse('9')), Answer::NoSuchName);
+        assert_eq!(ask(RecordType::PTR, &reverse('2')), web);
+        assert_eq!(ask(RecordType::PTR, &reverse('9')), Answer::NoSuchName);
         let elsewhere = reverse('2').replace("d.f", "e.f");
-        assert_eq!(ask(message::PTR, &elsewhere), Answer::Ask(Upstream::Host));
+        assert_eq!(
+            ask(RecordType::PTR, &elsewhere),
+            Answer::Ask(Upstream::Host)
+        );
         // A network without it has names all the same.
-        assert_eq!(world.ask("10.0.1.3", message::AAAA, "db"), Answer::Empty);
+        assert_eq!(world.ask("10.0.1.3", RecordType::AAAA, "db"), Answer::Empty);
     }
 
     #[test]
@@ -581,7 +647,7 @@ mod tests {
             .with("db", 4, &[1], &["store"])
             .with("other", 5, &[1], &[])
             .linked("app", &links);
-        let ask = |from: &str, name: &str| world.ask(from, message::A, name);
+        let ask = |from: &str, name: &str| world.ask(from, RecordType::A, name);
         assert_eq!(ask("10.0.0.2", "base"), addresses(&["10.0.1.4"]));
         assert_eq!(ask("10.0.1.5", "base"), Answer::NoSuchName);
         assert_eq!(ask("10.0.0.2", "base2"), Answer::NoSuchName);
@@ -596,7 +662,7 @@ mod tests {
         let id = id.to_string();
         let world = world.linked("app", &[(&id, "friend")]);
         assert_eq!(
-            world.ask("10.0.0.2", message::A, "friend"),
+            world.ask("10.0.0.2", RecordType::A, "friend"),
             addresses(&["10.0.1.5"])
         );
     }

@@ -13,6 +13,7 @@ use orc_base::Id;
 
 use super::lab::{Lab, inside_of, on_a_machine};
 use crate::model::{EndpointSpec, Ipv6Spec, Protocol};
+use crate::resolv::EMBEDDED;
 use crate::{ClusterNames, PortName, ServiceName};
 
 /// How long an answer may take on a machine that is busy with other tests.
@@ -26,7 +27,7 @@ fn question(name: &str, kind: RecordType) -> Message {
 }
 
 /// Asks the server at `server` from inside `place`, by UDP.
-fn ask(place: &Path, server: Ipv4Addr, name: &str, kind: RecordType) -> Message {
+pub(super) fn ask(place: &Path, server: Ipv4Addr, name: &str, kind: RecordType) -> Message {
     inside_of(place, || {
         let socket = UdpSocket::bind("0.0.0.0:0")?;
         socket.set_read_timeout(Some(PATIENCE))?;
@@ -40,7 +41,7 @@ fn ask(place: &Path, server: Ipv4Addr, name: &str, kind: RecordType) -> Message 
 }
 
 /// The same by TCP.
-fn ask_tcp(place: &Path, server: Ipv4Addr, name: &str, kind: RecordType) -> Message {
+pub(super) fn ask_tcp(place: &Path, server: Ipv4Addr, name: &str, kind: RecordType) -> Message {
     inside_of(place, || {
         let mut stream = TcpStream::connect((server, 53))?;
         stream.set_read_timeout(Some(PATIENCE))?;
@@ -56,7 +57,7 @@ fn ask_tcp(place: &Path, server: Ipv4Addr, name: &str, kind: RecordType) -> Mess
     .unwrap()
 }
 
-fn addresses(message: &Message) -> Vec<Ipv4Addr> {
+pub(super) fn addresses(message: &Message) -> Vec<Ipv4Addr> {
     assert_eq!(message.metadata.response_code, ResponseCode::NoError);
     message
         .answers
@@ -140,36 +141,30 @@ fn containers_find_each_other_on_shared_networks_only() {
         let from = |place: &Path, server, name: &str| ask(place, server, name, RecordType::A);
         let (web_ns, db_ns) = (&web.namespace, &db.namespace);
         for name in ["api", "API.", "api-1", api.container.short(), "api.front"] {
-            let answer = from(web_ns, front.gateway, name);
+            let answer = from(web_ns, EMBEDDED, name);
             assert_eq!(addresses(&answer), [api.endpoints[0].address], "{name}");
         }
-        let answer = from(db_ns, back.gateway, "api");
+        let answer = from(db_ns, EMBEDDED, "api");
         assert_eq!(addresses(&answer), [api.endpoints[1].address]);
-        assert_eq!(
-            code(&from(web_ns, front.gateway, "db")),
-            ResponseCode::NXDomain
-        );
+        assert_eq!(code(&from(web_ns, EMBEDDED, "db")), ResponseCode::NXDomain);
         // Whichever of its servers it asks, a container sees all its networks.
-        for server in api.resolvers() {
-            let std::net::IpAddr::V4(server) = server else {
-                panic!()
-            };
+        for server in [EMBEDDED, front.gateway, back.gateway] {
             assert_eq!(
                 addresses(&from(&api.namespace, server, "db")),
                 [db.endpoints[0].address]
             );
         }
         // By TCP, with other records, backwards, and from the host.
-        let answer = ask_tcp(web_ns, front.gateway, "api", RecordType::A);
+        let answer = ask_tcp(web_ns, EMBEDDED, "api", RecordType::A);
         assert_eq!(addresses(&answer), [api.endpoints[0].address]);
-        let none = ask(web_ns, front.gateway, "api", RecordType::AAAA);
+        let none = ask(web_ns, EMBEDDED, "api", RecordType::AAAA);
         assert_eq!(
             (code(&none), none.answers.len()),
             (ResponseCode::NoError, 0)
         );
         let [a, b, c, d] = api.endpoints[0].address.octets();
         let reverse = format!("{d}.{c}.{b}.{a}.in-addr.arpa.");
-        let answer = ask(web_ns, front.gateway, &reverse, RecordType::PTR);
+        let answer = ask(web_ns, EMBEDDED, &reverse, RecordType::PTR);
         assert_eq!(answer.answers[0].data.to_string(), "api-1.front.");
         assert_eq!(
             addresses(&from(&lab.machine(), front.gateway, "web")).len(),
@@ -183,20 +178,14 @@ fn containers_find_each_other_on_shared_networks_only() {
         )
         .unwrap();
         assert_eq!(
-            addresses(&from(web_ns, front.gateway, "db")),
+            addresses(&from(web_ns, EMBEDDED, "db")),
             [db.endpoints[0].address]
         );
         lab.run(lab.net.disconnect(&web.container, &back.id))
             .unwrap();
-        assert_eq!(
-            code(&from(web_ns, front.gateway, "db")),
-            ResponseCode::NXDomain
-        );
+        assert_eq!(code(&from(web_ns, EMBEDDED, "db")), ResponseCode::NXDomain);
         lab.run(lab.net.detach(&api.container)).unwrap();
-        assert_eq!(
-            code(&from(web_ns, front.gateway, "api")),
-            ResponseCode::NXDomain
-        );
+        assert_eq!(code(&from(web_ns, EMBEDDED, "api")), ResponseCode::NXDomain);
     });
 }
 
@@ -207,7 +196,7 @@ fn ipv6_addresses_and_new_names() {
         let web = lab.container("web", &[&front]);
         let peer = lab.container("peer", &[&front]);
         let place = &peer.namespace;
-        let from = |name: &str, kind| ask(place, front.gateway, name, kind);
+        let from = |name: &str, kind| ask(place, EMBEDDED, name, kind);
         let own = web.endpoints[0].ipv6.unwrap().address;
         let answer = from("web", RecordType::AAAA);
         assert_eq!(answer.answers[0].data, RData::AAAA(own.into()));
@@ -256,18 +245,18 @@ fn other_names_are_asked_upstream() {
         let front = lab.network("front");
         let web = lab.container("web", &[&front]);
         let place = &web.namespace;
-        let answer = ask(place, front.gateway, "Example.com", RecordType::A);
+        let answer = ask(place, EMBEDDED, "Example.com", RecordType::A);
         assert_eq!(answer.metadata.id, 4711);
         assert_eq!(addresses(&answer), [Ipv4Addr::new(198, 51, 100, 7)]);
-        let answer = ask_tcp(place, front.gateway, "example.com", RecordType::A);
+        let answer = ask_tcp(place, EMBEDDED, "example.com", RecordType::A);
         assert_eq!(addresses(&answer), [Ipv4Addr::new(198, 51, 100, 7)]);
         assert_eq!(asked.load(Ordering::SeqCst), 2);
         // What upstream says is said, when nobody says better.
-        let answer = ask(place, front.gateway, "refused.example", RecordType::A);
+        let answer = ask(place, EMBEDDED, "refused.example", RecordType::A);
         assert_eq!(code(&answer), ResponseCode::Refused);
         // A name of a container that is not there stays here.
         let before = asked.load(Ordering::SeqCst);
-        let answer = ask(place, front.gateway, "gone", RecordType::A);
+        let answer = ask(place, EMBEDDED, "gone", RecordType::A);
         assert_eq!(code(&answer), ResponseCode::NXDomain);
         assert_eq!(asked.load(Ordering::SeqCst), before);
     });
@@ -287,14 +276,14 @@ fn the_hosts_servers_are_read_again_and_a_container_may_have_its_own() {
         let file = lab.places.path("resolv.conf");
         // Nobody answers there, so the server is told to be refused at once.
         std::fs::write(&file, "nameserver 127.0.0.99\n").unwrap();
-        let answer = ask(&web.namespace, front.gateway, "example.com", RecordType::A);
+        let answer = ask(&web.namespace, EMBEDDED, "example.com", RecordType::A);
         assert_eq!(code(&answer), ResponseCode::ServFail);
-        let answer = ask(&own.namespace, front.gateway, "example.com", RecordType::A);
+        let answer = ask(&own.namespace, EMBEDDED, "example.com", RecordType::A);
         assert_eq!(code(&answer), ResponseCode::NoError);
         std::fs::write(&file, "nameserver 127.0.0.99\nnameserver 127.0.0.1\n").unwrap();
         let start = Instant::now();
         loop {
-            let answer = ask(&web.namespace, front.gateway, "example.com", RecordType::A);
+            let answer = ask(&web.namespace, EMBEDDED, "example.com", RecordType::A);
             if code(&answer) == ResponseCode::NoError {
                 break;
             }
@@ -320,13 +309,13 @@ fn internal_networks_ask_nothing_upstream() {
         for sandbox in [&vault, &peer] {
             let place = &sandbox.namespace;
             for kind in [RecordType::A, RecordType::TXT, RecordType::AAAA] {
-                let answer = ask(place, inner.gateway, "secret.example.com", kind);
+                let answer = ask(place, EMBEDDED, "secret.example.com", kind);
                 assert_eq!(code(&answer), ResponseCode::Refused);
             }
-            let answer = ask_tcp(place, inner.gateway, "secret.example.com", RecordType::A);
+            let answer = ask_tcp(place, EMBEDDED, "secret.example.com", RecordType::A);
             assert_eq!(code(&answer), ResponseCode::Refused);
             assert_eq!(
-                addresses(&ask(place, inner.gateway, "vault", RecordType::A)).len(),
+                addresses(&ask(place, EMBEDDED, "vault", RecordType::A)).len(),
                 1
             );
         }
@@ -343,15 +332,15 @@ fn idle_connections_stop_nobody() {
         let start = Instant::now();
         let idle: Vec<TcpStream> = inside_of(&web.namespace, || {
             (0..200)
-                .map(|_| Ok(TcpStream::connect((front.gateway, 53))?))
+                .map(|_| Ok(TcpStream::connect((EMBEDDED, 53))?))
                 .collect()
         })
         .unwrap();
         for place in [&web.namespace, &other.namespace] {
             for _ in 0..20 {
-                let answer = ask_tcp(place, front.gateway, "web", RecordType::A);
+                let answer = ask_tcp(place, EMBEDDED, "web", RecordType::A);
                 assert_eq!(addresses(&answer).len(), 1);
-                let answer = ask(place, front.gateway, "web", RecordType::A);
+                let answer = ask(place, EMBEDDED, "web", RecordType::A);
                 assert_eq!(addresses(&answer).len(), 1);
             }
         }
@@ -381,11 +370,11 @@ fn many_containers_of_one_name_need_tcp_and_take_turns() {
             expected.push(sandbox.endpoints[0].address);
         }
         let place = lab.net.sandboxes()[0].namespace.clone();
-        let short = ask(&place, front.gateway, "web", RecordType::A);
+        let short = ask(&place, EMBEDDED, "web", RecordType::A);
         assert!(short.metadata.truncation && !short.answers.is_empty());
         let mut firsts = std::collections::BTreeSet::new();
         for _ in 0..40 {
-            let mut all = addresses(&ask_tcp(&place, front.gateway, "web", RecordType::A));
+            let mut all = addresses(&ask_tcp(&place, EMBEDDED, "web", RecordType::A));
             firsts.insert(all[0]);
             all.sort();
             assert_eq!(all, expected);
@@ -433,7 +422,7 @@ fn services_of_the_cluster_have_names() {
         lab.run(lab.net.set_cluster_names(Some(names))).unwrap();
         let shop = "shop.default.svc.cluster.local.";
         let says = |name: &str, kind| {
-            let message = ask(&web.namespace, front.gateway, name, kind);
+            let message = ask(&web.namespace, EMBEDDED, name, kind);
             let all = message.answers.iter().map(|record| record.data.to_string());
             all.collect::<Vec<_>>().join(", ")
         };
@@ -444,18 +433,18 @@ fn services_of_the_cluster_have_names() {
         assert_eq!(says("dns-version.cluster.local.", RecordType::TXT), "1.1.0");
         // What a search list makes of a name of the outside.
         let searched = "example.com.default.svc.cluster.local.";
-        let none = ask(&web.namespace, front.gateway, searched, RecordType::A);
+        let none = ask(&web.namespace, EMBEDDED, searched, RecordType::A);
         assert_eq!(code(&none), ResponseCode::NXDomain);
         assert_eq!(asked.load(Ordering::SeqCst), 0);
         // A name of the outside by another name.
         let away = "away.default.svc.cluster.local.";
         assert_eq!(says(away, RecordType::A), "198.51.100.7");
-        let by_tcp = ask_tcp(&web.namespace, front.gateway, away, RecordType::A);
+        let by_tcp = ask_tcp(&web.namespace, EMBEDDED, away, RecordType::A);
         assert_eq!(addresses(&by_tcp), [Ipv4Addr::new(198, 51, 100, 7)]);
-        let refused = ask(&alone.namespace, inner.gateway, shop, RecordType::A);
+        let refused = ask(&alone.namespace, EMBEDDED, shop, RecordType::A);
         assert_eq!(code(&refused), ResponseCode::Refused);
         lab.run(lab.net.set_cluster_names(None)).unwrap();
-        let outside = ask(&web.namespace, front.gateway, shop, RecordType::A);
+        let outside = ask(&web.namespace, EMBEDDED, shop, RecordType::A);
         assert_eq!(addresses(&outside), [Ipv4Addr::new(198, 51, 100, 7)]);
     });
 }

@@ -1,0 +1,149 @@
+//! Where the DNS server listens.
+//!
+//! Each container has a listener on 127.0.0.11 in its own network namespace, so its queries never
+//! meet the host's firewall. Each network also has one on its gateway, for containers whose
+//! `resolv.conf` was written by an earlier release. Both bind a high port, and rules map port 53 to
+//! it: a container or the host can still run a DNS server on 0.0.0.0:53.
+
+use std::collections::{BTreeMap, HashSet};
+use std::net::IpAddr;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+
+use orc_base::{Context, Id, Result};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use crate::dns::forward::Forwarder;
+use crate::dns::handler::{Handler, Owner};
+use crate::dns::server::{Server, Sockets};
+use crate::dns::zone::Zone;
+use crate::model::{Network, Protocol, Sandbox};
+use crate::netns;
+use crate::nft::Nft;
+use crate::registry::Registry;
+use crate::resolv::EMBEDDED;
+use crate::rules::DNS_PORT;
+use crate::ruleset::{Chain, Family, Field, HookKind, HookPoint, Ruleset, Statement, Table, Value};
+
+/// The nftables table in each container's namespace.
+const TABLE: &str = "orc_dns";
+/// Hook priorities before and after all standard chains.
+const FIRST: i32 = -500;
+const LAST: i32 = 500;
+
+/// All listeners of a daemon.
+pub(crate) struct Listeners {
+    runtime: Handle,
+    zone: watch::Sender<Zone>,
+    forwarder: Arc<Forwarder>,
+    /// By network or container id.
+    servers: BTreeMap<Id, Server>,
+}
+
+impl Listeners {
+    /// Must be called within the runtime that is to answer the queries.
+    pub(crate) fn new(forwarder: Forwarder) -> Self {
+        Self {
+            runtime: Handle::current(),
+            zone: watch::Sender::default(),
+            forwarder: Arc::new(forwarder),
+            servers: BTreeMap::new(),
+        }
+    }
+
+    /// Answers from `zone` from now on.
+    pub(crate) fn publish(&self, zone: Zone) {
+        self.zone.send_replace(zone);
+    }
+
+    /// Listens on the gateway of a network.
+    pub(crate) fn add_network(&mut self, network: &Network) -> Result<()> {
+        let sockets = Sockets::bind_high(network.gateway)
+            .context(|| format!("start the DNS server at {}", network.gateway))?;
+        self.start(&network.id, sockets, None)
+    }
+
+    /// Listens inside a container's namespace, replacing the rules of an earlier daemon.
+    pub(crate) fn add_sandbox(&mut self, sandbox: &Sandbox) -> Result<()> {
+        let namespace = netns::open(&sandbox.namespace)?;
+        let sockets = netns::inside(namespace.as_fd(), || {
+            let sockets = Sockets::bind_high(EMBEDDED)?;
+            let mut nft = Nft::open()?;
+            if let Err(error) = nft.replace(TABLE, &port_mapping(sockets.port)) {
+                tracing::warn!(%error, container = %sandbox.name, "the DNS server occupies port 53 in this container");
+                return Ok((Sockets::bind(EMBEDDED, DNS_PORT)?, nft));
+            }
+            Ok((sockets, nft))
+        });
+        let (sockets, nft) = sockets.context(|| format!("start the DNS server at {EMBEDDED}"))?;
+        // Closing the socket after a transaction waits for an RCU grace period.
+        self.runtime.spawn_blocking(move || drop(nft));
+        let owner = Owner {
+            container: sandbox.container.clone(),
+            namespace: sandbox.namespace.clone(),
+        };
+        self.start(&sandbox.container, sockets, Some(owner))
+    }
+
+    fn start(&mut self, id: &Id, sockets: Sockets, owner: Option<Owner>) -> Result<()> {
+        let _runtime = self.runtime.enter();
+        let handler = Handler::new(self.zone.subscribe(), Arc::clone(&self.forwarder), owner);
+        self.servers
+            .insert(id.clone(), Server::start(sockets, handler)?);
+        Ok(())
+    }
+
+    /// Stops the listener of a network or container. A container's rules go with its namespace.
+    pub(crate) fn remove(&mut self, id: &Id) {
+        self.servers.remove(id);
+    }
+
+    /// By network, the port that port 53 of its gateway maps to. A gateway that is named as an
+    /// upstream server is left out: it stands for a DNS server on the host.
+    pub(crate) fn gateway_ports(&self, registry: &Registry) -> BTreeMap<Id, u16> {
+        let own = registry.sandboxes.values().flat_map(|sandbox| &sandbox.dns);
+        let upstreams: HashSet<&IpAddr> = own.chain(self.forwarder.defaults()).collect();
+        registry
+            .networks
+            .iter()
+            .filter(|(_, network)| !upstreams.contains(&IpAddr::V4(network.gateway)))
+            .filter_map(|(id, _)| Some((id.clone(), self.servers.get(id)?.port)))
+            .collect()
+    }
+}
+
+/// Maps 127.0.0.11:53 to `port` without NAT, which would turn on connection tracking for all of the
+/// container's traffic. Queries are rewritten last and responses first, so a firewall inside the
+/// container sees port 53 in both directions.
+fn port_mapping(port: u16) -> Ruleset {
+    let rewrite = |address, field, from, to| {
+        Vec::from([Protocol::Udp, Protocol::Tcp].map(|protocol| {
+            vec![
+                Statement::Equals(address, Value::Address(EMBEDDED.into())),
+                Statement::Equals(Field::Protocol, Value::Protocol(protocol)),
+                Statement::Equals(field, Value::Port(from)),
+                Statement::SetPort(protocol, field, to),
+            ]
+        }))
+    };
+    let queries = rewrite(Field::Destination, Field::DestinationPort, DNS_PORT, port);
+    let responses = rewrite(Field::Source, Field::SourcePort, port, DNS_PORT);
+    Ruleset {
+        tables: vec![Table {
+            family: Family::Ip,
+            name: TABLE.into(),
+            sets: Vec::new(),
+            chains: vec![
+                Chain::base("queries", HookKind::Filter, HookPoint::Input, LAST, queries),
+                Chain::base(
+                    "responses",
+                    HookKind::Filter,
+                    HookPoint::Output,
+                    FIRST,
+                    responses,
+                ),
+            ],
+        }],
+    }
+}
