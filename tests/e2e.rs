@@ -7,6 +7,7 @@ mod bombs;
 mod bridge;
 mod build;
 mod cluster;
+mod completion;
 mod compose;
 mod compose_cli;
 mod confine;

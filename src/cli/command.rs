@@ -2,12 +2,13 @@
 
 use std::ffi::OsString;
 
-use clap::{ArgAction, Parser, Subcommand};
+use clap::{ArgAction, CommandFactory, Parser, Subcommand};
 use orc_base::Context;
 use orc_host::swarm::SourceKind;
 
 use crate::cli::apply::command::Apply;
 use crate::cli::apply::delete::Delete;
+use crate::cli::completion::{Completion, Man};
 use crate::cli::compose::command::{Compose, ShortDown, ShortPlan, ShortUp};
 use crate::cli::daemon::Daemon;
 use crate::cli::failure::{Failure, Outcome};
@@ -191,6 +192,11 @@ enum Command {
     System(system::System),
     /// Run, stop or ask the daemon that the other commands talk to
     Daemon(Box<Daemon>),
+    /// Generate a shell completion script
+    Completion(Completion),
+    /// Write the man pages to a directory
+    #[command(hide = true)]
+    Man(Man),
 }
 
 /// Runs what was typed and ends the process.
@@ -305,6 +311,8 @@ impl Command {
             Self::Version(verb) => verb.run(session).await,
             Self::System(verb) => verb.run(session).await,
             Self::Daemon(verb) => verb.run(place).await,
+            Self::Completion(verb) => verb.run(Cli::command()),
+            Self::Man(verb) => verb.run(Cli::command()),
         }
     }
 }

@@ -53,7 +53,14 @@ const GROUPS: &[(&str, &[&str])] = &[
     (
         "This machine",
         &[
-            "inspect", "events", "info", "doctor", "version", "system", "daemon",
+            "inspect",
+            "events",
+            "info",
+            "doctor",
+            "version",
+            "system",
+            "daemon",
+            "completion",
         ],
     ),
 ];
@@ -132,6 +139,7 @@ mod tests {
         let command = Cli::command();
         let known: BTreeSet<&str> = command
             .get_subcommands()
+            .filter(|command| !command.is_hide_set())
             .map(clap::Command::get_name)
             .collect();
         let listed: Vec<&str> = GROUPS

@@ -13,6 +13,7 @@ pub(crate) mod cidfile;
 pub(crate) mod cluster;
 pub(crate) mod command;
 pub(crate) mod commit;
+mod completion;
 pub(crate) mod compose;
 pub(crate) mod connect;
 pub(crate) mod cp;

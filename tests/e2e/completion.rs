@@ -1,0 +1,56 @@
+//! Completions in the real shells, and man pages in the real `man`.
+
+use crate::support::lab::Lab;
+
+const BASH: &str = r#"source <(orc completion bash)
+COMP_WORDS=($0) COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
+_orc orc "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"
+echo "${COMPREPLY[@]}""#;
+
+/// zsh completes only on a terminal: type the line and Tab, then Ctrl-A to put `echo` before it.
+const ZSH: &str = r#"zmodload zsh/zpty
+zpty shell zsh -f
+zpty -w shell 'bindkey -e; autoload compinit; compinit -uD; source <(orc completion zsh); echo $((6*7))-ready'
+zpty -r shell output '*42-ready*'
+zpty -w shell "$0"$'\t; exit\C-aecho >line '
+zpty -r shell >/dev/null
+cat line"#;
+
+const FISH: &str = "orc completion fish | source; complete --do-complete $argv[1]";
+
+#[test]
+fn shells_complete_commands_and_flags() {
+    let lab = Lab::new("completion");
+    let home = format!("HOME={}", lab.path().display());
+    for (shell, script) in [("bash", BASH), ("zsh", ZSH), ("fish", FISH)] {
+        for (line, word) in [
+            ("orc netw", "network"),
+            ("orc run --entryp", "--entrypoint"),
+            ("orc compose up --wait-t", "--wait-timeout"),
+            ("orc swarm join-token --rot", "--rotate"),
+        ] {
+            let offered = lab.host(["env", &home, shell, "-c", script, line]).ok();
+            assert!(offered.contains(word), "{shell}, {line}: {offered}");
+        }
+    }
+    let error = lab.orc_line("completion csh").refused();
+    assert!(error.contains("bash, zsh, fish"), "{error}");
+}
+
+#[test]
+fn man_pages_render() {
+    let lab = Lab::new("man");
+    lab.orc_line("man man/man1").ok();
+    for (page, text) in [
+        ("orc", "orc-compose(1)"),
+        ("orc-compose-up", "--wait-timeout"),
+    ] {
+        let shown = lab.host(["man", "-E", "ascii", "-M", "man", page]).ok();
+        assert!(shown.contains(text), "{shown}");
+    }
+    let error = lab.orc_line("man man/man1/orc.1").refused();
+    assert!(
+        error.contains("write man pages to man/man1/orc.1"),
+        "{error}"
+    );
+}
