@@ -11,6 +11,9 @@
 
 mod cli;
 mod daemon;
+#[cfg(test)]
+#[path = "../tests/fixtures/mod.rs"]
+mod fixtures;
 mod member;
 mod ui;
 

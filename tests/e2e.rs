@@ -29,4 +29,5 @@ mod remote;
 mod serving;
 mod storage;
 mod updates;
+mod upgrade;
 mod watch;

@@ -4,6 +4,7 @@
 mod contract;
 mod docs;
 mod e2e;
+mod fixtures;
 mod layers;
 mod lint;
 mod support;

@@ -26,6 +26,8 @@ mod engine;
 mod events;
 mod execs;
 mod files;
+#[cfg(test)]
+mod format_tests;
 mod furnish;
 mod given;
 mod health;

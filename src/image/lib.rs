@@ -21,6 +21,8 @@ pub mod digest;
 pub mod dockerfile;
 pub mod download;
 pub mod flight;
+#[cfg(test)]
+mod format_tests;
 pub mod image;
 pub mod images;
 pub mod layers;

@@ -14,6 +14,8 @@ mod again;
 mod duty;
 mod figures;
 mod follow;
+#[cfg(test)]
+mod format_tests;
 mod leaving;
 mod manager;
 mod node;

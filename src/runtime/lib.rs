@@ -27,6 +27,8 @@ mod confine;
 mod control;
 mod disposition;
 mod exec;
+#[cfg(test)]
+mod format_tests;
 mod handshake;
 mod init;
 mod launcher;

@@ -295,3 +295,11 @@ fn is_at(file: &File, path: &Path) -> bool {
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn released_record_decodes() {
+        crate::fixtures::assert_round_trip::<super::Record>("records/lab.json");
+    }
+}

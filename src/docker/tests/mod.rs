@@ -6,6 +6,7 @@ mod docker;
 mod docker_cli;
 mod docker_swarm;
 mod foreign_text;
+mod formats;
 mod http;
 mod streams;
 mod support;

@@ -1,6 +1,8 @@
 //! The store over openraft, which nothing outside of this directory knows.
 
 mod calls;
+#[cfg(test)]
+mod format_tests;
 mod lead;
 mod log;
 mod machine;

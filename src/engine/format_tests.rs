@@ -1,0 +1,25 @@
+//! The engine's records of the previous release decode without loss.
+
+#[path = "../../tests/fixtures/mod.rs"]
+mod fixtures;
+
+use std::collections::BTreeMap;
+
+use fixtures::assert_round_trip;
+use orc_base::Time;
+use orc_host::cluster::ClusterNetwork;
+
+use crate::records::{ContainerRecord, NetworkRecord, SandboxRecord, StateRecord, VolumeRecord};
+
+#[test]
+fn released_records_decode() {
+    assert_round_trip::<ContainerRecord>("records/container.json");
+    assert_round_trip::<ContainerRecord>("records/container-compose.json");
+    assert_round_trip::<StateRecord>("records/state-running.json");
+    assert_round_trip::<StateRecord>("records/state-exited.json");
+    assert_round_trip::<SandboxRecord>("records/sandbox.json");
+    assert_round_trip::<NetworkRecord>("records/network.json");
+    assert_round_trip::<VolumeRecord>("records/volume.json");
+    assert_round_trip::<ClusterNetwork>("records/cluster-network.json");
+    assert_round_trip::<BTreeMap<String, Time>>("records/pulled.json");
+}

@@ -1,0 +1,13 @@
+//! The image store's records of the previous release decode without loss.
+
+#[path = "../../tests/fixtures/mod.rs"]
+mod fixtures;
+
+use fixtures::assert_round_trip;
+
+#[test]
+fn released_records_decode() {
+    assert_round_trip::<crate::catalog::Catalog>("records/images.json");
+    assert_round_trip::<crate::cache::Records>("records/build-cache.json");
+    assert_round_trip::<crate::layers::Facts>("records/layer-facts.json");
+}

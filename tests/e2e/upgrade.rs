@@ -1,0 +1,67 @@
+//! A daemon opens the data root that the previous release left.
+
+use serde_json::Value;
+
+use crate::fixtures::{self, assert_preserved, documents};
+use crate::support::lab::Lab;
+
+fn released_host(test: &str) -> Lab {
+    let lab = Lab::new(test);
+    fixtures::extract("data-root.tar.gz", lab.path());
+    lab
+}
+
+/// The response to a GET request, with this host's roots replaced by those of the recording.
+fn get(lab: &Lab, path: &str) -> Value {
+    let url = format!("http://orc/{path}?orc=1");
+    lab.host(["curl", "-sSf", "--unix-socket", "run/orc.sock", &url])
+        .ok()
+        .replace(&lab.path().display().to_string(), "/mnt")
+        .replace(&lab.cgroup_parent(), "/orc-fixtures")
+        .parse()
+        .expect("JSON")
+}
+
+#[test]
+fn released_data_root_opens_whole() {
+    let lab = released_host("upgrade");
+    lab.orc_line("system check").ok();
+    for (fixture, path) in [
+        ("api/container.json", "containers/web/json"),
+        ("api/image-list.json", "images/json"),
+        ("api/network.json", "networks/back"),
+        ("api/volume-list.json", "volumes"),
+    ] {
+        let recorded = documents(fixture).remove(0);
+        assert_preserved(fixture, &recorded, &get(&lab, path));
+    }
+
+    let sh = |script: &str| lab.sh(lab.path(), script).ok();
+    let logs = lab.sh(lab.path(), "orc logs web | od -An -tx1");
+    assert_eq!(logs.stderr, "err\n");
+    assert_eq!(logs.ok().trim(), "6f 75 74 0a 00 ff 0a");
+    assert_eq!(
+        sh("orc export web | tar -xO greeting written"),
+        "hello\nlayer\n"
+    );
+    assert!(sh("orc diff web").contains("D /deleted\n"));
+    assert_eq!(
+        sh(
+            "orc run --rm -v /bin/busybox:/bin/cat:ro -v data:/data 127.0.0.1:5000/app:1 cat /data/row"
+        ),
+        "row\n"
+    );
+
+    fixtures::assert_round_trip::<orc_compose::history::History>("records/compose-history.json");
+    assert_eq!(sh("orc compose -p shop history -q"), "2\n1\n");
+    assert!(sh("orc compose -p shop history 1").contains("content: welcome"));
+}
+
+#[test]
+fn released_build_cache_export_is_used() {
+    let lab = released_host("upgrade-cache");
+    let script =
+        "rm -r data; orc build --progress plain --cache-from type=local,src=$PWD/cache shop 2>&1";
+    let progress = lab.sh(lab.path(), script).ok();
+    assert_eq!(progress.matches("CACHED").count(), 2, "{progress}");
+}
