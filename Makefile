@@ -7,7 +7,7 @@ BUILD_PACKAGES = gcc libc6-dev
 DEMO_PACKAGES = $(BUILD_PACKAGES) busybox-static debootstrap curl
 # libFuzzer is C++.
 FUZZ_PACKAGES = $(BUILD_PACKAGES) g++
-TEST_PACKAGES = $(DEMO_PACKAGES) docker-registry git iproute2 nftables openssl python3 python3-kubernetes skopeo strace
+TEST_PACKAGES = $(DEMO_PACKAGES) docker-registry git iproute2 nftables openssl python3 python3-kubernetes skopeo strace tinyproxy-bin
 # The completion scripts and man pages are tested in the real programs.
 TEST_PACKAGES += fish man-db zsh
 

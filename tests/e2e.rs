@@ -25,6 +25,8 @@ mod network;
 mod newcomer;
 mod providers;
 mod registry;
+mod registry_credentials;
+mod registry_proxies;
 mod remote;
 mod serving;
 mod storage;

@@ -1,18 +1,16 @@
 //! `build`: what was typed as a build, its progress, and what becomes of the image.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use futures_util::StreamExt;
 use orc_base::{Context, Error, Result, fs, units};
 use orc_host::Host;
 use orc_host::container::Resources;
-use orc_host::image::Credentials;
 use orc_host::image_build::{
     BuildEvent, BuildRequest, BuildSpec, ContextSource, DockerfileSource, MAX_SECRET, Secret,
     SshAgent,
 };
-use orc_image::reference::Reference;
 
 use crate::cli::build_context::{Material, identified, material, open_directory};
 use crate::cli::build_flags::Build;
@@ -21,14 +19,10 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::build::{self as parse, Output, SecretFrom};
 use crate::cli::parse::mount::absolute;
 use crate::cli::parse::{env, limits, network};
-use crate::cli::pull::credentials;
 use crate::cli::session::Session;
 use crate::ui::build::Display;
 use crate::ui::out;
 use crate::ui::progress::{Mode, TICK};
-
-/// The longest Dockerfile whose images are looked for in it.
-const MAX_DOCKERFILE: u64 = 1 << 20;
 
 impl Build {
     /// Builds, prints the id when `quiet`, and does what the outputs ask for.
@@ -53,7 +47,6 @@ impl Build {
         if outputs.iter().any(is_push) && spec.tags.is_empty() {
             return Err(Error::invalid("to push an image it needs a name: use `--tag`").into());
         }
-        spec.credentials = accounts(&spec).await?;
         let host = session.host().await?;
         let tags = spec.tags.clone();
         let check = spec.check;
@@ -331,74 +324,6 @@ fn agent(text: &str, directory: &Path) -> Result<SshAgent> {
     }
 }
 
-/// The accounts that this user has at the registries of all images that the build seems to need.
-pub(crate) async fn accounts(spec: &BuildSpec) -> Result<BTreeMap<String, Credentials>> {
-    let mut found = BTreeMap::new();
-    let mut asked = BTreeSet::new();
-    for name in images(spec) {
-        let Ok(reference) = Reference::parse(&name) else {
-            continue;
-        };
-        if !asked.insert(reference.registry().to_owned()) {
-            continue;
-        }
-        if let Some(account) = credentials(&name).await? {
-            found.insert(reference.registry().to_owned(), account);
-        }
-    }
-    Ok(found)
-}
-
-/// What could be the name of an image in what is asked for.
-fn images(spec: &BuildSpec) -> Vec<String> {
-    let mut names = spec.tags.clone();
-    for source in spec.contexts.values() {
-        if let ContextSource::Image(name) = source {
-            names.push(name.clone());
-        }
-    }
-    for cache in spec.cache_from.iter().chain(&spec.cache_to) {
-        match parse::fields(cache) {
-            Ok(fields) if cache.contains('=') => {
-                let named = fields.into_iter().filter(|(key, _)| key == "ref");
-                names.extend(named.map(|(_, name)| name));
-            }
-            _ => names.push(cache.clone()),
-        }
-    }
-    names.extend(spec.args.values().cloned());
-    names.extend(dockerfile_text(spec).iter().flat_map(|text| {
-        text.lines().flat_map(|line| {
-            let words = line.split_whitespace();
-            let taken = words.filter(|_| mentions_image(line));
-            taken
-                .map(|word| {
-                    let word = word.strip_prefix("--from=").unwrap_or(word);
-                    let word = word.split_once('=').map_or(word, |(_, value)| value);
-                    word.trim_matches('"').to_owned()
-                })
-                .collect::<Vec<_>>()
-        })
-    }));
-    names
-}
-
-fn mentions_image(line: &str) -> bool {
-    let line = line.trim_start().to_ascii_uppercase();
-    line.starts_with("FROM ") || line.starts_with("ARG ") || line.contains("--FROM=")
-}
-
-fn dockerfile_text(spec: &BuildSpec) -> Option<String> {
-    match (&spec.dockerfile, &spec.context) {
-        (DockerfileSource::Text { text, .. }, _) => Some(text.clone()),
-        (DockerfileSource::Path(file), ContextSource::Directory { path, .. }) => {
-            let bytes = fs::read_limited(&path.join(file), MAX_DOCKERFILE).ok()?;
-            String::from_utf8(bytes).ok()
-        }
-        _ => None,
-    }
-}
-
 /// What came of a build.
 pub(crate) struct Built {
     /// The image; none after a check.
@@ -460,38 +385,6 @@ fn write(path: &str, text: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_images_a_build_seems_to_need() {
-        let spec = BuildSpec {
-            tags: vec!["registry.example/app:1".into()],
-            dockerfile: DockerfileSource::Text {
-                name: "Dockerfile".into(),
-                text: "ARG BASE=\"base.example/x:1\"\nFROM --platform=linux/amd64 $BASE AS b\nRUN curl x.example\nCOPY --from=tools.example/t /a /b\n"
-                    .into(),
-                ignore: None,
-            },
-            cache_from: vec![
-                "type=registry,ref=cache.example/c".into(),
-                "plain.example/c".into(),
-            ],
-            ..BuildSpec::default()
-        };
-        let images = images(&spec);
-        for wanted in [
-            "registry.example/app:1",
-            "base.example/x:1",
-            "tools.example/t",
-            "cache.example/c",
-            "plain.example/c",
-        ] {
-            assert!(
-                images.iter().any(|name| name == wanted),
-                "{wanted}: {images:?}"
-            );
-        }
-        assert!(!images.iter().any(|name| name == "x.example"));
-    }
 
     #[test]
     fn secrets_are_read_here() {

@@ -12,7 +12,7 @@ use orc_image::archive::files::{self, Files};
 use tokio_util::io::StreamReader;
 
 use crate::cli::parse::build::{Output, Target};
-use crate::cli::pull::{credentials, follow};
+use crate::cli::pull::follow;
 use crate::cli::transfer::save;
 use crate::ui::progress::Mode;
 
@@ -28,8 +28,7 @@ pub(crate) async fn carry_out(
         Output::Image { push: false, .. } | Output::Nothing => Ok(()),
         Output::Image { push: true, .. } => {
             for tag in tags {
-                let account = credentials(tag).await?;
-                let steps = host.push_image(tag, account).await?;
+                let steps = host.push_image(tag, None).await?;
                 follow(steps, mode, "push", &format!("Image {tag}")).await?;
             }
             Ok(())

@@ -13,6 +13,7 @@ use orc_image::credentials_file::{self, Kept};
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
+use crate::cli::user_settings;
 use crate::ui::{out, terminal};
 
 /// What `login` asks when no server is named.
@@ -51,9 +52,13 @@ impl Login {
         };
         let host = session.host().await?;
         let login = host.log_in(&registry, &credentials).await?;
+        if let Some(origin) = &login.token_service {
+            out::note(&format!("Using token service {origin} for {registry}"));
+        }
         let keep = orc_image::credentials::Credentials {
             username: credentials.username,
             password: credentials.password,
+            registry_token: credentials.registry_token,
             identity_token: match login.identity_token.is_empty() {
                 true => credentials.identity_token,
                 false => login.identity_token,
@@ -76,11 +81,7 @@ impl Login {
             return Ok(None);
         }
         let found = credentials_file::find(file, registry).await?;
-        Ok(found.map(|found| Credentials {
-            username: found.username,
-            password: found.password,
-            identity_token: found.identity_token,
-        }))
+        Ok(found.map(user_settings::for_request))
     }
 
     fn ask(&self, registry: &str) -> Result<Credentials> {
@@ -108,7 +109,7 @@ impl Login {
             false => Ok(Credentials {
                 username,
                 password,
-                identity_token: String::new(),
+                ..Credentials::default()
             }),
         }
     }

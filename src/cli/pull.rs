@@ -2,7 +2,7 @@
 
 use orc_base::Result;
 use orc_host::Host;
-use orc_host::image::{Credentials, Progress as Step};
+use orc_host::image::Progress as Step;
 use orc_host::stream::Stream;
 
 use futures_util::StreamExt;
@@ -26,9 +26,8 @@ pub(crate) async fn pull(
     platform: Option<&str>,
     mode: Mode,
 ) -> Result<Said> {
-    let credentials = credentials(reference).await?;
     // Errors name the reference already: the layer that speaks to registries knows it whole.
-    let steps = host.pull_image(reference, platform, credentials).await?;
+    let steps = host.pull_image(reference, platform, None).await?;
     follow(steps, mode, "pull", &format!("Image {reference}")).await
 }
 
@@ -60,21 +59,4 @@ pub(crate) async fn follow(
     };
     display.finish();
     result
-}
-
-/// The account of this user at the registry of `reference`.
-pub(crate) async fn credentials(reference: &str) -> Result<Option<Credentials>> {
-    let Some(file) = orc_image::credentials_file::default_file() else {
-        return Ok(None);
-    };
-    let Ok(parsed) = orc_image::reference::Reference::parse(reference) else {
-        // The daemon says what is wrong with it.
-        return Ok(None);
-    };
-    let found = orc_image::credentials_file::find(&file, parsed.registry()).await?;
-    Ok(found.map(|found| Credentials {
-        username: found.username,
-        password: found.password,
-        identity_token: found.identity_token,
-    }))
 }

@@ -9,7 +9,6 @@ use orc_base::{Context, Error, Result, fs};
 use orc_host::registry::{ServeEvent, ServeSpec, ServeTls};
 
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::pull::credentials;
 use crate::cli::session::Session;
 use crate::ui::{escape, out};
 
@@ -131,9 +130,8 @@ pub(crate) struct Tags {
 impl Tags {
     /// One tag a line.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let account = credentials(&self.name).await?;
         let host = session.host().await?;
-        for tag in host.list_tags(&self.name, account).await? {
+        for tag in host.list_tags(&self.name, None).await? {
             out::line(&tag);
         }
         Ok(OK)

@@ -11,6 +11,7 @@ use tokio::sync::OnceCell;
 
 use crate::cli::connect;
 use crate::cli::place::Place;
+use crate::cli::user_settings::UserSettings;
 
 /// One run of the command line.
 pub(crate) struct Session {
@@ -41,9 +42,11 @@ impl Session {
     }
 
     async fn client(&self) -> Result<Arc<Client>> {
-        let client = self
-            .client
-            .get_or_try_init(|| async { connect::connect(&self.place).await.map(Arc::new) });
+        let client = self.client.get_or_try_init(|| async {
+            let client = connect::connect(&self.place).await?;
+            let settings = UserSettings::new(&self.place.socket()?);
+            Ok(Arc::new(client.with_settings(Arc::new(settings))))
+        });
         client.await.map(Arc::clone)
     }
 

@@ -106,6 +106,9 @@ impl Info {
                 .with("ContainersRunning", info.running)
                 .with("ContainersStopped", info.stopped)
                 .with("DockerRootDir", info.data_root)
+                .with("HTTPProxy", info.proxies.http_proxy)
+                .with("HTTPSProxy", info.proxies.https_proxy)
+                .with("NoProxy", info.proxies.no_proxy)
                 .with("Images", info.images)
                 .with("KernelVersion", info.kernel)
                 .with("MemTotal", info.memory_bytes)
@@ -140,6 +143,12 @@ impl Info {
             ("Name", info.name),
             ("Root Dir", info.data_root),
         ];
+        let proxies = [
+            ("HTTP Proxy", info.proxies.http_proxy),
+            ("HTTPS Proxy", info.proxies.https_proxy),
+            ("No Proxy", info.proxies.no_proxy),
+        ];
+        rows.extend(proxies.into_iter().filter(|(_, value)| !value.is_empty()));
         rows.extend(cluster(&part));
         for (name, value) in rows {
             out::line(&format!("{name}: {}", escape::line(&value)));

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::flags::Pull as When;
 use crate::cli::platform::PlatformFlag;
-use crate::cli::pull::{self, credentials, follow};
+use crate::cli::pull::{self, follow};
 use crate::cli::session::Session;
 use crate::cli::stdio;
 use crate::cli::trust::TrustFlag;
@@ -66,8 +66,7 @@ impl Pull {
         }
         let repository = name_only(&self.image)?;
         let name = repository.familiar_name();
-        let account = credentials(&name).await?;
-        for tag in host.list_tags(&name, account).await? {
+        for tag in host.list_tags(&name, None).await? {
             self.one(&*host, &repository.with_tag(&tag)?).await?;
         }
         Ok(OK)
@@ -174,8 +173,7 @@ impl Push {
         self.platform
             .check(host, std::slice::from_ref(&name))
             .await?;
-        let credentials = credentials(&name).await?;
-        let steps = host.push_image(&name, credentials).await?;
+        let steps = host.push_image(&name, None).await?;
         follow(steps, mode(self.quiet), "push", &format!("Image {name}")).await?;
         out::line(&image.to_string());
         Ok(OK)

@@ -9,6 +9,7 @@ mod connection;
 mod membership;
 mod request;
 mod services;
+mod settings;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -48,11 +49,13 @@ use crate::stream::{Frames, parse_line};
 use crate::wire;
 
 pub use crate::client::connection::Dial;
+pub use crate::client::settings::Settings;
 
 /// A machine behind its daemon's socket. Clones share its connections.
 #[derive(Clone)]
 pub struct Client {
     connections: Arc<Connections>,
+    settings: Arc<dyn Settings>,
 }
 
 impl Client {
@@ -70,7 +73,14 @@ impl Client {
     pub fn through(daemon: impl Dial + 'static) -> Self {
         Self {
             connections: Arc::new(Connections::new(Box::new(daemon))),
+            settings: Arc::new(settings::NoSettings),
         }
+    }
+
+    /// Adds a user's credentials and proxies to the requests that need them.
+    #[must_use]
+    pub fn with_settings(self, settings: Arc<dyn Settings>) -> Self {
+        Self { settings, ..self }
     }
 
     /// Sees that the daemon answers.
@@ -165,13 +175,6 @@ fn log_address(address: Address, options: &LogOptions) -> Address {
         .extended()
 }
 
-fn with_credentials(ask: Ask, credentials: Option<&Credentials>) -> Result<Ask> {
-    Ok(match credentials {
-        Some(credentials) => ask.header("x-registry-auth", image::auth_to_header(credentials)?),
-        None => ask,
-    })
-}
-
 fn path_stat(headers: &hyper::HeaderMap) -> Result<PathStat> {
     let header = headers.get(archive::PATH_STAT);
     let header = header.and_then(|value| value.to_str().ok());
@@ -204,7 +207,7 @@ impl Host for Client {
             .maybe("name", name)
             .maybe("platform", spec.platform.as_deref());
         let reply: wire::container::CreateReply = Ask::post(address)
-            .json(&create::body(spec)?)?
+            .json(&create::body(&self.settings.container(spec.clone()))?)?
             .read(&self.connections)
             .await?;
         Ok(Created {
@@ -457,8 +460,10 @@ impl Host for Client {
             .with("fromImage", reference)
             .maybe("platform", platform)
             .extended();
-        self.transfer(with_credentials(Ask::post(address), credentials.as_ref())?)
-            .await
+        let ask = self
+            .settings
+            .registry(Ask::post(address), reference, credentials);
+        self.transfer(ask.await?).await
     }
 
     async fn push_image(
@@ -467,8 +472,10 @@ impl Host for Client {
         credentials: Option<Credentials>,
     ) -> Result<Stream<Progress>> {
         let address = Address::of("/images/{}/push", reference).extended();
-        self.transfer(with_credentials(Ask::post(address), credentials.as_ref())?)
-            .await
+        let ask = self
+            .settings
+            .registry(Ask::post(address), reference, credentials);
+        self.transfer(ask.await?).await
     }
 
     async fn tag_image(&self, name: &str, reference: &str) -> Result<()> {
@@ -515,7 +522,7 @@ impl Host for Client {
         let ask = Ask::post(address);
         self.transfer(match source.tar {
             ImportTar::Sent(tar) => ask.tar(tar),
-            ImportTar::Remote(_) => ask,
+            ImportTar::Remote(_) => self.settings.outbound(ask)?,
         })
         .await
     }
@@ -535,7 +542,9 @@ impl Host for Client {
     }
 
     async fn build_image(&self, request: BuildRequest) -> Result<Stream<BuildEvent>> {
-        let ask = Ask::post(Address::new("/orc/build")).build(&request.spec, request.archive)?;
+        let spec = self.settings.build(request.spec).await;
+        let ask = Ask::post(Address::new("/orc/build")).build(&spec, request.archive)?;
+        let ask = self.settings.outbound(ask)?;
         let lines = ask.lines::<wire::build::Line>(&self.connections).await?;
         Ok(until_error(lines.map(|line| line.and_then(build::event))))
     }
@@ -543,10 +552,12 @@ impl Host for Client {
     async fn log_in(&self, registry: &str, credentials: &Credentials) -> Result<Login> {
         let body = registry::login_to_wire(registry, credentials);
         let ask = Ask::post(Address::new("/auth")).json(&body)?;
+        let ask = self.settings.outbound(ask)?;
         let reply: wire::registry::LoginReply = ask.read(&self.connections).await?;
         Ok(Login {
             status: reply.status,
             identity_token: reply.identity_token,
+            token_service: reply.orc_token_service,
         })
     }
 
@@ -556,7 +567,8 @@ impl Host for Client {
         credentials: Option<Credentials>,
     ) -> Result<Vec<String>> {
         let address = Address::new("/orc/tags").with("repository", repository);
-        let ask = with_credentials(Ask::get(address), credentials.as_ref())?;
+        let ask = Ask::get(address);
+        let ask = self.settings.registry(ask, repository, credentials).await?;
         let reply: wire::registry::Tags = ask.read(&self.connections).await?;
         Ok(reply.tags)
     }
@@ -567,7 +579,7 @@ impl Host for Client {
         credentials: Option<Credentials>,
     ) -> Result<Found> {
         let ask = Ask::get(Address::of("/distribution/{}/json", reference));
-        let ask = with_credentials(ask, credentials.as_ref())?;
+        let ask = self.settings.registry(ask, reference, credentials).await?;
         let reply: wire::registry::Distribution = ask.read(&self.connections).await?;
         Ok(registry::found_from_wire(reply))
     }
@@ -580,7 +592,7 @@ impl Host for Client {
     ) -> Result<String> {
         let address = Address::new("/orc/artifact").with("reference", reference);
         let ask = Ask::post(address).json(artifact)?;
-        let ask = with_credentials(ask, credentials.as_ref())?;
+        let ask = self.settings.registry(ask, reference, credentials).await?;
         let reply: wire::registry::Stored = ask.read(&self.connections).await?;
         Ok(reply.digest)
     }
@@ -594,7 +606,9 @@ impl Host for Client {
         let address = Address::new("/orc/artifact")
             .with("reference", reference)
             .with("type", media_type);
-        with_credentials(Ask::get(address), credentials.as_ref())?
+        self.settings
+            .registry(Ask::get(address), reference, credentials)
+            .await?
             .read(&self.connections)
             .await
     }
@@ -752,7 +766,8 @@ impl Host for Client {
         let address = Address::new("/orc/system/check")
             .flag("quick", options.quick)
             .flag("repair", options.repair);
-        Ask::post(address).read(&self.connections).await
+        let ask = self.settings.outbound(Ask::post(address))?;
+        ask.read(&self.connections).await
     }
 }
 

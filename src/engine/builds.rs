@@ -14,6 +14,7 @@ use orc_host::image_build::{self as host, BuildRequest, BuildSpec};
 use orc_host::stream::{Output, Stream};
 use orc_image::build::contexts::ContextArchive;
 use orc_image::build::request::{self as image, BuildOptions, Events};
+use orc_image::images::Images;
 use orc_image::reference::Reference;
 use tokio::sync::mpsc;
 
@@ -47,7 +48,8 @@ pub(crate) fn build(core: &Arc<Core>, request: BuildRequest) -> Result<Stream<ho
         clipped: AtomicBool::new(false),
     });
     let waiting = teller.waiting.clone();
-    let build = carry_through(core.clone(), options, archive, settings, teller);
+    let images = core.request_images();
+    let build = carry_through(core.clone(), images, options, archive, settings, teller);
     core.builds.spawn(build);
     Ok(Box::pin(stream::unfold(
         (received, waiting),
@@ -61,6 +63,7 @@ pub(crate) fn build(core: &Arc<Core>, request: BuildRequest) -> Result<Stream<ho
 
 async fn carry_through(
     core: Arc<Core>,
+    images: Images,
     options: BuildOptions,
     archive: Option<ContextArchive>,
     settings: Settings,
@@ -70,7 +73,7 @@ async fn carry_through(
     let ending = core.builds.ending();
     let steps = Arc::new(Steps::new(core.clone(), settings));
     let built = tokio::select! {
-        built = core.images.build(options, archive, steps.clone(), teller.clone()) => built,
+        built = images.build(options, archive, steps.clone(), teller.clone()) => built,
         () = teller.events.closed() => {
             steps.cancel().await;
             return;

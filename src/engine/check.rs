@@ -19,7 +19,7 @@ use crate::core::{Core, blocking};
 pub(crate) async fn check(core: &Arc<Core>, options: CheckOptions) -> Result<CheckReport> {
     let users = users(core);
     let report = core
-        .images
+        .request_images()
         .check(image::CheckOptions {
             quick: options.quick,
             repair: options.repair,

@@ -12,6 +12,7 @@ use orc_host::cluster::ClusterNetwork;
 use orc_host::container::RemoveOptions;
 use orc_image::images::Images;
 use orc_image::registry::config::RegistryConfig;
+use orc_image::registry::proxy::Proxies;
 use orc_net::Net;
 use orc_runtime::Runtime;
 use tokio::sync::mpsc;
@@ -85,7 +86,8 @@ impl Engine {
             exe: options.exe.clone(),
         })
         .context(|| "start the launcher")?;
-        let (directory, registries) = (dirs.images(), options.registries);
+        let (directory, mut registries) = (dirs.images(), options.registries);
+        registries.proxies = registries.proxies.or(&Proxies::from_env());
         let images = blocking(move || Images::open(&directory, registries))
             .await
             .context(|| "open the images")?;

@@ -15,6 +15,7 @@ use orc_host::exec::{Exec, ExecSpec};
 use orc_host::image::{Credentials, Image, ImportSource, Progress, Removal};
 use orc_host::image_build::{BuildEvent, BuildRequest};
 use orc_host::network::{EndpointSpec, Network, NetworkSpec};
+use orc_host::proxy::Proxies;
 use orc_host::registry::{Artifact, Found, Login, PulledArtifact, ServeEvent, ServeSpec};
 use orc_host::sandbox::{Connection, Sandbox, SandboxSpec};
 use orc_host::stats::Stats;
@@ -488,7 +489,8 @@ impl Host for Engine {
 
     async fn check_storage(&self, options: CheckOptions) -> Result<CheckReport> {
         let core = self.core.clone();
-        whole(async move { check::check(&core, options).await }).await
+        let check = async move { check::check(&core, options).await };
+        whole(Proxies::of_request().scope(check)).await
     }
 }
 

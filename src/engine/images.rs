@@ -38,11 +38,9 @@ pub(crate) fn pull(
             .transpose()?,
         credentials: credentials.map(account),
     };
-    let core = core.clone();
+    let (core, images) = (core.clone(), core.request_images());
     Ok(transfer(move |progress| async move {
-        core.images
-            .pull(&reference, &options, progress.as_ref())
-            .await?;
+        images.pull(&reference, &options, progress.as_ref()).await?;
         let name = reference.familiar();
         if let Err(error) = core.pulls.remember(&name, core.now()) {
             tracing::warn!("{}", error.within(format!("remember the pull of {name}")));
@@ -59,10 +57,9 @@ pub(crate) fn push(
     credentials: Option<Credentials>,
 ) -> Result<Stream<host::Progress>> {
     let reference = Reference::parse(reference)?;
-    let core = core.clone();
+    let (core, images) = (core.clone(), core.request_images());
     Ok(transfer(move |progress| async move {
-        let pushed = core
-            .images
+        let pushed = images
             .push(&reference, credentials.map(account), progress.as_ref())
             .await?;
         say(&core, "push", &reference.familiar(), &reference.familiar());
@@ -87,14 +84,11 @@ pub(crate) fn import(core: &Arc<Core>, source: ImportSource) -> Result<Stream<ho
         changes: source.changes,
         message: source.message,
     };
-    let core = core.clone();
+    let (core, images) = (core.clone(), core.request_images());
     Ok(transfer(move |progress| async move {
         let image = match source.tar {
             ImportTar::Sent(tar) => core.images.import(reader(tar), options).await?,
-            ImportTar::Remote(url) => {
-                let images = &core.images;
-                images.import_url(&url, options, progress.as_ref()).await?
-            }
+            ImportTar::Remote(url) => images.import_url(&url, options, progress.as_ref()).await?,
         };
         let name = image.references.first().map(Reference::familiar);
         say(
@@ -278,6 +272,7 @@ pub(crate) fn account(credentials: Credentials) -> orc_image::credentials::Crede
         username: credentials.username,
         password: credentials.password,
         identity_token: credentials.identity_token,
+        registry_token: credentials.registry_token,
     }
 }
 

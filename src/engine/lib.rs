@@ -46,6 +46,7 @@ mod pause;
 mod pipes;
 mod present;
 mod probe;
+mod proxies;
 mod pulls;
 mod records;
 mod recover;

@@ -23,12 +23,14 @@ pub(crate) async fn log_in(
     registry: &str,
     credentials: &Credentials,
 ) -> Result<Login> {
-    core.images
+    let token_service = core
+        .request_images()
         .log_in(registry, account(credentials.clone()))
         .await?;
     Ok(Login {
         status: "Login Succeeded".into(),
         identity_token: String::new(),
+        token_service,
     })
 }
 
@@ -39,7 +41,7 @@ pub(crate) async fn list_tags(
     credentials: Option<Credentials>,
 ) -> Result<Vec<String>> {
     let reference = Reference::parse(repository)?;
-    core.images
+    core.request_images()
         .list_tags(&reference, credentials.map(account))
         .await
 }
@@ -52,7 +54,7 @@ pub(crate) async fn look_up(
 ) -> Result<Found> {
     let reference = Reference::parse(reference)?;
     let found = core
-        .images
+        .request_images()
         .look_up(&reference, credentials.map(account))
         .await?;
     Ok(Found {
@@ -83,7 +85,7 @@ pub(crate) async fn push_artifact(
         annotations: artifact.annotations.clone(),
     };
     let pushed = core
-        .images
+        .request_images()
         .push_artifact(&reference, &artifact, credentials.map(account))
         .await?;
     Ok(pushed.digest.to_string())
@@ -98,7 +100,7 @@ pub(crate) async fn pull_artifact(
 ) -> Result<PulledArtifact> {
     let reference = Reference::parse(reference)?;
     let pulled = core
-        .images
+        .request_images()
         .pull_artifact(&reference, media_type, credentials.map(account))
         .await?;
     let artifact = pulled.artifact;

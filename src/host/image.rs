@@ -154,6 +154,9 @@ pub struct Credentials {
     pub password: String,
     /// An OAuth2 refresh token instead of both.
     pub identity_token: String,
+    /// A bearer token that is sent to the registry as it is.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub registry_token: String,
 }
 
 impl std::fmt::Debug for Credentials {

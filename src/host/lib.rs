@@ -18,6 +18,7 @@ pub mod fake;
 pub mod image;
 pub mod image_build;
 pub mod network;
+pub mod proxy;
 pub mod prune;
 pub mod registry;
 pub mod sandbox;

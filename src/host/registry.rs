@@ -102,4 +102,6 @@ pub struct Login {
     pub status: String,
     /// What to show it from now on instead of the password; empty when it gave nothing.
     pub identity_token: String,
+    /// The origin of the token service that received the credentials, if it is a separate one.
+    pub token_service: Option<String>,
 }

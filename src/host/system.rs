@@ -23,6 +23,8 @@ pub struct Info {
     pub cgroup_version: u8,
     /// Where images and volumes are kept.
     pub data_root: String,
+    /// The daemon's proxies, with passwords masked.
+    pub proxies: crate::proxy::Proxies,
     /// Containers by state.
     pub running: usize,
     /// Frozen containers.

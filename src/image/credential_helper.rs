@@ -1,13 +1,11 @@
 //! Programs that keep accounts: Docker's credential helpers (`docker-credential-…`), asked for one,
 //! given one, or told to forget one.
 //!
-//! Only a program that nobody but root can change is run, and only from a directory of the system or by
-//! the absolute path that the operator wrote down; one that is merely somewhere in `$PATH` is named in
-//! the error instead (CVE-2025-15558). What it says is bounded in bytes and time.
+//! `credential_program` decides which file may be run. Its output is bounded in bytes and time.
 
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -16,42 +14,29 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use orc_base::{Context, Error, Result};
 
+use crate::credential_program::Program;
 use crate::credentials::Credentials;
+use crate::registry::refusal::clean;
 
 const MAX_HELPER_BYTES: u64 = 64 << 10;
 /// The name of whoever has a token instead of a password.
 const TOKEN: &str = "<token>";
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Where a credential helper may be run from.
-const HELPER_DIRECTORIES: [&str; 3] = ["/usr/bin", "/usr/local/bin", "/usr/libexec/docker"];
-
-/// Which program.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Program {
-    /// `docker-credential-<name>` in one of these directories.
-    Named(String, Vec<PathBuf>),
-    /// At this absolute path.
-    At(PathBuf),
-}
-
-impl Program {
-    /// As Docker's `config.json` names it.
-    pub(crate) fn named(name: &str) -> Self {
-        let directories = HELPER_DIRECTORIES.map(PathBuf::from);
-        Self::Named(name.to_owned(), directories.into())
-    }
-}
+/// How long to wait for the end of stderr, which an agent started by the helper may keep open.
+const STDERR_GRACE: Duration = Duration::from_millis(200);
 
 /// The account that the helper has for `server`; none when it does not know it.
 pub(crate) async fn get(program: &Program, server: &str) -> Result<Option<Credentials>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Reply {
+        #[serde(default, alias = "username")]
         username: String,
+        #[serde(alias = "secret")]
         secret: String,
     }
 
-    let Some(output) = run(program, "get", server.as_bytes()).await? else {
+    let Some(output) = run(program, "get", server.as_bytes(), &[]).await? else {
         return Ok(None);
     };
     let reply: Reply = serde_json::from_slice(&output)
@@ -65,6 +50,13 @@ pub(crate) async fn get(program: &Program, server: &str) -> Result<Option<Creden
     }))
 }
 
+/// The servers that the helper has credentials for.
+pub(crate) async fn list(program: &Program) -> Result<Vec<String>> {
+    let output = run(program, "list", b"", &[]).await?.unwrap_or_default();
+    let users: BTreeMap<String, String> = serde_json::from_slice(&output)?;
+    Ok(users.into_keys().collect())
+}
+
 /// Gives the helper an account to keep.
 pub(crate) async fn store(
     program: &Program,
@@ -76,24 +68,32 @@ pub(crate) async fn store(
         _ => (TOKEN, &credentials.identity_token),
     };
     let question = json!({"ServerURL": server, "Username": username, "Secret": secret});
-    run(program, "store", question.to_string().as_bytes())
-        .await
-        .map(drop)
+    run(
+        program,
+        "store",
+        question.to_string().as_bytes(),
+        &credentials.secrets(),
+    )
+    .await
+    .map(drop)
 }
 
 /// Lets the helper forget an account; fine when it does not know it.
 pub(crate) async fn erase(program: &Program, server: &str) -> Result<()> {
-    run(program, "erase", server.as_bytes()).await.map(drop)
+    run(program, "erase", server.as_bytes(), &[])
+        .await
+        .map(drop)
 }
 
 /// What the helper answers; none when it says that there is no such account.
-async fn run(program: &Program, verb: &str, question: &[u8]) -> Result<Option<Vec<u8>>> {
-    let path = match program {
-        Program::Named(name, directories) => find(name, directories)?,
-        Program::At(path) => path.clone(),
-    };
-    check_trust(&path)?;
-    let work = converse(&path, verb, question);
+async fn run(
+    program: &Program,
+    verb: &str,
+    question: &[u8],
+    secrets: &[String],
+) -> Result<Option<Vec<u8>>> {
+    let path = program.locate()?;
+    let work = converse(&path, verb, question, secrets);
     let answer = tokio::time::timeout(HELPER_TIMEOUT, work).await;
     let answer = answer.unwrap_or_else(|_| {
         Err(Error::timeout(format!(
@@ -104,74 +104,60 @@ async fn run(program: &Program, verb: &str, question: &[u8]) -> Result<Option<Ve
     answer.context(|| format!("ask {}", path.display()))
 }
 
-fn find(name: &str, directories: &[PathBuf]) -> Result<PathBuf> {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-    if !name.bytes().all(plain) || name.len() > 64 {
-        return Err(Error::invalid(
-            "the credential helper's name has other characters than letters, digits, `-`, `_` and `.`",
-        ));
-    }
-    let file = format!("docker-credential-{name}");
-    let mut paths = directories.iter().map(|directory| directory.join(&file));
-    paths.find(|path| path.exists()).ok_or_else(|| {
-        let places: Vec<_> = directories.iter().map(|one| one.display().to_string()).collect();
-        Error::unsupported(format!(
-            "the credential helper `{file}` is not in {}, and orc runs it from nowhere else: install it there, or log in without a helper",
-            places.join(", ")
-        ))
-    })
-}
-
-/// Refuses a program that someone else than root can change, or put another in the place of.
-fn check_trust(path: &Path) -> Result<()> {
-    if !path.is_absolute() {
-        return Err(Error::denied(format!(
-            "{} is not run: a credential helper is named by an absolute path",
-            path.display()
-        )));
-    }
-    let real = path
-        .canonicalize()
-        .context(|| format!("look for the credential helper {}", path.display()))?;
-    let look = |path: &Path| -> Result<(u32, u32)> {
-        let metadata = std::fs::metadata(path).context(|| format!("look at {}", path.display()))?;
-        Ok((metadata.uid(), metadata.mode()))
-    };
-    let (owner, mode) = look(&real)?;
-    if owner != 0 || mode & 0o022 != 0 {
-        return Err(Error::denied(format!(
-            "{} is not run: someone else than root can change it",
-            path.display()
-        )));
-    }
-    for directory in real.ancestors().skip(1) {
-        let (owner, mode) = look(directory)?;
-        // Debian's /usr/local belongs to a group of administrators. What lies in a directory with the
-        // sticky bit, such as /tmp, only its owner can replace.
-        if owner != 0 || (mode & 0o002 != 0 && mode & 0o1000 == 0) {
-            return Err(Error::denied(format!(
-                "{} is not run: someone else than root can change the directory {}",
-                path.display(),
-                directory.display()
-            )));
-        }
-    }
-    Ok(())
-}
-
-async fn converse(program: &Path, verb: &str, question: &[u8]) -> Result<Option<Vec<u8>>> {
+async fn converse(
+    program: &Path,
+    verb: &str,
+    question: &[u8],
+    secrets: &[String],
+) -> Result<Option<Vec<u8>>> {
     let mut child = tokio::process::Command::new(program)
         .arg(verb)
         .current_dir("/")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        .stderr(Stdio::null())
+        .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
         // A helper that does not read its question answers with an error below.
         let _ = stdin.write_all(question).await;
     }
+    let mut errors = Vec::new();
+    let stderr = child.stderr.take();
+    let mut read_errors = Box::pin(async {
+        if let Some(stderr) = stderr {
+            let mut limited = stderr.take(MAX_HELPER_BYTES);
+            while let Ok(1..) = limited.read_buf(&mut errors).await {}
+            let _ = tokio::io::copy(limited.get_mut(), &mut tokio::io::sink()).await;
+        }
+    });
+    let mut exit = std::pin::pin!(wait(child));
+    let (status, output) = tokio::select! {
+        () = &mut read_errors => exit.await?,
+        exited = &mut exit => {
+            let _ = tokio::time::timeout(STDERR_GRACE, &mut read_errors).await;
+            exited?
+        }
+    };
+    drop(read_errors);
+    if status.success() {
+        return Ok(Some(output));
+    }
+    // The protocol puts errors on stdout; gcloud and shell scripts use stderr. JSON may hold a secret.
+    let output = String::from_utf8_lossy(&output);
+    let output = output.split('{').next().unwrap_or_default().trim();
+    let message = format!("{output} {}", String::from_utf8_lossy(&errors));
+    if message.contains("credentials not found") {
+        return Ok(None);
+    }
+    Err(Error::denied(match clean(&message, secrets).as_str() {
+        "" => format!("it failed with {status}"),
+        message => format!("{message} ({status})"),
+    }))
+}
+
+/// The exit status and standard output.
+async fn wait(mut child: tokio::process::Child) -> Result<(ExitStatus, Vec<u8>)> {
     let mut output = Vec::new();
     if let Some(stdout) = child.stdout.take() {
         let mut limited = stdout.take(MAX_HELPER_BYTES + 1);
@@ -182,12 +168,7 @@ async fn converse(program: &Path, verb: &str, question: &[u8]) -> Result<Option<
             "it answers with more than {MAX_HELPER_BYTES} bytes"
         )));
     }
-    let status = child.wait().await?;
-    match status.success() {
-        true => Ok(Some(output)),
-        false if String::from_utf8_lossy(&output).contains("credentials not found") => Ok(None),
-        false => Err(Error::denied(format!("it failed with {status}"))),
-    }
+    Ok((child.wait().await?, output))
 }
 
 #[cfg(test)]
@@ -252,7 +233,7 @@ mod tests {
         for (script, kind) in [
             ("echo s3cr3t", Kind::Invalid),
             ("echo '{\"Username\": 1}'", Kind::Invalid),
-            ("echo s3cr3t; exit 3", Kind::Denied),
+            ("echo '{\"Secret\": \"s3cr3t\"}'; exit 3", Kind::Denied),
             ("cat /dev/zero", Kind::Exhausted),
         ] {
             let (_dir, program) = helper(script, 0o755);

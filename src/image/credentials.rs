@@ -2,7 +2,7 @@
 //!
 //! Secrets are never printed: `Debug` shows the account at most. Where accounts are written down is
 //! `credentials_file`'s and `credential_helper`'s; which host may see a secret is decided in
-//! `registry/token.rs` and `registry/hops.rs`.
+//! `registry/auth.rs` and `registry/hops.rs`.
 
 use std::fmt;
 
@@ -18,6 +18,8 @@ pub struct Credentials {
     pub password: String,
     /// An OAuth2 refresh token instead of both; empty when there is none.
     pub identity_token: String,
+    /// A bearer token that is sent to the registry as it is; empty when there is none.
+    pub registry_token: String,
 }
 
 impl Credentials {
@@ -26,13 +28,13 @@ impl Credentials {
         Self {
             username: username.into(),
             password: password.into(),
-            identity_token: String::new(),
+            ..Self::default()
         }
     }
 
     /// Whether there is nothing to show a registry.
     pub fn is_empty(&self) -> bool {
-        self.username.is_empty() && self.password.is_empty() && self.identity_token.is_empty()
+        *self == Self::default()
     }
 
     /// The value of an `Authorization: Basic` header.
@@ -45,10 +47,15 @@ impl Credentials {
     pub(crate) fn secrets(&self) -> Vec<String> {
         let basic = self.basic_value();
         let encoded = basic.trim_start_matches("Basic ").to_owned();
-        [self.password.clone(), self.identity_token.clone(), encoded]
-            .into_iter()
-            .filter(|secret| !secret.is_empty())
-            .collect()
+        [
+            self.password.clone(),
+            self.identity_token.clone(),
+            self.registry_token.clone(),
+            encoded,
+        ]
+        .into_iter()
+        .filter(|secret| !secret.is_empty())
+        .collect()
     }
 }
 

@@ -4,7 +4,7 @@
 //! Shared with Docker's own command line: what it wrote is read, what is written here it reads, and
 //! members of the file that orc does not know are kept. The file belongs to its owner alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,8 @@ use serde_json::{Map, Value, json};
 use orc_base::fs::Durability;
 use orc_base::{Context, Error, Kind, Result, fs};
 
-use crate::credential_helper::{self as helper, Program};
+use crate::credential_helper as helper;
+use crate::credential_program::Program;
 use crate::credentials::Credentials;
 use crate::reference::DEFAULT_REGISTRY;
 
@@ -44,17 +45,8 @@ async fn find_with(
     registry: &str,
     program: &(dyn Fn(&str) -> Program + Sync),
 ) -> Result<Option<Credentials>> {
-    let Some(bytes) = read(file)? else {
-        return Ok(None);
-    };
-    let config = parse::<File>(file, &bytes)?;
-    let context = || format!("credentials for {registry} in {}", file.display());
-    if let Some(name) = config.helper(registry) {
-        return helper::get(&program(name), server_of(registry))
-            .await
-            .context(context);
-    }
-    config.entry(registry).context(context)
+    let found = ClientConfig::load(file)?.find_with(registry, program).await;
+    found.context(|| format!("credentials for {registry} in {}", file.display()))
 }
 
 /// Where a login is kept.
@@ -78,8 +70,8 @@ async fn save_with(
     program: &(dyn Fn(&str) -> Program + Sync),
 ) -> Result<Kept> {
     let bytes = read(file)?.unwrap_or_else(|| b"{}".to_vec());
-    let config = parse::<File>(file, &bytes)?;
-    let mut whole = parse::<Map<String, Value>>(file, &bytes)?;
+    let config = parse::<ClientConfig>(file.display(), &bytes)?;
+    let mut whole = parse::<Map<String, Value>>(file.display(), &bytes)?;
     let helper = config.helper(registry).map(str::to_owned);
     if let Some(name) = &helper {
         helper::store(&program(name), server_of(registry), credentials)
@@ -110,8 +102,8 @@ async fn remove_with(
     let Some(bytes) = read(file)? else {
         return Ok(false);
     };
-    let config = parse::<File>(file, &bytes)?;
-    let mut whole = parse::<Map<String, Value>>(file, &bytes)?;
+    let config = parse::<ClientConfig>(file.display(), &bytes)?;
+    let mut whole = parse::<Map<String, Value>>(file.display(), &bytes)?;
     let auths = auths(&mut whole);
     let before = auths.len();
     auths.retain(|key, _| !same_registry(key, registry));
@@ -135,12 +127,23 @@ fn read(file: &Path) -> Result<Option<Vec<u8>>> {
     }
 }
 
-fn parse<T: serde::de::DeserializeOwned>(file: &Path, bytes: &[u8]) -> Result<T> {
+/// Strips the UTF-8 byte order mark that some Windows editors write.
+pub(crate) fn without_bom(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
+}
+
+fn parse<T: serde::de::DeserializeOwned + Default>(
+    source: impl std::fmt::Display,
+    bytes: &[u8],
+) -> Result<T> {
+    let bytes = without_bom(bytes);
+    if bytes.trim_ascii().is_empty() {
+        return Ok(T::default());
+    }
     // serde's own words could quote what stands in the file.
     serde_json::from_slice(bytes).map_err(|error| {
         Error::invalid(format!(
-            "read {}: line {}, column {}: not the JSON of Docker's config.json",
-            file.display(),
+            "read {source}: line {}, column {}: not the JSON of Docker's config.json",
             error.line(),
             error.column()
         ))
@@ -171,6 +174,9 @@ fn auths(whole: &mut Map<String, Value>) -> &mut Map<String, Value> {
 fn entry_of(credentials: &Credentials) -> Value {
     let pair = format!("{}:{}", credentials.username, credentials.password);
     match credentials.identity_token.as_str() {
+        _ if !credentials.registry_token.is_empty() => {
+            json!({"registrytoken": credentials.registry_token})
+        }
         "" => json!({"auth": STANDARD.encode(pair)}),
         // As Docker writes it: the name stays, the password does not.
         token => json!({
@@ -180,15 +186,19 @@ fn entry_of(credentials: &Credentials) -> Value {
     }
 }
 
-#[derive(Deserialize)]
+/// The members of `config.json` that orc uses.
+#[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase")]
-struct File {
+pub struct ClientConfig {
     #[serde(default)]
     auths: Option<BTreeMap<String, Entry>>,
     #[serde(default)]
     cred_helpers: Option<BTreeMap<String, String>>,
     #[serde(default)]
     creds_store: Option<String>,
+    /// By daemon address, or `default`.
+    #[serde(default)]
+    proxies: Option<BTreeMap<String, Value>>,
 }
 
 #[derive(Deserialize, Default)]
@@ -199,11 +209,87 @@ struct Entry {
     username: Option<String>,
     #[serde(default)]
     password: Option<String>,
-    #[serde(default)]
+    #[serde(default, alias = "identityToken")]
     identitytoken: Option<String>,
+    #[serde(default, alias = "registryToken")]
+    registrytoken: Option<String>,
 }
 
-impl File {
+impl ClientConfig {
+    /// A missing or empty file has no settings.
+    pub fn load(file: &Path) -> Result<Self> {
+        parse(file.display(), &read(file)?.unwrap_or_default())
+    }
+
+    /// The content of `DOCKER_AUTH_CONFIG`, which has the same format.
+    pub fn from_env() -> Result<Self> {
+        let text = std::env::var_os("DOCKER_AUTH_CONFIG").unwrap_or_default();
+        parse("DOCKER_AUTH_CONFIG", text.as_encoded_bytes())
+    }
+
+    /// The credentials for a registry, from its helper if it has one.
+    pub async fn find(&self, registry: &str) -> Result<Option<Credentials>> {
+        self.find_with(registry, &Program::named).await
+    }
+
+    async fn find_with(
+        &self,
+        registry: &str,
+        program: &(dyn Fn(&str) -> Program + Sync),
+    ) -> Result<Option<Credentials>> {
+        let found = match self.helper(registry) {
+            Some(name) => helper::get(&program(name), server_of(registry)).await?,
+            None => self.entry(registry)?,
+        };
+        Ok(found.filter(|credentials| !credentials.is_empty()))
+    }
+
+    /// The registries that have an entry in `auths`, as every login leaves one.
+    pub fn logins(&self) -> BTreeSet<String> {
+        self.auths
+            .iter()
+            .flatten()
+            .map(|(key, _)| registry_of(key))
+            .collect()
+    }
+
+    /// The registries in `credHelpers`, and those that the `credsStore` helper lists.
+    pub async fn helper_registries(&self) -> BTreeSet<String> {
+        let mut keys: Vec<_> = self
+            .cred_helpers
+            .iter()
+            .flatten()
+            .map(|(key, _)| key.clone())
+            .collect();
+        if let Some(name) = &self.creds_store {
+            // Not every helper implements `list`.
+            keys.extend(
+                helper::list(&Program::named(name))
+                    .await
+                    .unwrap_or_default(),
+            );
+        }
+        keys.iter().map(|key| registry_of(key)).collect()
+    }
+
+    /// The variables that `proxies` sets in the containers and builds of the daemon at `host`.
+    pub fn proxy_variables(&self, host: &str) -> Vec<(String, String)> {
+        let proxies = self.proxies.as_ref();
+        let section = proxies.and_then(|all| all.get(host).or(all.get("default"))?.as_object());
+        let mut variables = Vec::new();
+        for (key, value) in section.into_iter().flatten() {
+            if let Some(kind @ ("http" | "https" | "ftp" | "no" | "all")) =
+                key.to_ascii_lowercase().strip_suffix("proxy")
+                && let Some(value) = value.as_str().filter(|value| !value.is_empty())
+            {
+                let name = format!("{kind}_proxy");
+                variables
+                    .extend([name.to_ascii_uppercase(), name].map(|name| (name, value.into())));
+            }
+        }
+        variables
+    }
+
     fn helper(&self, registry: &str) -> Option<&str> {
         let own = self.cred_helpers.iter().flatten();
         own.filter(|(key, _)| same_registry(key, registry))
@@ -217,8 +303,7 @@ impl File {
         let entries = || self.auths.iter().flatten();
         let exact = entries().find(|(key, _)| key.as_str() == registry);
         let found = exact.or_else(|| entries().find(|(key, _)| same_registry(key, registry)));
-        let credentials = found.map(|(_, entry)| entry.credentials()).transpose()?;
-        Ok(credentials.filter(|credentials| !credentials.is_empty()))
+        found.map(|(_, entry)| entry.credentials()).transpose()
     }
 }
 
@@ -228,6 +313,7 @@ impl Entry {
             username: self.username.clone().unwrap_or_default(),
             password: self.password.clone().unwrap_or_default(),
             identity_token: self.identitytoken.clone().unwrap_or_default(),
+            registry_token: self.registrytoken.clone().unwrap_or_default(),
         };
         if let Some(auth) = self.auth.as_deref().filter(|auth| !auth.is_empty()) {
             let (username, password) = decode(auth).ok_or_else(|| {
@@ -241,26 +327,28 @@ impl Entry {
 }
 
 fn decode(auth: &str) -> Option<(String, String)> {
-    let text = String::from_utf8(STANDARD.decode(auth.trim()).ok()?).ok()?;
+    // base64(1) wraps long lines, and Go ignores the line breaks.
+    let auth: String = auth.split_whitespace().collect();
+    let text = String::from_utf8(STANDARD.decode(auth).ok()?).ok()?;
     let (username, password) = text.split_once(':')?;
     // Old Dockers padded with NULs.
     Some((username.into(), password.trim_matches('\0').into()))
 }
 
-/// Whether a key of the file is about this registry: keys are hosts or URLs, and the Hub has many.
 fn same_registry(key: &str, registry: &str) -> bool {
-    let host = |text: &str| {
-        let text = text
-            .strip_prefix("https://")
-            .or_else(|| text.strip_prefix("http://"))
-            .unwrap_or(text);
-        let host = text.split('/').next().unwrap_or(text).to_ascii_lowercase();
-        match host.as_str() {
-            "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY.to_owned(),
-            _ => host,
-        }
-    };
-    host(key) == host(registry)
+    registry_of(key) == registry_of(registry)
+}
+
+/// The registry that a key stands for: keys are hosts or URLs, and Docker Hub has several.
+fn registry_of(key: &str) -> String {
+    let bare = key
+        .trim_start_matches("https://")
+        .trim_start_matches("http://");
+    let host = bare.split('/').next().unwrap_or(bare).to_ascii_lowercase();
+    match host.as_str() {
+        "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY.to_owned(),
+        _ => host,
+    }
 }
 
 /// What a helper is asked for, and the key of a new entry.
@@ -426,6 +514,7 @@ mod tests {
             username: "ann".into(),
             password: "s3cr3t".into(),
             identity_token: "refresh".into(),
+            ..Credentials::default()
         };
         save_with(&path, "x.example", &token, &nowhere)
             .await

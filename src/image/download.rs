@@ -7,10 +7,16 @@ use orc_base::{Context, Error, Result};
 use crate::build::fetch;
 use crate::registry::config::RegistryConfig;
 use crate::registry::http::Http;
+use crate::registry::proxy::Proxies;
+use crate::registry::realms::Realms;
 
 /// The bytes behind an `http` or `https` address. `Exhausted` when there are more than `limit`.
 pub async fn download(url: &str, limit: u64) -> Result<Vec<u8>> {
-    let http = Arc::new(Http::new(RegistryConfig::default()));
+    let config = RegistryConfig {
+        proxies: Proxies::from_env(),
+        ..RegistryConfig::default()
+    };
+    let http = Arc::new(Http::new(config, Realms::default()));
     let download = async {
         let mut response = fetch::open(&http, fetch::parse(url)?).await?;
         let mut bytes = Vec::new();

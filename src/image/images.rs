@@ -35,6 +35,8 @@ use crate::progress::{Progress, ProgressEvent, Silent};
 use crate::reference::Reference;
 use crate::registry::config::{RegistryConfig, check_host};
 use crate::registry::http::Http;
+use crate::registry::proxy::Proxies;
+use crate::registry::realms::Realms;
 use crate::registry::session::{Access, Session};
 use crate::serve::options::ServeOptions;
 use crate::serve::server::Server;
@@ -49,12 +51,11 @@ use crate::usage::Usage;
 
 /// The images below one directory. Clones share everything.
 #[derive(Clone)]
-pub struct Images(Arc<Inner>);
+pub struct Images(Arc<Inner>, Arc<Http>);
 
 struct Inner {
     store: Store,
     snapshots: Snapshots,
-    http: Arc<Http>,
     builder: Builder,
 }
 
@@ -77,12 +78,31 @@ impl Images {
         registries: RegistryConfig,
         durability: Durability,
     ) -> Result<Self> {
-        Ok(Self(Arc::new(Inner {
+        let http = Http::new(registries, Realms(Some(directory.join("realms"))));
+        let inner = Inner {
             store: Store::open(directory, durability)?,
             snapshots: Snapshots::open(&directory.join("snapshots"))?,
-            http: Arc::new(Http::new(registries)),
             builder: Builder::open(&directory.join("builds"))?,
-        })))
+        };
+        Ok(Self(Arc::new(inner), Arc::new(http)))
+    }
+
+    fn http(&self) -> &Arc<Http> {
+        &self.1
+    }
+
+    /// The proxies in use.
+    pub fn proxies(&self) -> &Proxies {
+        &self.http().config.proxies
+    }
+
+    /// A handle to the same images that uses a client's proxies, where it has set any.
+    #[must_use]
+    pub fn with_proxies(&self, client: Proxies) -> Self {
+        let mut config = self.http().config.clone();
+        config.proxies = config.proxies.overridden_by(client);
+        let http = Http::new(config, self.http().realms.clone());
+        Self(Arc::clone(&self.0), Arc::new(http))
     }
 
     /// Brings an image here from its registry and gives it the name.
@@ -94,7 +114,7 @@ impl Images {
     ) -> Result<Image> {
         let store = &self.0.store;
         let before = store.tagged(reference);
-        let image = pull::pull(&self.0.http, store, reference, options, progress).await?;
+        let image = pull::pull(self.http(), store, reference, options, progress).await?;
         let state = match before.as_ref() == Some(&image.id) {
             true => "Image is up to date for",
             false => "Downloaded newer image for",
@@ -128,7 +148,7 @@ impl Images {
             known: &known,
             credentials,
         };
-        let pushed = push::push(&self.0.http, store.content(), push, progress).await?;
+        let pushed = push::push(self.http(), store.content(), push, progress).await?;
         let (store, id, reference) = (store.clone(), image.id, reference.clone());
         ingest.settle();
         ingest.end().await;
@@ -139,10 +159,11 @@ impl Images {
         .await
     }
 
-    /// Asks a registry whether it knows the account; `Denied` when it does not.
-    pub async fn log_in(&self, registry: &str, credentials: Credentials) -> Result<()> {
+    /// Asks a registry whether it knows the account; `Denied` when it does not. Returns the origin
+    /// of its token service, if that is a separate one.
+    pub async fn log_in(&self, registry: &str, credentials: Credentials) -> Result<Option<String>> {
         check_host(registry)?;
-        Session::with_registry(&self.0.http, registry, credentials)
+        Session::with_registry(self.http(), registry, credentials)
             .await?
             .check_login()
             .await
@@ -156,7 +177,7 @@ impl Images {
         credentials: Option<Credentials>,
     ) -> Result<Vec<String>> {
         let list = async {
-            Session::open(&self.0.http, reference, Access::Pull, &[], credentials)
+            Session::open(self.http(), reference, Access::Pull, &[], credentials)
                 .await?
                 .tags(reference)
                 .await
@@ -171,7 +192,7 @@ impl Images {
         reference: &Reference,
         credentials: Option<Credentials>,
     ) -> Result<Found> {
-        artifact::look(&self.0.http, reference, credentials).await
+        artifact::look(self.http(), reference, credentials).await
     }
 
     /// Sends something that is no image to a registry.
@@ -181,7 +202,7 @@ impl Images {
         artifact: &Artifact,
         credentials: Option<Credentials>,
     ) -> Result<Pushed> {
-        artifact::push(&self.0.http, reference, artifact, credentials).await
+        artifact::push(self.http(), reference, artifact, credentials).await
     }
 
     /// Fetches something that is no image, whole; of an index, what has that media type.
@@ -191,7 +212,7 @@ impl Images {
         media_type: &str,
         credentials: Option<Credentials>,
     ) -> Result<Pulled> {
-        documents::pull(&self.0.http, reference, media_type, credentials).await
+        documents::pull(self.http(), reference, media_type, credentials).await
     }
 
     /// Lets others pull the images of this machine, and push to it if the options say so, until the
@@ -203,7 +224,7 @@ impl Images {
     /// Compares all that is kept with what it should be, and mends it if that is wanted. Reads all
     /// bytes of all images unless told not to.
     pub async fn check(&self, options: CheckOptions) -> Result<Report> {
-        check::check(&self.0.http, &self.0.store, options).await
+        check::check(self.http(), &self.0.store, options).await
     }
 
     /// How much space images and the build cache take, in blocks on disk. `used` are the ids of images
@@ -249,10 +270,7 @@ impl Images {
             runner,
             events,
         };
-        self.0
-            .builder
-            .build(&self.0.http, &self.0.store, call)
-            .await
+        self.0.builder.build(self.http(), &self.0.store, call).await
     }
 
     /// All images, newest first.
@@ -306,7 +324,7 @@ impl Images {
     ) -> Result<Image> {
         let shown = fetch::shown(url);
         progress.report(ProgressEvent::message(format!("Downloading from {shown}")));
-        let opened = async { fetch::open(&self.0.http, fetch::parse(url)?).await };
+        let opened = async { fetch::open(self.http(), fetch::parse(url)?).await };
         let response = opened.await.context(|| format!("download {shown}"))?;
         let from = || format!("Imported from {shown}");
         options.message.get_or_insert_with(from);

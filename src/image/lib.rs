@@ -15,6 +15,7 @@ mod compare;
 pub mod config;
 pub mod content;
 mod credential_helper;
+mod credential_program;
 pub mod credentials;
 pub mod credentials_file;
 pub mod digest;

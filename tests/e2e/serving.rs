@@ -476,15 +476,7 @@ fn a_policy_says_when_the_registry_is_asked() {
 #[test]
 fn logins_are_asked_of_the_registry_and_kept() {
     let lab = Lab::with_busybox("login");
-    // `ann` and `s3cr3t`, as `htpasswd -B` writes them.
-    let htpasswd = lab.path().join("htpasswd");
-    let line = "ann:$2y$04$abcdefghijklmnopqrstuu35fBIWlNgF8BcAW/t2cO158N8svSFHy\n";
-    std::fs::write(&htpasswd, line).expect("a file");
-    let auth = format!(
-        "auth:\n  htpasswd: {{realm: test, path: {}}}\n",
-        htpasswd.display()
-    );
-    let registry = Registry::start_with(&lab, &auth);
+    let registry = Registry::with_password(&lab);
     let name = registry.name("private:1");
     let config = lab.path().join("docker-config/config.json");
     lab.orc(["tag", "example/busybox:1", &name]).ok();

@@ -117,6 +117,10 @@ impl Lab {
             .env_remove("REGISTRY")
             .current_dir(self.path())
             .stdin(Stdio::null());
+        // The test machine's proxy is out of a lab's reach.
+        for name in ["http_proxy", "https_proxy", "all_proxy", "no_proxy"] {
+            command.env_remove(name).env_remove(name.to_uppercase());
+        }
         command
     }
 

@@ -19,11 +19,28 @@ impl Registry {
         Self::start_with(lab, "")
     }
 
+    /// The same, open only to the user `ann` with the password `s3cr3t`.
+    pub(crate) fn with_password(lab: &Lab) -> Self {
+        let htpasswd = lab.path().join("htpasswd");
+        let line = "ann:$2y$04$abcdefghijklmnopqrstuu35fBIWlNgF8BcAW/t2cO158N8svSFHy\n";
+        std::fs::write(&htpasswd, line).expect("a file");
+        let path = htpasswd.display();
+        Self::start_with(
+            lab,
+            &format!("auth:\n  htpasswd: {{realm: test, path: {path}}}\n"),
+        )
+    }
+
     /// The same with more in its configuration.
     pub(crate) fn start_with(lab: &Lab, more: &str) -> Self {
+        Self::start_at(lab, "localhost:5001", more)
+    }
+
+    /// Starts one on an address of the lab. `more` continues the `http` section.
+    pub(crate) fn start_at(lab: &Lab, address: &str, more: &str) -> Self {
         let root = lab.path().join("registry");
         let config = lab.path().join("registry.yml");
-        let address = "localhost:5001".to_owned();
+        let address = address.to_owned();
         let text = format!(
             "version: 0.1\nlog:\n  level: error\n  accesslog:\n    disabled: true\nstorage:\n  delete:\n    enabled: true\n  filesystem:\n    rootdirectory: {}\nhttp:\n  addr: {address}\n{more}",
             root.display()

@@ -13,7 +13,7 @@ use crate::cli::compose::carry_out::Work;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::{build as parse, env};
 use crate::cli::project::ProjectFlags;
-use crate::cli::pull::{credentials, follow};
+use crate::cli::pull::follow;
 use crate::cli::session::Session;
 use crate::ui::out;
 use crate::ui::progress::Mode;
@@ -107,10 +107,7 @@ impl Build {
                 out::warning(&format!("{image} has no name of its own and is not pushed"));
                 continue;
             }
-            let steps = work
-                .host
-                .push_image(image, credentials(image).await?)
-                .await?;
+            let steps = work.host.push_image(image, None).await?;
             follow(steps, flags.progress, "push", &format!("Image {image}")).await?;
         }
         Ok(OK)

@@ -9,8 +9,6 @@ use orc_compose::pins::{self, ImageOf};
 use orc_host::Host;
 use orc_image::reference::Reference;
 
-use crate::cli::pull::credentials;
-
 /// For every image of a project, that image with its digest in the words of docker compose:
 /// `docker.io/library/busybox:1@sha256:…`. Each is looked up once.
 pub(crate) async fn pinned(
@@ -25,8 +23,7 @@ pub(crate) async fn pinned(
         if reference.digest().is_some() {
             return Ok((image, reference.to_string()));
         }
-        let account = credentials(&image).await?;
-        let found = host.look_up_image(&image, account).await?;
+        let found = host.look_up_image(&image, None).await?;
         let pinned = format!("{reference}@{}", found.digest);
         Ok::<_, Error>((image, pinned))
     };

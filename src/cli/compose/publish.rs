@@ -21,7 +21,6 @@ use crate::cli::compose::remote::artifact::{
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::prompt;
-use crate::cli::pull::credentials;
 use crate::cli::session::Session;
 use crate::ui::{escape, out, terminal};
 
@@ -113,14 +112,9 @@ impl Publish {
             }
             false => first,
         };
-        let account = credentials(&self.repository).await?;
         let send = |config_type: Option<&str>| {
             let artifact = artifact(&published, config_type);
-            let account = account.clone();
-            async move {
-                host.push_artifact(&self.repository, &artifact, account)
-                    .await
-            }
+            async move { host.push_artifact(&self.repository, &artifact, None).await }
         };
         match self.oci_version {
             Some(OciVersion::V1_0) => send(Some(OLD_CONFIG)).await,

@@ -11,7 +11,6 @@ use orc_host::Host;
 use crate::cli::compose::deeds::{self, Deed};
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
-use crate::cli::pull::credentials;
 use crate::cli::session::Session;
 use crate::ui::out;
 use crate::ui::progress::{Mode, Progress};
@@ -94,7 +93,7 @@ pub(crate) async fn push(
         let subject = format!("Image {image}");
         let (host, told) = (Arc::clone(host), subject.clone());
         let work = async move {
-            let steps = host.push_image(image, credentials(image).await?).await?;
+            let steps = host.push_image(image, None).await?;
             deeds::follow(display, id, &told, steps).await
         };
         Deed {

@@ -7,7 +7,6 @@ use orc_host::swarm::{ServiceMode, ServiceSpec, TaskSpec};
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::env;
-use crate::cli::pull::credentials;
 use crate::cli::run::read_file;
 use crate::cli::service::flags::ServiceFlags;
 use crate::cli::service::lists::{Lists, Removals, as_added};
@@ -71,9 +70,8 @@ impl Create {
     /// Prints the id.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let mut spec = self.spec(&around()?)?;
-        if self.flags.with_registry_auth {
-            spec.task.credentials = credentials(&spec.task.container.image).await?;
-        }
+        let (host, image) = (session.host().await?, &spec.task.container.image);
+        spec.task.credentials = self.flags.registry_auth.credentials(&*host, image).await;
         let services = session.membership().await?.services().await?;
         let made = services.create_service(&spec).await?;
         made.warnings.iter().for_each(|text| out::warning(text));
@@ -192,10 +190,12 @@ impl Update {
                 false => services.list_networks().await?,
             };
             let mut spec = found.spec;
+            let old_image = spec.task.container.image.clone();
             edit::remove(&self.removals, &mut spec, &networks)?;
             self.change(&mut spec, &around()?)?;
-            if self.flags.with_registry_auth {
-                spec.task.credentials = credentials(&spec.task.container.image).await?;
+            let (auth, image) = (self.flags.registry_auth, &spec.task.container.image);
+            if auth.is_explicit() || *image != old_image {
+                spec.task.credentials = auth.credentials(&*session.host().await?, image).await;
             }
             services
                 .update_service(&found.id, found.version, &spec)

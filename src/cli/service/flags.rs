@@ -105,9 +105,8 @@ pub(crate) struct ServiceFlags {
     #[command(flatten)]
     pub(crate) rollback: RollbackFlags,
 
-    /// Let the nodes pull its image with this user's account at the registry
-    #[arg(long, help_heading = "Image")]
-    pub(crate) with_registry_auth: bool,
+    #[command(flatten)]
+    pub(crate) registry_auth: crate::cli::registry_auth::RegistryAuth,
     // Nodes ask the registry themselves.
     #[arg(long, hide = true)]
     no_resolve_image: bool,

@@ -22,7 +22,7 @@ use orc_host::swarm::{LocalState, Membership, Service, ServiceSpec, Services};
 use crate::cli::cluster::reach;
 use crate::cli::compose::carry_out::Work;
 use crate::cli::project::ProjectFlags;
-use crate::cli::pull::credentials;
+use crate::cli::registry_auth::RegistryAuth;
 use crate::cli::session::Session;
 use crate::cli::stacks::images::{self, Resolve};
 use crate::cli::stacks::inside;
@@ -39,7 +39,7 @@ pub(crate) struct Wish {
     /// When registries are asked.
     pub(crate) resolve: Resolve,
     /// Whether nodes may use this user's accounts at registries.
-    pub(crate) with_accounts: bool,
+    pub(crate) registry_auth: RegistryAuth,
     /// How it is deployed.
     pub(crate) options: Options,
     /// What is waited for; nothing when absent.
@@ -57,7 +57,7 @@ impl Wish {
             verb,
             build,
             resolve: Resolve::Never,
-            with_accounts: false,
+            registry_auth: RegistryAuth::default(),
             options: Options::default(),
             until: None,
             limit: None,
@@ -102,9 +102,7 @@ pub(crate) async fn bring(
     if membership.nodes().await?.len() > 1 {
         stack.apart.iter().for_each(|text| out::warning(text));
     }
-    if wish.with_accounts {
-        give_accounts(&mut stack.services).await?;
-    }
+    give_accounts(session, wish.registry_auth, &mut stack.services).await?;
     let display = Progress::new(flags.progress, flags.ansi, wish.verb);
     let deployed = deploy(&stack, &*services, wish.options, &display).await;
     let deployed = match deployed {
@@ -244,12 +242,17 @@ async fn build(
 }
 
 /// Gives each service the account of this user at its image's registry.
-async fn give_accounts(services: &mut [ServiceSpec]) -> Result<()> {
+async fn give_accounts(
+    session: &Session,
+    auth: RegistryAuth,
+    services: &mut [ServiceSpec],
+) -> Result<()> {
+    let host = session.host().await?;
     let mut known = BTreeMap::new();
     for spec in services {
         let image = &spec.task.container.image;
         if !known.contains_key(image) {
-            known.insert(image.clone(), credentials(image).await?);
+            known.insert(image.clone(), auth.credentials(&*host, image).await);
         }
         spec.task.credentials = known[image].clone();
     }

@@ -11,6 +11,7 @@ use orc_compose::stack::settle::Until;
 
 use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
+use crate::cli::registry_auth::RegistryAuth;
 use crate::cli::session::Session;
 use crate::cli::stacks::bring::{Wish, bring};
 use crate::cli::stacks::images::Resolve;
@@ -38,9 +39,8 @@ pub(crate) struct Deploy {
     /// When registries are asked what the names of images mean
     #[arg(long, value_name = "WHEN", value_enum, default_value = "always")]
     resolve_image: Resolve,
-    /// Let the nodes use this user's accounts at registries
-    #[arg(long)]
-    with_registry_auth: bool,
+    #[command(flatten)]
+    registry_auth: RegistryAuth,
     /// What the stack is called
     #[arg(value_name = "STACK")]
     name: String,
@@ -67,7 +67,7 @@ impl Deploy {
             verb: "deploy",
             build: BuildPolicy::Always,
             resolve: self.resolve_image,
-            with_accounts: self.with_registry_auth,
+            registry_auth: self.registry_auth,
             options: Options {
                 prune: self.prune,
                 ..Options::default()

@@ -15,7 +15,6 @@ use orc_compose::model::service::Service;
 use orc_host::Host;
 use orc_host::swarm::{STACK_IMAGE, Service as Running};
 
-use crate::cli::pull::credentials;
 use crate::ui::out;
 
 /// How many digits of an id are part of a name.
@@ -124,8 +123,7 @@ async fn pinned(
         Err(error) if error.kind() != Kind::NotFound => return Err(error),
         _ => {}
     }
-    let account = credentials(&image).await?;
-    let found = tokio::time::timeout(PATIENCE, host.look_up_image(&image, account)).await;
+    let found = tokio::time::timeout(PATIENCE, host.look_up_image(&image, None)).await;
     match found {
         Ok(Ok(found)) => Ok(Some(format!("{image}@{}", found.digest))),
         _ => {

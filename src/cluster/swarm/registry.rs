@@ -31,6 +31,7 @@ pub(crate) fn object(me: &Identity, image: &str, credentials: &Credentials) -> R
         username,
         password,
         identity_token,
+        registry_token,
     } = credentials;
     let mut entry = json!({
         "username": username,
@@ -39,6 +40,9 @@ pub(crate) fn object(me: &Identity, image: &str, credentials: &Credentials) -> R
     });
     if !identity_token.is_empty() {
         entry["identitytoken"] = identity_token.as_str().into();
+    }
+    if !registry_token.is_empty() {
+        entry["registrytoken"] = registry_token.as_str().into();
     }
     let all = json!({ "auths": { host(image): entry } });
     let data = BASE64_STANDARD.encode(serde_json::to_vec(&all)?);

@@ -100,10 +100,17 @@ pub fn services(wanted: &[ServiceSpec], seen: &[Service], anew: bool) -> Vec<Ste
             Some(service) => {
                 // Somebody else's wish to replace all tasks is none of the files'.
                 spec_now.task.force_update = service.spec.task.force_update + u64::from(anew);
-                match difference(&service.spec, &spec_now) {
+                // Credentials cannot be read back, and sending them again restarts nothing.
+                let credentials = spec_now.task.credentials.take();
+                let difference = difference(&service.spec, &spec_now);
+                spec_now.task.credentials = credentials;
+                if difference.is_some() {
+                    changed.insert(spec.name.as_str());
+                }
+                let refresh = spec.task.credentials.is_some();
+                match difference.or(refresh.then_some("its registry credentials are refreshed")) {
                     None => step(Change::Leave(spec.name.clone()), "it is as the files say"),
                     Some(cause) => {
-                        changed.insert(spec.name.as_str());
                         let change = Change::Update {
                             version: service.version,
                             spec: spec_now,

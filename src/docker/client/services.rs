@@ -13,7 +13,8 @@ use orc_host::swarm::{
 use crate::client::address::Address;
 use crate::client::membership::whole;
 use crate::client::request::Ask;
-use crate::client::{Client, log_address, until_error, with_credentials};
+use crate::client::settings::with_credentials;
+use crate::client::{Client, log_address, until_error};
 use crate::convert::{network, service, source};
 use crate::stream::{Frames, parse_line};
 use crate::wire;

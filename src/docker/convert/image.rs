@@ -191,6 +191,7 @@ pub(crate) fn auth_to_header(credentials: &Credentials) -> Result<String> {
         username: credentials.username.clone(),
         password: credentials.password.clone(),
         identitytoken: credentials.identity_token.clone(),
+        registrytoken: credentials.registry_token.clone(),
         ..Default::default()
     };
     Ok(general_purpose::URL_SAFE.encode(serde_json::to_vec(&auth)?))
@@ -218,11 +219,6 @@ pub(crate) fn auth_from_header(header: &str) -> Result<Option<Credentials>> {
 
 /// One account of a header; none when it is empty. The error repeats nothing of it.
 pub(crate) fn account(mut auth: wire::Auth, header: &str) -> Result<Option<Credentials>> {
-    if !auth.registrytoken.is_empty() {
-        return Err(Error::unsupported(format!(
-            "`registrytoken` in `{header}` is not supported: use a user name and password"
-        )));
-    }
     if auth.username.is_empty() && !auth.auth.is_empty() {
         let wrong = || Error::invalid(format!("`auth` in `{header}` is not base64 of a pair"));
         let pair = general_purpose::STANDARD
@@ -236,6 +232,7 @@ pub(crate) fn account(mut auth: wire::Auth, header: &str) -> Result<Option<Crede
         username: auth.username,
         password: auth.password,
         identity_token: auth.identitytoken,
+        registry_token: auth.registrytoken,
     };
     Ok((credentials != Credentials::default()).then_some(credentials))
 }
@@ -260,6 +257,7 @@ mod tests {
             username: "me".into(),
             password: "p?~>ÿ".into(),
             identity_token: String::new(),
+            registry_token: "t0ken".into(),
         };
         let header = auth_to_header(&credentials).unwrap();
         assert_eq!(
@@ -288,12 +286,5 @@ mod tests {
             let text = auth_from_header(bad).unwrap_err().to_string();
             assert!(!text.contains("secret") && !text.contains(bad), "{text}");
         }
-        let token = general_purpose::STANDARD.encode(br#"{"registrytoken":"abc"}"#);
-        assert!(
-            !auth_from_header(&token)
-                .unwrap_err()
-                .to_string()
-                .contains("abc")
-        );
     }
 }

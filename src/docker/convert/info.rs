@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use orc_base::{Result, Time};
+use orc_host::proxy::Proxies;
 use orc_host::swarm::LocalState;
 use orc_host::system::Info;
 use serde_json::{Value, json};
@@ -32,6 +33,9 @@ pub(crate) fn to_wire(info: &Info, now: Time) -> wire::Info {
         mem_total: info.memory_bytes,
         cgroup_version: info.cgroup_version.to_string(),
         docker_root_dir: info.data_root.clone(),
+        http_proxy: info.proxies.http_proxy.clone(),
+        https_proxy: info.proxies.https_proxy.clone(),
+        no_proxy: info.proxies.no_proxy.clone(),
         containers: info.running + info.paused + info.stopped,
         containers_running: info.running,
         containers_paused: info.paused,
@@ -72,9 +76,6 @@ const CONSTANTS: &str = r#"{
     "IndexServerAddress": "https://index.docker.io/v1/",
     "RegistryConfig": {"IndexConfigs": {}, "InsecureRegistryCIDRs": [], "Mirrors": []},
     "GenericResources": null,
-    "HttpProxy": "",
-    "HttpsProxy": "",
-    "NoProxy": "",
     "Labels": [],
     "ExperimentalBuild": false,
     "Runtimes": {"orc": {"path": "orc"}},
@@ -104,6 +105,11 @@ pub(crate) fn from_wire(info: wire::Info) -> Result<Info> {
         memory_bytes: info.mem_total,
         cgroup_version: info.cgroup_version.parse().unwrap_or(0),
         data_root: info.docker_root_dir,
+        proxies: Proxies {
+            http_proxy: info.http_proxy,
+            https_proxy: info.https_proxy,
+            no_proxy: info.no_proxy,
+        },
         running: info.containers_running,
         paused: info.containers_paused,
         stopped: info.containers_stopped,
@@ -183,6 +189,11 @@ mod tests {
             memory_bytes: 1 << 34,
             cgroup_version: 1,
             data_root: "/var/lib/orc".into(),
+            proxies: Proxies {
+                http_proxy: "http://a:1".into(),
+                https_proxy: "http://b:2".into(),
+                no_proxy: "c".into(),
+            },
             running: 3,
             paused: 1,
             stopped: 2,

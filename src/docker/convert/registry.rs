@@ -1,7 +1,10 @@
 //! Logins and the registry that serves images.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE;
 use orc_base::{Error, Result};
 use orc_host::image::Credentials;
+use orc_host::proxy::Proxies;
 use orc_host::registry::{Found, ServeSpec, ServeTls};
 
 use crate::convert::image;
@@ -9,6 +12,21 @@ use crate::wire;
 
 /// Where Docker's clients say they log in to the Hub.
 const HUB: &str = "docker.io";
+
+/// The header with a client's proxy settings: base64url of JSON, like `X-Registry-Auth`.
+pub(crate) const PROXY_HEADER: &str = "x-orc-proxy";
+
+pub(crate) fn proxies_to_header(proxies: &Proxies) -> Result<String> {
+    Ok(URL_SAFE.encode(serde_json::to_vec(proxies)?))
+}
+
+/// The error does not quote the header, which may hold a password.
+pub(crate) fn proxies_from_header(header: &str) -> Result<Proxies> {
+    let json = URL_SAFE.decode(header).unwrap_or_default();
+    serde_json::from_slice(&json).map_err(|_| {
+        Error::invalid("the header `X-Orc-Proxy` is not a base64url JSON object with `http_proxy`, `https_proxy` and `no_proxy`")
+    })
+}
 
 /// The registry and the account of a login.
 pub(crate) fn login(request: wire::registry::LoginRequest) -> Result<(String, Credentials)> {
@@ -37,6 +55,7 @@ pub(crate) fn login_to_wire(
         username: credentials.username.clone(),
         password: credentials.password.clone(),
         identitytoken: credentials.identity_token.clone(),
+        registrytoken: credentials.registry_token.clone(),
         serveraddress: registry.to_owned(),
         ..wire::registry::LoginRequest::default()
     }
@@ -147,7 +166,7 @@ mod tests {
         let credentials = Credentials {
             username: "ann".into(),
             password: "s3cr3t".into(),
-            identity_token: String::new(),
+            ..Credentials::default()
         };
         let (registry, back) = login(login_to_wire("x.example", &credentials)).unwrap();
         assert_eq!((registry.as_str(), back), ("x.example", credentials));

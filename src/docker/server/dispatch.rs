@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 
 use crate::body;
 use crate::convert::info::{API_VERSION, MIN_API_VERSION, version_text};
+use crate::convert::registry::{PROXY_HEADER, proxies_from_header};
 use crate::server::call::Call;
 use crate::server::elsewhere::Elsewhere;
 use crate::server::query::{self, Query};
@@ -107,7 +108,9 @@ fn check_version(version: (u32, u32)) -> Result<()> {
 }
 
 async fn run(route: &Route, call: Call) -> Result<Reply> {
-    let task = tokio::spawn((route.handler)(call));
+    let proxies = call.header(PROXY_HEADER).map(proxies_from_header);
+    let proxies = proxies.transpose()?.unwrap_or_default();
+    let task = tokio::spawn(proxies.scope((route.handler)(call)));
     let _look = (route.method == "GET").then(|| EndWithClient(task.abort_handle()));
     finished(task, route).await
 }

@@ -22,6 +22,7 @@ pub(crate) async fn log_in(mut call: Call) -> Result<Reply> {
     reply::ok(&wire::LoginReply {
         status: login.status,
         identity_token: login.identity_token,
+        orc_token_service: login.token_service,
     })
 }
 

@@ -28,6 +28,8 @@ wire! {
         status: String,
         #[serde(skip_serializing_if = "is_zero")]
         identity_token: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        orc_token_service: Option<String>,
     }
 }
 

@@ -69,7 +69,8 @@ pub(crate) async fn open(
         }
         ContextSource::Remote(url) if git::is_repository(url) => {
             let directory = shared.place.directory("repository")?;
-            let tree = git::check_out(url, None, true, &directory).await;
+            let tree =
+                git::check_out(url, None, true, &directory, &shared.http.config.proxies).await;
             let tree = tree.context(|| format!("fetch the context {}", git::shown(url)))?;
             Ok(Opened::Directory(Root::open(&tree)?))
         }

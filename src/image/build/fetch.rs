@@ -12,18 +12,19 @@ use bytes::Bytes;
 use futures_util::stream;
 use reqwest::header::LAST_MODIFIED;
 use reqwest::redirect::Policy;
-use reqwest::{Client, Response, Url};
+use reqwest::{Client, Proxy, Response, Url};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio_util::io::StreamReader;
 
-use orc_base::{Context, Error, Kind, Result, Time, fs};
+use orc_base::{Context, Error, Kind, Result, Time};
 
 use crate::archive::pipe::blocking;
 use crate::build::times::set_time;
 use crate::digest::Digest;
 use crate::progress::{Phase, Progress, ProgressEvent};
 use crate::registry::http::Http;
-use crate::registry::http::last_cause;
+use crate::registry::tls::Tls;
+use crate::registry::transport::{last_cause, via};
 
 const MAX_REDIRECTS: usize = 10;
 const MAX_BYTES: u64 = 32 << 30;
@@ -32,7 +33,6 @@ const CONNECT: Duration = Duration::from_secs(30);
 const STALL: Duration = Duration::from_secs(60);
 /// How many bytes are told at once, as a power of two: a MiB.
 const TOLD_SHIFT: u32 = 20;
-const MAX_CERTIFICATES_BYTES: u64 = 4 << 20;
 
 /// Downloads `url` into `directory`, which is ours and empty, and says what the file is called there.
 pub(crate) async fn fetch(
@@ -61,7 +61,9 @@ pub(crate) async fn fetch(
 /// The bytes of `url`, of which there may be `limit`.
 pub(crate) async fn open(http: &Arc<Http>, url: Url) -> Result<Response> {
     let client = client(http)?;
-    let sent = client.get(url).send().await.map_err(explain)?;
+    let via = via(http.config.proxies.select(&url)?.as_ref());
+    let sent = client.get(url).send().await;
+    let sent = sent.map_err(|error| Error::unavailable(format!("{}{via}", explain(error))))?;
     let status = sent.status();
     if status.is_success() {
         return Ok(sent);
@@ -72,7 +74,10 @@ pub(crate) async fn open(http: &Arc<Http>, url: Url) -> Result<Response> {
         500.. => Kind::Unavailable,
         _ => Kind::Invalid,
     };
-    Err(Error::new(kind, format!("the server answers {status}")))
+    Err(Error::new(
+        kind,
+        format!("the server answers {status}{via}"),
+    ))
 }
 
 /// Reads a URL that may be downloaded.
@@ -139,21 +144,21 @@ pub(crate) fn shown(url: &str) -> String {
 }
 
 fn client(http: &Arc<Http>) -> Result<Client> {
-    // reqwest is built without a provider of its own. One that is there already is as good.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = Client::builder()
+    let tls = Tls {
+        authorities: http.config.certificates.clone(),
+        ..Tls::default()
+    };
+    let proxies = http.config.proxies.clone();
+    Client::builder()
         .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")))
         .redirect(Policy::limited(MAX_REDIRECTS))
         .connect_timeout(CONNECT)
         // What is compressed on its way is what the author wants to have.
-        .http1_only();
-    for file in &http.config.certificates {
-        let bytes = fs::read_limited(file, MAX_CERTIFICATES_BYTES)?;
-        let certificates = reqwest::Certificate::from_pem_bundle(&bytes)
-            .map_err(|_| Error::invalid(format!("read {}: no certificates", file.display())))?;
-        builder = builder.tls_certs_merge(certificates);
-    }
-    builder.build().map_err(explain)
+        .http1_only()
+        .tls_backend_preconfigured(tls.load()?)
+        .proxy(Proxy::custom(move |url| proxies.select(url).ok().flatten()))
+        .build()
+        .map_err(explain)
 }
 
 fn explain(error: reqwest::Error) -> Error {

@@ -14,6 +14,8 @@ use tokio::process::Command;
 use orc_base::root::Root;
 use orc_base::{Error, Kind, Result, fs};
 
+use crate::registry::proxy::Proxies;
+
 /// Where a `git` may be.
 const PROGRAMS: [&str; 3] = ["/usr/bin/git", "/usr/local/bin/git", "/bin/git"];
 const PATIENCE: Duration = Duration::from_secs(15 * 60);
@@ -51,9 +53,10 @@ pub(crate) async fn check_out(
     commit: Option<&str>,
     keep_git_dir: bool,
     directory: &Path,
+    proxies: &Proxies,
 ) -> Result<PathBuf> {
     let repository = Repository::parse(url)?;
-    let git = Git::new(directory)?;
+    let git = Git::new(directory, proxies.clone())?;
     git.run(&["init", "--quiet"]).await?;
     let wanted = repository.reference.as_deref().unwrap_or("HEAD");
     let head = git.fetch(&repository.url, wanted).await?;
@@ -151,10 +154,11 @@ struct Git {
     tree: PathBuf,
     /// An empty home.
     home: PathBuf,
+    proxies: Proxies,
 }
 
 impl Git {
-    fn new(directory: &Path) -> Result<Self> {
+    fn new(directory: &Path, proxies: Proxies) -> Result<Self> {
         let mut programs = PROGRAMS.iter().map(Path::new);
         let program = programs.find(|path| path.is_file()).ok_or_else(|| {
             Error::unsupported(format!(
@@ -169,6 +173,7 @@ impl Git {
             program,
             tree,
             home,
+            proxies,
         })
     }
 
@@ -198,6 +203,11 @@ impl Git {
     }
 
     async fn run(&self, words: &[&str]) -> Result<String> {
+        // curl takes `*` only as the whole list, and does not exempt loopback by itself.
+        let no_proxy = match self.proxies.no_proxy.as_str() {
+            "*" => "*".to_owned(),
+            list => format!("localhost,127.0.0.1,::1,{list}"),
+        };
         let mut command = Command::new(self.program);
         command
             .args(["-c", "core.hooksPath=/dev/null"])
@@ -212,12 +222,13 @@ impl Git {
             .env("GIT_TERMINAL_PROMPT", "0")
             .env("GIT_ALLOW_PROTOCOL", "https:http:ssh:git")
             .env("GIT_SSH_COMMAND", "ssh -o BatchMode=yes")
+            .env("http_proxy", &self.proxies.http_proxy)
+            .env("https_proxy", &self.proxies.https_proxy)
+            .env("no_proxy", no_proxy.trim_end_matches(','))
             .stdin(Stdio::null())
             .kill_on_drop(true);
-        for proxy in ["http_proxy", "https_proxy", "no_proxy", "SSH_AUTH_SOCK"] {
-            if let Some(value) = std::env::var_os(proxy) {
-                command.env(proxy, value);
-            }
+        if let Some(socket) = std::env::var_os("SSH_AUTH_SOCK") {
+            command.env("SSH_AUTH_SOCK", socket);
         }
         let output = tokio::time::timeout(PATIENCE, command.output()).await;
         let output = output.map_err(|_| {

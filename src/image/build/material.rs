@@ -78,9 +78,11 @@ impl Material {
                 keep_git_dir,
             } => {
                 let directory = shared.place.directory("repository")?;
-                let tree = git::check_out(url, checksum.as_deref(), *keep_git_dir, &directory)
-                    .await
-                    .context(|| format!("fetch {}", git::shown(url)))?;
+                let proxies = &shared.http.config.proxies;
+                let tree =
+                    git::check_out(url, checksum.as_deref(), *keep_git_dir, &directory, proxies)
+                        .await
+                        .context(|| format!("fetch {}", git::shown(url)))?;
                 Ok(Self {
                     view: context(&tree)?,
                     paths: vec!["/".into()],

@@ -152,8 +152,7 @@ impl RemoteCache {
                 let credentials = credentials.get(reference.registry()).cloned();
                 let session = Session::open(http, reference, Access::Pull, &[], credentials);
                 let session = session.await?;
-                let content = store.content();
-                let found = resolve::resolve(&session, content, reference, None).await?;
+                let found = resolve::resolve(&session, store, reference, None).await?;
                 let origin = Origin::Registry(Arc::new(session));
                 Self::new(origin, &found.manifest, &found.config)
             }

@@ -12,10 +12,11 @@ use orc_base::{Context, Error, Result};
 use crate::digest::Digest;
 use crate::manifest::Descriptor;
 use crate::registry::config::Limits;
-use crate::registry::http::{self, Answer, Ask};
+use crate::registry::http::{Answer, Ask};
 use crate::registry::refusal::Asked;
 use crate::registry::retry::Failure;
 use crate::registry::session::{Endpoint, Session};
+use crate::registry::transport;
 
 /// The bytes of a blob from `start` on.
 #[derive(Debug)]
@@ -36,7 +37,7 @@ impl Session {
         offset: u64,
     ) -> Result<BlobStream, Failure> {
         let make = |at: &Endpoint| {
-            let mut ask = Ask::new(Method::GET, at.url(&format!("blobs/{}", blob.digest))?);
+            let mut ask = Ask::blob(Method::GET, at.url(&format!("blobs/{}", blob.digest))?);
             if offset > 0 {
                 let range = format!("bytes={offset}-");
                 let range = HeaderValue::from_str(&range)
@@ -67,7 +68,7 @@ impl Session {
         }
         let make = |at: &Endpoint| {
             let url = at.url(&format!("blobs/{}", blob.digest))?;
-            Ok(Ask::new(Method::GET, url))
+            Ok(Ask::blob(Method::GET, url))
         };
         let read = |_: &HeaderMap, bytes: Bytes| check_whole(blob, bytes);
         self.ask_whole(&make, Asked::Blob, blob.size, read)
@@ -160,7 +161,7 @@ impl BlobStream {
     /// The next bytes; none at the end, which may come too early.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         let chunk = match timeout(self.limits.stall, self.answer.response.chunk()).await {
-            Ok(chunk) => chunk.map_err(|error| http::explain(&error, &self.who))?,
+            Ok(chunk) => chunk.map_err(|error| transport::explain(&error, &self.who))?,
             Err(_) => {
                 return Err(Failure::passing(Error::timeout(format!(
                     "{} sent nothing for {} s in the middle of a layer",

@@ -8,20 +8,26 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use reqwest::Url;
 
 use orc_base::{Error, Result};
 
-use crate::reference::Reference;
+use crate::reference::{DEFAULT_REGISTRY, Reference};
+use crate::registry::proxy::Proxies;
 
 /// Whom to trust, and how long to wait.
 #[derive(Debug, Clone, Default)]
 pub struct RegistryConfig {
-    /// Registries (`host` or `host:port`) that may speak plain HTTP or show a certificate that nobody
-    /// signed. Loopback addresses always may.
+    /// Registries (`host`, `host:port` or a CIDR range) that may use plain HTTP or an untrusted
+    /// certificate. Loopback addresses always may.
     pub insecure: Vec<String>,
     /// Files of certificates (PEM) to trust besides the system's.
     pub certificates: Vec<PathBuf>,
+    /// Directories laid out like Docker's `certs.d`, read at the start of each operation.
+    pub certificate_directories: Vec<PathBuf>,
+    /// The proxies for registries and downloads.
+    pub proxies: Proxies,
     /// Docker's `config.json`, asked when a call brings no credentials.
     pub credentials_file: Option<PathBuf>,
     /// Pairs of a registry and another `host[:port]` that may see its passwords, as the issuer of its
@@ -48,7 +54,7 @@ pub struct HostConfig {
 }
 
 /// A certificate and its key, both files in PEM form.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ClientCertificate {
     /// The certificate.
     pub certificate: PathBuf,
@@ -57,11 +63,14 @@ pub struct ClientCertificate {
 }
 
 /// Where a mirror is: `host[:port]`, which is spoken to like a registry of that name, or
-/// `https://host[:port]` or `http://host[:port]`, and then only in this way.
+/// `https://host[:port]` or `http://host[:port]`, and then only in this way. A URL may have a
+/// path: `/BASE`, `/v2/NAMESPACE` or `/BASE/v2/NAMESPACE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mirror {
     scheme: Option<&'static str>,
     host: String,
+    /// Begins and ends with a slash.
+    path: String,
 }
 
 impl Mirror {
@@ -72,18 +81,35 @@ impl Mirror {
             (_, Some(host)) => (Some("http"), host),
             _ => (None, text),
         };
-        let host = host.strip_suffix('/').unwrap_or(host);
-        let known = check_host(host).is_ok() && Url::parse(&format!("https://{host}/")).is_ok();
-        match known {
-            true => Ok(Self {
-                scheme,
-                host: host.to_owned(),
-            }),
-            false => Err(Error::invalid(format!(
-                "`{}` is not a mirror's address: use host[:port], https://host[:port] or http://host[:port]",
+        let (host, path) = host.split_once('/').unwrap_or((host, ""));
+        let path = format!("/{path}/").replace("//", "/");
+        let url = Url::parse(&format!("https://{host}{path}"));
+        let valid = match scheme {
+            Some(_) => is_authority(host),
+            None => check_host(host).is_ok() && path == "/",
+        };
+        if !valid || !url.is_ok_and(|url| url.path() == path) {
+            return Err(Error::invalid(format!(
+                "`{}` is not a mirror's address: use host[:port] or http[s]://host[:port][/path]",
                 text.escape_debug().take(100).collect::<String>()
-            ))),
+            )));
         }
+        Ok(Self {
+            scheme,
+            host: host.to_owned(),
+            path,
+        })
+    }
+
+    /// The part of the path before `v2/`: empty, or ending in a slash.
+    pub(crate) fn base_path(&self) -> &str {
+        &self.path[1..self.path.find("/v2/").map_or(self.path.len(), |at| at + 1)]
+    }
+
+    /// The name that `repository` has on this mirror.
+    pub(crate) fn repository(&self, repository: &str) -> String {
+        let (_, namespace) = self.path.split_once("/v2/").unwrap_or_default();
+        format!("{namespace}{repository}")
     }
 
     /// `https` or `http` when the operator said so.
@@ -100,7 +126,12 @@ impl Mirror {
 impl fmt::Display for Mirror {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.scheme {
-            Some(scheme) => write!(f, "{scheme}://{}", self.host),
+            Some(scheme) => write!(
+                f,
+                "{scheme}://{}{}",
+                self.host,
+                self.path.trim_end_matches('/')
+            ),
             None => f.write_str(&self.host),
         }
     }
@@ -118,7 +149,58 @@ pub fn check_host(host: &str) -> Result<()> {
     }
 }
 
+/// `host[:port]`, including a host name without a dot.
+fn is_authority(text: &str) -> bool {
+    check_host(text).is_ok() || check_host(&format!("{text}:443")).is_ok()
+}
+
 impl RegistryConfig {
+    /// Adds an entry of `insecure-registries`. A scheme is ignored, as dockerd ignores it.
+    pub fn add_insecure(&mut self, entry: &str) -> Result<()> {
+        let bare = entry
+            .trim_start_matches("http://")
+            .trim_start_matches("https://")
+            .trim_end_matches('/');
+        if bare.parse::<IpNet>().is_err() && !is_authority(bare) {
+            return Err(Error::invalid(format!(
+                "`{}` is not a registry: use host, host:port or a CIDR range such as 10.0.0.0/24",
+                entry.escape_debug().take(100).collect::<String>()
+            )));
+        }
+        self.insecure.push(bare.to_owned());
+        Ok(())
+    }
+
+    /// Adds an entry of `registry-mirrors`, which is a mirror of Docker Hub.
+    pub fn add_hub_mirror(&mut self, address: &str) -> Result<()> {
+        let hub = self.hosts.entry(DEFAULT_REGISTRY.into()).or_default();
+        hub.mirrors.push(Mirror::parse(address)?);
+        Ok(())
+    }
+
+    pub(crate) fn insecure_ranges(&self) -> impl Iterator<Item = IpNet> {
+        self.insecure.iter().filter_map(|entry| entry.parse().ok())
+    }
+
+    /// Marks `registry` as insecure if its name resolves into an insecure range, as dockerd does.
+    pub(crate) async fn resolve_insecure(&mut self, registry: &str) {
+        let ranges: Vec<_> = self.insecure_ranges().collect();
+        let has_ca = self
+            .host(registry)
+            .is_some_and(|host| !host.authorities.is_empty());
+        if ranges.is_empty() || has_ca || registry == DEFAULT_REGISTRY {
+            return;
+        }
+        let name = registry.split(':').next().unwrap_or_default();
+        let lookup = tokio::time::timeout(self.limits.connect, tokio::net::lookup_host((name, 0)));
+        // A name that only the proxy can resolve stays secure.
+        if let Ok(Ok(mut found)) = lookup.await
+            && found.any(|address| ranges.iter().any(|range| range.contains(&address.ip())))
+        {
+            self.insecure.push(registry.to_owned());
+        }
+    }
+
     /// What is special about a registry.
     pub(crate) fn host(&self, registry: &str) -> Option<&HostConfig> {
         self.hosts.get(registry)
@@ -137,6 +219,8 @@ pub struct Limits {
     pub connect: Duration,
     /// For the head of an answer.
     pub answer: Duration,
+    /// For the response headers of a blob, which a cache or scanning proxy may fetch whole first.
+    pub blob_answer: Duration,
     /// For the whole of a small document: a manifest, a config, a token.
     pub document: Duration,
     /// Without a single byte of a layer.
@@ -166,6 +250,7 @@ impl Default for Limits {
         Self {
             connect: Duration::from_secs(15),
             answer: Duration::from_secs(30),
+            blob_answer: Duration::from_secs(300),
             document: Duration::from_secs(60),
             stall: Duration::from_secs(30),
             commit: Duration::from_secs(300),
@@ -193,6 +278,7 @@ mod tests {
             ("mirror.example:5000", "mirror.example:5000"),
             ("https://mirror.example/", "https://mirror.example"),
             ("http://10.0.0.1:5000", "http://10.0.0.1:5000"),
+            ("https://mirror/v2/cache/", "https://mirror/v2/cache"),
             ("localhost:5000", "localhost:5000"),
             ("[::1]:5000", "[::1]:5000"),
         ] {
@@ -201,7 +287,10 @@ mod tests {
         for bad in [
             "",
             "mirror",
-            "https://mirror.example/path",
+            "mirror.example/path",
+            "https://mirror.example/a/../b",
+            "https://mirror.example/a?b",
+            "https://..",
             "ftp://mirror.example",
             "https://user@mirror.example",
             "https://",

@@ -28,6 +28,14 @@ impl Session {
         self.document(tag, None, &[]).await
     }
 
+    /// The digest behind a tag, by HEAD, which Docker Hub does not count against its pull limit.
+    /// `None` on any failure: the GET that follows retries and reports it.
+    pub(crate) async fn digest_of(&self, tag: &str) -> Option<Digest> {
+        let make = |at: &Endpoint| request(at, Method::HEAD, tag);
+        let answer = self.once(&make, Asked::Manifest, &[]).await.ok()?;
+        Digest::parse(answer.header(DIGEST_HEADER)?).ok()
+    }
+
     /// What a digest names.
     pub(crate) async fn pinned(&self, digest: &Digest) -> Result<Fetched> {
         self.document(digest.as_str(), Some(digest), &[]).await
@@ -62,13 +70,7 @@ impl Session {
         digest: Option<&Digest>,
         announced: &[&str],
     ) -> Result<Fetched> {
-        let accept = HeaderValue::from_str(&manifest::accepted())
-            .map_err(|_| Error::internal("media types that cannot stand in a header"))?;
-        let make = |at: &Endpoint| {
-            let mut ask = Ask::new(Method::GET, at.url(&format!("manifests/{version}"))?);
-            ask.headers.insert(ACCEPT, accept.clone());
-            Ok(ask)
-        };
+        let make = |at: &Endpoint| request(at, Method::GET, version);
         let read = |headers: &HeaderMap, bytes: Bytes| {
             let digest = verify(headers, &bytes, digest)?;
             let content_type = headers
@@ -113,6 +115,14 @@ impl Session {
             _ => Ok(()),
         }
     }
+}
+
+fn request(at: &Endpoint, method: Method, version: &str) -> Result<Ask> {
+    let accept = HeaderValue::from_str(&manifest::accepted())
+        .map_err(|_| Error::internal("media types that cannot stand in a header"))?;
+    let mut ask = Ask::new(method, at.url(&format!("manifests/{version}"))?);
+    ask.headers.insert(ACCEPT, accept);
+    Ok(ask)
 }
 
 /// The digest of a document, when it is the one that was asked for and the one the registry claims.

@@ -6,14 +6,16 @@
 //! /etc/docker/certs.d/<host[:port]>/*.cert,key  our certificate
 //! ```
 //!
-//! JSON, as Docker's own `daemon.json` is: of orc's layers only `compose` knows YAML. Read when the
-//! daemon starts. Whatever is not understood is an error with its line, for a mirror or an authority
-//! that is silently left out is a hole.
+//! JSON, as Docker's own `daemon.json` is: of orc's layers only `compose` knows YAML. The file is read
+//! when the daemon starts, the directories for each operation. Whatever is not understood is an error
+//! with its line, for a mirror or an authority that is silently left out is a hole.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt;
+use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -38,6 +40,7 @@ struct File {
     credentials_file: Option<Absolute>,
     /// Directories such as `/etc/docker/certs.d`.
     certificate_directories: Option<Vec<Absolute>>,
+    response_timeout_seconds: Option<NonZeroU16>,
 }
 
 #[derive(Deserialize, Default)]
@@ -69,11 +72,11 @@ impl RegistryConfig {
     pub fn load(mut self, named: Option<&Path>, usual: &Path) -> Result<Self> {
         let path = named.unwrap_or(usual);
         let file = match fs::read_limited(path, MAX_FILE_BYTES) {
-            Ok(bytes) => parse(path, &bytes)?,
+            Ok(bytes) => parse(path, crate::credentials_file::without_bom(&bytes))?,
             Err(error) if named.is_none() && error.kind() == Kind::NotFound => File::default(),
             Err(error) => return Err(error.within("the registries' file")),
         };
-        let directories = match file.certificate_directories {
+        self.certificate_directories = match file.certificate_directories {
             Some(directories) => directories.into_iter().map(|one| one.0).collect(),
             None => vec![PathBuf::from(CERTIFICATES)],
         };
@@ -86,17 +89,9 @@ impl RegistryConfig {
             self.add(name, registry)
                 .context(|| path.display().to_string())?;
         }
-        for directory in directories {
-            self.scan(&directory)?;
-        }
-        for (name, host) in &self.hosts {
-            let own_tls = !host.authorities.is_empty() || host.client.is_some();
-            if own_tls && self.insecure.contains(name) {
-                return Err(Error::invalid(format!(
-                    "registry {name} has certificates and is insecure: drop one of the two"
-                ))
-                .within(path.display().to_string()));
-            }
+        if let Some(seconds) = file.response_timeout_seconds {
+            self.limits.answer = Duration::from_secs(seconds.get().into());
+            self.limits.blob_answer = self.limits.answer;
         }
         Ok(self)
     }
@@ -120,44 +115,48 @@ impl RegistryConfig {
             self.token_hosts.push((name.clone(), host));
         }
         let host = self.hosts.entry(name).or_default();
-        host.mirrors = registry.mirrors.into_iter().map(|one| one.0).collect();
+        host.mirrors
+            .extend(registry.mirrors.into_iter().map(|one| one.0));
         host.authorities = registry.certificates.into_iter().map(|one| one.0).collect();
         host.client = client;
         host.helper = registry.credential_helper.map(|one| one.0);
         Ok(())
     }
 
-    /// Adds what a directory in the manner of Docker has. What the file says of a registry counts for
-    /// more.
-    fn scan(&mut self, directory: &Path) -> Result<()> {
-        let hosts = match fs::list(directory) {
-            Ok(hosts) => hosts,
-            Err(error) if error.kind() == Kind::NotFound => return Ok(()),
-            Err(error) => return Err(error),
-        };
-        for path in hosts.into_iter().filter(|path| path.is_dir()) {
-            let name = path.file_name().and_then(|name| name.to_str());
-            let Some(name) = name.filter(|name| check_host(name).is_ok()) else {
-                continue;
-            };
-            let mut files = fs::list(&path)?;
-            files.sort();
-            let with = |extension: &'static str| {
-                let is_one =
-                    move |file: &&PathBuf| file.extension().is_some_and(|e| e == extension);
-                files.iter().filter(is_one)
-            };
-            let authorities: Vec<_> = with("crt").cloned().collect();
-            let client = client_of(with("cert"), with("key"))?;
-            if authorities.is_empty() && client.is_none() {
-                continue;
+    /// Adds the files of the certificate directories; `registries.json` takes precedence. A broken
+    /// directory is an error only for the registries that are `needed`.
+    pub(crate) fn scan(&mut self, needed: &[&str]) -> Result<()> {
+        for directory in self.certificate_directories.clone() {
+            for path in fs::list(&directory)?
+                .into_iter()
+                .filter(|path| path.is_dir())
+            {
+                let name = path.file_name().unwrap_or_default().to_string_lossy();
+                let scanned = self.scan_host(&name, &path);
+                if needed.contains(&&*name) {
+                    scanned?;
+                }
             }
-            let host = self.hosts.entry(name.to_owned()).or_default();
-            if host.authorities.is_empty() {
-                host.authorities = authorities;
-            }
-            host.client = host.client.take().or(client);
         }
+        Ok(())
+    }
+
+    fn scan_host(&mut self, name: &str, directory: &Path) -> Result<()> {
+        let files = fs::list(directory)?;
+        let with = |extension: &'static str| {
+            let is_one = move |file: &&PathBuf| file.extension().is_some_and(|e| e == extension);
+            files.iter().filter(is_one)
+        };
+        let authorities: Vec<_> = with("crt").cloned().collect();
+        let client = client_of(with("cert"), with("key"))?;
+        if authorities.is_empty() && client.is_none() {
+            return Ok(());
+        }
+        let host = self.hosts.entry(name.to_owned()).or_default();
+        if host.authorities.is_empty() {
+            host.authorities = authorities;
+        }
+        host.client = host.client.take().or(client);
         Ok(())
     }
 }
@@ -317,7 +316,8 @@ mod tests {
               },
               "certificates": ["/etc/all.pem"],
               "credentialsFile": "/root/.docker/config.json",
-              "certificateDirectories": []
+              "certificateDirectories": [],
+              "responseTimeoutSeconds": 900
             }"#,
         )
         .unwrap();
@@ -342,6 +342,7 @@ mod tests {
         assert_eq!(helper, Some(Path::new("/opt/bin/helper")));
         assert_eq!(config.certificates, [Path::new("/etc/all.pem")]);
         assert!(config.credentials_file.is_some());
+        assert_eq!(config.limits.blob_answer, Duration::from_secs(900));
     }
 
     #[test]
@@ -380,10 +381,7 @@ mod tests {
                 "{\"registries\": {\"a.example\": {\"clientKey\": \"/k\"}}}",
                 "need each other",
             ),
-            (
-                "{\"registries\": {\"a.example\": {\"insecure\": true, \"certificates\": [\"/c\"]}}}",
-                "drop one of the two",
-            ),
+            ("{\"responseTimeoutSeconds\": 0}", "expected a nonzero"),
             (
                 "{\"registries\": {\"a.example\": {\"insecure\": \"yes\"}}}",
                 "FILE:1:47: invalid type",
@@ -438,8 +436,8 @@ mod tests {
             certs.display()
         );
         std::fs::write(&path, text).unwrap();
-        let load = || RegistryConfig::default().load(Some(&path), &path);
-        let config = load().unwrap();
+        let mut config = RegistryConfig::default().load(Some(&path), &path).unwrap();
+        config.scan(&[]).unwrap();
         let a = config.host("a.example:5000").unwrap();
         assert_eq!(a.authorities, [certs.join("a.example:5000/ca.crt")]);
         assert_eq!(
@@ -451,7 +449,8 @@ mod tests {
         assert!(config.host("c.example").is_none());
 
         std::fs::remove_file(certs.join("a.example:5000/client.key")).unwrap();
-        let error = load().unwrap_err().to_string();
+        config.scan(&["b.example"]).unwrap();
+        let error = config.scan(&["a.example:5000"]).unwrap_err().to_string();
         assert!(
             error.contains("client.cert has no key (.key) beside it"),
             "{error}"

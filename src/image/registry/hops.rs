@@ -5,13 +5,12 @@
 //! HTTP, never into this machine or its link when the registry is not there itself, and secrets only
 //! for the origin they are meant for (CVE-2020-15157, CVE-2019-10214, GO-2026-5884).
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
 use reqwest::Url;
 
 use orc_base::{Error, Result};
 
 use crate::reference::DEFAULT_REGISTRY;
+use crate::registry::address::{Place, is_loopback, literal, origin, place_of};
 use crate::registry::config::{HostConfig, Mirror, RegistryConfig};
 
 /// How many redirects one request may take.
@@ -56,7 +55,7 @@ pub(crate) fn homes(registry: &str, config: &RegistryConfig) -> Result<Vec<Home>
         Ok(Home { url, verify })
     };
     let secure = home("https", true)?;
-    if own_tls(&secure.url, config).is_some() {
+    if requires_tls(&secure.url, config) {
         return Ok(vec![secure]);
     }
     let unchecked = Home {
@@ -77,8 +76,12 @@ pub(crate) fn mirror_homes(mirror: &Mirror, config: &RegistryConfig) -> Result<V
     let Some(scheme) = mirror.scheme() else {
         return Ok(homes);
     };
-    let url = Url::parse(&format!("{scheme}://{}/", mirror.host()))
-        .map_err(|error| Error::invalid(format!("`{mirror}` is not a mirror: {error}")))?;
+    let url = Url::parse(&format!(
+        "{scheme}://{}/{}",
+        mirror.host(),
+        mirror.base_path()
+    ))
+    .map_err(|error| Error::invalid(format!("`{mirror}` is not a mirror: {error}")))?;
     let verify = scheme == "https" && is_verified(&url, config);
     Ok(vec![Home { url, verify }])
 }
@@ -94,6 +97,29 @@ pub(crate) fn own_tls<'a>(
         special && is_same_host(url, name)
     })?;
     Some((name, host))
+}
+
+/// A host with certificates of its own must use verified TLS, unless it is listed as insecure
+/// under the same name.
+fn requires_tls(url: &Url, config: &RegistryConfig) -> bool {
+    own_tls(url, config).is_some_and(|(name, _)| !config.insecure.iter().any(|entry| entry == name))
+}
+
+/// [`judge`] for a blob download. A blob is verified by its digest, so an HTTPS registry may keep
+/// it on plain HTTP storage that is listed as insecure.
+pub(crate) fn judge_blob(home: &Home, target: &Url, config: &RegistryConfig) -> Result<Whose> {
+    let mut plain = home.clone();
+    let is_downgrade = home.url.scheme() == "https" && target.scheme() == "http";
+    if !is_downgrade || plain.url.set_scheme("http").is_err() {
+        return judge(home, target, config);
+    }
+    if !is_insecure(target, config) {
+        return Err(Error::invalid(format!(
+            "the registry redirects from HTTPS to plain HTTP storage at `{}`: add that host to `insecure-registries` to allow it",
+            origin(target)
+        )));
+    }
+    judge(&plain, target, config).map(|_| Whose::Foreign)
 }
 
 /// Judges a URL that the registry at `home` sent us to.
@@ -141,30 +167,9 @@ pub(crate) fn may_issue(registry: &str, home: &Home, realm: &Url, config: &Regis
     realm.origin() == home.url.origin() || known || configured
 }
 
-/// Whether names in a foreign URL may lead to this address.
-pub(crate) fn is_outside(address: IpAddr) -> bool {
-    place(address) == Place::Network
-}
-
-/// Scheme, host and port, for people; never the path or query, which may hold a signature.
-pub(crate) fn origin(url: &Url) -> String {
-    let host: String = url.host_str().unwrap_or("").chars().take(255).collect();
-    match url.port() {
-        Some(port) => format!("{}://{host}:{port}", url.scheme()),
-        None => format!("{}://{host}", url.scheme()),
-    }
-}
-
-/// Whether the URL is on this machine by name or by number.
-pub(crate) fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default();
-    let by_name = host == "localhost" || host.ends_with(".localhost");
-    by_name || literal(url).is_some_and(|address| unmapped(address).is_loopback())
-}
-
 /// Whether the certificate at `url` has to be good.
 pub(crate) fn is_verified(url: &Url, config: &RegistryConfig) -> bool {
-    own_tls(url, config).is_some() || (!is_loopback(url) && !is_insecure(url, config))
+    requires_tls(url, config) || (!is_loopback(url) && !is_insecure(url, config))
 }
 
 /// Whether `url` is at `host[:port]`, where no port means that of HTTPS.
@@ -177,7 +182,12 @@ fn is_same_host(url: &Url, host: &str) -> bool {
 }
 
 fn is_insecure(url: &Url, config: &RegistryConfig) -> bool {
-    config.insecure.iter().any(|entry| is_host(url, entry))
+    let in_range = literal(url).is_some_and(|address| {
+        config
+            .insecure_ranges()
+            .any(|range| range.contains(&address))
+    });
+    in_range || config.insecure.iter().any(|entry| is_host(url, entry))
 }
 
 /// Whether `url` is on `entry`, a `host` (any port) or `host:port`.
@@ -194,59 +204,17 @@ fn has_port(entry: &str) -> bool {
     entry.rsplit(']').next().unwrap_or(entry).contains(':')
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
-    Machine,
-    Link,
-    Network,
-}
-
-fn place_of(url: &Url) -> Place {
-    match literal(url) {
-        _ if is_loopback(url) => Place::Machine,
-        Some(address) => place(address),
-        None => Place::Network,
-    }
-}
-
-fn place(address: IpAddr) -> Place {
-    match unmapped(address) {
-        IpAddr::V4(v4) if v4.is_loopback() || v4.octets()[0] == 0 => Place::Machine,
-        IpAddr::V4(v4) if v4.is_link_local() || v4.is_multicast() || v4.is_broadcast() => {
-            Place::Link
-        }
-        IpAddr::V6(v6) if v6.is_loopback() || v6.is_unspecified() => Place::Machine,
-        IpAddr::V6(v6) if v6.is_unicast_link_local() || v6.is_multicast() => Place::Link,
-        _ => Place::Network,
-    }
-}
-
-/// The address in the URL when it is a number.
-fn literal(url: &Url) -> Option<IpAddr> {
-    let host = url.host_str()?;
-    match host
-        .strip_prefix('[')
-        .and_then(|host| host.strip_suffix(']'))
-    {
-        Some(v6) => v6.parse::<Ipv6Addr>().ok().map(IpAddr::V6),
-        None => host.parse::<Ipv4Addr>().ok().map(IpAddr::V4),
-    }
-}
-
-fn unmapped(address: IpAddr) -> IpAddr {
-    match address {
-        IpAddr::V6(v6) => v6.to_ipv4_mapped().map_or(address, IpAddr::V4),
-        v4 => v4,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn config() -> RegistryConfig {
         RegistryConfig {
-            insecure: vec!["lab.example:5000".into(), "10.1.2.3".into()],
+            insecure: vec![
+                "lab.example:5000".into(),
+                "10.1.2.3".into(),
+                "10.77.0.0/24".into(),
+            ],
             token_hosts: vec![("reg.example".into(), "login.example:8443".into())],
             ..RegistryConfig::default()
         }
@@ -294,6 +262,11 @@ mod tests {
                     "http://lab.example:5000/ false",
                 ],
             ),
+            (
+                "10.77.0.9",
+                &["https://10.77.0.9/ false", "http://10.77.0.9/ false"],
+            ),
+            ("10.77.1.9", &["https://10.77.1.9/ true"]),
             ("lab.example", &["https://lab.example/ true"]),
             (
                 "10.1.2.3:80",

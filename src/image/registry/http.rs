@@ -6,8 +6,8 @@
 //! distribution API; logins and retries are `session`'s.
 
 use std::collections::HashMap;
-use std::error::Error as _;
-use std::net::SocketAddr;
+use std::io::SeekFrom;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,25 +15,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::header::{HeaderMap, HeaderValue, LOCATION, RETRY_AFTER};
-use reqwest::redirect::Policy;
-use reqwest::{Body, Certificate, Client, Identity, Method, Request, Response, StatusCode, Url};
+use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderValue, LOCATION, RETRY_AFTER};
+use reqwest::{Body, Client, Method, Request, Response, StatusCode, Url};
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::time::{Instant, timeout};
 use tokio_util::io::ReaderStream;
 
 use orc_base::clock::SystemClock;
-use orc_base::{Clock, Context, Error, Kind, Result, fs};
+use orc_base::{Clock, Context, Error, Result};
 
-use crate::registry::config::{ClientCertificate, Limits, RegistryConfig};
+use crate::registry::address::origin;
+use crate::registry::config::{Limits, RegistryConfig};
 use crate::registry::hops::{self, Home, MAX_HOPS, Whose};
-use crate::registry::refusal;
-use crate::registry::retry::{self, Failure, Hope};
+use crate::registry::realms::Realms;
+use crate::registry::retry::{self, Failure};
+use crate::registry::transport::{Route, explain};
 
 const MAX_LOCATION_BYTES: usize = 16 << 10;
-const MAX_CERTIFICATES_BYTES: u64 = 4 << 20;
 const UPLOAD_CHUNK_BYTES: usize = 256 << 10;
-const USER_AGENT: &str = concat!("orc/", env!("CARGO_PKG_VERSION"));
 
 /// A request that can be made again.
 #[derive(Debug)]
@@ -42,6 +41,8 @@ pub(crate) struct Ask {
     pub(crate) url: Url,
     pub(crate) headers: HeaderMap,
     pub(crate) payload: Payload,
+    /// It reads a blob, which may be slow to start and may be on plain HTTP storage.
+    pub(crate) reads_blob: bool,
 }
 
 /// What a request carries.
@@ -49,10 +50,12 @@ pub(crate) struct Ask {
 pub(crate) enum Payload {
     Nothing,
     Bytes(Bytes),
-    /// A whole file of this many bytes; `sent` counts what left.
+    /// A body with credentials, which never follows a redirect.
+    Secret(Bytes),
+    /// Part of a file; `sent` is the offset reached.
     File {
         path: PathBuf,
-        size: u64,
+        range: Range<u64>,
         sent: Arc<AtomicU64>,
     },
 }
@@ -62,26 +65,16 @@ pub(crate) enum Payload {
 pub(crate) struct Answer {
     pub(crate) response: Response,
     pub(crate) whose: Whose,
+    /// Names the proxy that it came through, for error messages.
+    pub(crate) via: String,
 }
 
 /// The clients behind all requests. Each is built when it is first needed.
 #[derive(Debug)]
 pub(crate) struct Http {
     pub(crate) config: RegistryConfig,
-    clients: Mutex<HashMap<Way, Client>>,
-}
-
-/// How a host is reached.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Way {
-    /// Its certificate is checked.
-    verify: bool,
-    /// Without the proxy of the environment.
-    direct: bool,
-    /// Its name must not lead into this machine.
-    guarded: bool,
-    /// The registry whose authorities and certificate are for it alone.
-    own_tls: Option<String>,
+    pub(crate) realms: Realms,
+    clients: Mutex<HashMap<Route, Client>>,
 }
 
 impl Ask {
@@ -91,11 +84,25 @@ impl Ask {
             url,
             headers: HeaderMap::new(),
             payload: Payload::Nothing,
+            reads_blob: false,
         }
     }
 
-    fn may_move(&self) -> bool {
-        self.method == Method::GET || self.method == Method::HEAD
+    /// A GET or HEAD of a blob.
+    pub(crate) fn blob(method: Method, url: Url) -> Self {
+        Self {
+            reads_blob: true,
+            ..Self::new(method, url)
+        }
+    }
+
+    /// Only 307 and 308 preserve the method and the body (RFC 9110, 15.4).
+    fn follows(&self, status: StatusCode) -> bool {
+        match self.payload {
+            Payload::Nothing => true,
+            Payload::Secret(_) => false,
+            Payload::Bytes(_) | Payload::File { .. } => matches!(status.as_u16(), 307 | 308),
+        }
     }
 
     async fn request(&self, url: &Url, authorization: Option<HeaderValue>) -> Result<Request> {
@@ -106,24 +113,35 @@ impl Ask {
                 .headers_mut()
                 .insert(reqwest::header::AUTHORIZATION, value);
         }
-        match &self.payload {
-            Payload::Nothing => {}
-            Payload::Bytes(bytes) => *request.body_mut() = Some(bytes.clone().into()),
-            Payload::File { path, size, sent } => {
-                let headers = request.headers_mut();
-                headers.insert(reqwest::header::CONTENT_LENGTH, HeaderValue::from(*size));
-                *request.body_mut() = Some(file_body(path, Arc::clone(sent)).await?);
+        let (length, body) = match &self.payload {
+            Payload::Nothing => return Ok(request),
+            Payload::Bytes(bytes) | Payload::Secret(bytes) => {
+                (bytes.len() as u64, bytes.clone().into())
             }
-        }
+            Payload::File { path, range, sent } => (
+                range.end - range.start,
+                file_body(path, range, Arc::clone(sent)).await?,
+            ),
+        };
+        // hyper omits the length of an empty body, which Google's registries answer with 411.
+        request.headers_mut().insert(CONTENT_LENGTH, length.into());
+        *request.body_mut() = Some(body);
         Ok(request)
     }
 }
 
-async fn file_body(path: &std::path::Path, sent: Arc<AtomicU64>) -> Result<Body> {
-    sent.store(0, Ordering::Relaxed);
-    let file = tokio::fs::File::open(path)
+async fn file_body(
+    path: &std::path::Path,
+    range: &Range<u64>,
+    sent: Arc<AtomicU64>,
+) -> Result<Body> {
+    sent.store(range.start, Ordering::Relaxed);
+    let what = || format!("open {}", path.display());
+    let mut file = tokio::fs::File::open(path).await.context(what)?;
+    file.seek(SeekFrom::Start(range.start))
         .await
-        .context(|| format!("open {}", path.display()))?;
+        .context(what)?;
+    let file = file.take(range.end - range.start);
     let chunks = ReaderStream::with_capacity(file, UPLOAD_CHUNK_BYTES).inspect(move |chunk| {
         if let Ok(chunk) = chunk {
             sent.fetch_add(chunk.len() as u64, Ordering::Relaxed);
@@ -133,43 +151,64 @@ async fn file_body(path: &std::path::Path, sent: Arc<AtomicU64>) -> Result<Body>
 }
 
 impl Http {
-    pub(crate) fn new(config: RegistryConfig) -> Self {
+    pub(crate) fn new(config: RegistryConfig, realms: Realms) -> Self {
         Self {
             config,
+            realms,
             clients: Mutex::default(),
         }
+    }
+
+    /// A client for one operation on `registries`, with their current certificates and addresses.
+    pub(crate) async fn prepare(&self, registries: &[&str]) -> Result<Self> {
+        let mut config = self.config.clone();
+        config.scan(registries)?;
+        for registry in registries {
+            config.resolve_insecure(registry).await;
+        }
+        Ok(Self::new(config, self.realms.clone()))
     }
 
     pub(crate) fn limits(&self) -> &Limits {
         &self.config.limits
     }
 
-    /// Makes a request for the registry at `home`, whose name is `registry`, and follows redirects of
-    /// what only reads. `authorize` gives each URL what it may see.
+    /// Makes a request for the registry at `home`, whose name is `registry`, and follows redirects.
+    /// `authorize` gives each URL what it may see.
     pub(crate) async fn ask(
         &self,
         registry: &str,
         home: &Home,
         ask: &Ask,
-        authorize: impl Fn(&Url, Whose) -> Option<HeaderValue>,
+        authorize: impl Fn(&Url) -> Option<HeaderValue>,
     ) -> Result<Answer, Failure> {
         let mut url = ask.url.clone();
         for _ in 0..=MAX_HOPS {
-            let whose = hops::judge(home, &url, &self.config)?;
+            let judge = if ask.reads_blob {
+                hops::judge_blob
+            } else {
+                hops::judge
+            };
+            let whose = judge(home, &url, &self.config)?;
+            let route = Route::new(&self.config, home, &url, whose)?;
+            let via = route.via();
             let who = match whose {
-                Whose::Home => format!("registry {registry}"),
+                Whose::Home => format!("registry {registry}{via}"),
                 Whose::Foreign => format!(
-                    "`{}`, where registry {registry} sends on to,",
-                    hops::origin(&url)
+                    "`{}`{via}, where registry {registry} sends on to,",
+                    origin(&url)
                 ),
             };
-            let client = self.client(self.way(home, &url, whose))?;
-            let request = ask.request(&url, authorize(&url, whose)).await?;
-            tracing::debug!(method = %ask.method, host = %hops::origin(&url), path = url.path(), "ask");
-            let patience = match ask.method == Method::PUT {
+            let client = self.client(route)?;
+            let request = ask.request(&url, authorize(&url)).await?;
+            tracing::debug!(method = %ask.method, host = %origin(&url), path = url.path(), "ask");
+            let patience = if ask.method == Method::PUT {
                 // What ends an upload: the registry hashes, moves or unpacks it first.
-                true => self.limits().commit,
-                false => self.limits().answer,
+                self.limits().commit
+            } else if ask.reads_blob {
+                self.limits().blob_answer
+            } else {
+                self.limits().answer
             };
             let answered = self.execute(&client, request, &ask.payload, patience);
             let response = match answered.await {
@@ -181,8 +220,14 @@ impl Http {
                 }
             };
             match next_hop(&url, &response)? {
-                Some(next) if ask.may_move() => url = next,
-                _ => return Ok(Answer { response, whose }),
+                Some(next) if ask.follows(response.status()) => url = next,
+                _ => {
+                    return Ok(Answer {
+                        response,
+                        whose,
+                        via,
+                    });
+                }
             }
         }
         Err(Failure::last(Error::invalid(format!(
@@ -200,7 +245,7 @@ impl Http {
     ) -> Option<reqwest::Result<Response>> {
         let answer = client.execute(request);
         match payload {
-            Payload::File { size, sent, .. } => self.watch(answer, *size, sent).await,
+            Payload::File { range, sent, .. } => self.watch(answer, range.end, sent).await,
             _ => timeout(patience, answer).await.ok(),
         }
     }
@@ -228,87 +273,15 @@ impl Http {
         }
     }
 
-    fn way(&self, home: &Home, url: &Url, whose: Whose) -> Way {
-        let own_tls = hops::own_tls(url, &self.config);
-        Way {
-            own_tls: own_tls.map(|(name, _)| name.to_owned()),
-            verify: url.scheme() == "https" && hops::is_verified(url, &self.config),
-            direct: url.scheme() == "http" || hops::is_loopback(url),
-            guarded: whose == Whose::Foreign && !hops::is_loopback(&home.url),
-        }
-    }
-
-    fn client(&self, way: Way) -> Result<Client> {
+    fn client(&self, route: Route) -> Result<Client> {
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(client) = clients.get(&way) {
+        if let Some(client) = clients.get(&route) {
             return Ok(client.clone());
         }
-        let client = self.build(&way)?;
-        clients.insert(way, client.clone());
+        let client = route.client(self.limits().connect)?;
+        clients.insert(route, client.clone());
         Ok(client)
     }
-
-    fn build(&self, way: &Way) -> Result<Client> {
-        // reqwest is built without a provider of its own. One that is there already is as good.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        // One connection for each layer beats HTTP/2's one window for all.
-        let mut builder = Client::builder()
-            .user_agent(USER_AGENT)
-            .redirect(Policy::none())
-            .referer(false)
-            .http1_only()
-            .connect_timeout(self.limits().connect)
-            .pool_idle_timeout(Duration::from_secs(1))
-            .tls_danger_accept_invalid_certs(!way.verify);
-        if way.verify {
-            for file in &self.config.certificates {
-                builder = builder.tls_certs_merge(certificates(file)?);
-            }
-        }
-        let own = way.own_tls.as_ref().and_then(|name| self.config.host(name));
-        if let Some(own) = own {
-            for file in &own.authorities {
-                builder = builder.tls_certs_merge(certificates(file)?);
-            }
-            if let Some(client) = &own.client {
-                builder = builder.identity(identity(client)?);
-            }
-        }
-        if way.direct {
-            builder = builder.no_proxy();
-        }
-        if way.guarded {
-            builder = builder.dns_resolver(Guarded);
-        }
-        builder.build().map_err(|error| {
-            let cause = last_cause(&error);
-            Error::internal(format!("prepare for TLS: {cause}"))
-        })
-    }
-}
-
-/// A certificate and its key, as one of those who ask.
-fn identity(client: &ClientCertificate) -> Result<Identity> {
-    let mut bytes = fs::read_limited(&client.certificate, MAX_CERTIFICATES_BYTES)?;
-    bytes.push(b'\n');
-    bytes.extend(fs::read_limited(&client.key, MAX_CERTIFICATES_BYTES)?);
-    Identity::from_pem(&bytes).map_err(|_| {
-        Error::invalid(format!(
-            "read {} and {}: not a certificate and its key in PEM form",
-            client.certificate.display(),
-            client.key.display()
-        ))
-    })
-}
-
-fn certificates(file: &std::path::Path) -> Result<Vec<Certificate>> {
-    let bytes = fs::read_limited(file, MAX_CERTIFICATES_BYTES)?;
-    Certificate::from_pem_bundle(&bytes).map_err(|_| {
-        Error::invalid(format!(
-            "read {}: no certificates in PEM form",
-            file.display()
-        ))
-    })
 }
 
 /// Where a redirect leads; none when the answer is not one.
@@ -330,7 +303,7 @@ pub(crate) fn locate(url: &Url, location: &HeaderValue) -> Result<Url> {
     next.ok_or_else(|| {
         Error::invalid(format!(
             "`{}` sends on to something that is not a URL",
-            hops::origin(url)
+            origin(url)
         ))
     })
 }
@@ -402,163 +375,9 @@ impl Answer {
     }
 }
 
-/// Looks up names for hosts that a registry sends us to: what leads into this machine is left out.
-#[derive(Debug)]
-struct Guarded;
-
-impl Resolve for Guarded {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let found = tokio::net::lookup_host((name.as_str(), 0)).await?;
-            let outside: Vec<SocketAddr> = found
-                .filter(|address| hops::is_outside(address.ip()))
-                .collect();
-            if outside.is_empty() {
-                return Err("its name leads into this machine or its link".into());
-            }
-            Ok(Box::new(outside.into_iter()) as Addrs)
-        })
-    }
-}
-
-/// What went wrong on the way to `who`, without any URL.
-pub(crate) fn explain(error: &reqwest::Error, who: &str) -> Failure {
-    let hope = match error.is_connect() {
-        true => Hope::NoConnection,
-        false => Hope::Soon,
-    };
-    if let Some(tls) = find_cause(error, tls_error) {
-        return Failure::last(tls_words(tls, who));
-    }
-    if error.is_timeout() {
-        let error = Error::timeout(format!("{who} did not answer: no connection in time"));
-        return Failure { error, hope };
-    }
-    if let Some(system) = find_cause(error, system_error) {
-        let error = Error::from(system);
-        let kind = match error.kind() {
-            Kind::Timeout => Kind::Timeout,
-            _ => Kind::Unavailable,
-        };
-        let error = error
-            .with_kind(kind)
-            .within(format!("{who} did not answer"));
-        return Failure { error, hope };
-    }
-    let cause = last_cause(error);
-    let text = match error.is_connect() {
-        true => format!("{who} cannot be reached: {cause}"),
-        false => format!("the connection to {who} broke: {cause}"),
-    };
-    Failure {
-        error: Error::unavailable(text),
-        hope,
-    }
-}
-
-fn tls_words(error: &rustls::Error, who: &str) -> Error {
-    let text = match error {
-        rustls::Error::InvalidCertificate(why) => format!(
-            "{who} shows a certificate that is not trusted ({why}): add its authority to the system's certificates, or list the registry as insecure"
-        ),
-        rustls::Error::InvalidMessage(_) => format!(
-            "{who} does not speak TLS: list the registry as insecure if it is meant to be plain HTTP"
-        ),
-        other => format!("no TLS connection to {who}: {other}"),
-    };
-    Error::invalid(text)
-}
-
-type Cause<'a> = &'a (dyn std::error::Error + 'static);
-
-fn find_cause<'a, T>(
-    error: &'a reqwest::Error,
-    find: impl Fn(Cause<'a>) -> Option<T>,
-) -> Option<T> {
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        if let Some(found) = find(error) {
-            return Some(found);
-        }
-        cause = error.source();
-    }
-    None
-}
-
-/// A TLS error, which usually hides inside `io::Error`s that do not give it as their source.
-fn tls_error(cause: Cause<'_>) -> Option<&rustls::Error> {
-    let hidden = cause
-        .downcast_ref::<std::io::Error>()
-        .and_then(std::io::Error::get_ref);
-    match hidden {
-        Some(hidden) => tls_error(hidden),
-        None => cause.downcast_ref::<rustls::Error>(),
-    }
-}
-
-fn system_error(cause: Cause<'_>) -> Option<std::io::Error> {
-    let code = cause.downcast_ref::<std::io::Error>()?.raw_os_error()?;
-    Some(std::io::Error::from_raw_os_error(code))
-}
-
-/// The innermost words.
-pub(crate) fn last_cause(error: &reqwest::Error) -> String {
-    let mut cause = error.source();
-    let mut text = "no answer".to_owned();
-    while let Some(error) = cause {
-        text = error.to_string();
-        cause = error.source();
-    }
-    refusal::clean(&text, &[])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test]
-    async fn names_that_lead_inside_are_not_followed() {
-        let name = "localhost".parse::<Name>().unwrap();
-        let Err(error) = Guarded.resolve(name).await else {
-            panic!("resolved");
-        };
-        assert!(error.to_string().contains("into this machine"), "{error}");
-    }
-
-    #[test]
-    fn every_way_can_be_built() {
-        let http = Http::new(RegistryConfig::default());
-        for way in [false, true] {
-            let way = Way {
-                verify: false,
-                direct: way,
-                guarded: way,
-                own_tls: None,
-            };
-            http.client(way.clone()).unwrap();
-            http.client(way).unwrap();
-        }
-        assert_eq!(http.clients.lock().unwrap().len(), 2);
-    }
-
-    #[test]
-    fn a_file_without_certificates_is_named() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("ca.pem");
-        std::fs::write(&file, "-----BEGIN CERTIFICATE-----\nnonsense").unwrap();
-        let http = Http::new(RegistryConfig {
-            certificates: vec![file.clone(), dir.path().join("missing.pem")],
-            ..RegistryConfig::default()
-        });
-        let way = Way {
-            verify: true,
-            direct: true,
-            guarded: false,
-            own_tls: None,
-        };
-        let error = http.client(way).unwrap_err().to_string();
-        assert!(error.contains("ca.pem"), "{error}");
-    }
 
     #[test]
     fn locations_are_joined_and_bounded() {

@@ -9,19 +9,26 @@
 //! see a secret), `challenge` and `retry` (headers read, waits decided), `refusal` (answers into
 //! errors); then `http` (one request, bounded), `token` (how to log in), `session` (one repository:
 //! hops, mirrors, logins and retries around a request), and on it `documents`, `blobs`, `tags` and
-//! `upload`.
+//! `upload`. `transport` builds the connections from `tls` and `proxy`; `auth` answers challenges and
+//! keeps credentials to the token service recorded in `realms`.
 
 pub mod config;
 pub mod file;
+pub mod proxy;
 
+pub(crate) mod address;
+pub(crate) mod auth;
 pub(crate) mod blobs;
 pub(crate) mod challenge;
 pub(crate) mod documents;
 pub(crate) mod hops;
 pub(crate) mod http;
+pub(crate) mod realms;
 pub(crate) mod refusal;
 pub(crate) mod retry;
 pub(crate) mod session;
 pub(crate) mod tags;
+pub(crate) mod tls;
 pub(crate) mod token;
+pub(crate) mod transport;
 pub(crate) mod upload;

@@ -63,6 +63,15 @@ impl Refusal<'_> {
         }
     }
 
+    /// The same, naming the proxy for the statuses that a proxy produces itself.
+    pub(crate) fn failure_via(&self, via: &str) -> Failure {
+        let mut failure = self.failure();
+        if matches!(self.status.as_u16(), 403 | 407 | 500..) {
+            failure.error = Error::new(failure.error.kind(), format!("{}{via}", failure.error));
+        }
+        failure
+    }
+
     fn words(&self) -> (Kind, String) {
         let Self {
             registry,

@@ -15,27 +15,25 @@
 //! Nothing is logged in before the registry asks for it, and a login is tried again at most twice for
 //! one request. What the answers mean is left to `documents`, `blobs` and `upload`.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use reqwest::header::{HeaderMap, HeaderValue, WWW_AUTHENTICATE};
+use reqwest::header::HeaderMap;
 use reqwest::{Method, Url};
 use tokio::sync::Mutex;
 
-use orc_base::{Context, Error, Kind, Result, id};
+use orc_base::{Error, Kind, Result, id};
 
-use crate::credential_helper::{self as helper, Program};
 use crate::credentials::Credentials;
-use crate::credentials_file;
 use crate::reference::Reference;
-use crate::registry::challenge::{self, Challenge};
+use crate::registry::address::origin;
+use crate::registry::auth::{Auth, Target};
 use crate::registry::config::{Mirror, RegistryConfig};
 use crate::registry::hops::{self, Home, Whose};
 use crate::registry::http::{Answer, Ask, Http};
 use crate::registry::refusal::{Asked, Refusal};
 use crate::registry::retry::{Failure, Tries};
-use crate::registry::token::{self, Wanted};
 
 const MAX_ERROR_BYTES: usize = 64 << 10;
 /// How often one request may lead to a login.
@@ -53,9 +51,8 @@ pub(crate) enum Access {
 /// One repository of one registry, and of its mirrors.
 #[derive(Debug)]
 pub(crate) struct Session {
-    http: Arc<Http>,
+    http: Http,
     repository: String,
-    scopes: Vec<String>,
     /// The mirrors in their order, and the registry itself last.
     endpoints: Vec<Endpoint>,
     /// Which of them is asked. It only grows.
@@ -73,19 +70,10 @@ pub(crate) struct Endpoint {
     homes: Vec<Home>,
     /// Which of `homes` answered.
     home: OnceLock<Home>,
-    login: Mutex<Login>,
+    scopes: Vec<String>,
+    auth: Mutex<Auth>,
     /// Whether it ever answered: then a lost connection is worth more tries.
     reached: AtomicBool,
-}
-
-/// What to show the registry. The generation counts the logins, so that a request that was refused
-/// with an old one just tries the new one.
-#[derive(Debug, Default)]
-struct Login {
-    authorization: Option<HeaderValue>,
-    generation: u64,
-    credentials: Option<Credentials>,
-    looked_up: bool,
 }
 
 /// Makes a request for an endpoint.
@@ -96,6 +84,7 @@ impl Endpoint {
         registry: &str,
         repository: &str,
         homes: Vec<Home>,
+        scopes: Vec<String>,
         credentials: Option<Credentials>,
     ) -> Self {
         Self {
@@ -104,19 +93,18 @@ impl Endpoint {
             mirror_of: None,
             homes,
             home: OnceLock::new(),
-            login: Mutex::new(Login {
-                looked_up: credentials.is_some(),
-                credentials: credentials.filter(|credentials| !credentials.is_empty()),
-                ..Login::default()
-            }),
+            scopes,
+            auth: Mutex::new(Auth::new(credentials)),
             reached: AtomicBool::new(false),
         }
     }
 
     fn mirror(mirror: &Mirror, reference: &Reference, config: &RegistryConfig) -> Result<Self> {
         let homes = hops::mirror_homes(mirror, config)?;
+        let repository = mirror.repository(reference.repository());
+        let scopes = scopes(&repository, Access::Pull, &[]);
         // Nobody but the registry itself sees the account that the caller has there.
-        let endpoint = Self::new(mirror.host(), reference.repository(), homes, None);
+        let endpoint = Self::new(mirror.host(), &repository, homes, scopes, None);
         Ok(Self {
             mirror_of: Some(reference.registry().to_owned()),
             ..endpoint
@@ -142,17 +130,6 @@ impl Endpoint {
         join(&self.home().url, "v2/")
     }
 
-    /// Whether there are credentials, and every text that must not be printed.
-    async fn secrets(&self) -> (bool, Vec<String>) {
-        let login = self.login.lock().await;
-        let known = login.credentials.as_ref();
-        let mut secrets = known.map(Credentials::secrets).unwrap_or_default();
-        let shown = login.authorization.as_ref();
-        let shown = shown.and_then(|value| value.to_str().ok()?.split(' ').nth(1));
-        secrets.extend(shown.map(str::to_owned));
-        (known.is_some(), secrets)
-    }
-
     /// To name it in errors.
     fn who(&self) -> String {
         match &self.mirror_of {
@@ -167,25 +144,35 @@ impl Session {
     /// only read. `more` are repositories on it that are read as well. Without `credentials` they are
     /// looked up when the registry asks for some.
     pub(crate) async fn open(
-        http: &Arc<Http>,
+        http: &Http,
         reference: &Reference,
         access: Access,
         more: &[&str],
         credentials: Option<Credentials>,
     ) -> Result<Self> {
         let (registry, repository) = (reference.registry(), reference.repository());
+        let mirrors = match access {
+            Access::Pull => http.config.mirrors(registry),
+            Access::Push => &[],
+        };
+        let hosts: Vec<_> = mirrors.iter().map(Mirror::host).chain([registry]).collect();
+        let http = http.prepare(&hosts).await?;
         let mut endpoints = Vec::new();
-        if access == Access::Pull {
-            for mirror in http.config.mirrors(registry) {
-                endpoints.push(Endpoint::mirror(mirror, reference, &http.config)?);
-            }
+        for mirror in mirrors {
+            endpoints.push(Endpoint::mirror(mirror, reference, &http.config)?);
         }
+        let scopes = scopes(repository, access, more);
         let homes = hops::homes(registry, &http.config)?;
-        endpoints.push(Endpoint::new(registry, repository, homes, credentials));
+        endpoints.push(Endpoint::new(
+            registry,
+            repository,
+            homes,
+            scopes,
+            credentials,
+        ));
         Self::enter(Self {
-            http: Arc::clone(http),
+            http,
             repository: repository.to_owned(),
-            scopes: scopes(repository, access, more),
             endpoints,
             current: AtomicUsize::new(0),
         })
@@ -194,16 +181,22 @@ impl Session {
 
     /// The registry itself and nothing on it, for a login.
     pub(crate) async fn with_registry(
-        http: &Arc<Http>,
+        http: &Http,
         registry: &str,
         credentials: Credentials,
     ) -> Result<Self> {
+        let http = http.prepare(&[registry]).await?;
         let homes = hops::homes(registry, &http.config)?;
         Self::enter(Self {
-            http: Arc::clone(http),
+            http,
             repository: String::new(),
-            scopes: Vec::new(),
-            endpoints: vec![Endpoint::new(registry, "", homes, Some(credentials))],
+            endpoints: vec![Endpoint::new(
+                registry,
+                "",
+                homes,
+                Vec::new(),
+                Some(credentials),
+            )],
             current: AtomicUsize::new(0),
         })
         .await
@@ -279,6 +272,10 @@ impl Session {
                     let _ = endpoint.home.set(home.clone());
                     return Ok(());
                 }
+                // A failing proxy explains more than a failed direct attempt at the other scheme.
+                Err(error) if !matches!(self.http.config.proxies.select(&home.url), Ok(None)) => {
+                    first_failure = Some(error);
+                }
                 Err(error) => {
                     first_failure.get_or_insert(error);
                 }
@@ -293,7 +290,7 @@ impl Session {
         loop {
             let asked = self
                 .http
-                .ask(&endpoint.registry, home, &ask, |_, _| None)
+                .ask(&endpoint.registry, home, &ask, |_| None)
                 .await;
             match asked {
                 Ok(answer) => return Ok(answer.status().as_u16()),
@@ -310,9 +307,17 @@ impl Session {
         &self.http
     }
 
-    /// The URL of something in this repository at the endpoint that is asked now.
-    pub(crate) fn url(&self, path: &str) -> Result<Url> {
-        self.endpoint().url(path)
+    /// Checks the session's credentials and records where they were accepted. Returns the origin
+    /// of the token service if it is not the registry's own.
+    pub(crate) async fn check_login(&self) -> Result<Option<String>> {
+        let make = |at: &Endpoint| Ok(Ask::new(Method::GET, at.greeting()?));
+        self.ask(&make, Asked::Login, &[]).await?;
+        let at = self.endpoint();
+        let realm = at.auth.lock().await.realm.clone();
+        if let Some(realm) = &realm {
+            self.http.realms.record(&at.registry, realm)?;
+        }
+        Ok(realm.filter(|realm| *realm != origin(&at.home().url)))
     }
 
     /// The address of the endpoint that is asked now.
@@ -408,10 +413,7 @@ impl Session {
         let ask = make(at)?;
         for _ in 0..MAX_LOGINS {
             let (generation, answer) = self.send(at, &ask).await?;
-            if answer.status() != 401 || answer.whose == Whose::Foreign {
-                return self.accept(at, answer, asked, accept).await;
-            }
-            if !self.log_in(at, &answer, generation).await? {
+            if answer.status() != 401 || !self.log_in(at, &answer, asked, generation).await? {
                 return self.accept(at, answer, asked, accept).await;
             }
         }
@@ -420,11 +422,11 @@ impl Session {
     }
 
     async fn send(&self, at: &Endpoint, ask: &Ask) -> Result<(u64, Answer), Failure> {
-        let (generation, authorization) = {
-            let login = at.login.lock().await;
-            (login.generation, login.authorization.clone())
+        let (generation, headers) = {
+            let auth = at.auth.lock().await;
+            (auth.generation, auth.headers.clone())
         };
-        let authorize = |_: &Url, whose| authorization.clone().filter(|_| whose == Whose::Home);
+        let authorize = |url: &Url| headers.get(&origin(url)).cloned();
         let answer = self
             .http
             .ask(&at.registry, at.home(), ask, authorize)
@@ -448,8 +450,15 @@ impl Session {
     }
 
     async fn refuse(&self, at: &Endpoint, answer: Answer, asked: Asked) -> Failure {
-        let (had_credentials, secrets) = at.secrets().await;
-        let (status, whose) = (answer.status(), answer.whose);
+        let (status, whose, via) = (answer.status(), answer.whose, answer.via.clone());
+        let host = origin(answer.response.url());
+        let auth = at.auth.lock().await;
+        if let (401 | 403, Some(failure)) = (status.as_u16(), auth.withheld(&at.registry)) {
+            return failure;
+        }
+        let (had_credentials, secrets) = auth.secrets();
+        let is_registry = auth.headers.contains_key(&host);
+        drop(auth);
         let retry_after = answer.retry_after();
         let body = answer.beginning(MAX_ERROR_BYTES, self.http.limits()).await;
         let refusal = Refusal {
@@ -464,80 +473,40 @@ impl Session {
         };
         // A storage host refuses when the address it was given for a while has run out.
         match (whose, status.as_u16()) {
-            (Whose::Foreign, 400..=499) => Failure::passing(Error::unavailable(format!(
-                "the place where registry {} keeps its data refuses ({status})",
+            (Whose::Foreign, 401 | 403) if is_registry => Failure::last(Error::denied(format!(
+                "registry {} redirects to {host}, which denies anonymous access ({status}): check the name, or log in to that host and use it in the image name",
                 at.registry
             ))),
-            _ => refusal.failure(),
+            (Whose::Foreign, 400..=499) if !is_registry => {
+                Failure::passing(Error::unavailable(format!(
+                    "the place where registry {} keeps its data refuses ({status}){via}",
+                    at.registry
+                )))
+            }
+            _ => refusal.failure_via(&via),
         }
     }
 
     /// Answers a challenge. False when that would only repeat what was refused.
-    async fn log_in(&self, at: &Endpoint, answer: &Answer, refused: u64) -> Result<bool, Failure> {
-        let headers = answer.response.headers().get_all(WWW_AUTHENTICATE);
-        let challenge = challenge::read(headers.iter().filter_map(|value| value.to_str().ok()));
-        let Some(challenge) = challenge else {
-            return Ok(false);
-        };
-        let mut login = at.login.lock().await;
-        if login.generation != refused {
+    async fn log_in(
+        &self,
+        at: &Endpoint,
+        answer: &Answer,
+        asked: Asked,
+        refused: u64,
+    ) -> Result<bool, Failure> {
+        let mut auth = at.auth.lock().await;
+        if auth.generation != refused {
             return Ok(true);
         }
-        if !login.looked_up {
-            login.credentials = self.look_up(&at.registry).await?;
-            login.looked_up = true;
-        }
-        let authorization = match challenge {
-            Challenge::Basic => match &login.credentials {
-                Some(credentials) => Some(token::secret_value(&credentials.basic_value())?),
-                None => None,
-            },
-            Challenge::Bearer {
-                realm,
-                service,
-                scope,
-                ..
-            } => {
-                let wanted = Wanted {
-                    registry: &at.registry,
-                    repository: &self.repository,
-                    home: at.home(),
-                    realm: &realm,
-                    service: service.as_deref(),
-                    scopes: &self.scopes_with(scope),
-                    credentials: login.credentials.as_ref(),
-                };
-                Some(token::fetch(&self.http, &wanted).await?)
-            }
+        let target = Target {
+            registry: &at.registry,
+            repository: &at.repository,
+            home: at.home(),
+            scopes: &at.scopes,
+            is_login: asked == Asked::Login,
         };
-        if authorization.is_none() || authorization == login.authorization {
-            return Ok(false);
-        }
-        login.authorization = authorization;
-        login.generation += 1;
-        Ok(true)
-    }
-
-    async fn look_up(&self, registry: &str) -> Result<Option<Credentials>> {
-        let config = &self.http.config;
-        let helper = config
-            .host(registry)
-            .and_then(|host| host.helper.as_deref());
-        match (helper, &config.credentials_file) {
-            (Some(helper), _) => helper::get(&Program::At(helper.to_owned()), registry).await,
-            (None, Some(file)) => credentials_file::find(file, registry).await,
-            (None, None) => Ok(None),
-        }
-        .context(|| format!("log in to registry {registry}"))
-    }
-
-    /// What a token is wanted for: ours, and what the registry adds for the same repository.
-    fn scopes_with(&self, asked: Option<String>) -> Vec<String> {
-        let own = format!("repository:{}:", self.repository);
-        let more = asked.filter(|scope| {
-            scope.starts_with(&own) && !scope.contains(' ') && !self.scopes.contains(scope)
-        });
-        self.scopes.iter().cloned().chain(more).collect()
+        auth.answer(&self.http, &target, answer).await
     }
 }
 

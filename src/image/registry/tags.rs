@@ -1,4 +1,4 @@
-//! What is asked of a registry besides images: whether it knows an account, and which tags it has.
+//! Lists the tags of a repository, page by page.
 
 use bytes::Bytes;
 use reqwest::Method;
@@ -25,12 +25,6 @@ struct Page {
 }
 
 impl Session {
-    /// Sees whether the registry takes the account of this session.
-    pub(crate) async fn check_login(&self) -> Result<()> {
-        let make = |at: &Endpoint| Ok(Ask::new(Method::GET, at.greeting()?));
-        self.ask(&make, Asked::Login, &[]).await.map(drop)
-    }
-
     /// All tags of the repository, sorted.
     pub(crate) async fn tags(&self, reference: &Reference) -> Result<Vec<String>> {
         let mut tags: Vec<String> = Vec::new();

@@ -1,10 +1,8 @@
 //! Gets a token from the issuer that a registry names (the distribution specification's token
 //! authentication).
 //!
-//! The realm is the registry's word, and attackers run registries: it is judged like a redirect, and
-//! only an issuer that belongs to the registry sees a password or a refresh token. Others are asked
-//! anonymously, which is enough for public images. The answer is bounded and must be a token that can
-//! stand in a header.
+//! `auth` decides whether the realm gets credentials; they do not follow a redirect to an untrusted
+//! origin. The answer is bounded and must be a token that is valid in a header.
 
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use reqwest::{Method, Url};
@@ -27,24 +25,19 @@ pub(crate) struct Wanted<'a> {
     pub(crate) registry: &'a str,
     pub(crate) repository: &'a str,
     pub(crate) home: &'a Home,
-    pub(crate) realm: &'a str,
-    pub(crate) service: Option<&'a str>,
-    pub(crate) scopes: &'a [String],
+    pub(crate) realm: Url,
+    pub(crate) service: Option<String>,
+    pub(crate) scopes: Vec<String>,
     pub(crate) credentials: Option<&'a Credentials>,
 }
 
 /// A header value with a fresh token.
 pub(crate) async fn fetch(http: &Http, wanted: &Wanted<'_>) -> Result<HeaderValue, Failure> {
-    let realm = Url::parse(wanted.realm).map_err(|_| {
-        Error::invalid(format!(
-            "registry {} names an issuer of tokens that is not a URL",
-            wanted.registry
-        ))
-    })?;
-    hops::judge(wanted.home, &realm, &http.config)?;
-    let trusted = |url: &Url| hops::may_issue(wanted.registry, wanted.home, url, &http.config);
-    let shown = wanted.credentials.filter(|_| trusted(&realm));
-    let withheld = wanted.credentials.is_some() && shown.is_none();
+    let (realm, shown) = (&wanted.realm, wanted.credentials);
+    let trusted = |url: &Url| {
+        url.origin() == realm.origin()
+            || hops::may_issue(wanted.registry, wanted.home, url, &http.config)
+    };
     let ask = match shown {
         Some(credentials) if !credentials.identity_token.is_empty() => {
             refresh(wanted, realm.clone(), &credentials.identity_token)
@@ -57,16 +50,12 @@ pub(crate) async fn fetch(http: &Http, wanted: &Wanted<'_>) -> Result<HeaderValu
         }
         _ => None,
     };
-    let authorize = |url: &Url, _| basic.clone().filter(|_| trusted(url));
+    let authorize = |url: &Url| basic.clone().filter(|_| trusted(url));
     let answer = http
         .ask(wanted.registry, wanted.home, &ask, authorize)
         .await?;
     if !answer.status().is_success() {
-        let failure = refuse(http, wanted, answer, shown.is_some()).await;
-        return Err(match withheld {
-            true => explain_withheld(failure, wanted.registry, &realm),
-            false => failure,
-        });
+        return Err(refuse(http, wanted, answer, shown.is_some()).await);
     }
     read(http, wanted, answer).await
 }
@@ -75,10 +64,10 @@ pub(crate) async fn fetch(http: &Http, wanted: &Wanted<'_>) -> Result<HeaderValu
 fn anonymous(wanted: &Wanted<'_>, mut realm: Url, account: Option<&Credentials>) -> Ask {
     {
         let mut query = realm.query_pairs_mut();
-        if let Some(service) = wanted.service {
+        if let Some(service) = &wanted.service {
             query.append_pair("service", service);
         }
-        for scope in wanted.scopes {
+        for scope in &wanted.scopes {
             query.append_pair("scope", scope);
         }
         if let Some(account) = account {
@@ -95,13 +84,13 @@ fn refresh(wanted: &Wanted<'_>, realm: Url, token: &str) -> Ask {
     form.query_pairs_mut()
         .clear()
         .append_pair("grant_type", "refresh_token")
-        .append_pair("service", wanted.service.unwrap_or_default())
+        .append_pair("service", wanted.service.as_deref().unwrap_or_default())
         .append_pair("client_id", "orc")
         .append_pair("scope", &wanted.scopes.join(" "))
         .append_pair("refresh_token", token);
     let mut ask = Ask::new(Method::POST, realm);
     ask.headers.insert(CONTENT_TYPE, FORM);
-    ask.payload = Payload::Bytes(form.query().unwrap_or_default().to_owned().into());
+    ask.payload = Payload::Secret(form.query().unwrap_or_default().to_owned().into());
     ask
 }
 
@@ -139,30 +128,24 @@ async fn refuse(
         .credentials
         .map(Credentials::secrets)
         .unwrap_or_default();
-    let status = answer.status();
+    let (status, via) = (answer.status(), answer.via.clone());
     let retry_after = answer.retry_after();
     let body = answer.beginning(MAX_ERROR_BYTES, http.limits()).await;
     let refusal = Refusal {
         registry: wanted.registry,
         repository: wanted.repository,
-        asked: Asked::Token,
+        asked: if wanted.scopes.is_empty() && matches!(status.as_u16(), 401 | 403) {
+            Asked::Login
+        } else {
+            Asked::Token
+        },
         status,
         body: &body,
         retry_after,
         had_credentials,
         secrets: &secrets,
     };
-    refusal.failure()
-}
-
-fn explain_withheld(failure: Failure, registry: &str, realm: &Url) -> Failure {
-    Failure {
-        error: failure.error.within(format!(
-            "registry {registry} has its logins at `{}`, which was not shown the password: list it as a token host of the registry if that is right",
-            hops::origin(realm)
-        )),
-        hope: failure.hope,
-    }
+    refusal.failure_via(&via)
 }
 
 /// A header value that debug output leaves out.

@@ -1,19 +1,20 @@
 //! Blobs on their way to a registry: there already, taken from a sister repository, or sent.
 //!
 //! A blob is sent in one request, because that is fastest and every registry takes it. Where a proxy in
-//! between refuses so large a body, or the connection broke once, it goes in chunks: then the registry
-//! is asked how far it got, and the upload goes on there. The registry's own check of the digest is what
-//! counts, and half an upload is never visible.
+//! between refuses so large a body, or two attempts have failed, it goes in chunks: then the registry
+//! is asked how far it got, and the upload goes on there. Not every registry takes chunks (GitHub's
+//! refuses large ones), so a refused chunk leads back to single requests. The registry's own check of
+//! the digest is what counts, and half an upload is never visible.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use reqwest::header::{CONTENT_RANGE, CONTENT_TYPE, HeaderValue, LOCATION, RANGE};
 use reqwest::{Method, StatusCode, Url};
-use tokio::io::{AsyncReadExt, AsyncSeekExt, SeekFrom};
 
-use orc_base::{Context, Error, Kind, Result};
+use orc_base::{Error, Kind, Result};
 
 use crate::digest::Digest;
 use crate::registry::http::{self, Answer, Ask, Payload};
@@ -22,8 +23,8 @@ use crate::registry::retry::{Failure, Hope, Tries};
 use crate::registry::session::{Endpoint, Session};
 
 const BYTES: HeaderValue = HeaderValue::from_static("application/octet-stream");
-/// The largest chunk that is kept in memory, whatever a registry wants at least.
-const MAX_CHUNK_BYTES: u64 = 64 << 20;
+/// After how many failed single-request uploads chunks are tried.
+const WHOLE_TRIES: u32 = 2;
 
 /// How an upload began.
 enum Begun {
@@ -57,7 +58,7 @@ impl Session {
     pub(crate) async fn has_blob(&self, digest: &Digest, size: u64) -> Result<bool> {
         let make = |at: &Endpoint| {
             let url = at.url(&format!("blobs/{digest}"))?;
-            Ok(Ask::new(Method::HEAD, url))
+            Ok(Ask::blob(Method::HEAD, url))
         };
         let answer = self.ask(&make, Asked::Blob, &[404]).await?;
         let length = answer.header("content-length").map(str::parse::<u64>);
@@ -82,6 +83,7 @@ impl Session {
         let limits = self.http().limits();
         let (mut tries, mut resumes) = (Tries::default(), 0);
         let mut chunked: Option<Chunked> = None;
+        let (mut whole_failures, mut too_large) = (0, false);
         loop {
             let before = chunked.as_ref().map_or(0, |chunked| chunked.offset);
             let result = match &mut chunked {
@@ -91,16 +93,26 @@ impl Session {
             let Err(failure) = result else {
                 return Ok(());
             };
-            let too_large = failure.error.kind() == Kind::Exhausted;
-            let parts = blob.size > limits.chunk_bytes;
-            if chunked.is_none() && parts && (too_large || failure.hope != Hope::None) {
-                tracing::debug!(error = %failure.error, "send in chunks");
-                chunked = Some(Chunked::new(limits.chunk_bytes));
-                if too_large {
+            let refused = failure.hope == Hope::None;
+            let after = chunked.as_ref().map_or(0, |chunked| chunked.offset);
+            if chunked.is_none() {
+                whole_failures += 1;
+                too_large = failure.error.kind() == Kind::Exhausted;
+                let unreliable = !refused && whole_failures == WHOLE_TRIES;
+                if blob.size > limits.chunk_bytes && (too_large || unreliable) {
+                    tracing::debug!(error = %failure.error, "send in chunks");
+                    chunked = Some(Chunked::new(limits.chunk_bytes));
+                    if too_large {
+                        continue;
+                    }
+                }
+            } else if !too_large && (refused || after == 0) {
+                // A refusal in mid-request can look like a broken connection: hence `after == 0`.
+                chunked = None;
+                if refused {
                     continue;
                 }
             }
-            let after = chunked.as_ref().map_or(0, |chunked| chunked.offset);
             if after > before && resumes < limits.resumes {
                 resumes += 1;
                 tries.reset();
@@ -120,11 +132,7 @@ impl Session {
     }
 
     async fn send_whole(&self, blob: &Local<'_>, sent: &Arc<AtomicU64>) -> Result<(), Failure> {
-        let payload = || Payload::File {
-            path: blob.path.to_owned(),
-            size: blob.size,
-            sent: Arc::clone(sent),
-        };
+        let payload = || blob.part(0..blob.size, sent);
         let (at, _) = self.place().await?;
         self.finish(&at, blob.digest, &payload).await
     }
@@ -133,23 +141,16 @@ impl Session {
     async fn send_chunks(
         &self,
         blob: &Local<'_>,
-        sent: &AtomicU64,
+        sent: &Arc<AtomicU64>,
         upload: &mut Chunked,
     ) -> Result<(), Failure> {
-        let mut file = tokio::fs::File::open(blob.path)
-            .await
-            .context(|| format!("open {}", blob.path.display()))?;
         let mut at = self.go_on(upload, blob.size).await?;
         sent.store(upload.offset, Ordering::Relaxed);
         upload.in_doubt = true;
-        let read = || format!("read {}", blob.path.display());
-        let start = SeekFrom::Start(upload.offset);
-        file.seek(start).await.context(read)?;
         while upload.offset < blob.size {
             let length = upload.chunk_bytes.min(blob.size - upload.offset);
-            let mut chunk = vec![0; length as usize];
-            file.read_exact(&mut chunk).await.context(read)?;
-            at = self.send_chunk(&at, upload.offset, chunk).await?;
+            let part = upload.offset..upload.offset + length;
+            at = self.send_chunk(&at, blob, part, sent).await?;
             upload.at = Some(at.clone());
             upload.offset += length;
             sent.store(upload.offset, Ordering::Relaxed);
@@ -158,20 +159,25 @@ impl Session {
             .await
     }
 
-    async fn send_chunk(&self, at: &Url, offset: u64, chunk: Vec<u8>) -> Result<Url, Failure> {
-        let range = format!("{offset}-{}", offset + chunk.len() as u64 - 1);
+    async fn send_chunk(
+        &self,
+        at: &Url,
+        blob: &Local<'_>,
+        part: Range<u64>,
+        sent: &Arc<AtomicU64>,
+    ) -> Result<Url, Failure> {
+        let range = format!("{}-{}", part.start, part.end - 1);
         let range = HeaderValue::from_str(&range)
             .map_err(|_| Error::internal("a range that cannot stand in a header"))?;
-        let chunk = bytes::Bytes::from(chunk);
         let make = |_: &Endpoint| {
             let mut ask = Ask::new(Method::PATCH, at.clone());
             ask.headers.insert(CONTENT_RANGE, range.clone());
             ask.headers.insert(CONTENT_TYPE, BYTES);
-            ask.payload = Payload::Bytes(chunk.clone());
+            ask.payload = blob.part(part.clone(), sent);
             Ok(ask)
         };
         let answer = self.once(&make, Asked::Upload, &[]).await?;
-        Ok(self.location(at, &answer)?)
+        Ok(self.location(&answer)?)
     }
 
     /// Where an upload in chunks goes on, and sets how far it is.
@@ -191,7 +197,7 @@ impl Session {
         }
         let (at, least) = self.place().await?;
         upload.offset = 0;
-        upload.chunk_bytes = upload.chunk_bytes.max(least.min(MAX_CHUNK_BYTES));
+        upload.chunk_bytes = upload.chunk_bytes.max(least);
         upload.at = Some(at.clone());
         Ok(at)
     }
@@ -202,7 +208,7 @@ impl Session {
         let answer = self.once(&make, Asked::Upload, &[400, 404, 416]).await?;
         let offset = answer.header(RANGE.as_str()).and_then(read_progress);
         match (answer.status().is_success(), offset) {
-            (true, Some(offset)) => Ok(Some((self.location(at, &answer)?, offset))),
+            (true, Some(offset)) => Ok(Some((self.location(&answer)?, offset))),
             _ => Ok(None),
         }
     }
@@ -234,10 +240,9 @@ impl Session {
         if answer.status() == StatusCode::CREATED && mount.is_some() {
             return Ok(Begun::Mounted);
         }
-        let asked = self.url("blobs/uploads/")?;
         let least = answer.header("oci-chunk-min-length");
         let least = least.and_then(|least| least.parse().ok()).unwrap_or(0);
-        Ok(Begun::At(self.location(&asked, &answer)?, least))
+        Ok(Begun::At(self.location(&answer)?, least))
     }
 
     /// The last request of an upload, after which the blob is there.
@@ -259,11 +264,11 @@ impl Session {
     }
 
     /// Where an upload goes on.
-    fn location(&self, asked: &Url, answer: &Answer) -> Result<Url> {
+    fn location(&self, answer: &Answer) -> Result<Url> {
         let header = answer.response.headers().get(LOCATION).ok_or_else(|| {
             Error::invalid(format!("{} does not say where an upload goes", self.who()))
         })?;
-        let mut url = http::locate(asked, header)?;
+        let mut url = http::locate(answer.response.url(), header)?;
         // Behind a proxy that speaks TLS for it, a registry takes its own address for plain HTTP.
         let home = &self.home().url;
         if home.scheme() == "https" && url.scheme() == "http" && url.host() == home.host() {
@@ -273,6 +278,16 @@ impl Session {
             }
         }
         Ok(url)
+    }
+}
+
+impl Local<'_> {
+    fn part(&self, range: Range<u64>, sent: &Arc<AtomicU64>) -> Payload {
+        Payload::File {
+            path: self.path.to_owned(),
+            range,
+            sent: Arc::clone(sent),
+        }
     }
 }
 

@@ -145,7 +145,7 @@ impl Desk {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
         let is_local = || {
             let url = Url::parse(&format!("http://{}/", host.unwrap_or_default()));
-            url.is_ok_and(|url| crate::registry::hops::is_loopback(&url))
+            url.is_ok_and(|url| crate::registry::address::is_loopback(&url))
         };
         match headers.contains_key("origin") || (self.local_only && !is_local()) {
             true => Err(Refusal::denied("this registry is not for web pages")),

@@ -71,7 +71,7 @@ async fn fetch(
     // From here on nothing that is found here goes away.
     let ingest = store.begin();
     let platform = options.platform.as_ref();
-    let image = resolve::resolve(&session, store.content(), reference, platform).await;
+    let image = resolve::resolve(&session, store, reference, platform).await;
     // So far nothing was written, so there is nothing to remove.
     let image = image.inspect_err(|_| ingest.settle())?;
     if let Some(other) = &image.mismatch {

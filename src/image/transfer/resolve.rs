@@ -15,6 +15,7 @@ use crate::platform::{self, Platform};
 use crate::reference::Reference;
 use crate::registry::documents::Fetched;
 use crate::registry::session::Session;
+use crate::store::Store;
 
 /// What a name leads to.
 #[derive(Debug, Clone)]
@@ -34,17 +35,23 @@ pub(crate) struct Resolved {
 /// Finds the image. `platform` is what the user insists on; none is this machine's.
 pub(crate) async fn resolve(
     session: &Session,
-    content: &Content,
+    store: &Store,
     reference: &Reference,
     platform: Option<&Platform>,
 ) -> Result<Resolved> {
-    let root = match (reference.digest(), reference.tag()) {
-        (Some(digest), _) => session.pinned(digest).await?,
-        (None, Some(tag)) => session.tagged(tag).await?,
-        (None, None) => return Err(Error::invalid("a reference without tag and digest")),
-    };
     let wanted = platform.map_or_else(Platform::host, Platform::normalised);
-    let target = root.digest.clone();
+    let content = store.content();
+    let (target, root) = match unchanged(session, store, reference, &wanted).await {
+        Some(local) => local,
+        None => {
+            let root = match (reference.digest(), reference.tag()) {
+                (Some(digest), _) => session.pinned(digest).await?,
+                (None, Some(tag)) => session.tagged(tag).await?,
+                (None, None) => return Err(Error::invalid("a reference without tag and digest")),
+            };
+            (root.digest.clone(), root)
+        }
+    };
     let (fetched, manifest) = descend(session, root, &wanted).await?;
     manifest::require_image(&manifest)?;
     let config_bytes = config(session, content, &manifest).await?;
@@ -60,6 +67,49 @@ pub(crate) async fn resolve(
         config,
         config_bytes,
         mismatch,
+    })
+}
+
+/// The tag's digest and the local manifest, if the tag still leads to the image that is here.
+async fn unchanged(
+    session: &Session,
+    store: &Store,
+    reference: &Reference,
+    wanted: &Platform,
+) -> Option<(Digest, Fetched)> {
+    let tag = reference.tag().filter(|_| reference.digest().is_none())?;
+    let (image, digest) = store.find_manifest(&reference.to_string()).ok()?;
+    let bytes = store
+        .content()
+        .read(&digest, manifest::MAX_DOCUMENT_BYTES)
+        .ok()?;
+    let document = Document::parse(&bytes, &[]).ok()?;
+    let Document::Manifest(manifest) = &document else {
+        return None;
+    };
+    let complete = manifest
+        .layers
+        .iter()
+        .all(|layer| store.content().contains(&layer.digest));
+    // The index is not stored, so another platform needs a GET.
+    if !complete || store.platform(&image.id)?.normalised() != *wanted {
+        return None;
+    }
+    let target = session.digest_of(tag).await?;
+    let suffix = format!("@{target}");
+    let known = image
+        .repo_digests
+        .iter()
+        .any(|name| name.ends_with(&suffix));
+    known.then(|| {
+        (
+            target,
+            Fetched {
+                digest,
+                bytes: bytes.into(),
+                document,
+            },
+        )
     })
 }
 

@@ -20,7 +20,6 @@ use orc_image::digest::Digest;
 use orc_image::reference::Reference;
 
 use crate::cli::compose::remote::cache::Cache;
-use crate::cli::pull::credentials;
 
 /// The type of the whole.
 pub(crate) const PROJECT: &str = "application/vnd.docker.compose.project";
@@ -46,17 +45,16 @@ const MAX_NAME_BYTES: usize = 255;
 /// The copy of what `name` leads to now. One that is named by its digest and is here needs no registry.
 pub(crate) async fn fetch(host: &dyn Host, cache: &Cache, name: &str) -> Result<Fetched> {
     let reference = Reference::parse(name)?;
-    let account = credentials(name).await?;
     let digest = match reference.digest() {
         Some(digest) => digest.clone(),
-        None => Digest::parse(&host.look_up_image(name, account.clone()).await?.digest)?,
+        None => Digest::parse(&host.look_up_image(name, None).await?.digest)?,
     };
     let version = digest.to_string();
     let root = match cache.find(&version) {
         Some(root) => root,
         None => {
             let pinned = reference.with_digest(digest).to_string();
-            let pulled = host.pull_artifact(&pinned, PROJECT, account).await?;
+            let pulled = host.pull_artifact(&pinned, PROJECT, None).await?;
             let files = files(&pulled.artifact).context(|| format!("oci://{name}"))?;
             let draft = cache.draft()?;
             for (name, text) in &files {

@@ -46,6 +46,7 @@ fn read(account: &Value) -> Option<Credentials> {
         username: text("username"),
         password: text("password"),
         identity_token: text("identitytoken"),
+        registry_token: text("registrytoken"),
     };
     let both = BASE64_STANDARD.decode(text("auth")).ok();
     let both = both.and_then(|both| String::from_utf8(both).ok());

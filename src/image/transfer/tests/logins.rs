@@ -8,18 +8,18 @@ use crate::transfer::tests::scripted::{Reply, Request, Server};
 use crate::transfer::tests::{Bench, assert_error, spoiled};
 
 /// `ann:s3cr3t`.
-const BASIC: &str = "Basic YW5uOnMzY3IzdA==";
+pub(super) const BASIC: &str = "Basic YW5uOnMzY3IzdA==";
 
-fn ann() -> Option<Credentials> {
+pub(super) fn ann() -> Option<Credentials> {
     Some(Credentials::basic("ann", "s3cr3t"))
 }
 
-fn token(token: &str) -> Reply {
+pub(super) fn token(token: &str) -> Reply {
     Reply::new(200, format!(r#"{{"token": "{token}"}}"#))
 }
 
 /// Asks for a token from `realm`; none is the registry's own `/token`.
-fn bearer(request: &Request, realm: Option<&str>) -> Reply {
+pub(super) fn bearer(request: &Request, realm: Option<&str>) -> Reply {
     let own = format!("http://{}/token", request.header("host").unwrap());
     let realm = realm.unwrap_or(&own);
     Reply::challenge(format!(
@@ -28,7 +28,9 @@ fn bearer(request: &Request, realm: Option<&str>) -> Reply {
 }
 
 /// A registry that wants `Bearer good` and whose issuer is itself; `issue` answers for the issuer.
-async fn registry(issue: impl Fn(&Request, usize) -> Reply + Send + Sync + 'static) -> Server {
+pub(super) async fn registry(
+    issue: impl Fn(&Request, usize) -> Reply + Send + Sync + 'static,
+) -> Server {
     spoiled(
         &Fixture::new(2),
         move |request, nth, honest| match request.header("authorization") {
@@ -68,58 +70,6 @@ async fn the_registrys_own_issuer_sees_the_password() {
     let error = Bench::new().refuses(&server).await;
     assert_error(&error, Kind::Denied, "without credentials (401)");
     assert_error(&error, Kind::Denied, "run `orc login 127.0.0.1:");
-}
-
-#[tokio::test]
-async fn a_strange_issuer_sees_none() {
-    let issuer = Server::start(|_, _| token("good")).await;
-    let realm = format!("http://{}/token", issuer.host());
-    let server = spoiled(&Fixture::new(1), move |request, _, honest| {
-        match request.header("authorization") {
-            Some("Bearer good") => honest,
-            _ => bearer(request, Some(&realm)),
-        }
-    })
-    .await;
-    Bench::new().pull_as(&server, ann()).await.unwrap();
-    let mut refresh = Credentials::basic("ann", "");
-    refresh.identity_token = "r3fresh".into();
-    Bench::new().pull_as(&server, Some(refresh)).await.unwrap();
-    assert_eq!(issuer.authorizations(), [""; 0]);
-    assert_eq!(issuer.requests().len(), 2);
-    for request in issuer.requests() {
-        let seen = format!("{request:?}");
-        assert!(!seen.contains("s3cr3t") && !seen.contains("r3fresh") && !seen.contains("ann"));
-    }
-}
-
-#[tokio::test]
-async fn a_strange_issuer_that_insists_is_named() {
-    let issuer = Server::start(|request, _| match request.header("authorization") {
-        Some(BASIC) => token("good"),
-        _ => Reply::new(401, ""),
-    })
-    .await;
-    let (host, realm) = (issuer.host(), format!("http://{}/token", issuer.host()));
-    let server = spoiled(&Fixture::new(1), move |request, _, honest| {
-        match request.header("authorization") {
-            Some("Bearer good") => honest,
-            _ => bearer(request, Some(&realm)),
-        }
-    })
-    .await;
-    let error = Bench::new().pull_as(&server, ann()).await.unwrap_err();
-    assert_error(
-        &error,
-        Kind::Denied,
-        "was not shown the password: list it as a token host",
-    );
-    assert_eq!(issuer.authorizations(), [""; 0]);
-
-    let pair = (server.host(), host);
-    let bench = Bench::with(|config| config.token_hosts = vec![pair]);
-    bench.pull_as(&server, ann()).await.unwrap();
-    assert_eq!(issuer.authorizations(), [BASIC]);
 }
 
 #[tokio::test]

@@ -266,7 +266,7 @@ async fn logins_are_checked_by_the_registry() {
         _ => Reply::challenge("Basic realm=\"test\""),
     })
     .await;
-    let log_in = async |password: &str| -> Result<()> {
+    let log_in = async |password: &str| -> Result<Option<String>> {
         let account = Credentials::basic("ann", password);
         let bench = Bench::new();
         Session::with_registry(&bench.http, &server.host(), account)

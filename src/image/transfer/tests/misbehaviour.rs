@@ -291,7 +291,7 @@ const PUSHES: &[PushRow] = &[
     ("a full registry", "PUT", "/uploads/", Exhausted, "no space left", |_| Reply::new(507, "")),
     ("a registry that fails at the end", "PUT", "/uploads/", Unavailable, "failed (500", |_| Reply::new(500, "")),
     ("a reset at the end", "PUT", "/uploads/", Unavailable, "", |_| Reply::raw("").then(Then::Reset)),
-    ("an upload that is sent on", "PUT", "/uploads/", Invalid, "(307", |_| Reply::redirect(307, "http://169.254.169.254/")),
+    ("an upload that is sent on", "PUT", "/uploads/", Invalid, "more than 5 times", |_| Reply::redirect(307, "/v2/test/app/blobs/uploads/0")),
     ("a manifest that is not liked", "PUT", "/manifests/", Invalid, "manifest invalid", |_| Reply::new(400, r#"{"errors":[{"code":"MANIFEST_INVALID"}]}"#)),
     ("another manifest than was sent", "PUT", "/manifests/", Invalid, "another manifest", |_| Reply::new(201, "").header("Docker-Content-Digest", Digest::of(b"x").as_str())),
     ("no right to the tag", "PUT", "/manifests/", Denied, "(403)", |_| Reply::new(403, "")),
@@ -310,6 +310,7 @@ fn is_hit(row: &Row, fixture: &Fixture, request: &Request) -> bool {
 
 fn impatient(bench: &mut crate::registry::config::RegistryConfig) {
     bench.limits.answer = Duration::from_millis(1_000);
+    bench.limits.blob_answer = bench.limits.answer;
     bench.limits.document = Duration::from_millis(1_000);
     bench.limits.stall = Duration::from_millis(300);
     bench.limits.slow_window = Duration::from_millis(150);

@@ -9,8 +9,11 @@ mod hosts;
 mod logins;
 mod mirrors;
 mod misbehaviour;
+mod providers;
+mod proxies;
 mod pushes;
 mod real;
+mod realms;
 mod scripted;
 mod served;
 mod streams;
@@ -33,6 +36,7 @@ use crate::progress::{Phase, Progress, ProgressEvent, Silent};
 use crate::reference::Reference;
 use crate::registry::config::{Limits, RegistryConfig};
 use crate::registry::http::Http;
+use crate::registry::realms::Realms;
 use crate::store::Store;
 use crate::transfer::pull::{PullOptions, pull};
 use crate::transfer::push::{Push, Pushed, push};
@@ -45,6 +49,7 @@ fn limits() -> Limits {
     Limits {
         connect: patient,
         answer: patient,
+        blob_answer: patient,
         document: patient,
         stall: patient,
         commit: patient,
@@ -160,6 +165,7 @@ impl Bench {
         walk(self.directory.path(), &mut files);
         let own = ["/images.json", "/images.copy.json", "/reserve"];
         files.retain(|file| !own.iter().any(|name| file.ends_with(name)));
+        files.retain(|file| !file.contains("/realms/"));
         files.sort();
         files
     }
@@ -191,7 +197,8 @@ fn start(directory: &Path, change: impl FnOnce(&mut RegistryConfig)) -> (Store, 
     };
     change(&mut config);
     let store = Store::open(&directory.join("images"), Durability::Process).unwrap();
-    (store, Arc::new(Http::new(config)))
+    let realms = Realms(Some(directory.join("realms")));
+    (store, Arc::new(Http::new(config, realms)))
 }
 
 fn walk(directory: &Path, files: &mut Vec<String>) {

@@ -1,4 +1,4 @@
-//! Certificates are checked, and plain HTTP is never a way around that (HAZARDS G6).
+//! Certificates are checked, and plain HTTP is never a way around that.
 //!
 //! The registry is `0.0.0.0`: the kernel leads that to this machine, but it is no loopback address, so
 //! orc treats it like any other host.
@@ -19,11 +19,19 @@ use crate::registry::config::{ClientCertificate, HostConfig, RegistryConfig};
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::certificates::{AUTHORITY, EXPIRED, GOOD, KEY, OTHER_NAME};
 use crate::transfer::tests::fixture::Fixture;
-use crate::transfer::tests::scripted::{Request, Server};
+use crate::transfer::tests::scripted::{Reply, Request, Server};
 use crate::transfer::tests::{Bench, assert_error};
 
 /// An honest registry behind this certificate; its threads end with the test's process.
 fn serve(certificate: &str) -> u16 {
+    let fixture = Fixture::new(1);
+    serve_with(certificate, move |request| fixture.honest(request))
+}
+
+fn serve_with(
+    certificate: &str,
+    handler: impl Fn(&Request) -> Reply + Send + Sync + 'static,
+) -> u16 {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(KEY.as_bytes()).unwrap();
@@ -31,15 +39,15 @@ fn serve(certificate: &str) -> u16 {
         .with_no_client_auth()
         .with_single_cert(chain, key)
         .unwrap();
-    let (config, fixture) = (Arc::new(config), Arc::new(Fixture::new(1)));
+    let (config, handler) = (Arc::new(config), Arc::new(handler));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let (config, fixture) = (Arc::clone(&config), Arc::clone(&fixture));
+            let (config, handler) = (Arc::clone(&config), Arc::clone(&handler));
             std::thread::spawn(move || {
                 let connection = ServerConnection::new(config).unwrap();
-                converse(&mut StreamOwned::new(connection, stream), &fixture);
+                converse(&mut StreamOwned::new(connection, stream), &*handler);
             });
         }
     });
@@ -47,7 +55,7 @@ fn serve(certificate: &str) -> u16 {
 }
 
 /// Clients of these tests end the handshake on purpose, so no error here is one.
-fn converse(stream: &mut (impl Read + Write), fixture: &Fixture) {
+fn converse(stream: &mut (impl Read + Write), handler: &dyn Fn(&Request) -> Reply) {
     let mut head = Vec::new();
     let mut byte = [0];
     while matches!(stream.read(&mut byte), Ok(1)) {
@@ -62,7 +70,7 @@ fn converse(stream: &mut (impl Read + Write), fixture: &Fixture) {
             headers: Vec::new(),
             body: Vec::new(),
         };
-        let reply = fixture.honest(&request);
+        let reply = handler(&request);
         let bytes = [reply.head(), reply.body].concat();
         if stream
             .write_all(&bytes)
@@ -222,4 +230,85 @@ async fn a_certificate_of_ours_that_cannot_be_read_is_named() {
     .unwrap_err();
     assert_error(&error, Kind::Invalid, "client.key");
     assert!(!error.to_string().contains("s3cr3t"), "{error}");
+}
+
+#[tokio::test]
+async fn a_self_signed_ca_certificate_is_checked_for_trust_name_and_expiry() {
+    for (name, last_year, refusal) in [
+        ("0.0.0.0", 2120, None),
+        ("other.example", 2120, Some("not valid for name")),
+        ("0.0.0.0", 2020, Some("expired")),
+    ] {
+        let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        let key = rcgen::KeyPair::from_pem(KEY).unwrap();
+        let certificate = params.self_signed(&key).unwrap().pem();
+        let port = serve(&certificate);
+        let (_directory, file) = authority();
+        let error = pull(port, trusting(file.clone())).await.unwrap_err();
+        assert_error(&error, Kind::Invalid, "is not trusted");
+        std::fs::write(&file, certificate).unwrap();
+        let pulled = pull(port, trusting(file)).await;
+        match refusal {
+            None => drop(pulled.unwrap()),
+            Some(text) => assert_error(&pulled.unwrap_err(), Kind::Invalid, text),
+        }
+    }
+}
+
+#[tokio::test]
+async fn insecure_overrides_a_registrys_own_authority() {
+    let (_directory, file) = authority();
+    let port = serve(EXPIRED);
+    let both = |config: &mut RegistryConfig| {
+        own(port, "0.0.0.0", |host| host.authorities = vec![file])(config);
+        config
+            .add_insecure(&format!("https://0.0.0.0:{port}"))
+            .unwrap();
+    };
+    pull(port, both).await.unwrap();
+}
+
+/// A TLS registry that redirects the paths that contain `part` to `storage`.
+fn redirecting(fixture: Fixture, part: &'static str, storage: String) -> u16 {
+    serve_with(GOOD, move |request| {
+        if request.path.contains(part) {
+            Reply::redirect(307, format!("{storage}{}", request.path))
+        } else {
+            fixture.honest(request)
+        }
+    })
+}
+
+#[tokio::test]
+async fn a_registrys_authority_covers_its_storage() {
+    let (_directory, file) = authority();
+    let fixture = Fixture::new(1);
+    let stored = fixture.clone();
+    let storage = serve_with(GOOD, move |request| stored.honest(request));
+    let port = redirecting(fixture, "/blobs/", format!("https://0.0.0.0:{storage}"));
+    let trust = own(port, "0.0.0.0", |host| host.authorities = vec![file]);
+    pull(port, trust).await.unwrap();
+}
+
+#[tokio::test]
+async fn only_blobs_come_from_plain_storage_and_only_if_it_is_listed() {
+    let (_directory, file) = authority();
+    let fixture = Fixture::new(1);
+    let stored = fixture.clone();
+    let storage = Server::start(move |request, _| stored.honest(request)).await;
+    let host = format!("0.0.0.0:{}", storage.address.port());
+    let listed = |config: &mut RegistryConfig| {
+        config.certificates.push(file.clone());
+        config.insecure.push(host.clone());
+    };
+    let port = redirecting(fixture.clone(), "/blobs/", format!("http://{host}"));
+    let error = pull(port, trusting(file.clone())).await.unwrap_err();
+    assert_error(&error, Kind::Invalid, "insecure-registries");
+    pull(port, listed).await.unwrap();
+
+    let port = redirecting(fixture, "/manifests/", format!("http://{host}"));
+    let error = pull(port, listed).await.unwrap_err();
+    assert_error(&error, Kind::Invalid, "from HTTPS to plain HTTP");
 }

@@ -1,0 +1,96 @@
+//! The user's settings that a client adds to its requests: registry credentials and proxies.
+//!
+//! They are applied here, once, so that no command that pulls, builds or creates can omit them.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use orc_base::Result;
+use orc_host::container::ContainerSpec;
+use orc_host::image::Credentials;
+use orc_host::image_build::BuildSpec;
+use orc_host::proxy::Proxies;
+
+use crate::client::request::Ask;
+use crate::convert::image::auth_to_header;
+use crate::convert::registry::{PROXY_HEADER, proxies_to_header};
+
+/// Supplies what a request does not set itself.
+#[async_trait]
+pub trait Settings: Send + Sync {
+    /// The stored credentials for the registry of an image.
+    async fn credentials(&self, _image: &str) -> Option<Credentials> {
+        None
+    }
+
+    /// The stored credentials that a build may need, by registry.
+    async fn build_credentials(&self, _spec: &BuildSpec) -> BTreeMap<String, Credentials> {
+        BTreeMap::new()
+    }
+
+    /// The proxies that the daemon uses for this client's requests.
+    fn proxies(&self) -> Proxies {
+        Proxies::default()
+    }
+
+    /// The proxy variables to set in containers and builds.
+    fn proxy_variables(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+}
+
+/// For a client that does not act for a user, such as one node's client of another.
+pub(super) struct NoSettings;
+
+impl Settings for NoSettings {}
+
+impl dyn Settings {
+    /// Completes a request that makes the daemon download or upload.
+    pub(super) fn outbound(&self, ask: Ask) -> Result<Ask> {
+        Ok(ask.header(PROXY_HEADER, proxies_to_header(&self.proxies())?))
+    }
+
+    /// Completes a request to the registry of `image`.
+    pub(super) async fn registry(
+        &self,
+        ask: Ask,
+        image: &str,
+        mut credentials: Option<Credentials>,
+    ) -> Result<Ask> {
+        if credentials.is_none() {
+            credentials = self.credentials(image).await;
+        }
+        self.outbound(with_credentials(ask, credentials.as_ref())?)
+    }
+
+    pub(super) fn container(&self, mut spec: ContainerSpec) -> ContainerSpec {
+        for (name, value) in self.proxy_variables() {
+            if !spec
+                .env
+                .iter()
+                .any(|entry| entry.split('=').next() == Some(&name))
+            {
+                spec.env.push(format!("{name}={value}"));
+            }
+        }
+        spec
+    }
+
+    pub(super) async fn build(&self, mut spec: BuildSpec) -> BuildSpec {
+        // The builder treats both spellings of a proxy argument as one.
+        let mut variables = self.proxy_variables();
+        variables.retain(|(name, _)| !spec.args.keys().any(|arg| arg.eq_ignore_ascii_case(name)));
+        spec.args.extend(variables);
+        for (registry, credentials) in self.build_credentials(&spec).await {
+            spec.credentials.entry(registry).or_insert(credentials);
+        }
+        spec
+    }
+}
+
+pub(super) fn with_credentials(ask: Ask, credentials: Option<&Credentials>) -> Result<Ask> {
+    Ok(match credentials {
+        Some(credentials) => ask.header("x-registry-auth", auth_to_header(credentials)?),
+        None => ask,
+    })
+}

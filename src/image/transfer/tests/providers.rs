@@ -1,0 +1,165 @@
+//! The protocol as hosted registries, gateways and caches speak it.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use orc_base::Kind;
+
+use crate::platform::Platform;
+use crate::registry::config::Mirror;
+use crate::transfer::tests::fixture::Fixture;
+use crate::transfer::tests::logins::{BASIC, ann, registry, token};
+use crate::transfer::tests::pushes::{stocked, takes};
+use crate::transfer::tests::scripted::{Reply, Request, Server};
+use crate::transfer::tests::{Bench, assert_error, name, spoiled};
+
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// Pushes a layer of several chunks to a registry that `rule` answers for first.
+async fn push(rule: impl Fn(&Request) -> Option<Reply> + Send + Sync + 'static) -> Server {
+    let fixture = Fixture::new(1);
+    let given = Arc::new(Mutex::default());
+    let state = Arc::clone(&given);
+    let server =
+        Server::start(move |request, _| rule(request).unwrap_or_else(|| takes(&state, request)))
+            .await;
+    let (bench, image) = stocked(&fixture).await;
+    let bench = bench.restarted(|config| config.limits.chunk_bytes = CHUNK_BYTES as u64);
+    bench
+        .push(&image, &name(&server, ":new"), &[], None)
+        .await
+        .unwrap();
+    assert_eq!(given.lock().unwrap().blobs.len(), fixture.blobs.len());
+    server
+}
+
+#[tokio::test]
+async fn google_wants_a_length_for_empty_bodies() {
+    push(
+        |request| match (request.method.as_str(), request.header("content-length")) {
+            ("POST" | "PUT" | "PATCH", None) => Some(Reply::new(411, "")),
+            // Forces chunks, which end with an empty PUT.
+            _ => (request.body.len() > CHUNK_BYTES).then(|| Reply::new(413, "")),
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn github_refuses_chunks_and_gets_the_whole_layer_again() {
+    for outages in [1, 2] {
+        let attempts = AtomicUsize::new(0);
+        let server = push(move |request| {
+            if request.method == "PATCH" {
+                return Some(Reply::new(416, ""));
+            }
+            let is_layer = request.body.len() > CHUNK_BYTES;
+            (is_layer && attempts.fetch_add(1, Ordering::Relaxed) < outages)
+                .then(|| Reply::new(503, ""))
+        });
+        assert_eq!(server.await.count("PATCH", "/"), outages - 1);
+    }
+}
+
+#[tokio::test]
+async fn uploads_follow_redirects_with_their_bodies() {
+    for status in [307, 308] {
+        let server = push(move |request| {
+            let rest = request.path.strip_prefix("/v2/test/")?;
+            Some(Reply::redirect(status, format!("/v2/moved/{rest}")))
+        });
+        assert_eq!(server.await.count("PUT", "/moved/app/manifests/new"), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_vanity_domain_redirects_to_a_registry_with_its_own_tokens() {
+    for (issued, public) in [("good", true), ("powerless", false)] {
+        let backend = registry(move |_, _| token(issued)).await;
+        let host = backend.host();
+        let vanity = Server::start(move |request, _| {
+            Reply::redirect(307, format!("http://{host}{}", request.path))
+        })
+        .await;
+        let pulled = Bench::new().pull_as(&vanity, ann()).await;
+        if public {
+            pulled.unwrap();
+        } else {
+            assert_error(&pulled.unwrap_err(), Kind::Denied, &backend.host());
+        }
+        assert!(!backend.authorizations().contains(&BASIC.into()));
+        assert_eq!(vanity.authorizations(), [""; 0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cache_may_take_longer_for_a_blob_than_for_other_requests() {
+    let timeout = Duration::from_secs(1);
+    let fixture = Fixture::new(1);
+    let layer = Fixture::blob(&fixture.layers[0]);
+    let server = spoiled(&fixture, move |request, _, honest| {
+        if request.path == layer {
+            tokio::task::block_in_place(|| std::thread::sleep(timeout * 3 / 2));
+        }
+        honest
+    })
+    .await;
+    let bench = Bench::with(|config| config.limits.answer = timeout);
+    bench.pull(&server).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_unchanged_tag_costs_only_a_head_request() {
+    let mut first = Fixture::new(1);
+    let platform = format!("linux/{}", Platform::host().architecture);
+    first.index(&[first.entry(&first.manifest, &platform)]);
+    let current = Arc::new(Mutex::new(first));
+    let served = Arc::clone(&current);
+    let server = Server::start(move |request, _| served.lock().unwrap().honest(request)).await;
+    let bench = Bench::new();
+    let old = bench.pull(&server).await.unwrap();
+    let gets = server.count("GET", "/");
+    let again = bench.pull(&server).await.unwrap();
+    assert_eq!((again.id, again.repo_digests), (old.id, old.repo_digests));
+    assert_eq!(
+        (server.count("GET", "/"), server.count("HEAD", "/")),
+        (gets, 1)
+    );
+    bench.pull_for(&server, "linux/s390x").await.unwrap_err();
+
+    let second = Fixture::new(1);
+    *current.lock().unwrap() = second.clone();
+    assert_eq!(bench.pull(&server).await.unwrap().id, second.config);
+}
+
+#[tokio::test]
+async fn a_mirror_may_have_a_path() {
+    for (path, prefix) in [
+        ("/v2/cache", "/v2/cache/"),
+        ("/hub/", "/hub/v2/"),
+        ("/api/v2/a/b", "/api/v2/a/b/"),
+    ] {
+        let fixture = Fixture::new(1);
+        let mirror = Server::start(move |request, _| {
+            let path = request.path.split('?').next().unwrap();
+            let path = format!("/v2/{}", path.strip_prefix(prefix).unwrap_or("wrong"));
+            fixture.honest(&Request {
+                path,
+                ..request.clone()
+            })
+        })
+        .await;
+        let empty = Server::start(|_, _| Reply::new(404, "")).await;
+        let address = Mirror::parse(&format!("http://{}{path}", mirror.host())).unwrap();
+        let bench = Bench::with(|config| {
+            config
+                .hosts
+                .entry(empty.host())
+                .or_default()
+                .mirrors
+                .push(address);
+        });
+        bench.pull(&empty).await.unwrap();
+    }
+}

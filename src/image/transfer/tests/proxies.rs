@@ -1,0 +1,47 @@
+//! Pulls through a forward proxy, which answers for the registry itself.
+
+use orc_base::{Kind, Result};
+
+use crate::image::Image;
+use crate::progress::Silent;
+use crate::transfer::pull::PullOptions;
+use crate::transfer::tests::fixture::Fixture;
+use crate::transfer::tests::logins::{BASIC, bearer, token};
+use crate::transfer::tests::scripted::{Reply, Request, Server};
+use crate::transfer::tests::{Bench, assert_error};
+
+async fn pull(proxy: &Server, password: &str) -> Result<Image> {
+    let bench = Bench::with(|config| {
+        config.insecure = vec!["registry.test".into(), "tokens.test".into()];
+        config.proxies.http_proxy = format!("ann:{password}@localhost:{}", proxy.address.port());
+        config.proxies.https_proxy = config.proxies.http_proxy.clone();
+    });
+    bench
+        .pull_with("registry.test/test/app", &PullOptions::default(), &Silent)
+        .await
+}
+
+#[tokio::test]
+async fn a_proxy_on_localhost_reaches_an_insecure_registry_and_its_token_service() {
+    let fixture = Fixture::new(1);
+    let proxy = Server::start(move |request, _| {
+        let path = request.path.strip_prefix("http://registry.test");
+        match (path.map(str::to_owned), request.header("authorization")) {
+            _ if request.header("proxy-authorization") != Some(BASIC) => Reply::new(407, ""),
+            _ if request.method == "CONNECT" => Reply::new(502, ""),
+            (Some(path), Some("Bearer good")) => fixture.honest(&Request {
+                path,
+                ..request.clone()
+            }),
+            (Some(_), _) => bearer(request, Some("http://tokens.test/token")),
+            (None, _) => token("good"),
+        }
+    })
+    .await;
+    pull(&proxy, "s3cr3t").await.unwrap();
+    assert_eq!(proxy.count("GET", "http://tokens.test/token"), 1);
+
+    let error = pull(&proxy, "wr0ng").await.unwrap_err();
+    assert_error(&error, Kind::Denied, "through proxy http://localhost:");
+    assert!(!error.to_string().contains("wr0ng"), "{error}");
+}
