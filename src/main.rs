@@ -15,6 +15,8 @@ mod daemon;
 #[path = "../tests/fixtures/mod.rs"]
 mod fixtures;
 mod member;
+#[cfg(target_env = "gnu")]
+mod nss;
 mod ui;
 
 fn main() {
@@ -28,5 +30,7 @@ fn main() {
     {
         std::process::exit(cli::lab::boot::run());
     }
+    #[cfg(target_env = "gnu")]
+    nss::use_builtin_services();
     cli::command::main(&words)
 }
