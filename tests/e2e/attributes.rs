@@ -103,11 +103,14 @@ services:
             &["memory.soft_limit_in_bytes", "memory.low"],
             "33554432",
         ),
-        (
-            "blkio",
-            &["blkio.weight", "blkio.bfq.weight", "io.bfq.weight"],
-            "300",
-        ),
+        match knob(&lab, &below, "io", &["io.bfq.weight"]) {
+            Some(_) => ("io", &["io.bfq.weight"], "300"),
+            // Without BFQ, runc maps the range 10..=1000 onto the 1..=10000 of `io.weight`.
+            None if knob(&lab, &below, "io", &["io.weight"]).is_some() => {
+                ("io", &["io.weight"], "2930")
+            }
+            None => ("blkio", &["blkio.weight", "blkio.bfq.weight"], "300"),
+        },
     ] {
         let found = knob(&lab, &below, controller, files);
         assert!(

@@ -21,10 +21,7 @@ impl Snapshot {
         Self(BTreeMap::from([
             ("links", lines(links(lab))),
             ("addresses", lines(addresses(lab))),
-            (
-                "routes",
-                lines(lab.host(["ip", "route", "show", "table", "all"]).ok()),
-            ),
+            ("routes", lines(routes(lab))),
             ("firewall", lines(lab.host(["nft", "list", "ruleset"]).ok())),
             (
                 "sockets",
@@ -91,6 +88,12 @@ fn addresses(lab: &Lab) -> String {
     let shown = lab.host(["ip", "-o", "-4", "addr", "show"]).ok();
     let lines = shown.lines().filter_map(|line| line.split_once(": "));
     lines.map(|(_, rest)| format!("{rest}\n")).collect()
+}
+
+/// Omits `linkdown`, which the kernel sets up to a second after a bridge loses its carrier.
+fn routes(lab: &Lab) -> String {
+    let shown = lab.host(["ip", "route", "show", "table", "all"]).ok();
+    shown.replace(" linkdown", "")
 }
 
 /// Names and owner tags of links.

@@ -2,7 +2,7 @@
 # Stage: the end-to-end tests that depend most on the kernel, or those that VM_TESTS names.
 # shellcheck source=tests/vm/lib.sh
 . "$(dirname "$0")/lib.sh"
-tests=${VM_TESTS:-$(echo e2e::{attributes,compose::,confine,daemon,kernel,mounts,network,storage})}
+tests=${VM_TESTS:-$(echo e2e::{attributes,compose::,confine,daemon,images,kernel,mounts,network,storage})}
 
 copy_tests --package orc --test orc
 # The test executable has the paths of the project and of the debug binary compiled in.
