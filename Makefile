@@ -7,7 +7,7 @@ BUILD_PACKAGES = gcc libc6-dev
 DEMO_PACKAGES = $(BUILD_PACKAGES) busybox-static debootstrap curl
 # libFuzzer is C++.
 FUZZ_PACKAGES = $(BUILD_PACKAGES) g++
-TEST_PACKAGES = $(DEMO_PACKAGES) docker-registry git iproute2 nftables openssl python3 python3-kubernetes skopeo strace tinyproxy-bin
+TEST_PACKAGES = $(DEMO_PACKAGES) docker-registry git iproute2 iptables nftables openssl python3 python3-kubernetes skopeo strace ufw tinyproxy-bin
 # The completion scripts and man pages are tested in the real programs.
 TEST_PACKAGES += fish man-db zsh
 
@@ -17,7 +17,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist demo test check unit e2e corpus fuzz soak sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
+.PHONY: all dist demo test check unit e2e firewalld corpus fuzz soak sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -43,6 +43,12 @@ deps-test:
 	$(call install,$(TEST_PACKAGES))
 	@command -v docker >/dev/null || $(MAKE) --no-print-directory docker-client
 	@command -v kubectl >/dev/null || $(MAKE) --no-print-directory kubectl
+
+# Not part of `test`: where systemd runs, installing firewalld turns it on for the whole machine.
+firewalld: deps-test images
+	@command -v firewalld >/dev/null || [ ! -d /run/systemd/system ] || { echo "install firewalld first; it will filter this machine's traffic"; exit 1; }
+	$(call install,dbus-daemon firewalld)
+	$(CARGO) test --locked -p orc --test orc -- --ignored e2e::firewall::firewalld
 
 # The tests want Docker's command line only: in runlevel 1 no package starts its daemon.
 docker-client:

@@ -71,6 +71,7 @@ pub(crate) mod system;
 pub(crate) mod target;
 pub(crate) mod transfer;
 mod trust;
+mod ufw;
 mod update;
 pub(crate) mod usage;
 mod user_settings;

@@ -19,6 +19,7 @@ use crate::cli::pull;
 use crate::cli::session::Session;
 use crate::cli::spec::{self, Around};
 use crate::cli::stdio::{self, Ended, Wishes};
+use crate::cli::ufw;
 use crate::ui::out;
 use crate::ui::progress::Mode;
 
@@ -98,6 +99,7 @@ impl Run {
                     .any(|only| only.eq_ignore_ascii_case(stream))
         };
         let attach = Attach {
+            publishes: spec.publishes_ports(),
             wishes: Wishes {
                 stdin: spec.open_stdin && only("stdin"),
                 stdout: only("stdout"),
@@ -121,6 +123,9 @@ impl Run {
             false => attached(host, &id, spec.auto_remove, attach).await,
             true => {
                 start(&*host, &id, spec.auto_remove).await?;
+                if attach.publishes {
+                    ufw::warn(&*host, Some(&id)).await;
+                }
                 out::line(&id);
                 Ok(OK)
             }
@@ -134,6 +139,8 @@ pub(crate) struct Attach {
     pub(crate) wishes: Wishes,
     /// Whether signals are passed on.
     pub(crate) sig_proxy: bool,
+    /// Whether the container publishes ports.
+    pub(crate) publishes: bool,
 }
 
 /// What the flags mean here.
@@ -273,7 +280,11 @@ pub(crate) async fn attached(
     remove: bool,
     attach: Attach,
 ) -> Outcome {
-    let Attach { wishes, sig_proxy } = attach;
+    let Attach {
+        wishes,
+        sig_proxy,
+        publishes,
+    } = attach;
     let raw = stdio::prepare(&wishes).or_exit(DAEMON)?;
     let signals = stdio::signals(&*host, id, raw.is_some(), sig_proxy);
     // Asked before the start: who asks later may find it removed, and its exit code with it.
@@ -291,6 +302,10 @@ pub(crate) async fn attached(
         }
     };
     start(&*host, id, remove).await?;
+    if publishes && ufw::warn(&*host, Some(id)).await && raw.is_some() {
+        // A raw terminal does not return the cursor at a newline.
+        out::error_bytes(b"\r");
+    }
     let tty = wishes.tty;
     let beside = async {
         let size = async {

@@ -54,6 +54,7 @@ impl Start {
         };
         let container = host.inspect_container(&name?).await?;
         let attach = Attach {
+            publishes: container.spec.publishes_ports(),
             wishes: Wishes {
                 stdin: self.interactive && container.spec.open_stdin,
                 stdout: true,

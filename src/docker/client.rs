@@ -22,6 +22,7 @@ use orc_host::archive::{CommitSpec, PathArchive, PathChange, PathStat, WriteOpti
 use orc_host::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
 };
+use orc_host::doctor::{BlockedPort, Check};
 use orc_host::event::{Event, EventFilter};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::image::{Credentials, Image, ImportSource, ImportTar, Progress, Removal};
@@ -760,6 +761,18 @@ impl Host for Client {
             bytes: reply.space_reclaimed,
             ..Pruned::default()
         })
+    }
+
+    async fn diagnose(&self) -> Result<Vec<Check>> {
+        Ask::post(Address::new("/orc/v1/doctor"))
+            .read(&self.connections)
+            .await
+    }
+
+    async fn blocked_ports(&self) -> Result<Vec<BlockedPort>> {
+        Ask::get(Address::new("/orc/v1/blocked-ports"))
+            .read(&self.connections)
+            .await
     }
 
     async fn check_storage(&self, options: CheckOptions) -> Result<CheckReport> {

@@ -140,6 +140,13 @@ impl Engine {
         whole(async move { cluster::set(&core, network).await }).await
     }
 
+    /// Opens the port on which this node listens for other nodes in the host's firewall, or closes it.
+    pub async fn set_cluster_port(&self, port: Option<u16>) {
+        if let Err(error) = self.core.net.set_cluster_port(port).await {
+            tracing::warn!(%error, "update the cluster port in the host's firewall");
+        }
+    }
+
     /// Ends what ends with the daemon: builds. Containers go on.
     pub async fn end(&self) {
         self.core.builds.end().await;
@@ -149,9 +156,10 @@ impl Engine {
     pub async fn release(&self) {
         let released = async {
             self.core.net.release().await?;
-            self.core.net.settle().await
+            let settled = tokio::time::timeout(SETTLE_TIMEOUT, self.core.net.settle());
+            settled.await.unwrap_or(Ok(()))
         };
-        if let Ok(Err(error)) = tokio::time::timeout(SETTLE_TIMEOUT, released).await {
+        if let Err(error) = released.await {
             tracing::warn!("{}", error.within("take unused networks off the machine"));
         }
     }

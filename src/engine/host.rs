@@ -10,6 +10,7 @@ use orc_host::archive::{CommitSpec, PathArchive, PathChange, PathStat, WriteOpti
 use orc_host::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
 };
+use orc_host::doctor::{BlockedPort, Check};
 use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::image::{Credentials, Image, ImportSource, Progress, Removal};
@@ -485,6 +486,15 @@ impl Host for Engine {
             bytes,
             ..Pruned::default()
         })
+    }
+
+    async fn diagnose(&self) -> Result<Vec<Check>> {
+        let core = self.core.clone();
+        whole(async move { crate::doctor::diagnose(&core).await }).await
+    }
+
+    async fn blocked_ports(&self) -> Result<Vec<BlockedPort>> {
+        crate::doctor::blocked_ports(&self.core).await
     }
 
     async fn check_storage(&self, options: CheckOptions) -> Result<CheckReport> {

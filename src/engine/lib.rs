@@ -20,6 +20,7 @@ mod core;
 mod create;
 mod default_bridge;
 mod devices;
+mod doctor;
 mod effective;
 mod enclose;
 mod engine;
@@ -74,4 +75,5 @@ mod volumes;
 mod wiring;
 mod words;
 
+pub use crate::doctor::check_machine;
 pub use crate::engine::{Engine, Options};

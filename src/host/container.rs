@@ -141,6 +141,11 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
+    /// Whether any port is to be published on the host.
+    pub fn publishes_ports(&self) -> bool {
+        self.publish_all || !self.ports.is_empty()
+    }
+
     /// Whether it has a network of its own that is on others, instead of nobody's, the machine's,
     /// another container's or its sandbox's.
     pub fn joins_networks(&self) -> bool {

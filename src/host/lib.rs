@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod container;
 #[cfg(feature = "fake")]
 pub mod contract;
+pub mod doctor;
 pub mod event;
 pub mod exec;
 #[cfg(feature = "fake")]
@@ -39,6 +40,7 @@ use crate::archive::{CommitSpec, PathArchive, PathChange, PathStat, WriteOptions
 use crate::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
 };
+use crate::doctor::{BlockedPort, Check};
 use crate::event::{Event, EventFilter};
 use crate::exec::{Exec, ExecSpec};
 use crate::image::{Credentials, Image, ImportSource, Progress, Removal};
@@ -377,6 +379,16 @@ pub trait Host: Send + Sync {
     async fn prune_build_cache(&self, prune: &CachePrune) -> Result<Pruned> {
         let _ = prune;
         Ok(Pruned::default())
+    }
+
+    /// Checks whether containers work on this machine, by sending real packets.
+    async fn diagnose(&self) -> Result<Vec<Check>> {
+        Err(Error::unsupported("this host has no diagnostics"))
+    }
+
+    /// The published ports that ufw closes to other hosts.
+    async fn blocked_ports(&self) -> Result<Vec<BlockedPort>> {
+        Ok(Vec::new())
     }
 
     /// Compares what is kept on disk with what it should be, and mends it if that is wanted.

@@ -37,6 +37,7 @@ pub(crate) async fn clear(engine: &Engine) {
     if let Err(error) = remove_pods(engine).await {
         tracing::warn!(%error, "remove the pods of this node");
     }
+    engine.set_cluster_port(None).await;
     if let Err(error) = engine.set_cluster_network(None).await {
         tracing::warn!(%error, "remove the network of the cluster");
     }

@@ -128,7 +128,12 @@ impl Member {
 
     async fn start(&self, identity: Arc<Identity>, beginning: Beginning<'_>) -> Result<Running> {
         let (directory, socket, turns) = (&self.directory, &self.socket, self.turns.clone());
-        Running::start(directory, socket, &self.engine, identity, beginning, turns).await
+        let started =
+            Running::start(directory, socket, &self.engine, identity, beginning, turns).await;
+        if started.is_err() {
+            self.engine.set_cluster_port(None).await;
+        }
+        started
     }
 
     /// Begins again after a halt that may pass; whether there is nothing more to try.

@@ -69,6 +69,10 @@ impl Running {
         let record = identity.record();
         let listener = TcpListener::bind(record.listen).await;
         let listener = listener.map_err(|error| deaf(error, record.listen))?;
+        let exposed = !record.listen.ip().is_loopback();
+        engine
+            .set_cluster_port(exposed.then_some(record.listen.port()))
+            .await;
         let manager = match record.role() {
             Role::Manager => Some(Manager::open(directory, &identity).await?),
             Role::Worker => None,

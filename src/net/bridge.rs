@@ -124,12 +124,8 @@ impl Bridge {
     /// Brings a bridge that is there into the state it should be in.
     fn set_up_bridge(&mut self, network: &Network) -> Result<()> {
         let name = &network.bridge;
-        netns::sysctl("net/ipv4/ip_forward", "1")?;
         match network.ipv6 {
-            Some(_) => {
-                self.forward_ipv6()?;
-                still_ipv6(name)?;
-            }
+            Some(_) => still_ipv6(name)?,
             None => quiet_ipv6(name)?,
         }
         if !network.internal {
@@ -144,24 +140,6 @@ impl Bridge {
             .extend(addresses.map(|(address, prefix)| route::add_address(index, address, prefix)));
         requests.push(route::set_up(name));
         self.routes.apply(requests)
-    }
-
-    /// Lets IPv6 packets through this host. A host that does so no longer heeds router
-    /// advertisements, unless it is told to do both: the links that did, still do.
-    fn forward_ipv6(&mut self) -> Result<()> {
-        const FORWARDING: &str = "net/ipv6/conf/all/forwarding";
-        if netns::read_sysctl(FORWARDING).is_none_or(|value| value == "1") {
-            return Ok(());
-        }
-        for link in self.routes.links()? {
-            let of_link = |what: &str| format!("net/ipv6/conf/{}/{what}", link.name);
-            let forwards = netns::read_sysctl(&of_link("forwarding"));
-            let heeds = netns::read_sysctl(&of_link("accept_ra"));
-            if heeds.as_deref() == Some("1") && forwards.as_deref() == Some("0") {
-                netns::sysctl(&of_link("accept_ra"), "2")?;
-            }
-        }
-        netns::sysctl(FORWARDING, "1")
     }
 
     fn create_veth(

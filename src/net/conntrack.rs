@@ -6,14 +6,16 @@
 //! first one. Needs Linux 5.8 (filtered dumps); the numbers are those of
 //! `linux/netfilter/nfnetlink_conntrack.h`.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
 
 use orc_base::Result;
 use rustix::io::Errno;
 use rustix::net::netlink::NETFILTER;
 
-use crate::model::Protocol;
+use crate::model::{Protocol, PublishedPort};
 use crate::netlink::{self, Message, Request, Socket};
+use crate::nft::octets;
 
 /// `NFNL_SUBSYS_CTNETLINK`, the upper half of a message's type.
 const SUBSYSTEM: u16 = 1 << 8;
@@ -26,11 +28,8 @@ const TUPLE_REPLY: u16 = 2;
 const FILTER: u16 = 25;
 /// Attributes of a filter.
 const FILTER_ORIGINAL: u16 = 1;
-const FILTER_REPLY: u16 = 2;
 /// What a filter looks at, `CTA_FILTER_F_*`.
-const BY_SOURCE: u32 = 1;
 const BY_PROTOCOL: u32 = 1 << 3;
-const BY_DESTINATION_PORT: u32 = 1 << 5;
 /// Attributes of a tuple and its parts.
 const TUPLE_IP: u16 = 1;
 const TUPLE_PROTO: u16 = 2;
@@ -60,88 +59,57 @@ const IPV6: Side = Side {
     destination: IP_DESTINATION6,
 };
 
-/// The connections of the namespace it was opened in.
-#[derive(Debug)]
-pub(crate) struct Connections(Socket);
+/// Deletions per datagram: their acknowledgements must fit the socket's receive buffer.
+const BATCH: usize = 64;
 
-impl Connections {
-    pub(crate) fn open() -> Result<Self> {
-        Socket::open(Some(NETFILTER), 0).map(Self)
+/// Deletes the UDP entries that were translated to one of `targets`, and the untranslated ones for one
+/// of `ports`. A dump walks the kernel's whole table, so there is only one per address family.
+pub(crate) fn forget_udp(targets: &[IpAddr], ports: &[PublishedPort]) -> Result<()> {
+    let mut socket = Socket::open(Some(NETFILTER), 0)?;
+    for (side, ipv6) in [(IPV4, false), (IPV6, true)] {
+        let targets = targets.iter().filter(|target| target.is_ipv6() == ipv6);
+        let targets: Vec<_> = targets.copied().map(octets).collect();
+        let ports = ports.iter().filter(|port| port.host_ip.is_ipv6() == ipv6);
+        let ports: HashSet<_> = ports.map(|port| port.host_port).collect();
+        if targets.is_empty() && ports.is_empty() {
+            continue;
+        }
+        forget(&mut socket, side, |entry| {
+            targets.iter().any(|target| entry.answers_from(target))
+                || entry.is_unchanged() && ports.contains(&entry.port)
+        })?;
     }
+    Ok(())
+}
 
-    /// Forgets the conversations that were led to a container at `address`.
-    pub(crate) fn forget_led_to(&mut self, address: IpAddr) -> Result<()> {
-        let (side, octets) = match address {
-            IpAddr::V4(address) => (IPV4, address.octets().to_vec()),
-            IpAddr::V6(address) => (IPV6, address.octets().to_vec()),
-        };
-        self.forget(
-            side,
-            |message| {
-                message
-                    .nest(FILTER, |filter| {
-                        filter.put_u32(FILTER_REPLY, BY_SOURCE | BY_PROTOCOL);
-                    })
-                    .nest(TUPLE_REPLY, |tuple| {
-                        tuple
-                            .nest(TUPLE_IP, |ip| {
-                                ip.put(side.source, &octets);
-                            })
-                            .nest(TUPLE_PROTO, put_udp);
-                    });
-            },
-            |entry| entry.answers_from(&octets),
-        )
-    }
-
-    /// Forgets the conversations of one family with `port` of this host that are led nowhere.
-    pub(crate) fn forget_not_led(&mut self, port: u16, ipv6: bool) -> Result<()> {
-        self.forget(
-            if ipv6 { IPV6 } else { IPV4 },
-            |message| {
-                message
-                    .nest(FILTER, |filter| {
-                        filter.put_u32(FILTER_ORIGINAL, BY_PROTOCOL | BY_DESTINATION_PORT);
-                    })
-                    .nest(TUPLE_ORIGINAL, |tuple| {
-                        tuple.nest(TUPLE_PROTO, |proto| {
-                            put_udp(proto);
-                            proto.put(PROTO_DESTINATION_PORT, &port.to_be_bytes());
-                        });
-                    });
-            },
-            |entry| entry.is_unchanged(),
-        )
-    }
-
-    /// Deletes the entries that the kernel's filter finds and that are `wanted`.
-    fn forget(
-        &mut self,
-        side: Side,
-        filter: impl Fn(&mut Message),
-        wanted: impl Fn(&Entry<'_>) -> bool,
-    ) -> Result<()> {
-        let mut dump = Message::new(GET, 0).fixed(&side.family);
-        filter(&mut dump);
-        let found = self.0.dump_with(&dump)?;
-        let deletions = found
+fn forget(socket: &mut Socket, side: Side, stale: impl Fn(&Entry<'_>) -> bool) -> Result<()> {
+    let mut dump = Message::new(GET, 0).fixed(&side.family);
+    dump.nest(FILTER, |filter| {
+        filter.put_u32(FILTER_ORIGINAL, BY_PROTOCOL);
+    });
+    dump.nest(TUPLE_ORIGINAL, |tuple| {
+        tuple.nest(TUPLE_PROTO, put_udp);
+    });
+    let found = socket.dump_matching(&dump, &|bytes| {
+        Entry::parse(bytes, side).is_some_and(|entry| stale(&entry))
+    })?;
+    for batch in found.chunks(BATCH) {
+        let deletions = batch
             .iter()
             .filter_map(|bytes| Entry::parse(bytes, side))
-            .filter(wanted)
             .map(|entry| {
                 let mut message = Message::new(DELETE, 0).fixed(&side.family);
                 message.nest(TUPLE_ORIGINAL, |tuple| tuple.raw(entry.original));
                 Request::new("forget a connection", message)
-            })
-            .collect();
-        for outcome in self.0.apply_each(deletions)? {
+            });
+        for outcome in socket.apply_each(deletions.collect())? {
             match outcome {
                 Ok(()) | Err(Errno::NOENT) => {}
                 Err(errno) => return Err(errno.into()),
             }
         }
-        Ok(())
     }
+    Ok(())
 }
 
 fn put_udp(proto: &mut Message) {
@@ -153,18 +121,23 @@ struct Entry<'a> {
     side: Side,
     original: &'a [u8],
     reply: &'a [u8],
+    /// The original destination port.
+    port: u16,
 }
 
 impl<'a> Entry<'a> {
     fn parse(bytes: &'a [u8], side: Side) -> Option<Self> {
         let attributes = bytes.get(4..)?;
+        let original = netlink::attribute(attributes, TUPLE_ORIGINAL)?;
+        let proto = netlink::attribute(original, TUPLE_PROTO)?;
+        let port = netlink::attribute(proto, PROTO_DESTINATION_PORT)?;
         let entry = Self {
             side,
-            original: netlink::attribute(attributes, TUPLE_ORIGINAL)?,
+            original,
+            port: u16::from_be_bytes(port.try_into().ok()?),
             reply: netlink::attribute(attributes, TUPLE_REPLY)?,
         };
         // A kernel that knows no filter lists everything.
-        let proto = netlink::attribute(entry.original, TUPLE_PROTO)?;
         let udp = [Protocol::Udp.number()];
         (netlink::attribute(proto, PROTO_NUMBER)? == udp).then_some(entry)
     }

@@ -1,6 +1,7 @@
 //! From a process to its peers: networks, addresses, published ports and names.
 //!
-//! Alone knows netlink, nftables and DNS messages; calls no other program. The engine asks
+//! Alone knows netlink, nftables and DNS messages, and runs no program but the tools of a firewall
+//! that the host has ([`firewall`]). The engine asks
 //! [`Net`] and keeps what it answers ([`model`]); after a restart it hands all of that back.
 //!
 //! ```text
@@ -21,6 +22,8 @@
 
 pub mod address;
 pub mod cuts;
+pub mod diagnose;
+pub mod firewall;
 pub mod interfaces;
 pub mod model;
 pub mod overlay;

@@ -22,7 +22,12 @@ use crate::cuts::Cut;
 use crate::dns::cluster::ClusterNames;
 use crate::dns::forward::Forwarder;
 use crate::dns::listeners::Listeners;
-use crate::model::{AttachRequest, Endpoint, EndpointSpec, Network, NetworkSpec, Sandbox};
+use crate::firewall::host::HostAccess;
+use crate::firewall::reconcile::{Changes, HostFirewall};
+use crate::firewall::{self, forwarding};
+use crate::model::{
+    AttachRequest, Endpoint, EndpointSpec, Network, NetworkSpec, PublishedPort, Sandbox,
+};
 use crate::netns;
 use crate::overlay::{self, Overlay};
 use crate::pools::{BridgeAddress, Pool};
@@ -58,6 +63,8 @@ pub struct Config {
     pub dns: Resolver,
     /// The host's resolver configuration.
     pub resolv_conf: PathBuf,
+    /// What may be changed of the host's firewall and forwarding.
+    pub firewall: firewall::Settings,
     /// Where network namespaces are pinned.
     pub namespaces: PathBuf,
 }
@@ -73,6 +80,7 @@ impl Config {
             network_mtu: None,
             dns: Resolver::default(),
             resolv_conf: "/etc/resolv.conf".into(),
+            firewall: firewall::Settings::default(),
             namespaces: namespaces.into(),
         }
     }
@@ -96,7 +104,8 @@ impl Config {
 
 /// The networks of one daemon, in the network namespace of the thread that opened them.
 pub struct Net {
-    worker: Worker<Runner>,
+    pub(crate) worker: Worker<Runner>,
+    pub(crate) firewall: Worker<HostFirewall>,
     registry: Arc<RwLock<Registry>>,
     config: Config,
     _tasks: Tasks,
@@ -115,6 +124,14 @@ impl Net {
             servers.collect(),
         ));
         let (rules, links) = (Watch::rules()?, Watch::links()?);
+        let (tag, mode) = (config.table.clone(), config.firewall.mode);
+        let firewall = Worker::start("orc-firewall", move || HostFirewall::open(tag, mode)).await?;
+        let host = HostAccess::new(
+            config.firewall,
+            &config.table,
+            &config.namespaces,
+            firewall.clone(),
+        );
         let worker = {
             let (registry, table) = (Arc::clone(&registry), config.table.clone());
             let runtime = tokio::runtime::Handle::current();
@@ -126,15 +143,17 @@ impl Net {
             };
             Worker::start("orc-net", move || {
                 let driver = Box::new(Bridge::open(&table)?);
-                Runner::new(settings, runtime, registry, driver, dns)
+                Runner::new(settings, runtime, registry, driver, dns, host)
             })
             .await?
         };
         let own = worker.run(|runner| Ok(runner.nft_port())).await?;
         let tasks = Tasks::default();
+        let changes = Changes::default();
+        tasks.spawn("host-firewall", changes.clone().follow(firewall.clone()));
         tasks.spawn(
             "firewall-watch",
-            keep_rules(rules, config.table.clone(), own, worker.clone()),
+            keep_rules(rules, config.table.clone(), own, worker.clone(), changes),
         );
         tasks.spawn(
             "link-watch",
@@ -142,6 +161,7 @@ impl Net {
         );
         Ok(Self {
             worker,
+            firewall,
             registry,
             config,
             _tasks: tasks,
@@ -296,6 +316,28 @@ impl Net {
             .await
     }
 
+    /// Opens the TCP port on which this node listens for other nodes in the host's firewall, or closes it.
+    pub async fn set_cluster_port(&self, port: Option<u16>) -> Result<()> {
+        self.worker
+            .run(move |runner| runner.set_cluster_port(port))
+            .await
+    }
+
+    /// The published ports that ufw closes to other hosts, each with its container. Ports of cluster
+    /// services have none.
+    pub async fn blocked_ports(&self) -> Result<Vec<(Option<Id>, PublishedPort)>> {
+        let ports = self
+            .worker
+            .run(|runner| Ok(runner.published_ports()))
+            .await?;
+        if ports.is_empty() {
+            return Ok(ports);
+        }
+        self.firewall
+            .run(|firewall| Ok(firewall.blocked_by_ufw(ports)))
+            .await
+    }
+
     /// Makes these all the services there are. Until the first call those that an earlier daemon set
     /// go on. A port of this node that one of its programs has stays that program's: the errors say whose.
     pub async fn set_services(&self, services: Vec<Service>) -> Result<Vec<Error>> {
@@ -372,7 +414,7 @@ async fn wait(settled: oneshot::Receiver<()>) {
     let _ = settled.await;
 }
 
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     tokio::task::spawn_blocking(work)
@@ -381,13 +423,31 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// Restores the rules when somebody else changes or flushes them.
-async fn keep_rules(mut watch: Watch, table: String, own: u32, worker: Worker<Runner>) {
-    let tables = [services::table(&table), segments::table(&table), table];
+async fn keep_rules(
+    mut watch: Watch,
+    table: String,
+    own: u32,
+    worker: Worker<Runner>,
+    changes: Changes,
+) {
+    let tables = [
+        services::table(&table),
+        segments::table(&table),
+        table,
+        forwarding::IPV4.guard.into(),
+        forwarding::IPV6.guard.into(),
+    ];
     loop {
-        match watch.hear_of_rules(&tables, own).await {
+        match watch
+            .hear_of_rules(&tables, own, |table| changes.notify(Some(table)))
+            .await
+        {
             Ok(Heard::Nothing) => continue,
             Ok(Heard::Touched) => tracing::warn!("somebody changed our firewall rules: set again"),
-            Ok(Heard::Overrun) => tracing::debug!("changes of firewall rules were missed"),
+            Ok(Heard::Overrun) => {
+                tracing::debug!("changes of firewall rules were missed");
+                changes.notify(None);
+            }
             Err(error) => tracing::warn!(%error, "listen for changes of firewall rules"),
         }
         if let Err(error) = worker.run(Runner::restore_rules).await {

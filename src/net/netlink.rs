@@ -345,10 +345,19 @@ impl Socket {
 
     /// The same for a request with attributes.
     pub(crate) fn dump_with(&mut self, request: &Message) -> Result<Vec<Vec<u8>>> {
+        self.dump_matching(request, &|_| true)
+    }
+
+    /// The same, keeping only some payloads; only those count against the limit.
+    pub(crate) fn dump_matching(
+        &mut self,
+        request: &Message,
+        keep: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Vec<Vec<u8>>> {
         let mut request = request.clone();
         request.add_flags(DUMP);
         for _ in 0..DUMP_TRIES {
-            if let Some(items) = self.dump_once(request.clone())? {
+            if let Some(items) = self.dump_once(request.clone(), keep)? {
                 return Ok(items);
             }
         }
@@ -357,7 +366,11 @@ impl Socket {
         ))
     }
 
-    fn dump_once(&mut self, request: Message) -> Result<Option<Vec<Vec<u8>>>> {
+    fn dump_once(
+        &mut self,
+        request: Message,
+        keep: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Option<Vec<Vec<u8>>>> {
         self.sequence = self.sequence.wrapping_add(1);
         let mut bytes = Vec::new();
         request.finish(self.sequence, &mut bytes);
@@ -374,7 +387,8 @@ impl Socket {
                 match message.kind {
                     DONE => return Ok((!interrupted).then_some(items)),
                     ERROR => outcome(message.payload).context(|| "read the kernel's tables")?,
-                    _ => items.push(message.payload.to_vec()),
+                    _ if keep(message.payload) => items.push(message.payload.to_vec()),
+                    _ => {}
                 }
                 if items.len() > DUMP_LIMIT {
                     return Err(Error::exhausted(format!(

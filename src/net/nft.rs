@@ -22,13 +22,13 @@ pub(crate) const SUBSYSTEM: u16 = 10 << 8;
 const NEW_TABLE: u16 = SUBSYSTEM;
 const DELETE_TABLE: u16 = SUBSYSTEM | 2;
 const NEW_CHAIN: u16 = SUBSYSTEM | 3;
-const NEW_RULE: u16 = SUBSYSTEM | 6;
+pub(crate) const NEW_RULE: u16 = SUBSYSTEM | 6;
 const NEW_SET: u16 = SUBSYSTEM | 9;
 const NEW_ELEMENTS: u16 = SUBSYSTEM | 12;
 const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
 /// Rules are added at the end, `NLM_F_APPEND`.
-const APPEND: u16 = 0x800;
+pub(crate) const APPEND: u16 = 0x800;
 
 /// The first of the sixteen 4-byte registers, `NFT_REG32_00`.
 const REGISTER: u32 = 8;
@@ -39,7 +39,7 @@ const VERDICT_TYPE: u32 = 0xffff_ff00;
 /// Elements in one message: an attribute holds less than 64 KiB.
 const ELEMENTS_PER_MESSAGE: usize = 256;
 /// A datagram's share for each request: the kernel counts its own bookkeeping too.
-const BYTES_PER_REQUEST: usize = 4096;
+const BYTES_PER_REQUEST: usize = 32 << 10;
 /// The most room that is asked for.
 const BYTES_LIMIT: usize = 64 << 20;
 
@@ -80,10 +80,19 @@ impl Nft {
             })
     }
 
-    /// Whether there is an IPv4 table of that name.
-    #[cfg(test)]
-    pub(crate) fn table_exists(&mut self, table: &str) -> Result<bool> {
-        let mut message = message(SUBSYSTEM | 1, 0, number(Family::Ip), 0);
+    /// The answers to a dump request.
+    pub(crate) fn dump(&mut self, request: &Message) -> Result<Vec<Vec<u8>>> {
+        self.0.dump_with(request)
+    }
+
+    /// Applies all of the requests or none.
+    pub(crate) fn commit(&mut self, requests: Vec<Request>) -> Result<()> {
+        self.batch(requests)
+            .map_err(|(errno, what)| Error::from(errno).within(what))
+    }
+
+    pub(crate) fn has_table(&mut self, family: Family, table: &str) -> Result<bool> {
+        let mut message = message(SUBSYSTEM | 1, 0, number(family), 0);
         message.put_str(1, table);
         Ok(self.0.get(message)?.is_some())
     }
@@ -94,7 +103,16 @@ impl Nft {
         ruleset: &Ruleset,
         families: &[Family],
     ) -> Result<(), (Errno, String)> {
-        let requests = requests(table, ruleset, families);
+        self.batch(requests(table, ruleset, families))
+    }
+
+    fn batch(&mut self, mut requests: Vec<Request>) -> Result<(), (Errno, String)> {
+        let Some(last) = requests.last_mut() else {
+            return Ok(());
+        };
+        last.add_flags(ACK);
+        requests.insert(0, Request::new("begin", message(BATCH_BEGIN, 0, 0, 10)));
+        requests.push(Request::new("end", message(BATCH_END, 0, 0, 10)));
         let room = requests.len().saturating_mul(BYTES_PER_REQUEST);
         self.0.reserve(room.clamp(1 << 20, BYTES_LIMIT));
         self.0.transaction(requests)
@@ -107,7 +125,6 @@ fn unsupported(errno: Errno) -> bool {
 
 fn requests(table: &str, ruleset: &Ruleset, families: &[Family]) -> Vec<Request> {
     let mut out = Vec::new();
-    out.push(Request::new("begin", message(BATCH_BEGIN, 0, 0, 10)));
     for family in families {
         // Added first, so that there is something to delete.
         out.push(table_request(NEW_TABLE, CREATE, *family, table));
@@ -116,22 +133,18 @@ fn requests(table: &str, ruleset: &Ruleset, families: &[Family]) -> Vec<Request>
     for table in &ruleset.tables {
         add_table(table, &mut out);
     }
-    out.push(Request::new("end", message(BATCH_END, 0, 0, 10)));
-    // The last request but the end marker is the one that answers.
-    let mut end = out.split_off(out.len() - 2);
-    end[0].add_flags(ACK);
-    out.append(&mut end);
     out
 }
 
 /// A message with its `nfgenmsg`: family, version and resource.
-fn message(kind: u16, flags: u16, family: u8, resource: u16) -> Message {
+pub(crate) fn message(kind: u16, flags: u16, family: u8, resource: u16) -> Message {
     let [high, low] = resource.to_be_bytes();
     Message::new(kind, flags).fixed(&[family, 0, high, low])
 }
 
-fn number(family: Family) -> u8 {
+pub(crate) fn number(family: Family) -> u8 {
     match family {
+        Family::Inet => 1,
         Family::Ip => 2,
         Family::Ip6 => 10,
         Family::Bridge => 7,
@@ -317,7 +330,7 @@ fn after(address: IpAddr) -> Option<IpAddr> {
     }
 }
 
-fn octets(address: IpAddr) -> Vec<u8> {
+pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => address.octets().into(),
         IpAddr::V6(address) => address.octets().into(),
@@ -398,7 +411,7 @@ fn rule_request(table: &Table, chain: &Chain, rule: &[Statement]) -> Request {
     Request::new(format!("rule in chain {}", chain.name), message)
 }
 
-fn put_statement(list: &mut Message, statement: &Statement) {
+pub(crate) fn put_statement(list: &mut Message, statement: &Statement) {
     match statement {
         Statement::In(fields, set) => {
             load(list, fields);
@@ -407,6 +420,24 @@ fn put_statement(list: &mut Message, statement: &Statement) {
         Statement::NotFrom(name) => {
             load(list, &[Field::InInterface]);
             compare(list, NOT_EQUAL, &interface(name));
+        }
+        Statement::Interface(field, name) => {
+            load(list, &[*field]);
+            match name.strip_suffix('+') {
+                Some(prefix) => compare(list, EQUAL, prefix.as_bytes()),
+                None => compare(list, EQUAL, &interface(name)),
+            }
+        }
+        Statement::FromBridge => {
+            const INPUT_KIND: u32 = 26;
+            meta(list, INPUT_KIND, REGISTER, Type::Interface);
+            compare(list, EQUAL, &interface("bridge"));
+        }
+        Statement::ToPort(protocol, port) => {
+            load(list, &[Field::Protocol]);
+            compare(list, EQUAL, &[protocol.number()]);
+            load(list, &[Field::DestinationPort]);
+            compare(list, EQUAL, &port.to_be_bytes());
         }
         Statement::OutBy(name) => {
             load(list, &[Field::OutInterface]);
@@ -444,7 +475,7 @@ fn put_statement(list: &mut Message, statement: &Statement) {
         Statement::Redirect(family, fields, map) => {
             let address = match family {
                 Family::Ip6 => Type::Address6,
-                Family::Ip | Family::Bridge => Type::Address,
+                Family::Ip | Family::Inet | Family::Bridge => Type::Address,
             };
             load(list, fields);
             lookup(list, map, Some(REGISTER));

@@ -19,11 +19,15 @@ use crate::services::Service;
 pub(crate) struct NodePorts(BTreeMap<(Protocol, u16, bool), Held>);
 
 struct Held {
-    _port: Reservation,
+    reservation: Reservation,
     _localhost: Option<Relays>,
 }
 
 impl NodePorts {
+    pub(crate) fn ports(&self) -> impl Iterator<Item = PublishedPort> {
+        self.0.values().map(|held| held.reservation.port)
+    }
+
     /// Holds the ports of these services and no others. What somebody else has is taken out of the services; the
     /// errors say who it is. Must be called within a runtime, as [`Relays::start`].
     pub(crate) fn hold(&mut self, services: &mut [Service]) -> Vec<Error> {
@@ -62,7 +66,7 @@ impl NodePorts {
 
 fn hold(port: PublishedPort) -> Result<Held> {
     Ok(Held {
-        _port: port::reserve_again(port)?,
+        reservation: port::reserve_again(port)?,
         _localhost: localhost(port),
     })
 }

@@ -210,7 +210,6 @@ pub(crate) fn set(routes: &mut Routes, tag: &str, overlay: &Overlay) -> Result<(
         // Lets answers to this host's 127.0.0.1 come back, as bridges do.
         netns::sysctl(&format!("net/ipv4/conf/{name}/route_localnet"), "1")?;
     }
-    netns::sysctl("net/ipv4/ip_forward", "1")?;
     let link = routes.existing(&name)?;
     if link.alias.as_deref() != Some(&alias) {
         return Err(Error::conflict(format!(
@@ -241,7 +240,7 @@ pub(crate) fn remove(routes: &mut Routes, tag: &str) -> Result<()> {
     }
 }
 
-fn own_links(routes: &mut Routes, tag: &str) -> Result<Vec<Link>> {
+pub(crate) fn own_links(routes: &mut Routes, tag: &str) -> Result<Vec<Link>> {
     let mark = format!("{tag}:overlay ");
     let mut links = routes.links()?;
     links.retain(|link| {

@@ -8,6 +8,7 @@
 //! Sockets of the two families are apart: one on `[::]` of ours takes no IPv4. Somebody else's that
 //! does is in the way of both.
 
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 
@@ -18,8 +19,34 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 use crate::model::{PortSpec, Protocol, PublishedPort};
 use crate::port_owner;
 
-/// The most ports one container may publish: each costs a descriptor.
-const LIMIT: usize = 4096;
+/// The most ports of one container that are also proxied on `[::1]`: each costs a second descriptor.
+const LOCALHOST_LIMIT: usize = 4096;
+
+/// Published ports by number, each with its container; none for the one being attached.
+#[derive(Default)]
+struct Taken<'a>(HashMap<u16, Vec<(Option<&'a Name>, PublishedPort)>>);
+
+impl<'a> Taken<'a> {
+    fn insert(&mut self, owner: Option<&'a Name>, port: PublishedPort) {
+        self.0
+            .entry(port.host_port)
+            .or_default()
+            .push((owner, port));
+    }
+
+    fn check(&self, port: PublishedPort) -> Result<()> {
+        let mut same_number = self.0.get(&port.host_port).into_iter().flatten();
+        match same_number.find(|(_, other)| other.overlaps(&port)) {
+            None => Ok(()),
+            Some((Some(name), _)) => Err(Error::conflict(format!(
+                "port {port} is already published by container `{name}`"
+            ))),
+            Some((None, _)) => Err(Error::conflict(format!(
+                "port {port} is published twice by this container"
+            ))),
+        }
+    }
+}
 
 /// A port that nobody else can bind while this lives.
 #[derive(Debug)]
@@ -59,16 +86,16 @@ pub(crate) fn reserve_all(
     reach: Reach,
     taken: &[(&Name, PublishedPort)],
 ) -> Result<Vec<Reservation>> {
-    if specs.len() > LIMIT {
-        return Err(Error::invalid(format!(
-            "{} ports are to be published; the limit is {LIMIT}",
-            specs.len()
-        )));
+    let mut index = Taken::default();
+    for (name, port) in taken {
+        index.insert(Some(name), *port);
     }
     let mut held: Vec<Reservation> = Vec::with_capacity(specs.len());
     for spec in specs {
-        let reservations = reserve(spec, reach, taken, &held)?;
-        held.extend(reservations);
+        for reservation in reserve(spec, reach, &index)? {
+            index.insert(None, reservation.port);
+            held.push(reservation);
+        }
     }
     Ok(held)
 }
@@ -81,24 +108,27 @@ pub(crate) fn reserve_again(port: PublishedPort) -> Result<Reservation> {
 /// The places beside those held where `localhost` leads IPv6 clients: `[::1]` for each port of all
 /// IPv4 addresses that has no IPv6 of its own. One that somebody else has is left out.
 pub(crate) fn reserve_localhost(held: &[Reservation]) -> Vec<Reservation> {
+    let mut taken = Taken::default();
+    for held in held {
+        taken.insert(None, held.port);
+    }
+    // A large UDP range must not use up the limit before the TCP ports beside it.
+    let fits = held.len() <= LOCALHOST_LIMIT;
     held.iter()
+        .filter(|held| fits || held.port.protocol == Protocol::Tcp)
         .filter(|held| held.anywhere && held.port.host_ip == Ipv4Addr::UNSPECIFIED)
         .map(|held| PublishedPort {
             host_ip: Ipv6Addr::LOCALHOST.into(),
             ..held.port
         })
-        .filter(|port| !held.iter().any(|other| other.port.overlaps(port)))
+        .filter(|port| taken.check(*port).is_ok())
+        .take(LOCALHOST_LIMIT)
         .filter_map(|port| bind(port).ok())
         .collect()
 }
 
 /// One port at all addresses that it is to be published on.
-fn reserve(
-    spec: &PortSpec,
-    reach: Reach,
-    taken: &[(&Name, PublishedPort)],
-    held: &[Reservation],
-) -> Result<Vec<Reservation>> {
+fn reserve(spec: &PortSpec, reach: Reach, taken: &Taken<'_>) -> Result<Vec<Reservation>> {
     if spec.container_port == 0 {
         return Err(Error::invalid("a container has no port 0 to publish"));
     }
@@ -106,7 +136,7 @@ fn reserve(
         None => reach.everywhere(),
         Some(address) => vec![check_leads(address, spec, reach)?],
     };
-    let at_all = |host_port| reserve_at(spec, &addresses, host_port, taken, held);
+    let at_all = |host_port| reserve_at(spec, &addresses, host_port, taken);
     let Some(range) = spec.host_port else {
         return any_port(addresses.len(), at_all);
     };
@@ -146,8 +176,7 @@ fn reserve_at(
     spec: &PortSpec,
     addresses: &[IpAddr],
     mut host_port: u16,
-    taken: &[(&Name, PublishedPort)],
-    held: &[Reservation],
+    taken: &Taken<'_>,
 ) -> Result<Vec<Reservation>> {
     let mut reservations = Vec::with_capacity(addresses.len());
     for host_ip in addresses {
@@ -158,7 +187,7 @@ fn reserve_at(
             protocol: spec.protocol,
         };
         if host_port != 0 {
-            check_own(port, taken, held)?;
+            taken.check(port)?;
         }
         let mut reservation = bind(port).map_err(|errno| refusal(errno, port))?;
         host_port = reservation.port.host_port;
@@ -186,24 +215,6 @@ fn check_leads(address: IpAddr, spec: &PortSpec, reach: Reach) -> Result<IpAddr>
     }
 }
 
-fn check_own(
-    port: PublishedPort,
-    taken: &[(&Name, PublishedPort)],
-    held: &[Reservation],
-) -> Result<()> {
-    if let Some((name, _)) = taken.iter().find(|(_, other)| other.overlaps(&port)) {
-        return Err(Error::conflict(format!(
-            "port {port} is already published by container `{name}`"
-        )));
-    }
-    if held.iter().any(|other| other.port.overlaps(&port)) {
-        return Err(Error::conflict(format!(
-            "port {port} is published twice by this container"
-        )));
-    }
-    Ok(())
-}
-
 fn refusal(errno: Errno, port: PublishedPort) -> Error {
     match errno {
         Errno::ADDRINUSE => {
@@ -215,6 +226,9 @@ fn refusal(errno: Errno, port: PublishedPort) -> Error {
         }
         Errno::ADDRNOTAVAIL => Error::invalid(format!(
             "port {port} cannot be published: this host does not have that address"
+        )),
+        Errno::MFILE => Error::exhausted(format!(
+            "port {port} cannot be published: each port needs a file descriptor, and the daemon has none left; raise its hard limit (`LimitNOFILE`, `ulimit -Hn`) or use the host network"
         )),
         errno => Error::from(errno).within(format!("reserve port {port}")),
     }

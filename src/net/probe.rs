@@ -13,6 +13,7 @@ use crate::netns;
 use crate::nft::Nft;
 use crate::overlay::{self, OVERHEAD};
 use crate::route::{self, Routes, Tunnel};
+use crate::ruleset::{Chain, Family, HookKind, HookPoint, Ruleset, Statement, Table};
 use crate::services::{self, Service};
 
 /// Something that was tried.
@@ -35,7 +36,7 @@ pub enum Need {
     Everybody,
     /// Whoever is in a cluster.
     Clusters,
-    /// Nobody; without it containers can take each other's addresses.
+    /// Nobody: containers run without it.
     Nobody,
 }
 
@@ -82,25 +83,51 @@ pub fn probe() -> Result<Vec<Trial>> {
                 routes.apply(vec![route::create_bridge("probe0", mac, 1500)]),
             ),
             trial(
-                "firewall",
+                "nftables",
                 "nf_tables",
                 Need::Everybody,
                 nft.replace("probe", &services),
             ),
             trial(
-                "firewall on bridges",
+                "nftables on bridges",
                 "nf_tables",
                 Need::Nobody,
                 nft.replace("probe", &cuts),
             ),
             trial(
-                "ways to other nodes (VXLAN)",
+                "nftables for IPv6",
+                "nft_fib_ipv6",
+                Need::Nobody,
+                nft.replace("probe", &ipv6_nat()),
+            ),
+            trial(
+                "overlay networks (VXLAN)",
                 "vxlan",
                 Need::Clusters,
                 routes.apply(vec![route::create_vxlan("probe1", &tunnel)]),
             ),
         ])
     })
+}
+
+/// What ports published on IPv6 need.
+fn ipv6_nat() -> Ruleset {
+    let rules = vec![vec![Statement::LocalDestination]];
+    let table = Table {
+        family: Family::Ip6,
+        name: "probe".into(),
+        sets: Vec::new(),
+        chains: vec![Chain::base(
+            "prerouting",
+            HookKind::Nat,
+            HookPoint::Prerouting,
+            -100,
+            rules,
+        )],
+    };
+    Ruleset {
+        tables: vec![table],
+    }
 }
 
 /// Refuses a machine that cannot be a node of a cluster: `Unsupported` names what its kernel lacks, and what helps.

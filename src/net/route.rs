@@ -464,10 +464,11 @@ fn route_message(kind: u16, flags: u16, index: u32, to: Subnet, gateway: Ipv4Add
 }
 
 /// Says who has an address on the wire of a link, so that nobody has to be asked.
-pub(crate) fn add_neighbour(index: u32, address: Ipv4Addr, mac: Mac) -> Request {
-    let header = neighbour_header(AF_INET, index, PERMANENT, 0);
+pub(crate) fn add_neighbour(index: u32, address: impl Into<IpAddr>, mac: Mac) -> Request {
+    let address = address.into();
+    let header = neighbour_header(family(address), index, PERMANENT, 0);
     let mut message = Message::new(NEW_NEIGHBOUR, CREATE_OR_REPLACE).fixed(&header);
-    put_address(&mut message, NDA_DST, address.into());
+    put_address(&mut message, NDA_DST, address);
     message.put(NDA_LLADDR, &mac.octets());
     Request::new(format!("add neighbour {address}"), message)
 }
@@ -535,7 +536,6 @@ pub(crate) fn delete_address(index: u32, address: impl Into<IpAddr>, prefix: u8)
 }
 
 /// Gives a link another hardware address.
-#[cfg(test)]
 pub(crate) fn set_mac(name: &str, mac: Mac) -> Request {
     let mut message = Message::new(NEW_LINK, 0).fixed(&link_header(0, 0));
     message

@@ -70,6 +70,21 @@ pub(crate) fn render(model: &Model<'_>) -> Ruleset {
     Ruleset { tables }
 }
 
+/// For kernels without `fib` for IPv6. Published ports then reach the sockets that reserve them, and
+/// [`crate::relay`] proxies them.
+pub(crate) fn without_ipv6_fib(mut ruleset: Ruleset) -> Ruleset {
+    let tables = ruleset
+        .tables
+        .iter_mut()
+        .filter(|table| table.family == Family::Ip6);
+    for chain in tables.flat_map(|table| &mut table.chains) {
+        chain
+            .rules
+            .retain(|rule| !rule.contains(&Statement::LocalDestination));
+    }
+    ruleset
+}
+
 /// What differs between the two protocols.
 struct Side {
     family: Family,

@@ -32,6 +32,8 @@ pub(crate) enum Family {
     Ip,
     /// IPv6 packets on their way through the host.
     Ip6,
+    /// Both IPv4 and IPv6.
+    Inet,
     /// Frames on their way through a bridge.
     Bridge,
 }
@@ -204,6 +206,12 @@ pub(crate) enum Statement {
     In(Vec<Field>, Cow<'static, str>),
     /// It came in by another interface.
     NotFrom(&'static str),
+    /// An interface field has this name; a final `+` matches any suffix.
+    Interface(Field, String),
+    /// It came in by a bridge.
+    FromBridge,
+    /// It has this protocol and destination port.
+    ToPort(Protocol, u16),
     /// It leaves by this interface.
     OutBy(String),
     /// An address field is in the subnet.
@@ -322,6 +330,7 @@ impl fmt::Display for Family {
         f.write_str(match self {
             Self::Ip => "ip",
             Self::Ip6 => "ip6",
+            Self::Inet => "inet",
             Self::Bridge => "bridge",
         })
     }
@@ -409,6 +418,9 @@ impl fmt::Display for Statement {
         match self {
             Self::In(fields, set) => write!(f, "{} @{set}", joined(fields, " . ")),
             Self::NotFrom(interface) => write!(f, "iifname != \"{interface}\""),
+            Self::Interface(field, name) => write!(f, "{field} \"{}\"", name.replace('+', "*")),
+            Self::FromBridge => f.write_str("meta iifkind \"bridge\""),
+            Self::ToPort(protocol, port) => write!(f, "{protocol} dport {port}"),
             Self::OutBy(interface) => write!(f, "oifname \"{interface}\""),
             Self::Within(field, subnet) => write!(f, "{field} {subnet}"),
             Self::NotWithin(field, subnet) => write!(f, "{field} != {subnet}"),

@@ -17,12 +17,13 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use orc_base::{Context, Error, Id, Kind, Name, Result};
 use tokio::sync::oneshot;
 
-use crate::conntrack::Connections;
+use crate::conntrack;
 use crate::cuts::{self, Cut};
 use crate::dns::cluster::{Cluster, ClusterNames};
 use crate::dns::listeners::Listeners;
 use crate::dns::zone::Zone;
 use crate::driver::{Driver, Place};
+use crate::firewall::host::HostAccess;
 use crate::host_subnets;
 use crate::ipam::{self, Taken, TakenBy};
 use crate::model::{
@@ -61,6 +62,9 @@ pub(crate) struct Runner {
     nft: Nft,
     /// Off when the kernel cannot filter on bridges.
     bridge_filter: bool,
+    /// Off when the kernel lacks `CONFIG_NFT_FIB_IPV6`, as some of WSL2 do.
+    fib_ipv6: bool,
+    host: HostAccess,
     dns: Listeners,
     ports: BTreeMap<Id, Ports>,
     overlay: Option<Overlay>,
@@ -86,6 +90,7 @@ impl Runner {
         registry: Arc<RwLock<Registry>>,
         driver: Box<dyn Driver>,
         dns: Listeners,
+        host: HostAccess,
     ) -> Result<Self> {
         Ok(Self {
             settings,
@@ -95,6 +100,8 @@ impl Runner {
             routes: Routes::open()?,
             nft: Nft::open()?,
             bridge_filter: true,
+            fib_ipv6: true,
+            host,
             dns,
             ports: BTreeMap::new(),
             overlay: None,
@@ -128,6 +135,19 @@ impl Runner {
     }
 
     pub(crate) fn create_network(&mut self, spec: NetworkSpec) -> Result<Network> {
+        let network = self.create_bare_network(spec)?;
+        let opened = self
+            .host
+            .enable_forwarding(&network, &mut self.nft, &mut self.routes);
+        if let Err(error) = opened.and_then(|()| self.reconcile_host()) {
+            log_undo(self.remove_network(&network.id));
+            return Err(error);
+        }
+        Ok(network)
+    }
+
+    /// Creates a network, but leaves forwarding and the host's firewall as they are.
+    pub(crate) fn create_bare_network(&mut self, spec: NetworkSpec) -> Result<Network> {
         let taken = self.elsewhere(&spec)?;
         let network = self
             .registry()
@@ -204,13 +224,18 @@ impl Runner {
         // Without the bridge its rules match nothing: what failed is told, and done later.
         let published = self.publish();
         let removed = self.driver.remove_network(&network);
-        Error::all([published, removed].into_iter().filter_map(Result::err))
+        Error::all(
+            [published, removed, self.reconcile_host()]
+                .into_iter()
+                .filter_map(Result::err),
+        )
     }
 
     /// Takes off the machine what nobody uses.
     pub(crate) fn release(&mut self) -> Result<()> {
+        self.host.cluster_port = None;
         if !self.registry().sandboxes.is_empty() || self.overlay.is_some() {
-            return Ok(());
+            return self.reconcile_host();
         }
         let networks: Vec<Network> = self.registry().networks.values().cloned().collect();
         let mut outcomes = Vec::new();
@@ -218,6 +243,7 @@ impl Runner {
             self.forget_network(network);
             outcomes.push(self.driver.remove_network(network));
         }
+        outcomes.push(self.reconcile_host());
         let own = &self.settings.table;
         for table in [own.clone(), services::table(own), segments::table(own)] {
             outcomes.push(self.nft.replace(&table, &Ruleset::default()));
@@ -417,23 +443,13 @@ impl Runner {
     /// Lets UDP clients of a container's ports meet the rules of now. Without it they only do once
     /// they have been silent for a while, so a failure is no more than told.
     fn forget_conversations(&self, sandbox: &Sandbox) {
-        let udp = || {
-            sandbox
-                .ports
-                .iter()
-                .filter(|port| port.protocol == Protocol::Udp)
-        };
-        let forget = || -> Result<()> {
-            let mut connections = Connections::open()?;
-            for target in sandbox.targets() {
-                connections.forget_led_to(target)?;
-            }
-            udp().try_for_each(|port| {
-                connections.forget_not_led(port.host_port, port.host_ip.is_ipv6())
-            })
-        };
-        if udp().next().is_some()
-            && let Err(error) = forget()
+        let udp = sandbox
+            .ports
+            .iter()
+            .filter(|port| port.protocol == Protocol::Udp);
+        let udp: Vec<_> = udp.copied().collect();
+        if !udp.is_empty()
+            && let Err(error) = conntrack::forget_udp(&sandbox.targets(), &udp)
         {
             tracing::debug!(%error, container = %sandbox.name, "old UDP conversations go on");
         }
@@ -449,7 +465,11 @@ impl Runner {
         let mut owners = HashSet::new();
         for network in networks {
             owners.insert(network.id.clone());
-            if let Err(error) = self.start_network(&network) {
+            let started = self.start_network(&network).and_then(|()| {
+                self.host
+                    .enable_forwarding(&network, &mut self.nft, &mut self.routes)
+            });
+            if let Err(error) = started {
                 tracing::error!(%error, network = %network.name, "a network cannot be restored");
             }
         }
@@ -459,6 +479,10 @@ impl Runner {
         }
         self.restore_dns();
         self.publish()?;
+        // On a cluster node `set_overlay` follows. Until then the firewall stays open to the other nodes.
+        if overlay::own_links(&mut self.routes, &self.settings.table)?.is_empty() {
+            self.reconcile_host()?;
+        }
         self.driver.remove_orphans(&|owner| owners.contains(owner))
     }
 
@@ -582,8 +606,16 @@ impl Runner {
                     "this kernel cannot filter on bridges: containers can send with addresses of others"
                 );
                 self.bridge_filter = false;
-                let ruleset = self.ruleset();
-                self.nft.replace(&self.settings.table, &ruleset)
+                self.set_rules()
+            }
+            // The kernel reports an expression that it lacks as ENOENT.
+            Err(error) if error.kind() == Kind::NotFound && self.fib_ipv6 => {
+                self.fib_ipv6 = false;
+                self.set_rules().inspect_err(|_| self.fib_ipv6 = true)?;
+                tracing::warn!(
+                    "this kernel lacks nft_fib_ipv6: the daemon proxies ports published on IPv6"
+                );
+                Ok(())
             }
             other => other,
         }
@@ -593,7 +625,32 @@ impl Runner {
     pub(crate) fn restore_rules(&mut self) -> Result<()> {
         self.set_rules()?;
         self.set_service_rules()?;
-        self.set_segment_rules()
+        self.set_segment_rules()?;
+        self.reconcile_host()
+    }
+
+    fn reconcile_host(&mut self) -> Result<()> {
+        let networks: Vec<_> = self.registry().networks.values().cloned().collect();
+        self.host.reconcile(
+            &networks,
+            self.overlay.as_ref(),
+            &mut self.nft,
+            &mut self.routes,
+        )
+    }
+
+    pub(crate) fn set_cluster_port(&mut self, port: Option<u16>) -> Result<()> {
+        self.host.cluster_port = port;
+        self.reconcile_host()
+    }
+
+    /// The host ports of containers and, without a container, of services.
+    pub(crate) fn published_ports(&self) -> Vec<(Option<Id>, PublishedPort)> {
+        let mut ports: Vec<_> = self.node_ports.ports().map(|port| (None, port)).collect();
+        for (id, sandbox) in &self.registry().sandboxes {
+            ports.extend(sandbox.ports.iter().map(|port| (Some(id.clone()), *port)));
+        }
+        ports
     }
 
     /// The largest packet of the link that has this address of the host.
@@ -645,10 +702,8 @@ impl Runner {
         if gone.is_empty() {
             return Ok(refusals);
         }
-        let mut connections = Connections::open()?;
-        for endpoint in gone {
-            connections.forget_led_to(IpAddr::V4(endpoint))?;
-        }
+        let gone: Vec<_> = gone.into_iter().map(IpAddr::V4).collect();
+        conntrack::forget_udp(&gone, &[])?;
         Ok(refusals)
     }
 
@@ -715,14 +770,19 @@ impl Runner {
     pub(crate) fn ruleset(&self) -> Ruleset {
         let registry = self.registry();
         let resolvers = self.dns.gateway_ports(&registry);
-        rules::render(&Model {
+        let ruleset = rules::render(&Model {
             table: &self.settings.table,
             networks: &registry.networks,
             sandboxes: &registry.sandboxes,
             resolvers: &resolvers,
             bridge_filter: self.bridge_filter,
             overlay: self.overlay.as_ref(),
-        })
+        });
+        if self.fib_ipv6 {
+            ruleset
+        } else {
+            rules::without_ipv6_fib(ruleset)
+        }
     }
 }
 

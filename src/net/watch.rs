@@ -22,8 +22,10 @@ const LINK_NAME: u16 = 3;
 const LINK_HEADER: usize = 16;
 /// The end of a transaction, which is about no table.
 const NEW_GENERATION: u16 = SUBSYSTEM | 15;
+/// Later message types are about sets and objects, which tools such as fail2ban change all the time.
+const DELETE_RULE: u16 = SUBSYSTEM | 8;
 /// Room for the changes of a large ruleset, ours among them.
-const BACKLOG: usize = 4 << 20;
+const BACKLOG: usize = 64 << 20;
 
 /// Hears of every change of one kind in its namespace.
 #[derive(Debug)]
@@ -71,9 +73,24 @@ impl Watch {
     }
 
     /// Waits for a change of rules and reads all that there is. What the socket `own` did is ours.
-    pub(crate) async fn hear_of_rules(&mut self, tables: &[String], own: u32) -> Result<Heard> {
-        self.hear(|message| message.port != own && concerns(message, tables))
-            .await
+    /// `other` is called with each table outside `tables` whose chains or rules changed.
+    pub(crate) async fn hear_of_rules(
+        &mut self,
+        tables: &[String],
+        own: u32,
+        other: impl Fn(&str),
+    ) -> Result<Heard> {
+        self.hear(|message| {
+            let Some(table) = (message.port != own).then(|| table_of(message)).flatten() else {
+                return false;
+            };
+            let ours = tables.contains(&table);
+            if !ours && message.kind <= DELETE_RULE {
+                other(&table);
+            }
+            ours
+        })
+        .await
     }
 
     /// Waits for a change of links and reads all that there is. Removals of those count that are
@@ -89,8 +106,10 @@ impl Watch {
         loop {
             match self.socket.try_recv(&mut self.buffer) {
                 Ok(length) => {
-                    let touched =
-                        netlink::messages(&self.buffer[..length]).any(|message| wanted(&message));
+                    let touched = netlink::messages(&self.buffer[..length])
+                        .filter(&wanted)
+                        .count()
+                        > 0;
                     if touched && heard == Heard::Nothing {
                         heard = Heard::Touched;
                     }
@@ -106,14 +125,11 @@ impl Watch {
 }
 
 /// All messages about tables, chains, sets and rules have the table's name as attribute 1.
-fn concerns(message: &netlink::Received<'_>, tables: &[String]) -> bool {
-    message.kind & 0xff00 == SUBSYSTEM
-        && message.kind != NEW_GENERATION
-        && message
-            .payload
-            .get(4..)
-            .and_then(|attributes| netlink::attribute(attributes, 1))
-            .is_some_and(|name| tables.contains(&netlink::text(name)))
+fn table_of(message: &netlink::Received<'_>) -> Option<String> {
+    if message.kind & 0xff00 != SUBSYSTEM || message.kind == NEW_GENERATION {
+        return None;
+    }
+    netlink::attribute(message.payload.get(4..)?, 1).map(netlink::text)
 }
 
 /// The name of the link that a message says is gone.

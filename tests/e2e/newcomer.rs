@@ -242,7 +242,7 @@ fn the_doctor_says_what_is_missing() {
     let mut listener = lab.spawn(["sh", "-c", &format!("exec {listener}")]);
     until("the port is taken", || {
         let said = lab.orc_line("doctor").ok();
-        said.contains("poor    port 2377/tcp, for a cluster: a program has it")
+        said.contains("warn    cluster port 2377/tcp: ")
             .then_some(())
     });
     listener
@@ -251,13 +251,14 @@ fn the_doctor_says_what_is_missing() {
         .expect("it ends");
     let nobody = lab.host([
         "setpriv",
+        "--regid=65534",
         "--reuid=65534",
         "--clear-groups",
         "orc",
         "doctor",
     ]);
     assert_eq!(nobody.code, 1, "{nobody}");
-    assert!(nobody.stdout.contains("MISSING rights: "), "{nobody}");
+    assert!(nobody.stdout.contains("FAIL    daemon: "), "{nobody}");
 }
 
 #[test]

@@ -222,6 +222,7 @@ impl Run {
             return Ok(OK);
         }
         let attach = Attach {
+            publishes: spec.publishes_ports(),
             wishes: Wishes {
                 stdin: spec.open_stdin,
                 stdout: true,

@@ -97,6 +97,7 @@ async fn one(host: &Arc<dyn Host>, image: &str, mounts: &[Mount]) -> Outcome {
     };
     let id = run::create(&**host, None, &spec, Pull::Missing, false).await?;
     let attach = Attach {
+        publishes: false,
         wishes: Wishes {
             stdin: false,
             stdout: true,

@@ -40,6 +40,7 @@ use crate::cli::session::Session;
 use crate::cli::stacks;
 use crate::cli::stacks::bring::{Brought, Wish};
 use crate::cli::stacks::images::Resolve;
+use crate::cli::ufw;
 use crate::ui::color::Ansi;
 use crate::ui::prefix::Prefixes;
 use crate::ui::progress::Mode;
@@ -188,6 +189,7 @@ async fn in_background(
 ) -> Outcome {
     let (wanted, seen) = work.refresh(wanted, seen, "up").await?;
     update(work, session, wanted, &seen).await?;
+    ufw::warn_project(&*work.host, &work.project.name).await;
     Ok(OK)
 }
 
@@ -701,6 +703,7 @@ impl Foreground<'_> {
                 done = &mut start, if !started => {
                     done?;
                     started = true;
+                    ufw::warn_project(&*self.work.host, &self.work.project.name).await;
                     self.write_down().await?;
                     self.catch_up(follower, plan).await?
                 }

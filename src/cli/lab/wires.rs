@@ -34,6 +34,7 @@ impl Wires {
         let mut config = Config::new(places.namespaces());
         config.table = format!("lab_{}", record.id.short());
         config.pools = vec![Pool::new(POOL.parse::<Subnet>()?, PREFIX)?];
+        config.firewall.exact_interfaces = true;
         let net = Net::open(config).await?;
         let networks = record.network.iter().cloned().collect();
         let plugged = record.nodes.iter().filter(|node| node.plugged);

@@ -123,6 +123,7 @@ pub(crate) async fn bring(
     };
     display.finish();
     settled?;
+    crate::cli::ufw::warn(&*session.host().await?, None).await;
     Ok(Brought { services, names })
 }
 

@@ -20,7 +20,7 @@ macro_rules! table {
 }
 
 /// All rows.
-pub(crate) static ROUTES: [Route; 111] = table! {
+pub(crate) static ROUTES: [Route; 113] = table! {
     GET "/_ping" system::ping;
     GET "/version" system::version;
     GET "/info" system::info;
@@ -29,6 +29,8 @@ pub(crate) static ROUTES: [Route; 111] = table! {
     POST "/auth" registries::log_in;
     GET "/plugins" system::plugins;
     POST "/orc/system/check" disk::check;
+    POST "/orc/v1/doctor" system::doctor;
+    GET "/orc/v1/blocked-ports" system::blocked_ports;
     GET "/orc/tags" registries::tags;
     GET "/orc/artifact" registries::pull_artifact;
     POST "/orc/artifact" registries::push_artifact;

@@ -33,6 +33,16 @@ pub(crate) async fn version(call: Call) -> Result<Reply> {
     reply::ok(&info::version(&call.host.info().await?))
 }
 
+/// `POST /orc/v1/doctor`
+pub(crate) async fn doctor(call: Call) -> Result<Reply> {
+    reply::ok(&call.host.diagnose().await?)
+}
+
+/// `GET /orc/v1/blocked-ports`
+pub(crate) async fn blocked_ports(call: Call) -> Result<Reply> {
+    reply::ok(&call.host.blocked_ports().await?)
+}
+
 /// `GET /info`
 pub(crate) async fn info(call: Call) -> Result<Reply> {
     reply::ok(&wire::Info {

@@ -77,7 +77,7 @@ fn nothing_is_left_when_all_is_removed() {
 /// Whether the rules are in the kernel: a rule for nothing can only be set without them.
 fn has_table() -> bool {
     let mut nft = Nft::open().unwrap();
-    nft.table_exists("orc").unwrap()
+    nft.has_table(crate::ruleset::Family::Ip, "orc").unwrap()
 }
 
 #[test]

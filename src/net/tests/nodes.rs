@@ -101,7 +101,7 @@ fn endpoints_take_turns_and_go_at_once() {
         assert!(
             !nft::Nft::open()
                 .unwrap()
-                .table_exists(&services::table("orc"))
+                .has_table(crate::ruleset::Family::Ip, &services::table("orc"))
                 .unwrap()
         );
     });

@@ -275,3 +275,31 @@ fn udp_clients_that_keep_talking_find_the_next_container() {
         }
     });
 }
+
+/// An RTP range, with clients that began before it was published.
+#[test]
+fn ten_thousand_udp_ports_are_published() {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit).unwrap();
+    on_a_machine(|lab| {
+        let neighbour = lab.neighbour();
+        let front = lab.network("front");
+        let client = inside_of(&neighbour, || Ok(UdpSocket::bind("0.0.0.0:0")?)).unwrap();
+        client
+            .set_read_timeout(Some(std::time::Duration::from_secs(10)))
+            .unwrap();
+        let sample = (10_000..=20_000).step_by(10);
+        for port in sample.clone() {
+            client.send_to(b"early", (MACHINE, port)).unwrap();
+        }
+        let ports = (10_000..=20_000).map(|port| both(None, port).remove(1));
+        let media = lab.published("media", &[&front], ports.collect());
+        lab.serve(&media.namespace, "media", 80);
+        for port in sample {
+            client.connect((MACHINE, port)).unwrap();
+            assert_eq!(ask(&client).unwrap(), format!("media udp {NEIGHBOUR}"));
+        }
+    });
+}

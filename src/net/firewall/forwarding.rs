@@ -1,0 +1,180 @@
+//! Enables IP forwarding without making the host a router.
+//!
+//! Before orc turns forwarding on, it installs a guard table that forwards only connections from
+//! local bridges (containers and virtual machines of any engine, since a dockerd that starts later
+//! relies on the same switch) and port forwards. A host that already forwards gets no guard.
+//!
+//! All daemons of a host share the guard, and it stays for as long as forwarding does. A marker file
+//! remembers it across an `nft flush ruleset`.
+
+use std::path::{Path, PathBuf};
+
+use orc_base::{Context, Result};
+
+use crate::firewall::policy::OWN_INTERFACES;
+use crate::firewall::settings::Settings;
+use crate::netns;
+use crate::nft::Nft;
+use crate::route::{Link, Routes};
+use crate::ruleset::{
+    Chain, Family, Field, HookKind, HookPoint, Ruleset, Statement, Table, Verdict,
+};
+
+/// The forwarding switch of one address family.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Switch {
+    family: Family,
+    pub(crate) sysctl: &'static str,
+    pub(crate) guard: &'static str,
+}
+
+pub(crate) const IPV4: Switch = Switch {
+    family: Family::Ip,
+    sysctl: "net/ipv4/ip_forward",
+    guard: "orc_forwarding",
+};
+pub(crate) const IPV6: Switch = Switch {
+    family: Family::Ip6,
+    sysctl: "net/ipv6/conf/all/forwarding",
+    guard: "orc_forwarding6",
+};
+
+impl Switch {
+    pub(crate) fn is_off(self) -> bool {
+        netns::read_sysctl(self.sysctl).as_deref() == Some("0")
+    }
+}
+
+/// One daemon's use of the switches.
+pub(crate) struct Forwarding {
+    settings: Settings,
+    /// The start of the alias of this daemon's links.
+    alias: String,
+    markers: PathBuf,
+    /// The content of a marker, which is void after a reboot.
+    boot_id: String,
+}
+
+impl Forwarding {
+    pub(crate) fn new(settings: Settings, tag: &str, markers: &Path) -> Self {
+        Self {
+            settings,
+            alias: format!("{tag}:"),
+            markers: markers.to_owned(),
+            boot_id: netns::read_sysctl("kernel/random/boot_id").unwrap_or_default(),
+        }
+    }
+
+    pub(crate) fn enable(&self, switch: Switch, nft: &mut Nft, routes: &mut Routes) -> Result<()> {
+        if !self.settings.ip_forward || !switch.is_off() {
+            return Ok(());
+        }
+        let links = routes.links()?;
+        if !self.settings.ip_forward_no_drop {
+            nft.replace(switch.guard, &guard(switch, &links))?;
+        }
+        if switch.family == Family::Ip6 {
+            keep_router_advertisements(&links)?;
+        }
+        netns::sysctl(switch.sysctl, "1")
+    }
+
+    /// If orc enabled forwarding: restores a lost guard, or turns forwarding off when neither this
+    /// daemon (`needed`) nor another engine's bridge depends on it.
+    pub(crate) fn reconcile(
+        &self,
+        switch: Switch,
+        needed: bool,
+        nft: &mut Nft,
+        routes: &mut Routes,
+    ) -> Result<()> {
+        let marker = self.markers.join(switch.guard);
+        let marked = std::fs::read_to_string(&marker).is_ok_and(|boot| boot == self.boot_id);
+        let guarded = nft.has_table(switch.family, switch.guard)?;
+        if !marked && !guarded {
+            return Ok(());
+        }
+        if !self.settings.ip_forward_no_drop {
+            if needed || self.has_other_users(&routes.links()?) {
+                if !guarded {
+                    nft.replace(switch.guard, &guard(switch, &routes.links()?))?;
+                }
+                if !marked {
+                    std::fs::write(&marker, &self.boot_id)
+                        .context(|| format!("write {}", marker.display()))?;
+                }
+                return Ok(());
+            }
+            netns::sysctl(switch.sysctl, "0")?;
+        }
+        orc_base::fs::remove_file(&marker)?;
+        nft.replace(switch.guard, &Ruleset::default())
+    }
+
+    fn has_other_users(&self, links: &[Link]) -> bool {
+        let is_own = |link: &Link| {
+            link.alias
+                .as_ref()
+                .is_some_and(|alias| alias.starts_with(&self.alias))
+        };
+        bridges(links).any(|bridge| !is_own(bridge) && !has_uplink(bridge, links))
+    }
+}
+
+fn bridges(links: &[Link]) -> impl Iterator<Item = &Link> {
+    links
+        .iter()
+        .filter(|link| link.kind.as_deref() == Some("bridge"))
+}
+
+/// Whether a port of the bridge leads to other machines.
+fn has_uplink(bridge: &Link, links: &[Link]) -> bool {
+    links.iter().any(|port| {
+        port.master == Some(bridge.index)
+            && !matches!(port.kind.as_deref(), Some("veth" | "tun" | "dummy"))
+    })
+}
+
+fn guard(switch: Switch, links: &[Link]) -> Ruleset {
+    use Statement::{Do, Established, FromBridge, Interface, OutBy, Redirected};
+    use Verdict::{Accept, Drop};
+    let from = |name: &str| Interface(Field::InInterface, name.to_owned());
+    let mut rules = vec![
+        vec![Established, Do(Accept)],
+        vec![Redirected, Do(Accept)],
+        vec![from(OWN_INTERFACES), Do(Accept)],
+    ];
+    for Link { name, .. } in bridges(links).filter(|bridge| has_uplink(bridge, links)) {
+        // With br_netfilter, frames that stay on their bridge pass this hook too.
+        rules.push(vec![from(name), OutBy(name.clone()), Do(Accept)]);
+        rules.push(vec![from(name), Do(Drop)]);
+    }
+    rules.extend([vec![FromBridge, Do(Accept)], vec![Do(Drop)]]);
+    let table = Table {
+        family: switch.family,
+        name: switch.guard.to_owned(),
+        sets: Vec::new(),
+        chains: vec![Chain::base(
+            "forward",
+            HookKind::Filter,
+            HookPoint::Forward,
+            0,
+            rules,
+        )],
+    };
+    Ruleset {
+        tables: vec![table],
+    }
+}
+
+/// A host that forwards ignores router advertisements unless `accept_ra` is 2.
+fn keep_router_advertisements(links: &[Link]) -> Result<()> {
+    for link in links {
+        let name = |what: &str| format!("net/ipv6/conf/{}/{what}", link.name);
+        let is = |what, value| netns::read_sysctl(&name(what)).as_deref() == Some(value);
+        if is("accept_ra", "1") && is("forwarding", "0") {
+            netns::sysctl(&name("accept_ra"), "2")?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! The network thread's handle on what orc changes outside its own tables.
+
+use std::path::Path;
+
+use orc_base::Result;
+use tokio::runtime::Handle;
+
+use crate::firewall::forwarding::{Forwarding, IPV4, IPV6};
+use crate::firewall::policy::Wanted;
+use crate::firewall::reconcile::HostFirewall;
+use crate::firewall::settings::Settings;
+use crate::model::Network;
+use crate::nft::Nft;
+use crate::overlay::Overlay;
+use crate::route::Routes;
+use crate::worker::Worker;
+
+/// IP forwarding and the host's firewall.
+pub(crate) struct HostAccess {
+    settings: Settings,
+    forwarding: Forwarding,
+    firewall: Worker<HostFirewall>,
+    runtime: Handle,
+    applied: Option<Wanted>,
+    pub(crate) cluster_port: Option<u16>,
+}
+
+impl HostAccess {
+    /// `markers` is a directory for state that lasts until a reboot. Must be called within a runtime.
+    pub(crate) fn new(
+        settings: Settings,
+        tag: &str,
+        markers: &Path,
+        firewall: Worker<HostFirewall>,
+    ) -> Self {
+        Self {
+            settings,
+            forwarding: Forwarding::new(settings, tag, markers),
+            firewall,
+            runtime: Handle::current(),
+            applied: None,
+            cluster_port: None,
+        }
+    }
+
+    pub(crate) fn enable_forwarding(
+        &self,
+        network: &Network,
+        nft: &mut Nft,
+        routes: &mut Routes,
+    ) -> Result<()> {
+        let switches = [IPV4].into_iter().chain(network.ipv6.map(|_| IPV6));
+        for switch in switches {
+            self.forwarding.enable(switch, nft, routes)?;
+        }
+        Ok(())
+    }
+
+    /// Gives these networks access, and takes back what they no longer need. Waits for the firewall's
+    /// thread only when its rules have to change.
+    pub(crate) fn reconcile(
+        &mut self,
+        networks: &[Network],
+        overlay: Option<&Overlay>,
+        nft: &mut Nft,
+        routes: &mut Routes,
+    ) -> Result<()> {
+        let ipv6 = networks.iter().any(|network| network.ipv6.is_some());
+        let forwarding = [(IPV4, !networks.is_empty()), (IPV6, ipv6)]
+            .into_iter()
+            .try_for_each(|(switch, needed)| {
+                self.forwarding.reconcile(switch, needed, nft, routes)
+            });
+        let wanted = Wanted::new(self.settings, networks.iter(), overlay, self.cluster_port);
+        if self.applied.as_ref() != Some(&wanted) {
+            self.applied = Some(wanted.clone());
+            self.runtime.block_on(self.firewall.run(|firewall| {
+                firewall.set(wanted);
+                Ok(())
+            }))?;
+        }
+        forwarding
+    }
+}

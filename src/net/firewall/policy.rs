@@ -1,0 +1,147 @@
+//! The traffic that the host's firewall must accept, independent of its back end. Pure.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use crate::firewall::settings::{Mode, Settings};
+use crate::model::{Network, Protocol};
+use crate::overlay::Overlay;
+use crate::ruleset::{Family, HookPoint};
+
+/// Matches every interface that orc names itself, in iptables notation.
+pub(super) const OWN_INTERFACES: &str = "orc-+";
+
+/// The filter hooks, with the names of their iptables chains.
+pub(super) const HOOKS: [(HookPoint, &str); 3] = [
+    (HookPoint::Input, "INPUT"),
+    (HookPoint::Forward, "FORWARD"),
+    (HookPoint::Output, "OUTPUT"),
+];
+
+/// What needs access. The default needs none, which removes all rules.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Wanted {
+    /// Interface names; a final `+` is a wildcard.
+    pub(super) interfaces: BTreeSet<String>,
+    ipv6: bool,
+    /// Open to every address, because nodes join through it. Mutual TLS protects it.
+    pub(super) cluster_port: Option<u16>,
+    /// The other nodes and the UDP port. VXLAN has no authentication, so only they get access.
+    pub(super) vxlan: BTreeSet<(Ipv4Addr, u16)>,
+}
+
+/// One condition of an accept rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Match<'a> {
+    In(&'a str),
+    Out(&'a str),
+    Established,
+    Dnat,
+    Icmp6,
+    From(Ipv4Addr),
+    To(Ipv4Addr),
+    Port(Protocol, u16),
+}
+
+impl Wanted {
+    pub(crate) fn new<'a>(
+        settings: Settings,
+        networks: impl Iterator<Item = &'a Network>,
+        overlay: Option<&Overlay>,
+        cluster_port: Option<u16>,
+    ) -> Self {
+        let mut wanted = Self::default();
+        if settings.mode == Mode::Off {
+            return wanted;
+        }
+        let pattern = |name: &str| {
+            let own = name.starts_with(OWN_INTERFACES.trim_end_matches('+'));
+            if own && !settings.exact_interfaces {
+                OWN_INTERFACES
+            } else {
+                name
+            }
+            .to_owned()
+        };
+        for network in networks {
+            wanted.interfaces.insert(pattern(&network.bridge));
+            wanted.ipv6 |= network.ipv6.is_some();
+        }
+        if let Some(overlay) = overlay {
+            wanted.interfaces.insert(pattern(&overlay.interface()));
+            wanted.vxlan.extend(
+                overlay
+                    .peers
+                    .iter()
+                    .map(|peer| (peer.address, overlay.port)),
+            );
+        }
+        wanted.cluster_port = cluster_port;
+        wanted
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The accept rules for one chain. `published` includes connections to published ports.
+    pub(super) fn rules(
+        &self,
+        family: Family,
+        hook: HookPoint,
+        published: bool,
+    ) -> Vec<Vec<Match<'_>>> {
+        use Match::{Dnat, Established, From, Icmp6, In, Out, Port, To};
+        let mut rules = Vec::new();
+        if family == Family::Ip6 && !self.ipv6 {
+            return rules;
+        }
+        for name in &self.interfaces {
+            match hook {
+                HookPoint::Forward => {
+                    rules.extend([vec![In(name)], vec![Out(name), Established]]);
+                    rules.extend(published.then(|| vec![Out(name), Dnat]));
+                }
+                // Other services of the host stay behind its firewall. DNAT covers the gateway's
+                // DNS server and cluster services, ICMPv6 covers neighbour discovery.
+                HookPoint::Input => {
+                    rules.extend([vec![In(name), Established], vec![In(name), Dnat]]);
+                    rules
+                        .extend((self.ipv6 && family != Family::Ip).then(|| vec![In(name), Icmp6]));
+                }
+                _ => rules.push(vec![Out(name)]),
+            }
+        }
+        if hook != HookPoint::Forward && family != Family::Ip6 {
+            rules.extend(
+                self.cluster_port
+                    .map(|port| vec![Port(Protocol::Tcp, port)]),
+            );
+            let peer = if hook == HookPoint::Input { From } else { To };
+            rules.extend(
+                self.vxlan
+                    .iter()
+                    .map(|&(node, port)| vec![peer(node), Port(Protocol::Udp, port)]),
+            );
+        }
+        rules
+    }
+}
+
+/// The comment of a rule: its owner and a checksum. Back ends list a rule differently from how it
+/// was written, so rules are compared by comment.
+pub(super) fn comment(tag: &str, rule: &str) -> String {
+    format!("{tag}:{:08x}", checksum(rule))
+}
+
+/// FNV-1a, which unlike the standard hasher is the same in every release.
+pub(super) fn checksum(text: &str) -> u32 {
+    text.bytes().fold(0x811c_9dc5, |hash, byte| {
+        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
+    })
+}
+
+/// Whether a table belongs to any orc daemon or lab.
+pub(super) fn is_orc_table(name: &str) -> bool {
+    name == "orc" || name.starts_with("orc_") || name.starts_with("lab_")
+}

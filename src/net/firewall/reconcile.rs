@@ -1,0 +1,275 @@
+//! Finds the host's firewalls and keeps orc's rules in them, also after they start or reload.
+//!
+//! This runs on a thread of its own, so that a slow tool does not delay containers.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::{Error, Result};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use crate::firewall::iptables::{Iptables, chain_name};
+use crate::firewall::listing::Listing;
+use crate::firewall::nftables::{self, Chain};
+use crate::firewall::policy::{HOOKS, Wanted, is_orc_table};
+use crate::firewall::settings::Mode;
+use crate::firewall::ufw::Ufw;
+use crate::firewall::{firewalld, tool};
+use crate::model::PublishedPort;
+use crate::nft::Nft;
+use crate::ruleset::Family;
+use crate::worker::Worker;
+
+/// iptables-legacy sends no change notifications.
+const POLL: Duration = Duration::from_secs(1);
+/// A reload is many transactions: wait for a pause this long, but for at most so many changes.
+const DEBOUNCE: (Duration, usize) = (Duration::from_millis(20), 50);
+/// The most polls between two retries of a failed update.
+const RETRY_LIMIT: u32 = 60;
+
+/// The host's firewalls, in the network namespace in which this was opened.
+pub(crate) struct HostFirewall {
+    tag: String,
+    mode: Mode,
+    nft: Nft,
+    /// Until it is known, the rules of the previous daemon stay.
+    wanted: Option<Wanted>,
+    /// The interfaces that firewalld may have from this process.
+    trusted: BTreeSet<String>,
+    /// Consecutive failed updates, and polls since the last one.
+    failures: u32,
+    polls: u32,
+}
+
+/// The result of an update.
+#[derive(Default)]
+pub(crate) struct Report {
+    pub(crate) mode: Mode,
+    /// The firewalls that deny by default.
+    pub(crate) found: BTreeSet<String>,
+    pub(crate) errors: Vec<Error>,
+    listings: Vec<(Family, Listing)>,
+}
+
+impl Report {
+    pub(crate) fn names(&self) -> String {
+        if self.found.is_empty() {
+            return "none that denies by default".into();
+        }
+        Vec::from_iter(self.found.iter().map(String::as_str)).join(", ")
+    }
+}
+
+impl HostFirewall {
+    pub(crate) fn open(tag: String, mode: Mode) -> Result<Self> {
+        Ok(Self {
+            tag,
+            mode,
+            nft: Nft::open()?,
+            wanted: None,
+            trusted: BTreeSet::new(),
+            failures: 0,
+            polls: 0,
+        })
+    }
+
+    pub(crate) fn set(&mut self, wanted: Wanted) {
+        self.wanted = Some(wanted);
+        self.update();
+    }
+
+    /// Updates every firewall. Failures are logged and retried; containers start regardless.
+    pub(crate) fn update(&mut self) -> Report {
+        let mut report = self.update_tables();
+        if let Some(wanted) = &self.wanted
+            && report.found.contains(firewalld::TABLE)
+            && !(wanted.is_empty() && self.trusted.is_empty())
+        {
+            self.trusted.extend(wanted.interfaces.iter().cloned());
+            match firewalld::reconcile(&self.tag, wanted, &self.trusted) {
+                Ok(()) => self.trusted.clone_from(&wanted.interfaces),
+                Err(error) => report.errors.push(error),
+            }
+        }
+        self.polls = 0;
+        self.failures = if report.errors.is_empty() {
+            0
+        } else {
+            self.failures.saturating_add(1)
+        };
+        for error in report.errors.iter().filter(|_| self.failures == 1) {
+            tracing::warn!(%error, "cannot update the host's firewall; retrying (see `orc doctor`)");
+        }
+        report
+    }
+
+    /// Keeps those of `ports` that ufw's default policy closes to other hosts.
+    pub(crate) fn blocked_by_ufw<T>(
+        &mut self,
+        mut ports: Vec<(T, PublishedPort)>,
+    ) -> Vec<(T, PublishedPort)> {
+        ports.retain(|(_, port)| !port.host_ip.is_loopback());
+        if self.mode != Mode::Auto || ports.is_empty() {
+            return Vec::new();
+        }
+        let listings = self.update_tables().listings;
+        ports.retain(|(_, port)| {
+            listings.iter().any(|(family, listing)| {
+                (*family == Family::Ip6) == port.host_ip.is_ipv6()
+                    && Ufw::detect(listing).is_some_and(|ufw| ufw.blocks(port))
+            })
+        });
+        ports
+    }
+
+    fn poll(&mut self) {
+        self.polls = self.polls.saturating_add(1);
+        let mut report = Report::default();
+        if let Some(wanted) = self.wanted.as_ref().filter(|wanted| !wanted.is_empty()) {
+            self.update_legacy(wanted, &mut report);
+        }
+        if (self.failures > 0 || !report.errors.is_empty())
+            && self.polls >= self.failures.min(RETRY_LIMIT)
+        {
+            self.update();
+        }
+    }
+
+    /// Updates everything but firewalld, whose tool is slow.
+    fn update_tables(&mut self) -> Report {
+        let mut report = Report {
+            mode: self.mode,
+            ..Report::default()
+        };
+        let Some(wanted) = self.wanted.clone() else {
+            return report;
+        };
+        self.update_legacy(&wanted, &mut report);
+        let mut chains = nftables::chains(&mut self.nft).unwrap_or_else(|error| {
+            report.errors.push(error);
+            Vec::new()
+        });
+        for family in [Family::Ip, Family::Ip6] {
+            self.update_iptables_nft(family, &mut chains, &wanted, &mut report);
+        }
+        for chain in chains {
+            if chain.table == firewalld::TABLE {
+                report.found.insert(chain.table);
+                continue;
+            }
+            match chain.reconcile(&mut self.nft, &self.tag, &wanted) {
+                Ok(denies) => report.found.extend(denies.then(|| chain.to_string())),
+                Err(error) => report.errors.push(error),
+            }
+        }
+        report
+    }
+
+    fn update_legacy(&self, wanted: &Wanted, report: &mut Report) {
+        // A kernel can have the table built in while the host has no tool to fill it.
+        for table in Iptables::legacy().filter(|table| tool::find(&table.program()).is_some()) {
+            match table.list() {
+                Ok(listing) => self.update_iptables(table, listing, wanted, report),
+                Err(error) => report.errors.push(error),
+            }
+        }
+    }
+
+    /// Takes the chains that iptables-nft is responsible for out of `chains`.
+    fn update_iptables_nft(
+        &mut self,
+        family: Family,
+        chains: &mut Vec<Chain>,
+        wanted: &Wanted,
+        report: &mut Report,
+    ) {
+        let in_table = |chain: &Chain| chain.family == family && chain.table == "filter";
+        if !chains
+            .iter()
+            .any(|chain| in_table(chain) && chain.is_iptables())
+        {
+            return;
+        }
+        // Native rules are no substitute where they would bypass ufw or duplicate orc's chains.
+        let own = chain_name(&self.tag, "");
+        let needs_tool = |chain: &Chain| {
+            in_table(chain) && (chain.name.starts_with("ufw") || chain.name.starts_with(&own))
+        };
+        let table = Iptables {
+            family,
+            legacy: false,
+        };
+        match table.list() {
+            Ok(listing) => self.update_iptables(table, listing, wanted, report),
+            Err(error) if chains.iter().any(needs_tool) => report.errors.push(error),
+            Err(_) => return,
+        }
+        for chain in chains.extract_if(.., |chain| in_table(chain) && chain.is_iptables()) {
+            // Removes native rules from a time when the tool could not be used.
+            report.errors.extend(
+                chain
+                    .reconcile(&mut self.nft, &self.tag, &Wanted::default())
+                    .err(),
+            );
+        }
+    }
+
+    fn update_iptables(
+        &self,
+        table: Iptables,
+        listing: Listing,
+        wanted: &Wanted,
+        report: &mut Report,
+    ) {
+        report.errors.extend(
+            table
+                .reconcile(&listing, &self.tag, self.mode, wanted)
+                .err(),
+        );
+        if Ufw::detect(&listing).is_some() {
+            report.found.insert("ufw".into());
+        } else if HOOKS.iter().any(|(_, chain)| listing.denies(chain)) {
+            report.found.insert(table.program());
+        }
+        report.listings.push((table.family, listing));
+    }
+}
+
+/// Signals that the nftables rules of a host firewall changed.
+#[derive(Clone, Default)]
+pub(crate) struct Changes(Arc<Notify>);
+
+impl Changes {
+    /// `table` is unknown when notifications were lost.
+    pub(crate) fn notify(&self, table: Option<&str>) {
+        if !table.is_some_and(is_orc_table) {
+            self.0.notify_one();
+        }
+    }
+
+    /// Updates the firewalls after each change, until it is dropped.
+    pub(crate) async fn follow(self, firewall: Worker<HostFirewall>) {
+        let changed_within = async |time| timeout(time, self.0.notified()).await.is_ok();
+        loop {
+            let changed = changed_within(POLL).await;
+            for _ in 0..DEBOUNCE.1 {
+                if !changed || !changed_within(DEBOUNCE.0).await {
+                    break;
+                }
+            }
+            let updated = firewall.run(move |firewall| {
+                if changed {
+                    firewall.update();
+                } else {
+                    firewall.poll();
+                }
+                Ok(())
+            });
+            if let Err(error) = updated.await {
+                tracing::error!(%error, "update the host's firewall");
+            }
+        }
+    }
+}
