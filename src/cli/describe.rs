@@ -147,12 +147,8 @@ pub(crate) fn ports(container: &Container) -> String {
         .map(|(first, length)| run(first, *length))
         .collect();
     if container.state.is_running() {
-        let hidden = container.spec.exposed_ports.iter().filter(|port| {
-            !container
-                .published
-                .iter()
-                .any(|published| published.port == **port)
-        });
+        let bound = container.published.iter().map(|port| port.port).collect();
+        let hidden = container.spec.exposed_ports.difference(&bound);
         texts.extend(hidden.map(ToString::to_string));
     }
     texts.join(", ")

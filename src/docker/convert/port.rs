@@ -10,20 +10,17 @@ use crate::wire::json::Ordered;
 
 /// `HostConfig.PortBindings`.
 pub(crate) fn bindings_to_wire(bindings: &[PortBinding]) -> Ordered<Vec<wire::PortBinding>> {
-    let mut ports: Ordered<Vec<wire::PortBinding>> = Ordered::default();
-    for binding in bindings {
-        ports
-            .entry(&binding.port.to_string())
-            .push(wire::PortBinding {
-                host_ip: binding.host_ip.map(|ip| ip.to_string()).unwrap_or_default(),
-                host_port: match binding.host_ports {
-                    None => String::new(),
-                    Some((first, last)) if first == last => first.to_string(),
-                    Some((first, last)) => format!("{first}-{last}"),
-                },
-            });
-    }
-    ports
+    Ordered::grouped(bindings.iter().map(|binding| {
+        let place = wire::PortBinding {
+            host_ip: binding.host_ip.map(|ip| ip.to_string()).unwrap_or_default(),
+            host_port: match binding.host_ports {
+                None => String::new(),
+                Some((first, last)) if first == last => first.to_string(),
+                Some((first, last)) => format!("{first}-{last}"),
+            },
+        };
+        (binding.port.to_string(), Some(place))
+    }))
 }
 
 /// The inverse of [`bindings_to_wire`].
@@ -76,18 +73,18 @@ pub(crate) fn published_to_wire(
     published: &[PublishedPort],
     exposed: impl IntoIterator<Item = Port>,
 ) -> Ordered<Option<Vec<wire::PortBinding>>> {
-    let mut ports: Ordered<Option<Vec<wire::PortBinding>>> = Ordered::default();
-    for port in published {
-        let places = ports.entry(&port.port.to_string());
-        places.get_or_insert_default().push(wire::PortBinding {
+    let published = published.iter().map(|port| {
+        let place = wire::PortBinding {
             host_ip: port.host_ip.to_string(),
             host_port: port.host_port.to_string(),
-        });
-    }
-    for port in exposed {
-        ports.entry(&port.to_string());
-    }
+        };
+        (port.port.to_string(), Some(place))
+    });
+    let exposed = exposed.into_iter().map(|port| (port.to_string(), None));
+    let ports = Ordered::grouped(published.chain(exposed)).0.into_iter();
     ports
+        .map(|(port, places)| (port, (!places.is_empty()).then_some(places)))
+        .collect()
 }
 
 /// The inverse of [`published_to_wire`]: what is published.

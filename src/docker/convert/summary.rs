@@ -54,11 +54,11 @@ fn ports(found: &Container) -> Vec<wire::SummaryPort> {
         public_port: port.host_port,
         r#type: port.port.protocol.to_string(),
     });
+    let bound = found.published.iter().map(|port| port.port).collect();
     let exposed = found
         .spec
         .exposed_ports
-        .iter()
-        .filter(|port| !found.published.iter().any(|other| other.port == **port))
+        .difference(&bound)
         .map(|port| wire::SummaryPort {
             private_port: port.number,
             r#type: port.protocol.to_string(),

@@ -109,18 +109,21 @@ impl<T> Ordered<T> {
             .iter()
             .find_map(|(key, value)| (key == name).then_some(value))
     }
+}
 
-    /// The value under `name`, made first when it is missing.
-    pub(crate) fn entry(&mut self, name: &str) -> &mut T
-    where
-        T: Default,
-    {
-        let index = self.0.iter().position(|(key, _)| key == name);
-        let index = index.unwrap_or_else(|| {
-            self.0.push((name.to_owned(), T::default()));
-            self.0.len() - 1
-        });
-        &mut self.0[index].1
+impl<T> Ordered<Vec<T>> {
+    /// Collects the values of each name, in linear time. A name without a value gets an empty list.
+    pub(crate) fn grouped(values: impl Iterator<Item = (String, Option<T>)>) -> Self {
+        let mut index = std::collections::HashMap::new();
+        let mut members = Vec::new();
+        for (name, value) in values {
+            let at = *index.entry(name.clone()).or_insert_with(|| {
+                members.push((name, Vec::new()));
+                members.len() - 1
+            });
+            members[at].1.extend(value);
+        }
+        Self(members)
     }
 }
 
