@@ -15,6 +15,7 @@ mod daemon;
 mod docker_cli;
 mod dot_env;
 mod examples;
+mod firewall;
 mod flags;
 mod foreground;
 mod hostile;

@@ -1,0 +1,266 @@
+//! Containers beside the real iptables, nftables, ufw and firewalld, and what `orc doctor` says there.
+
+mod site;
+
+use crate::support::lab::Lab;
+use site::{
+    Background, HOST, IMAGE, NEIGHBOUR, Site, assert_unreachable, eventually, fetch, link, sh,
+    with_ufw,
+};
+
+/// A default-deny `nftables.conf`.
+const NFTABLES: &str = "nft -f - <<END
+flush ruleset
+table inet filter {
+    chain input {
+        type filter hook input priority 0; policy drop;
+        iif lo accept
+        ct state established,related accept
+        iifname lan77 meta l4proto ipv6-icmp accept
+    }
+    chain forward {
+        type filter hook forward priority 0; policy accept;
+        jump refuse
+    }
+    chain refuse {
+        reject
+    }
+}
+END";
+
+fn default_deny_policies(backend: &str) {
+    let site = Site::new("iptables");
+    let host = &site.host;
+    let each = |script: &str| {
+        sh(
+            host,
+            &format!("for t in iptables-{backend} ip6tables-{backend}; do {script}; done"),
+        )
+    };
+    let load = "$t -w -F; $t -w -P INPUT DROP; $t -w -P FORWARD DROP; $t -w -P OUTPUT DROP
+        $t -w -A INPUT -i lo -j ACCEPT; $t -w -A INPUT -i lan77 -p 58 -j ACCEPT
+        $t -w -A OUTPUT -o lo -j ACCEPT; $t -w -A OUTPUT -o lan77 -j ACCEPT";
+    each(load);
+    let before = each("$t -w -S");
+    assert_eq!(
+        site.start_containers("-o com.docker.network.bridge.name=custom0"),
+        ""
+    );
+    site.assert_containers_work();
+    site.assert_open_to_lan();
+    sh(
+        host,
+        &format!("printf 'FROM {IMAGE}\\nRUN timeout 20 wget -q {NEIGHBOUR}:8000' | orc build -"),
+    );
+    each(load);
+    site.assert_containers_work();
+    site.assert_open_to_lan();
+    assert_eq!(each("$t -w -S | grep -v ORC"), before);
+    assert!(sh(host, "orc doctor").contains(&format!("iptables-{backend}")));
+    site.stop_orc();
+    assert_eq!(each("$t -w -S"), before);
+}
+
+#[test]
+fn default_deny_policies_of_iptables_nft() {
+    default_deny_policies("nft");
+}
+
+#[test]
+fn default_deny_policies_of_iptables_legacy() {
+    default_deny_policies("legacy");
+}
+
+#[test]
+fn default_deny_chains_of_nftables() {
+    let site = Site::new("nftables");
+    sh(&site.host, NFTABLES);
+    let before = sh(&site.host, "nft list ruleset");
+    site.start_containers("");
+    site.assert_containers_work();
+    sh(&site.host, NFTABLES);
+    site.assert_containers_work();
+    site.assert_open_to_lan();
+    site.stop_orc();
+    assert_eq!(sh(&site.host, "nft list ruleset"), before);
+}
+
+#[test]
+fn the_printed_ufw_command_opens_the_port() {
+    let site = Site::new("ufw");
+    let (host, lan) = (&site.host, &site.lan);
+    let ufw = |script: &str| with_ufw(host, "nft", script);
+    let command = |warning: &str| {
+        warning
+            .lines()
+            .find_map(|line| Some(line.split_once("run: ")?.1.to_owned()))
+    };
+    ufw("ufw --force enable");
+    let open = command(&site.start_containers("")).unwrap();
+    assert_eq!(open, "sudo ufw allow 8080/tcp");
+    site.assert_containers_work();
+    assert_unreachable(lan, HOST, 8080);
+    assert_unreachable(lan, "[fd00:77::1]", 8080);
+    assert_eq!(command(&sh(host, "orc doctor")).unwrap(), open);
+    ufw(&open);
+    site.assert_open_to_lan();
+
+    // The same container port behind other host ports stays closed.
+    let project = host.project(
+        "shop",
+        &format!(
+            "services: {{a: {{image: '{IMAGE}', command: httpd -f -h /var/www, init: true,
+          ports: ['8081:80', '8083:80', '127.0.0.1:8085:80', '5000-5009:5000-5009/udp']}}}}"
+        ),
+    );
+    let open = command(&host.sh(&project, "orc up -d 2>&1").ok()).unwrap();
+    assert_eq!(
+        open,
+        "sudo ufw allow 8081,8083/tcp && sudo ufw allow 5000:5009/udp"
+    );
+    assert_unreachable(lan, HOST, 8083);
+    ufw(&format!("{open}; ufw reload"));
+    assert_eq!(
+        command(&host.sh(&project, "orc up -d --force-recreate 2>&1").ok()),
+        None
+    );
+    eventually(lan, &fetch(HOST, 8083));
+    site.assert_containers_work();
+    ufw(&format!(
+        "ufw insert 1 deny from {NEIGHBOUR} to {HOST} port 8083"
+    ));
+    eventually(lan, &format!("! {}", fetch(HOST, 8083)));
+    eventually(lan, &fetch(HOST, 8081));
+
+    sh(lan, NFTABLES);
+    site.assert_overlay_works();
+    assert_unreachable(lan, HOST, 8090);
+    ufw("ufw limit 8090/tcp");
+    eventually(lan, &fetch(HOST, 8090));
+}
+
+#[test]
+fn ufw_on_iptables_legacy_starts_later() {
+    let site = Site::new("ufw-legacy");
+    let host = &site.host;
+    site.start_containers("");
+    with_ufw(
+        host,
+        "legacy",
+        "ufw --force enable; ufw allow from 10.77.0.9 to any port 8080",
+    );
+    site.assert_containers_work();
+    assert_unreachable(&site.lan, HOST, 8080);
+}
+
+#[test]
+#[ignore = "needs firewalld: run `make firewalld`"]
+fn firewalld_starts_later_and_reloads() {
+    let site = Site::new("firewalld");
+    let host = &site.host;
+    let bus = format!("unix:path={}/bus", host.path().display());
+    let env = format!("env DBUS_SYSTEM_BUS_ADDRESS={bus}");
+    let _bus = Background::start(
+        host,
+        &format!("dbus-daemon --session --nofork --address={bus}"),
+    );
+    let _orc = Background::start(host, &format!("{env} orc daemon run"));
+    eventually(host, "test -S bus && test -S run/orc.sock");
+    site.start_containers("");
+    sh(
+        host,
+        "mkdir etc; echo DefaultZone=public >etc/firewalld.conf",
+    );
+    let _firewalld = Background::start(
+        host,
+        &format!("{env} firewalld --nofork --nopid --system-config $PWD/etc --log-target console"),
+    );
+    eventually(
+        host,
+        "nft list table inet firewalld | grep -q filter_FWD_public",
+    );
+    site.assert_containers_work();
+    sh(host, &format!("{env} firewall-cmd --reload"));
+    site.assert_containers_work();
+    site.assert_open_to_lan();
+    site.assert_overlay_works();
+    sh(host, "orc swarm leave --force");
+    site.stop_orc();
+    let rules = sh(host, "nft list ruleset");
+    assert!(
+        !["orc", "2377", "4789"]
+            .iter()
+            .any(|trace| rules.contains(trace)),
+        "{rules}"
+    );
+}
+
+#[test]
+fn the_host_does_not_become_a_router() {
+    let site = Site::new("router");
+    let (host, other) = (&site.host, Lab::new("other"));
+    link(host, &other, 78);
+    site.start_containers("");
+    assert_unreachable(&other, "[fd00:77::2]", 8000);
+    for step in ["true", "orc daemon stop", "nft flush ruleset; orc ps"] {
+        sh(host, step);
+        assert_unreachable(&other, NEIGHBOUR, 8000);
+    }
+    site.stop_orc();
+    assert_eq!(
+        sh(host, "nft list tables; cat /proc/sys/net/ipv4/ip_forward"),
+        "0\n"
+    );
+
+    // A host that was a router stays one.
+    sh(host, "echo 1 >/proc/sys/net/ipv4/ip_forward; orc ps");
+    eventually(&other, &fetch(NEIGHBOUR, 8000));
+
+    // An engine that starts later relies on the forwarding that orc enabled.
+    sh(
+        host,
+        "orc daemon stop; echo 0 >/proc/sys/net/ipv4/ip_forward; orc ps
+         ip link add docker0 up type bridge; ip link set lan78 master docker0
+         ip addr flush lan78; ip addr add 10.78.0.1/24 dev docker0
+         orc daemon stop",
+    );
+    eventually(&other, &fetch(NEIGHBOUR, 8000));
+}
+
+#[track_caller]
+fn assert_doctor_fails(lab: &Lab, check: &str, fix: &str) {
+    let doctor = lab.orc_line("doctor");
+    let names_it =
+        |line: &str| line.starts_with(&format!("FAIL    {check}: ")) && line.contains(fix);
+    assert!(
+        doctor.code == 1 && doctor.stdout.lines().any(names_it),
+        "{doctor}"
+    );
+}
+
+#[test]
+fn doctor_fails_exactly_when_containers_would() {
+    let lab = Lab::new("doctor");
+    let state = "ip -o link; nft list ruleset; orc network ls";
+    sh(&lab, "orc network create --subnet 10.99.0.0/24 n");
+    let before = sh(&lab, state);
+    // Access to the socket is enough.
+    sh(&lab, "chmod o+x . run; chgrp 4242 run/orc.sock");
+    sh(
+        &lab,
+        "setpriv --reuid=65534 --regid=4242 --clear-groups orc doctor",
+    );
+    assert_eq!(sh(&lab, state), before);
+
+    sh(
+        &lab,
+        "iptables -P FORWARD DROP; iptables -A FORWARD -s 172.16.0.0/12 -j REJECT",
+    );
+    assert_doctor_fails(&lab, "outbound traffic", "iptables -vnL");
+    sh(&lab, "iptables -F FORWARD; orc doctor");
+    sh(&lab, "ip rule add to 10.0.0.0/8 prohibit");
+    assert_doctor_fails(&lab, "routes", "ip rule add to 10.99.0.1/24 lookup main");
+    sh(&lab, "ip rule add to 10.99.0.1/24 lookup main; orc doctor");
+    sh(&lab, "echo 0 >/proc/sys/net/ipv4/ip_forward");
+    assert_doctor_fails(&lab, "IP forwarding", "sysctl -w net.ipv4.ip_forward=1");
+}
