@@ -10,6 +10,8 @@ project=$(pwd -P)
 debug=$(realpath "${CARGO_TARGET_DIR:-target}")/debug
 vm root "mkdir -p ${project@Q}/target/images ${debug@Q}"
 vm copy "$ORC" "$debug/orc"
+# The tests use flags that the Docker 20.10 client of Debian 12 lacks.
+vm copy "$(command -v docker)" /usr/local/bin
 vm copy images compose-examples tests "$project"
 vm copy target/images/{busybox,python,redis}.tar "$project/target/images"
 vm root "cd ${project@Q} && CYCLES=2 /root/tests --test-threads 2 $tests"

@@ -39,7 +39,7 @@ eventually() { # COMMAND...
 
 install_deb() {
     vm copy "$DIST"/orc_*.deb /var/tmp/orc.deb
-    vm user 'sudo apt-get install -qq --reinstall /var/tmp/orc.deb'
+    vm user 'sudo apt-get install -qq -o Dpkg::Use-Pty=0 --reinstall /var/tmp/orc.deb'
 }
 
 import_busybox() { # orc|docker
