@@ -10,7 +10,6 @@ use orc_base::{Error, Id, Name, Result};
 
 use crate::address::{Address, Subnet, Subnet6};
 use crate::model::Plan;
-use crate::pools::Pool;
 
 /// The IPv6 subnet of a network that names none: a /64 of its own under `fd00::/8` (RFC 4193), which
 /// follows from the network's id and so is the same whenever the network is made again.
@@ -89,11 +88,14 @@ pub(crate) fn worst_overlap<A: Address>(
     overlapping.max_by_key(|taken| taken.harm(subnet))
 }
 
-/// The first subnet of the pools that overlaps nothing. When routes, such as a VPN's, cover all
+/// The first candidate that overlaps nothing. When routes, such as a VPN's, cover all
 /// that are left, the first one that does the least harm.
-pub(crate) fn choose_subnet(pools: &[Pool], taken: &[Taken]) -> Result<Subnet> {
+pub(crate) fn choose_subnet(
+    candidates: impl IntoIterator<Item = Subnet>,
+    taken: &[Taken],
+) -> Result<Subnet> {
     let mut best = None;
-    for subnet in pools.iter().flat_map(Pool::subnets) {
+    for subnet in candidates {
         let Some(overlap) = worst_overlap(subnet, taken) else {
             return Ok(subnet);
         };
@@ -274,6 +276,7 @@ mod tests {
     use orc_base::Kind;
 
     use super::*;
+    use crate::pools::Pool;
 
     fn subnet(text: &str) -> Subnet {
         text.parse().unwrap()
@@ -339,17 +342,19 @@ mod tests {
                 "192.168.0.0/22",
             ),
         ] {
-            let chosen = choose_subnet(&Pool::defaults(), &taken).unwrap();
+            let chosen =
+                choose_subnet(Pool::defaults().iter().flat_map(Pool::subnets), &taken).unwrap();
             assert_eq!(chosen, subnet(expected), "{taken:?}");
         }
         let lans = [taken(Link, first), taken(Link, second)];
-        let error = choose_subnet(&Pool::defaults(), &lans).unwrap_err();
+        let error =
+            choose_subnet(Pool::defaults().iter().flat_map(Pool::subnets), &lans).unwrap_err();
         assert_eq!(error.kind(), Kind::Exhausted);
         assert!(
             error.to_string().contains("/12 on the host's tun0"),
             "{error}"
         );
-        assert!(choose_subnet(&[], &[]).is_err());
+        assert!(choose_subnet([], &[]).is_err());
     }
 
     #[test]

@@ -90,7 +90,7 @@ impl Registry {
                     spec.name
                 )));
             }
-            None => ipam::choose_subnet(pools, &taken)?,
+            None => ipam::choose_subnet(pools.iter().flat_map(Pool::subnets), &taken)?,
         };
         let mtu = check_mtu(spec.mtu.unwrap_or(DEFAULT_MTU))?;
         let bridge = match &spec.bridge_name {
