@@ -140,13 +140,18 @@ fn parse<T: serde::de::DeserializeOwned + Default>(
     if bytes.trim_ascii().is_empty() {
         return Ok(T::default());
     }
-    // serde's own words could quote what stands in the file.
     serde_json::from_slice(bytes).map_err(|error| {
-        Error::invalid(format!(
-            "read {source}: line {}, column {}: not the JSON of Docker's config.json",
-            error.line(),
-            error.column()
-        ))
+        // serde quotes a value of the wrong type, which may be a password.
+        let cause = if error.is_data() {
+            format!(
+                "a value has the wrong type at line {} column {}",
+                error.line(),
+                error.column()
+            )
+        } else {
+            format!("{error}: use plain UTF-8 JSON, without comments or trailing commas")
+        };
+        Error::invalid(format!("read {source}: {cause}"))
     })
 }
 

@@ -85,6 +85,7 @@ fn cluster_nodes_pull_private_images() {
     let tasks = lab.orc_line("ps -q").ok();
     lab.sh(&project, "orc up --cluster -d --wait").ok();
     assert_eq!(lab.orc_line("ps -q").ok(), tasks);
+    sh(&lab, "orc kube config > kubeconfig").ok();
     for (command, stored) in [
         ("stack deploy -d -c compose.yaml stack".to_owned(), true),
         (format!("service create -d --replicas 0 {IMAGE} true"), true),
@@ -94,10 +95,13 @@ fn cluster_nodes_pull_private_images() {
         ),
     ] {
         let secrets = || {
-            lab.orc_line("get secrets -A")
-                .ok()
-                .matches("dockerconfigjson")
-                .count()
+            sh(
+                &lab,
+                "kubectl --kubeconfig kubeconfig --cache-dir cache get secrets -A",
+            )
+            .ok()
+            .matches("dockerconfigjson")
+            .count()
         };
         let before = secrets();
         lab.sh(&project, &format!("orc {command}")).ok();
