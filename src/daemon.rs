@@ -154,6 +154,7 @@ async fn serve(options: &Options) -> Result<()> {
     };
     let docker = orc_docker::Options {
         version: env!("CARGO_PKG_VERSION").into(),
+        storage: Some(Arc::new(crate::storage::DiskStorage::open(&options.dirs))),
         ..orc_docker::Options::default()
     };
     let served = orc_docker::serve(listener, engine.clone(), member, docker, asked).await;

@@ -17,6 +17,8 @@ mod fixtures;
 mod member;
 #[cfg(target_env = "gnu")]
 mod nss;
+mod storage;
+mod tar_stream;
 mod ui;
 
 fn main() {

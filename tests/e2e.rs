@@ -31,6 +31,7 @@ mod registry_proxies;
 mod remote;
 mod serving;
 mod storage;
+mod unprivileged;
 mod updates;
 mod upgrade;
 mod watch;

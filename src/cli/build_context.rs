@@ -1,6 +1,6 @@
 //! The context of a build and its Dockerfile, from what was typed: looked at, and nothing sent yet.
 //!
-//! A directory is read by the daemon itself; here it is only seen that there is one, and which.
+//! A directory is only identified here; `build_transfer` uploads it if the daemon cannot read it.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;

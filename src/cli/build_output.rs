@@ -74,7 +74,7 @@ async fn container(host: &dyn Host, image: &str) -> Result<String> {
 }
 
 /// Puts all files below a directory, which is made when it is missing. They belong to whoever asked.
-async fn unpack(tar: Stream<Bytes>, directory: &Path) -> Result<()> {
+pub(crate) async fn unpack(tar: Stream<Bytes>, directory: &Path) -> Result<()> {
     std::fs::create_dir_all(directory).context(|| format!("make {}", directory.display()))?;
     let root = Root::open(directory)?;
     let files = Files {

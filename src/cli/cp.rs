@@ -17,12 +17,13 @@ use orc_host::archive::{PathStat, WriteOptions};
 use orc_host::stream::{Bytes, Stream};
 use orc_image::archive::files::{self, Files};
 use rustix::fs::{Mode, OFlags};
-use tokio_util::io::{ReaderStream, StreamReader};
+use tokio_util::io::StreamReader;
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::copy::{self, End, Is, Source, Target};
 use crate::cli::session::Session;
 use crate::cli::transfer::pieces;
+use crate::tar_stream::tar_stream;
 use crate::ui::out;
 
 /// `S_IFMT` and two of its values (inode(7)).
@@ -231,24 +232,12 @@ fn counted(tar: Stream<Bytes>) -> (Stream<Bytes>, Arc<AtomicU64>) {
 
 /// The archive of something here.
 fn packed(parent: OwnedFd, name: &str, called: &str) -> Stream<Bytes> {
-    let (theirs, ours) = tokio::io::duplex(256 << 10);
     let source = files::Source {
         parent,
         name: name.into(),
         called: called.into(),
     };
-    let sent = tokio::spawn(files::send(source, ours));
-    let bytes = ReaderStream::with_capacity(theirs, 64 << 10).map_err(Error::from);
-    // The archive ends when its writer is gone; why it went is asked then.
-    let end = futures_util::stream::once(sent).filter_map(|sent| {
-        let failed = match sent {
-            Ok(Ok(())) => None,
-            Ok(Err(error)) => Some(Err(error)),
-            Err(error) => Some(Err(Error::internal(error.to_string()))),
-        };
-        std::future::ready(failed)
-    });
-    Box::pin(bytes.chain(end))
+    tar_stream(|out| files::send(source, out))
 }
 
 /// What is to be copied from here.

@@ -10,6 +10,7 @@ pub(crate) mod build_context;
 pub(crate) mod build_flags;
 mod build_images;
 pub(crate) mod build_output;
+mod build_transfer;
 pub(crate) mod cidfile;
 pub(crate) mod cluster;
 pub(crate) mod command;

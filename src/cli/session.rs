@@ -5,13 +5,14 @@ use std::sync::Arc;
 use orc_base::clock::{Clock, SystemClock};
 use orc_base::{Result, Time};
 use orc_docker::Client;
+use orc_docker::storage::Storage;
 use orc_host::Host;
 use orc_host::swarm::Membership;
 use tokio::sync::OnceCell;
 
-use crate::cli::connect;
 use crate::cli::place::Place;
 use crate::cli::user_settings::UserSettings;
+use crate::cli::{build_transfer, connect};
 
 /// One run of the command line.
 pub(crate) struct Session {
@@ -41,11 +42,17 @@ impl Session {
         Ok(client)
     }
 
+    /// What the daemon stores for the CLI; the daemon is started when none answers.
+    pub(crate) async fn storage(&self) -> Result<Arc<dyn Storage>> {
+        Ok(self.client().await?)
+    }
+
     async fn client(&self) -> Result<Arc<Client>> {
         let client = self.client.get_or_try_init(|| async {
             let client = connect::connect(&self.place).await?;
             let settings = UserSettings::new(&self.place.socket()?);
-            Ok(Arc::new(client.with_settings(Arc::new(settings))))
+            let client = client.with_settings(Arc::new(settings));
+            Ok(Arc::new(client.with_build_hook(build_transfer::build)))
         });
         client.await.map(Arc::clone)
     }

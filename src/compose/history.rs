@@ -3,15 +3,14 @@
 //!
 //! A revision is written when `up` has reached its goal and something differs from the last one. The
 //! file outlives `down` (going back is most wanted then), holds at most [`MAX_REVISIONS`] and
-//! [`MAX_BYTES`], and is for root alone, since a canonical file shows what variables held. What the
+//! [`MAX_BYTES`], and is kept by the daemon, since a canonical file shows what variables held. What the
 //! file only refers to (files of secrets and configs, variables they come from, `build` contexts) is
 //! not kept: going back uses it as it is then.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use orc_base::fs::{self, Durability};
-use orc_base::{Context, Error, Kind, Result, Time};
+use orc_base::{Error, Result, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::load::{LoadOptions, load};
@@ -179,24 +178,6 @@ impl Revision {
 }
 
 impl History {
-    /// The history of a file; empty when there is none.
-    pub fn load(path: &Path) -> Result<Self> {
-        let limit = 2 * MAX_BYTES as u64;
-        match fs::read_json(path, limit) {
-            Err(error) if error.kind() == Kind::NotFound => Ok(Self::default()),
-            read => read.context(|| "read the history of the project"),
-        }
-    }
-
-    /// Writes it for root alone.
-    pub fn save(&self, path: &Path) -> Result<()> {
-        if let Some(directory) = path.parent() {
-            fs::create_dir_all(directory, 0o700)?;
-        }
-        fs::write_json(path, self, Durability::Process)
-            .context(|| "write the history of the project")
-    }
-
     /// Adds what runs now. `None` when that is what ran before, else its number.
     pub fn add(&mut self, mut revision: Revision) -> Option<u64> {
         let last = self.revisions.last();

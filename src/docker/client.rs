@@ -10,11 +10,13 @@ mod membership;
 mod request;
 mod services;
 mod settings;
+mod storage;
 
 use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use orc_base::{Error, Result};
 use orc_host::Host;
@@ -57,7 +59,11 @@ pub use crate::client::settings::Settings;
 pub struct Client {
     connections: Arc<Connections>,
     settings: Arc<dyn Settings>,
+    build_hook: Option<BuildHook>,
 }
+
+/// Wraps [`Client::send_build`]. The user's settings are already in the request.
+pub type BuildHook = fn(Client, BuildRequest) -> BoxFuture<'static, Result<Stream<BuildEvent>>>;
 
 impl Client {
     /// Connects to the daemon that listens at `socket` and sees that it answers.
@@ -75,6 +81,7 @@ impl Client {
         Self {
             connections: Arc::new(Connections::new(Box::new(daemon))),
             settings: Arc::new(settings::NoSettings),
+            build_hook: None,
         }
     }
 
@@ -82,6 +89,21 @@ impl Client {
     #[must_use]
     pub fn with_settings(self, settings: Arc<dyn Settings>) -> Self {
         Self { settings, ..self }
+    }
+
+    /// Passes every build through `hook`, which can transfer local files: this layer cannot pack them.
+    #[must_use]
+    pub fn with_build_hook(mut self, hook: BuildHook) -> Self {
+        self.build_hook = Some(hook);
+        self
+    }
+
+    /// Starts a build exactly as it is given.
+    pub async fn send_build(&self, request: BuildRequest) -> Result<Stream<BuildEvent>> {
+        let ask = Ask::post(Address::new("/orc/build")).build(&request.spec, request.archive)?;
+        let ask = self.settings.outbound(ask)?;
+        let lines = ask.lines::<wire::build::Line>(&self.connections).await?;
+        Ok(until_error(lines.map(|line| line.and_then(build::event))))
     }
 
     /// Sees that the daemon answers.
@@ -542,12 +564,12 @@ impl Host for Client {
         self.transfer(Ask::post(address).tar(tar)).await
     }
 
-    async fn build_image(&self, request: BuildRequest) -> Result<Stream<BuildEvent>> {
-        let spec = self.settings.build(request.spec).await;
-        let ask = Ask::post(Address::new("/orc/build")).build(&spec, request.archive)?;
-        let ask = self.settings.outbound(ask)?;
-        let lines = ask.lines::<wire::build::Line>(&self.connections).await?;
-        Ok(until_error(lines.map(|line| line.and_then(build::event))))
+    async fn build_image(&self, mut request: BuildRequest) -> Result<Stream<BuildEvent>> {
+        request.spec = self.settings.build(request.spec).await;
+        match self.build_hook {
+            Some(hook) => hook(self.clone(), request).await,
+            None => self.send_build(request).await,
+        }
     }
 
     async fn log_in(&self, registry: &str, credentials: &Credentials) -> Result<Login> {

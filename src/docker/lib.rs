@@ -11,6 +11,7 @@ pub mod client;
 mod convert;
 pub mod inspect;
 pub mod server;
+pub mod storage;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -177,10 +177,10 @@ fn hostile_artefacts_write_and_read_nothing() {
             );
         }
     }
-    let copies = lab.data_root().join("compose/remote");
+    let copies = lab.path().join("user-cache/orc/remote");
     let kept = std::fs::read_dir(&copies).expect("copies").count();
     assert_eq!(kept, 1, "only the harmless one");
-    for evil in ["evil", "data/evil", "data/compose/evil"] {
+    for evil in ["evil", "user-cache/evil", "user-cache/orc/evil"] {
         assert!(!lab.path().join(evil).exists());
     }
     assert!(!Path::new("/tmp/orc-evil").exists());

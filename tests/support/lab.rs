@@ -113,6 +113,7 @@ impl Lab {
                 format!("unix://{}", self.run_root().join("orc.sock").display()),
             )
             .env("DOCKER_CONFIG", self.path().join("docker-config"))
+            .env("XDG_CACHE_HOME", self.path().join("user-cache"))
             .env_remove("RUST_BACKTRACE")
             .env_remove("REGISTRY")
             .current_dir(self.path())

@@ -152,12 +152,13 @@ impl Typist {
     #[track_caller]
     fn run(&mut self, command: &str) -> (String, i32) {
         self.typed += 1;
-        let name = format!(".said-{}", self.typed);
-        let typed = format!("{{ {command}\n}} </dev/null >{name} 2>&1; echo $?\n");
+        let file = self.directory.join(format!(".said-{}", self.typed));
+        let name = file.display();
+        let typed = format!("{{ {command}\n}} </dev/null >'{name}' 2>&1; echo $?\n");
         let typed = self.keys.write_all(typed.as_bytes());
         typed.expect("the shell has gone");
         let code = self.codes.recv_timeout(PATIENCE);
-        let said = std::fs::read(self.directory.join(name)).unwrap_or_default();
+        let said = std::fs::read(file).unwrap_or_default();
         let said = String::from_utf8_lossy(&said).into_owned();
         let Ok(code) = code else {
             panic!("`{command}` did not end within {PATIENCE:?}; it said\n{said}");

@@ -141,7 +141,7 @@ impl Compose {
             Verb::Up(verb) => verb.run(session, project).await,
             Verb::Down(verb) => verb.run(session, project).await,
             Verb::Plan(verb) => verb.run(session, project).await,
-            Verb::History(verb) => verb.run(session, &project),
+            Verb::History(verb) => verb.run(session, &project).await,
             Verb::Rollback(verb) => verb.run(session, project).await,
             Verb::Build(verb) => verb.run(session, project).await,
             Verb::Ps(verb) => verb.run(session, &project).await,

@@ -4,7 +4,7 @@ use clap::Args;
 use orc_compose::history::{History as Revisions, Revision};
 use serde_json::{Value, json};
 
-use crate::cli::compose::book::Book;
+use crate::cli::compose::revisions;
 use crate::cli::describe;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::format_flags::FormatFlags;
@@ -43,15 +43,13 @@ const COLUMNS: &[Column] = &[
 ];
 
 impl History {
-    /// Asks no daemon.
-    pub(crate) fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
+    pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load_or_name(&[])?;
-        let book = Book::of(session, &project.name)?;
         if self.clear {
-            book.clear()?;
+            revisions::clear(session, &project.name).await?;
             return Ok(OK);
         }
-        let history = book.read()?;
+        let history = revisions::read(session, &project.name).await?;
         match self.revision {
             Some(number) => self.one(history.find(Some(number))?),
             None => self.all(&history, session),

@@ -2,7 +2,6 @@
 
 pub(crate) mod alpha;
 pub(crate) mod bake;
-pub(crate) mod book;
 pub(crate) mod bridge;
 pub(crate) mod build;
 pub(crate) mod carry_out;
@@ -33,6 +32,7 @@ pub(crate) mod publish;
 pub(crate) mod pull;
 pub(crate) mod push;
 pub(crate) mod remote;
+pub(crate) mod revisions;
 pub(crate) mod rollback;
 pub(crate) mod run;
 pub(crate) mod settings;

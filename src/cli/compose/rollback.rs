@@ -9,9 +9,9 @@ use orc_compose::model::Project;
 use orc_compose::observe::observe;
 use orc_compose::plan::{Goal, Up as Wanted};
 
-use crate::cli::compose::book::Book;
 use crate::cli::compose::carry_out::Work;
 use crate::cli::compose::provide::provided;
+use crate::cli::compose::revisions;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
@@ -48,8 +48,7 @@ impl Rollback {
     /// See the flags.
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
         let name = flags.load_or_name(&[])?.name;
-        let book = Book::of(session, &name)?;
-        let history = book.read()?;
+        let history = revisions::read(session, &name).await?;
         let revision = history.find(self.revision)?;
         let host = session.host().await?;
         let project = as_it_was(&*host, &name, revision).await?;
@@ -70,7 +69,7 @@ impl Rollback {
         work.reach(&Goal::Up(wanted), "rollback").await?;
         if !flags.dry_run {
             let by = format!("rollback to {}", revision.number);
-            book.write(session, &*work.host, &project, &by).await;
+            revisions::record(session, &project, &by).await;
             out::note(&format!("Back at revision {}", revision.number));
         }
         Ok(OK)
@@ -110,7 +109,7 @@ async fn one_back(
     was: Option<&str>,
 ) -> Result<u64> {
     let unknown = || Error::not_found("what ran before is not known (`orc compose history`)");
-    let history = Book::of(session, &work.project.name)?.read()?;
+    let history = revisions::read(session, &work.project.name).await?;
     let hash = was.ok_or_else(unknown)?;
     let revision = history.with_service(service, hash).ok_or_else(unknown)?;
     let mut project = as_it_was(&*work.host, &work.project.name, revision).await?;

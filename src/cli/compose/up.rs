@@ -20,12 +20,12 @@ use orc_host::container::{Container, ContainerFilter};
 use orc_host::stream::LogOptions;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::cli::compose::book::Book;
 use crate::cli::compose::carry_out::Work;
 use crate::cli::compose::follow::{Exited, Follower, Services};
 use crate::cli::compose::menu::{self, Key, Menu};
 use crate::cli::compose::names;
 use crate::cli::compose::provide::provided;
+use crate::cli::compose::revisions;
 use crate::cli::compose::rollback::take_back;
 use crate::cli::compose::watch::build_each_time;
 use crate::cli::compose::watching::cluster::OnCluster;
@@ -207,7 +207,7 @@ async fn make_all(
     work.carry_out(&plan, "up").await
 }
 
-/// Reaches the goal and writes it into the project's book; an update that failed is taken back when
+/// Reaches the goal and writes it into the project's history; an update that failed is taken back when
 /// the file says so.
 async fn update(work: &Work<'_>, session: &Session, wanted: Wanted, seen: &Observed) -> Result<()> {
     let plan = work.decide(&Goal::Up(wanted), seen)?;
@@ -215,10 +215,9 @@ async fn update(work: &Work<'_>, session: &Session, wanted: Wanted, seen: &Obser
     if let Err(failure) = outcome.done {
         return Err(take_back(work, session, &outcome.back, failure).await);
     }
-    let book = Book::of(session, &work.project.name)?;
-    let nothing_new = plan.is_empty() && book.is_begun();
+    let nothing_new = plan.is_empty() && revisions::exist(session, &work.project.name).await;
     if !work.flags.dry_run && !nothing_new {
-        book.write(session, &*work.host, work.project, "up").await;
+        revisions::record(session, work.project, "up").await;
     }
     Ok(())
 }
@@ -704,7 +703,7 @@ impl Foreground<'_> {
                     done?;
                     started = true;
                     ufw::warn_project(&*self.work.host, &self.work.project.name).await;
-                    self.write_down().await?;
+                    revisions::record(self.session, self.work.project, "up").await;
                     self.catch_up(follower, plan).await?
                 }
                 exited = follower.next() => exited?,
@@ -736,15 +735,6 @@ impl Foreground<'_> {
             let _ = tokio::time::timeout(STARTS_UNDER_WAY, start).await;
         }
         Ok(end)
-    }
-
-    /// What runs now is written into the project's book.
-    async fn write_down(&self) -> Result<()> {
-        let book = Book::of(self.session, &self.work.project.name)?;
-        let host = &*self.work.host;
-        book.write(self.session, host, self.work.project, "up")
-            .await;
-        Ok(())
     }
 
     /// Follows what was started and was not yet told by the stream of events. Returns one that ended

@@ -75,7 +75,7 @@ fn lines(events: Stream<BuildEvent>) -> Stream<Bytes> {
     Box::pin(events.map(|event| line(&build::line(event), b"\n")))
 }
 
-fn line(value: &impl Serialize, end: &[u8]) -> Result<Bytes> {
+pub(crate) fn line(value: &impl Serialize, end: &[u8]) -> Result<Bytes> {
     let mut line = serde_json::to_vec(value)?;
     line.extend_from_slice(end);
     Ok(line.into())

@@ -22,6 +22,7 @@ use crate::convert::path;
 use crate::convert::unsupported::printable;
 use crate::server::elsewhere::Elsewhere;
 use crate::server::query::Query;
+use crate::storage::Storage;
 
 /// The longest JSON body that is read.
 const MAX_BODY: usize = 4 << 20;
@@ -38,6 +39,8 @@ pub(crate) struct Call {
     pub(crate) membership: Arc<dyn Membership>,
     /// What is known of other nodes.
     pub(crate) elsewhere: Arc<Elsewhere>,
+    /// What the daemon stores for the CLI.
+    pub(crate) storage: Option<Arc<dyn Storage>>,
     /// The time.
     pub(crate) clock: Arc<dyn Clock>,
     /// The part of the address that names something; empty when the row has none.
@@ -93,7 +96,12 @@ impl Call {
 
     /// The body as JSON. It must be there.
     pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> Result<T> {
-        match self.bytes().await? {
+        self.json_up_to(MAX_BODY).await
+    }
+
+    /// Like [`Self::json`], with another size limit.
+    pub(crate) async fn json_up_to<T: DeserializeOwned>(&mut self, limit: usize) -> Result<T> {
+        match self.bytes(limit).await? {
             bytes if bytes.is_empty() => {
                 Err(Error::invalid("the body is missing: send a JSON object"))
             }
@@ -103,7 +111,7 @@ impl Call {
 
     /// The body as JSON, or the zero value when there is none.
     pub(crate) async fn json_or_default<T: DeserializeOwned + Default>(&mut self) -> Result<T> {
-        match self.bytes().await? {
+        match self.bytes(MAX_BODY).await? {
             bytes if bytes.is_empty() => Ok(T::default()),
             bytes => self.decode(&bytes),
         }
@@ -126,15 +134,15 @@ impl Call {
     /// Takes a body that says nothing new: a client that is answered while it still sends takes the connection for
     /// broken.
     pub(crate) async fn skip_body(&mut self) -> Result<()> {
-        self.bytes().await.map(drop)
+        self.bytes(MAX_BODY).await.map(drop)
     }
 
-    async fn bytes(&mut self) -> Result<Bytes> {
-        let read = Limited::new(&mut self.body, MAX_BODY).collect();
+    async fn bytes(&mut self, limit: usize) -> Result<Bytes> {
+        let read = Limited::new(&mut self.body, limit).collect();
         match tokio::time::timeout(BODY_TIMEOUT, read).await {
             Ok(Ok(body)) => Ok(body.to_bytes()),
             Ok(Err(error)) => Err(Error::invalid(format!(
-                "read the body (at most {MAX_BODY} bytes): {error}"
+                "read the body (at most {limit} bytes): {error}"
             ))),
             Err(_) => Err(Error::new(
                 Kind::Timeout,

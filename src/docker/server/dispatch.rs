@@ -21,11 +21,13 @@ use crate::server::query::{self, Query};
 use crate::server::reply::{self, Reply};
 use crate::server::route::{self, Found, Route};
 use crate::server::routes::ROUTES;
+use crate::storage::Storage;
 
 /// What all requests share.
 pub(crate) struct Shared {
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) elsewhere: Arc<Elsewhere>,
+    pub(crate) storage: Option<Arc<dyn Storage>>,
     pub(crate) clock: Arc<dyn Clock>,
     /// The header `Server`.
     pub(crate) server: HeaderValue,
@@ -79,6 +81,7 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
         host: shared.elsewhere.host(route.pattern, &name).await?,
         membership: shared.membership.clone(),
         elsewhere: shared.elsewhere.clone(),
+        storage: shared.storage.clone(),
         clock: shared.clock.clone(),
         name,
         query,

@@ -20,6 +20,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::server::dispatch::{self, Shared};
 use crate::server::elsewhere::Elsewhere;
+use crate::storage::Storage;
 
 /// How many connections may be open; more wait to be accepted.
 const MAX_CONNECTIONS: usize = 4096;
@@ -38,6 +39,8 @@ pub struct Options {
     pub grace: Duration,
     /// What the age of containers is measured with.
     pub clock: Arc<dyn Clock>,
+    /// Without it, the routes of [`Storage`] answer 501.
+    pub storage: Option<Arc<dyn Storage>>,
 }
 
 impl Default for Options {
@@ -46,6 +49,7 @@ impl Default for Options {
             version: env!("CARGO_PKG_VERSION").into(),
             grace: Duration::from_secs(2),
             clock: Arc::new(SystemClock),
+            storage: None,
         }
     }
 }
@@ -66,6 +70,7 @@ pub async fn serve(
         elsewhere: Arc::new(Elsewhere::new(host, membership.clone())),
         membership,
         clock: options.clock,
+        storage: options.storage,
         server,
     });
     let (phase, _) = watch::channel(Phase::Open);

@@ -28,6 +28,7 @@ pub(crate) mod routes;
 pub(crate) mod services;
 pub(crate) mod sources;
 pub(crate) mod stats;
+pub(crate) mod storage;
 pub(crate) mod system;
 pub(crate) mod tasks;
 pub(crate) mod transfers;

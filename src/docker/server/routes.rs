@@ -6,7 +6,7 @@ use crate::server::route::Route;
 use crate::server::sources::{Configs, Secrets};
 use crate::server::{
     archive, builds, clusters, containers, disk, execs, images, networks, nodes, output,
-    registries, services, sources, stats, system, tasks, transfers, volumes,
+    registries, services, sources, stats, storage, system, tasks, transfers, volumes,
 };
 
 macro_rules! table {
@@ -20,7 +20,7 @@ macro_rules! table {
 }
 
 /// All rows.
-pub(crate) static ROUTES: [Route; 113] = table! {
+pub(crate) static ROUTES: [Route; 118] = table! {
     GET "/_ping" system::ping;
     GET "/version" system::version;
     GET "/info" system::info;
@@ -35,6 +35,11 @@ pub(crate) static ROUTES: [Route; 113] = table! {
     GET "/orc/artifact" registries::pull_artifact;
     POST "/orc/artifact" registries::push_artifact;
     POST "/orc/registry" registries::serve;
+    GET "/orc/v1/compose/{}/history" storage::history;
+    PUT "/orc/v1/compose/{}/history" storage::set_history;
+    POST "/orc/v1/staging" storage::upload;
+    POST "/orc/v1/staging/probe" storage::probe;
+    GET "/orc/v1/staging/{}" storage::download;
 
     GET "/containers/json" containers::list;
     POST "/containers/create" containers::create;

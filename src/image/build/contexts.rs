@@ -161,7 +161,7 @@ async fn download(shared: &Arc<Shared>, url: &str) -> Result<Opened> {
 }
 
 /// The Dockerfile at `path` in a context. Links are followed inside of it.
-pub(crate) fn dockerfile(root: &Root, path: &str) -> Result<Vec<u8>> {
+pub fn dockerfile(root: &Root, path: &str) -> Result<Vec<u8>> {
     let missing = |error: Error| match error.kind() {
         Kind::NotFound => Error::not_found(format!(
             "failed to read dockerfile: open {path}: no such file or directory{}",
@@ -173,7 +173,7 @@ pub(crate) fn dockerfile(root: &Root, path: &str) -> Result<Vec<u8>> {
 }
 
 /// The first of these files that is there, and what it says.
-pub(crate) fn ignore_file(root: &Root, names: &[String]) -> Result<Option<String>> {
+pub fn ignore_file(root: &Root, names: &[String]) -> Result<Option<String>> {
     for name in names {
         match read(root, name, MAX_IGNORE_BYTES as u64) {
             Ok(bytes) => return Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),

@@ -107,6 +107,8 @@ pub(crate) fn set_xattrs(file: BorrowedFd<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) ->
         match set {
             // The file system of this machine knows no attributes of users: Docker goes on as well.
             Err(Errno::OPNOTSUPP) if name.starts_with(b"user.") => {}
+            // An ordinary user's `orc cp` cannot set file capabilities.
+            Err(Errno::PERM | Errno::ACCESS) if !rustix::process::geteuid().is_root() => {}
             other => other.context(|| {
                 format!(
                     "set its extended attribute `{shown}` of {} bytes",

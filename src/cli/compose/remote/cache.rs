@@ -15,6 +15,9 @@ use crate::cli::place::Place;
 #[derive(Debug, Clone)]
 pub(crate) struct Cache {
     directory: PathBuf,
+    /// Where the previous release kept root's copies. Nothing is added there, but its copies stay in
+    /// use: a project's relative bind mounts, and so its data, are inside its copy.
+    legacy: Option<PathBuf>,
 }
 
 /// A copy under way; gone when it is dropped.
@@ -24,15 +27,14 @@ pub(crate) struct Draft {
 }
 
 impl Cache {
-    /// Below the data root for whoever may write there, else among the user's caches.
+    /// The cache of the current user.
     pub(crate) fn of(place: &Place) -> Result<Self> {
+        let mut cache = Self::at(&home()?.join("orc/remote"))?;
         let dirs = place.dirs()?;
-        let own = place.socket()? == dirs.socket() && rustix::process::geteuid().is_root();
-        let above = match own {
-            true => dirs.data().join("compose"),
-            false => home()?.join("orc"),
-        };
-        Self::at(&above.join("remote"))
+        if place.socket()? == dirs.socket() && rustix::process::geteuid().is_root() {
+            cache.legacy = dirs.data().join("compose/remote").canonicalize().ok();
+        }
+        Ok(cache)
     }
 
     /// The cache in this directory, which is made when it is missing.
@@ -41,11 +43,18 @@ impl Cache {
         made.context(|| format!("make {}", directory.display()))?;
         let directory =
             std::fs::canonicalize(directory).context(|| format!("open {}", directory.display()))?;
-        Ok(Self { directory })
+        Ok(Self {
+            directory,
+            legacy: None,
+        })
     }
 
     fn place_of(&self, version: &str) -> PathBuf {
-        self.directory.join(version.replace(':', "-"))
+        let name = version.replace(':', "-");
+        let legacy = self.legacy.as_ref().map(|legacy| legacy.join(&name));
+        legacy
+            .filter(|path| path.exists())
+            .unwrap_or_else(|| self.directory.join(name))
     }
 
     /// The copy of this version if it is here.
@@ -75,7 +84,7 @@ impl Cache {
 
     /// The file that says somebody agreed to this.
     pub(crate) fn consent(&self, what: &str) -> PathBuf {
-        self.directory.join(format!("consent-{what}"))
+        self.place_of(&format!("consent-{what}"))
     }
 }
 
@@ -100,13 +109,28 @@ fn home() -> Result<PathBuf> {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let cache = set("XDG_CACHE_HOME").map(PathBuf::from);
     cache
-        .or_else(|| Some(PathBuf::from(set("HOME")?).join(".cache")))
+        .or_else(|| Some(std::env::home_dir()?.join(".cache")))
         .ok_or_else(|| Error::invalid("neither XDG_CACHE_HOME nor HOME says where caches are"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn copies_and_consent_of_the_previous_release_stay_in_use() {
+        let (new, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        std::fs::create_dir(old.path().join("sha256-12")).unwrap();
+        std::fs::write(old.path().join("consent-sha256-34"), "").unwrap();
+        let cache = Cache {
+            directory: new.path().into(),
+            legacy: Some(old.path().into()),
+        };
+        assert_eq!(cache.find("sha256:12"), Some(old.path().join("sha256-12")));
+        assert!(cache.consent("sha256-34").is_file());
+        let added = cache.keep(&cache.draft().unwrap(), "sha256:56").unwrap();
+        assert_eq!(added, new.path().join("sha256-56"));
+    }
 
     #[test]
     fn copies_are_whole_or_not_there() {

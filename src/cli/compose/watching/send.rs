@@ -6,14 +6,14 @@
 
 use std::path::PathBuf;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
 use orc_base::{Error, Kind, Result};
 use orc_compose::watch::decide::Sync;
 use orc_host::Host;
 use orc_host::archive::WriteOptions;
 use orc_host::stream::{Bytes, Stream};
 use orc_image::archive::files::{self, Named};
-use tokio_util::io::ReaderStream;
+
+use crate::tar_stream::tar_stream;
 
 /// How many paths are removed by one request.
 const REMOVED_AT_ONCE: usize = 1000;
@@ -59,19 +59,7 @@ fn archive(sync: &Sync) -> Stream<Bytes> {
         path: path.clone(),
         called: PathBuf::from(place.trim_start_matches('/')),
     });
-    let (theirs, ours) = tokio::io::duplex(256 << 10);
-    let sent = tokio::spawn(files::send_each(things.collect(), (0, 0), ours));
-    let bytes = ReaderStream::with_capacity(theirs, 64 << 10).map_err(Error::from);
-    // The archive ends when its writer is gone; why it went is asked then.
-    let end = stream::once(sent).filter_map(|sent| {
-        let failed = match sent {
-            Ok(Ok(())) => None,
-            Ok(Err(error)) => Some(Err(error)),
-            Err(error) => Some(Err(Error::internal(error.to_string()))),
-        };
-        std::future::ready(failed)
-    });
-    Box::pin(bytes.chain(end))
+    tar_stream(|out| files::send_each(things.collect(), (0, 0), out))
 }
 
 #[cfg(test)]

@@ -1,0 +1,52 @@
+//! [`Storage`] over the daemon's socket.
+
+use std::path::Path;
+
+use async_trait::async_trait;
+use orc_base::{Error, Kind, Name, Result};
+use orc_host::stream::{Bytes, Stream};
+use serde_json::Value;
+
+use crate::client::Client;
+use crate::client::address::Address;
+use crate::client::request::Ask;
+use crate::storage::{StagingDirectory, Storage};
+
+const HISTORY: &str = "/orc/v1/compose/{}/history";
+
+/// For routes that never answer 404 themselves: the daemon was started before an upgrade.
+fn outdated(error: Error) -> Error {
+    if error.kind() == Kind::NotFound {
+        Error::unsupported("the running daemon is older than this client: run `orc daemon restart`")
+    } else {
+        error
+    }
+}
+
+#[async_trait]
+impl Storage for Client {
+    async fn history(&self, project: &Name) -> Result<Value> {
+        let ask = Ask::get(Address::of(HISTORY, project.as_str()));
+        ask.read(&self.connections).await.map_err(outdated)
+    }
+
+    async fn set_history(&self, project: &Name, history: Value) -> Result<()> {
+        let ask = Ask::put(Address::of(HISTORY, project.as_str())).json(&history)?;
+        ask.done(&self.connections).await.map_err(outdated)
+    }
+
+    async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
+        let ask = Ask::post(Address::new("/orc/v1/staging/probe")).json(&path)?;
+        ask.read(&self.connections).await.map_err(outdated)
+    }
+
+    async fn upload(&self, tar: Stream<Bytes>) -> Result<Stream<StagingDirectory>> {
+        let ask = Ask::post(Address::new("/orc/v1/staging")).tar(tar);
+        ask.lines(&self.connections).await
+    }
+
+    async fn download(&self, name: &Name) -> Result<Stream<Bytes>> {
+        let ask = Ask::get(Address::of("/orc/v1/staging/{}", name.as_str()));
+        ask.bytes(&self.connections).await
+    }
+}

@@ -1,0 +1,51 @@
+//! The routes of [`Storage`].
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use hyper::StatusCode;
+use orc_base::{Error, Result};
+
+use crate::server::builds::line;
+use crate::server::call::Call;
+use crate::server::reply::{self, Reply};
+use crate::storage::{MAX_HISTORY_BYTES, Storage};
+
+fn storage(call: &Call) -> Result<Arc<dyn Storage>> {
+    let missing = || Error::unsupported("this server stores no files for clients");
+    call.storage.clone().ok_or_else(missing)
+}
+
+/// `GET /orc/v1/compose/{project}/history`
+pub(crate) async fn history(call: Call) -> Result<Reply> {
+    reply::ok(&storage(&call)?.history(&call.name.parse()?).await?)
+}
+
+/// `PUT /orc/v1/compose/{project}/history`
+pub(crate) async fn set_history(mut call: Call) -> Result<Reply> {
+    let history = call.json_up_to(MAX_HISTORY_BYTES).await?;
+    storage(&call)?
+        .set_history(&call.name.parse()?, history)
+        .await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `POST /orc/v1/staging/probe`
+pub(crate) async fn probe(mut call: Call) -> Result<Reply> {
+    let path: PathBuf = call.json().await?;
+    reply::ok(&storage(&call)?.directory_identity(&path).await?)
+}
+
+/// `POST /orc/v1/staging`
+pub(crate) async fn upload(call: Call) -> Result<Reply> {
+    let lease = storage(&call)?.upload(call.into_stream()).await?;
+    let lines = lease.map(|directory| line(&directory?, b"\n"));
+    Ok(reply::stream("application/json", Box::pin(lines)))
+}
+
+/// `GET /orc/v1/staging/{name}`
+pub(crate) async fn download(call: Call) -> Result<Reply> {
+    let tar = storage(&call)?.download(&call.name.parse()?).await?;
+    Ok(reply::stream("application/x-tar", tar))
+}

@@ -1,0 +1,41 @@
+//! What the daemon stores on behalf of the CLI, so that socket access is all a user needs.
+
+use std::path::{Path, PathBuf};
+
+use async_trait::async_trait;
+use orc_base::{Name, Result};
+use orc_host::stream::{Bytes, Stream};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Maximum size of one project's history as JSON.
+pub const MAX_HISTORY_BYTES: usize = 32 << 20;
+
+/// A temporary directory on the daemon's disk.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct StagingDirectory {
+    /// Identifies it in [`Storage::download`].
+    pub name: Name,
+    /// Its path as the daemon sees it.
+    pub path: PathBuf,
+}
+
+/// The `/orc/v1/compose` and `/orc/v1/staging` routes. Implemented by the daemon and by the client.
+#[async_trait]
+pub trait Storage: Send + Sync {
+    /// The revision history of a Compose project, or `null`. The daemon does not interpret it.
+    async fn history(&self, project: &Name) -> Result<Value>;
+
+    /// Replaces the history atomically; `null` deletes it.
+    async fn set_history(&self, project: &Name, history: Value) -> Result<()>;
+
+    /// The device and inode of a directory, if the daemon can read it.
+    async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>>;
+
+    /// Extracts a tar archive into a new staging directory. The stream yields that directory and
+    /// stays open; dropping it removes the directory, so a killed client leaves nothing behind.
+    async fn upload(&self, tar: Stream<Bytes>) -> Result<Stream<StagingDirectory>>;
+
+    /// The contents of a staging directory as a tar archive.
+    async fn download(&self, name: &Name) -> Result<Stream<Bytes>>;
+}

@@ -1,0 +1,110 @@
+//! The daemon's side of [`Storage`]: Compose history and staging directories in the data root.
+
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use async_trait::async_trait;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use orc_base::dirs::Dirs;
+use orc_base::fs::{self, Durability};
+use orc_base::root::Root;
+use orc_base::{Context, Error, Id, Kind, Name, Result};
+use orc_docker::storage::{MAX_HISTORY_BYTES, StagingDirectory, Storage};
+use orc_host::stream::{Bytes, Stream};
+use orc_image::archive::files::{self, Files};
+use serde_json::Value;
+use tokio_util::io::StreamReader;
+
+use crate::tar_stream::tar_stream;
+
+pub(crate) struct DiskStorage {
+    history: PathBuf,
+    staging: PathBuf,
+}
+
+impl DiskStorage {
+    /// Removes the staging directories that a crashed daemon left.
+    pub(crate) fn open(dirs: &Dirs) -> Self {
+        let staging = dirs.data().join("staging");
+        remove(&staging);
+        Self {
+            history: dirs.data().join("compose/history"),
+            staging,
+        }
+    }
+
+    fn history_file(&self, project: &Name) -> PathBuf {
+        self.history.join(format!("{project}.json"))
+    }
+}
+
+#[async_trait]
+impl Storage for DiskStorage {
+    async fn history(&self, project: &Name) -> Result<Value> {
+        let file = self.history_file(project);
+        match blocking(move || fs::read_json(&file, MAX_HISTORY_BYTES as u64)).await {
+            Err(error) if error.kind() == Kind::NotFound => Ok(Value::Null),
+            read => read,
+        }
+    }
+
+    async fn set_history(&self, project: &Name, history: Value) -> Result<()> {
+        let file = self.history_file(project);
+        if history.is_null() {
+            return fs::remove_file(&file);
+        }
+        fs::create_dir_all(&self.history, 0o700)?;
+        blocking(move || fs::write_json(&file, &history, Durability::Process)).await
+    }
+
+    async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
+        // Root may be able to stat what it cannot list, as on NFS with root_squash.
+        let readable = tokio::fs::read_dir(path).await.is_ok();
+        let metadata = tokio::fs::metadata(path).await.ok().filter(|_| readable);
+        Ok(metadata.map(|metadata| (metadata.dev(), metadata.ino())))
+    }
+
+    async fn upload(&self, tar: Stream<Bytes>) -> Result<Stream<StagingDirectory>> {
+        let name: Name = Id::random().as_str().parse()?;
+        let path = self.staging.join(name.as_str());
+        fs::create_dir_all(&path, 0o755).context(|| format!("create {}", path.display()))?;
+        let guard = RemoveOnDrop(path.clone());
+        let tar = StreamReader::new(tar.map_err(std::io::Error::other));
+        files::receive(Root::open(&path)?, Files::default(), tar).await?;
+        let lease = stream::once(async move {
+            let _guard = guard;
+            std::future::pending().await
+        });
+        let directory = StagingDirectory { name, path };
+        Ok(Box::pin(stream::iter([Ok(directory)]).chain(lease)))
+    }
+
+    async fn download(&self, name: &Name) -> Result<Stream<Bytes>> {
+        let directory = File::open(self.staging.join(name.as_str()))
+            .context(|| format!("open staging directory {name}"))?;
+        Ok(tar_stream(|out| files::send_all(directory.into(), out)))
+    }
+}
+
+struct RemoveOnDrop(PathBuf);
+
+impl Drop for RemoveOnDrop {
+    fn drop(&mut self) {
+        let path = std::mem::take(&mut self.0);
+        tokio::task::spawn_blocking(move || remove(&path));
+    }
+}
+
+fn remove(directory: &Path) {
+    if let Err(error) = fs::remove_dir_all(directory) {
+        tracing::warn!(%error, "cannot remove a staging directory");
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let joined = tokio::task::spawn_blocking(work).await;
+    joined.map_err(|error| Error::internal(error.to_string()))?
+}
