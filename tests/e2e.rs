@@ -21,6 +21,7 @@ mod foreground;
 mod hostile;
 mod kernel;
 mod lab;
+mod log_driver;
 mod mounts;
 mod network;
 mod newcomer;

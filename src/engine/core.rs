@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use orc_base::task::Tasks;
 use orc_base::{Clock, Error, Id, Result, Time};
 use orc_host::cluster::ClusterNetwork;
+use orc_host::container::LogConfig;
 use orc_host::event::Subject;
 use orc_image::images::Images;
 use orc_net::Net;
@@ -69,6 +70,8 @@ pub(crate) struct Core {
     pub pulls: Pulls,
     /// Below which cgroup those of containers are.
     pub cgroup_parent: String,
+    /// The default log driver and options of new containers.
+    pub log_defaults: LogConfig,
     /// What is to be done later, by the engine's own loop.
     pub wishes: mpsc::UnboundedSender<Wish>,
     /// Work that ends with the engine.

@@ -19,7 +19,7 @@ use crate::records::{ContainerRecord, FORMAT, StateRecord};
 use crate::start::fill_volumes;
 use crate::translate::machine_warnings;
 use crate::validate::validate;
-use crate::{given, images, limits, mounts, wiring};
+use crate::{given, images, limits, log_config, mounts, wiring};
 
 /// Makes a container.
 pub(crate) async fn create(
@@ -30,6 +30,7 @@ pub(crate) async fn create(
     let name: Option<Name> = name
         .map(|name| name.trim_start_matches('/').parse())
         .transpose()?;
+    log_config::apply_defaults(&mut spec.log, &core.log_defaults);
     let mut warnings = validate(&spec)?;
     warnings.extend(machine_warnings(&spec, &core.machine));
     warnings.extend(limits::warnings(core, &spec)?);

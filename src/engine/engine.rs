@@ -9,6 +9,7 @@ use orc_base::dirs::Dirs;
 use orc_base::task::Tasks;
 use orc_base::{Clock, Context, Error, Result};
 use orc_host::cluster::ClusterNetwork;
+use orc_host::container::LogConfig;
 use orc_host::container::RemoveOptions;
 use orc_image::images::Images;
 use orc_image::registry::config::RegistryConfig;
@@ -50,6 +51,8 @@ pub struct Options {
     /// How many bytes builds may keep to use again, zero for no limit; a tenth of the disk when
     /// nobody says.
     pub build_cache_limit: Option<u64>,
+    /// The default log driver and options of new containers.
+    pub log: LogConfig,
     /// What time it is.
     pub clock: Arc<dyn Clock>,
 }
@@ -63,6 +66,7 @@ impl Options {
             exe: None,
             registries: RegistryConfig::default(),
             build_cache_limit: None,
+            log: LogConfig::default(),
             clock: Arc::new(SystemClock),
         }
     }
@@ -112,6 +116,7 @@ impl Engine {
             machine: system::machine(),
             pulls: Pulls::open(&store.dirs().data().join("pulled.json")),
             cgroup_parent: options.cgroup_parent,
+            log_defaults: options.log,
             clock: options.clock,
             tails: tails.clone(),
             builds: RunningBuilds::default(),

@@ -39,6 +39,7 @@ mod layers;
 mod lifecycle;
 mod limits;
 mod lines;
+mod log_config;
 mod logs;
 mod mounts;
 mod names;
@@ -77,3 +78,4 @@ mod words;
 
 pub use crate::doctor::check_machine;
 pub use crate::engine::{Engine, Options};
+pub use crate::log_config::check_log_config;

@@ -14,6 +14,8 @@ pub(crate) fn container(core: &Core, cell: &Cell) -> Container {
     let (record, state) = (cell.record(), cell.shown_state());
     let runs = state.life.phase.is_running();
     let sandbox = state.sandbox.as_ref().filter(|_| runs);
+    // Missing before the first start, and under a shim of the previous release.
+    let json_log = core.store.json_log(&record).filter(|path| path.exists());
     Container {
         id: record.id.to_string(),
         name: record.name.to_string(),
@@ -37,7 +39,7 @@ pub(crate) fn container(core: &Core, cell: &Cell) -> Container {
             .collect(),
         endpoints: wiring::endpoints(&record, sandbox),
         published: wiring::published(sandbox),
-        log_path: core.store.log(&record.id).display().to_string(),
+        log_path: json_log.unwrap_or_default().display().to_string(),
         cgroup: core.cgroup_of(&record.id),
     }
 }

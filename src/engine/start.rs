@@ -170,6 +170,7 @@ async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
                 cgroup: core.cgroup_of(&record.id),
                 state_dir: prepared.state_dir,
                 log: core.store.log(&record.id),
+                json_log: core.store.json_log(&record),
                 namespaces,
                 hostname,
                 mounts: order(files, prepared.mounts),

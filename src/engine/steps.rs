@@ -324,6 +324,7 @@ impl Run {
             cgroup: self.core.cgroup_of(&self.record.id),
             state_dir: directory.to_owned(),
             log: log.to_owned(),
+            json_log: None,
             namespaces: Namespaces {
                 net,
                 ..Namespaces::default()
@@ -336,6 +337,7 @@ impl Run {
         };
         let mut spec = translate::container(&self.record, facts)?;
         spec.log = Some(LogSpec {
+            json_path: None,
             path: log.to_owned(),
             max_bytes: LOG_BYTES,
             max_files: LOG_FILES,

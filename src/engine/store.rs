@@ -11,6 +11,7 @@ use orc_base::{Context, Error, Id, Kind, Result};
 use orc_host::cluster::ClusterNetwork;
 use serde::de::DeserializeOwned;
 
+use crate::log_config::JSON_FILE;
 use crate::records::{
     ContainerRecord, NetworkRecord, SandboxRecord, StateRecord, VolumeRecord, check_format,
 };
@@ -161,6 +162,13 @@ impl Store {
     /// The log of a container.
     pub(crate) fn log(&self, id: &Id) -> PathBuf {
         self.log_dir(id).join("log")
+    }
+
+    /// The JSON-lines log of a container that has one, named as Docker names it.
+    pub(crate) fn json_log(&self, record: &ContainerRecord) -> Option<PathBuf> {
+        let id = &record.id;
+        (record.spec.log.driver == JSON_FILE)
+            .then(|| self.dirs.container(id).join(format!("{id}-json.log")))
     }
 
     /// The directory that only holds the log of a container and its rotated files.

@@ -42,6 +42,8 @@ pub(crate) struct Facts {
     pub state_dir: PathBuf,
     /// The log file.
     pub log: PathBuf,
+    /// The JSON-lines copy of the log, if there is one.
+    pub json_log: Option<PathBuf>,
     /// Whose namespaces it has.
     pub namespaces: Namespaces,
     /// Its host name: its own, or the machine's.
@@ -70,7 +72,7 @@ pub(crate) fn container(record: &ContainerRecord, facts: Facts) -> Result<Contai
         true => (Vec::new(), Vec::new()),
         false => (spec::default_masked_paths(), spec::default_readonly_paths()),
     };
-    let log = log_spec(record, facts.log)?;
+    let log = log_spec(record, facts.log, facts.json_log)?;
     let sysctls = sysctls(record);
     Ok(ContainerSpec {
         id: record.id.clone(),
@@ -264,15 +266,20 @@ pub(crate) fn with_defaults(
 }
 
 /// The log is what `attach` reads, so there is a small one even when none is kept.
-fn log_spec(record: &ContainerRecord, path: PathBuf) -> Result<LogSpec> {
+fn log_spec(
+    record: &ContainerRecord,
+    path: PathBuf,
+    json_path: Option<PathBuf>,
+) -> Result<LogSpec> {
     let (max_bytes, max_files) = match record.spec.log.driver.as_str() {
         "none" => (UNKEPT_LOG_BYTES, 1),
-        _ => log_size(&record.spec)?,
+        _ => log_size(&record.spec.log)?,
     };
     Ok(LogSpec {
         path,
         max_bytes,
         max_files,
+        json_path,
     })
 }
 
@@ -331,6 +338,7 @@ mod tests {
             cgroup: "/orc/x".into(),
             state_dir: "/run/x".into(),
             log: "/log".into(),
+            json_log: None,
             namespaces: Namespaces::default(),
             hostname: "web".into(),
             mounts: Vec::new(),

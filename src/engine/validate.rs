@@ -17,7 +17,8 @@ use orc_runtime::capability::Set;
 
 use crate::devices;
 use crate::effective::mount_target;
-use crate::words::{log_size, propagation_of, tmpfs_options};
+use crate::log_config::check_log_config;
+use crate::words::{propagation_of, tmpfs_options};
 
 /// The least memory that a container can be limited to, as Docker's.
 const MIN_MEMORY: u64 = 6 << 20;
@@ -35,7 +36,7 @@ pub(crate) fn validate(spec: &ContainerSpec) -> Result<Vec<String>> {
     if spec.resources.oom_kill_disable == Some(true) && spec.resources.memory_bytes.is_none() {
         warnings.push("OOM killer is disabled for the container, but no memory limit is set, this can result in the system running out of resources.".into());
     }
-    log(spec)?;
+    check_log_config(&spec.log)?;
     let mut targets = BTreeSet::new();
     for mount in &spec.mounts {
         check_mount(mount)?;
@@ -381,19 +382,6 @@ fn cgroup_parent(path: &str) -> Result<()> {
             path.escape_default()
         ))),
     }
-}
-
-fn log(spec: &ContainerSpec) -> Result<()> {
-    if !matches!(
-        spec.log.driver.as_str(),
-        "" | "local" | "json-file" | "none"
-    ) {
-        return Err(Error::unsupported(format!(
-            "log driver `{}` is not supported: use local, json-file or none",
-            spec.log.driver.escape_default()
-        )));
-    }
-    log_size(spec).map(drop)
 }
 
 fn check_mount(mount: &Mount) -> Result<()> {

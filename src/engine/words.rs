@@ -3,13 +3,13 @@
 //! Pure. A word that is not known is refused by name.
 
 use orc_base::{Error, Result};
-use orc_host::container::ContainerSpec;
+use orc_host::container::LogConfig;
 use orc_runtime::spec::Propagation;
 
 /// The size at which a log file is rotated, and how many there are.
-pub(crate) fn log_size(spec: &ContainerSpec) -> Result<(u64, u32)> {
+pub(crate) fn log_size(log: &LogConfig) -> Result<(u64, u32)> {
     let (mut bytes, mut files) = (10 << 20, 3);
-    for (key, value) in &spec.log.options {
+    for (key, value) in &log.options {
         match key.as_str() {
             "max-size" => bytes = orc_base::units::parse_bytes(value)?.max(4096),
             "max-file" => {
@@ -118,14 +118,14 @@ mod tests {
                 exec: false
             }
         );
-        let mut spec = ContainerSpec::default();
-        assert_eq!(log_size(&spec).unwrap(), (10 << 20, 3));
-        spec.log.options = BTreeMap::from([
+        let mut log = LogConfig::default();
+        assert_eq!(log_size(&log).unwrap(), (10 << 20, 3));
+        log.options = BTreeMap::from([
             ("max-size".into(), "1m".into()),
             ("max-file".into(), "5".into()),
         ]);
-        assert_eq!(log_size(&spec).unwrap(), (1 << 20, 5));
-        spec.log.options.insert("max-file".into(), "0".into());
-        assert!(log_size(&spec).is_err());
+        assert_eq!(log_size(&log).unwrap(), (1 << 20, 5));
+        log.options.insert("max-file".into(), "0".into());
+        assert!(log_size(&log).is_err());
     }
 }

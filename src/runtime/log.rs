@@ -2,7 +2,9 @@
 //!
 //! There is one writer, the monitor, and any number of readers, who follow by watching the directory.
 
+mod file;
 mod format;
+mod json;
 mod reader;
 mod writer;
 
@@ -24,6 +26,7 @@ mod tests {
             path: dir.path().join("log"),
             max_bytes,
             max_files: 3,
+            json_path: None,
         }
     }
 

@@ -429,6 +429,9 @@ pub struct LogSpec {
     pub max_bytes: u64,
     /// How many files there are at most, the newest included.
     pub max_files: u32,
+    /// Where a copy in Docker's JSON-lines format is written, with the same limits.
+    #[serde(default)]
+    pub json_path: Option<PathBuf>,
 }
 
 impl LogSpec {
@@ -438,6 +441,7 @@ impl LogSpec {
             path: path.into(),
             max_bytes: 10 << 20,
             max_files: 3,
+            json_path: None,
         }
     }
 }

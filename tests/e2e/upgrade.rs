@@ -32,7 +32,11 @@ fn released_data_root_opens_whole() {
         ("api/network.json", "networks/back"),
         ("api/volume-list.json", "volumes"),
     ] {
-        let recorded = documents(fixture).remove(0);
+        let mut recorded = documents(fixture).remove(0);
+        // The release named its binary log here; the path is now set only for a JSON-lines file.
+        if let Some(log_path) = recorded.get_mut("LogPath") {
+            *log_path = "".into();
+        }
         assert_preserved(fixture, &recorded, &get(&lab, path));
     }
 

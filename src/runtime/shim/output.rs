@@ -86,6 +86,10 @@ impl Output {
                 }
             }
         }
+        if let Some(log) = &mut self.log {
+            // A full disk must not keep the exit from being reported.
+            let _ = log.finish(SystemClock.now());
+        }
     }
 
     /// For a terminal and for pipes that are shared with someone outside.

@@ -1,0 +1,99 @@
+//! An append-only file that is rotated by size and holds only whole records.
+
+use std::fs::File;
+use std::io::{IoSlice, Write};
+use std::path::{Path, PathBuf};
+
+use orc_base::{Context, Error, Result};
+use rustix::fs::OFlags;
+
+use crate::log::format::{MAX_FILES, file_name, open};
+use crate::spec::LogSpec;
+
+#[derive(Debug)]
+pub(super) struct RotatingFile {
+    path: PathBuf,
+    max_bytes: u64,
+    max_files: u32,
+    file: File,
+    /// Where the last whole record ends.
+    size: u64,
+}
+
+impl RotatingFile {
+    /// Opens or creates `path` with the limits of `spec`, and truncates it to `whole_end`.
+    pub(super) fn open(
+        path: &Path,
+        spec: &LogSpec,
+        whole_end: fn(&File) -> Result<u64>,
+    ) -> Result<Self> {
+        if !(1..=MAX_FILES).contains(&spec.max_files) {
+            return Err(Error::invalid(format!(
+                "a log of {} files: use 1 to {MAX_FILES}",
+                spec.max_files
+            )));
+        }
+        let file = open(path, OFlags::RDWR | OFlags::APPEND | OFlags::CREATE)?;
+        let size = whole_end(&file)?;
+        file.set_len(size)?;
+        Ok(Self {
+            path: path.into(),
+            max_bytes: spec.max_bytes,
+            max_files: spec.max_files,
+            file,
+            size,
+        })
+    }
+
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        self.size + bytes as u64 <= self.max_bytes
+    }
+
+    /// Appends all parts to one file, or nothing.
+    pub(super) fn append(&mut self, mut parts: &mut [IoSlice<'_>]) -> Result<()> {
+        let length = parts.iter().map(|part| part.len()).sum();
+        if length == 0 {
+            return Ok(());
+        }
+        if self.size > 0 && !self.has_room(length) {
+            self.rotate()?;
+        }
+        while !parts.is_empty() {
+            match self.file.write_vectored(parts) {
+                Ok(0) => return self.undo(std::io::ErrorKind::WriteZero.into()),
+                Ok(written) => IoSlice::advance_slices(&mut parts, written),
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                Err(error) => return self.undo(error),
+            }
+        }
+        self.size += length as u64;
+        Ok(())
+    }
+
+    /// Takes back a record of which only a part could be written (the disk is full).
+    fn undo(&mut self, error: std::io::Error) -> Result<()> {
+        self.file.set_len(self.size)?;
+        Err(error).context(|| format!("write log {}", self.path.display()))
+    }
+
+    /// Oldest first, so that a crash in between loses nothing.
+    fn rotate(&mut self) -> Result<()> {
+        let path = &self.path;
+        if self.max_files == 1 {
+            orc_base::fs::remove_file(path)?;
+        }
+        for index in (0..self.max_files - 1).rev() {
+            let (from, to) = (file_name(path, index), file_name(path, index + 1));
+            match std::fs::rename(&from, &to) {
+                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                    return Err(error).context(|| format!("rotate log {}", from.display()));
+                }
+                _ => {}
+            }
+        }
+        let fresh = OFlags::RDWR | OFlags::APPEND | OFlags::CREATE | OFlags::EXCL;
+        self.file = open(path, fresh)?;
+        self.size = 0;
+        Ok(())
+    }
+}
