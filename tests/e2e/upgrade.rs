@@ -1,9 +1,10 @@
-//! A daemon opens the data root that the previous release left.
+//! A daemon takes over the data root, the containers and the cluster of the previous release.
 
 use serde_json::Value;
 
 use crate::fixtures::{self, assert_preserved, documents};
 use crate::support::lab::Lab;
+use crate::support::session::replay;
 
 fn released_host(test: &str) -> Lab {
     let lab = Lab::new(test);
@@ -68,4 +69,19 @@ fn released_build_cache_export_is_used() {
         "rm -r data; orc build --progress plain --cache-from type=local,src=$PWD/cache shop 2>&1";
     let progress = lab.sh(lab.path(), script).ok();
     assert_eq!(progress.matches("CACHED").count(), 2, "{progress}");
+}
+
+#[test]
+#[ignore = "needs the previous release's binary in ORC_PREVIOUS: see docs/formats.md"]
+fn containers_and_cluster_survive_a_live_upgrade() {
+    let previous = std::env::var("ORC_PREVIOUS").expect("ORC_PREVIOUS");
+    let lab = Lab::new("upgrade-live");
+    lab.host([&previous, "ps"]).ok();
+    lab.import("busybox", "example/busybox:1");
+    let session = [include_str!("upgrade.txt").to_owned()];
+    replay(
+        &mut lab.command(["bash"]),
+        lab.path().join("shop"),
+        &session,
+    );
 }
