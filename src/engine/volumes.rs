@@ -43,7 +43,7 @@ pub(crate) struct Volumes {
 impl Volumes {
     /// Loads all volumes and finishes or removes what a crash left half done.
     pub(crate) fn open(store: &Store) -> Result<Self> {
-        let (records, rest) = store.volumes()?;
+        let (mut records, rest) = store.volumes()?;
         for path in rest {
             let data = path.join("_data");
             if backing::is_mounted(&data)? {
@@ -51,7 +51,12 @@ impl Volumes {
             }
             fs::remove_dir_all(&path)?;
         }
-        for record in &records {
+        for record in &mut records {
+            // The record has an absolute path, and the data root may have been moved since.
+            if let Ok(Backing::Own | Backing::Mounted(_)) = backing(&record.volume.options) {
+                let data = store.volume_data(&record.volume.name);
+                record.volume.mountpoint = data.display().to_string();
+            }
             let directory = store.volume_dir(&record.volume.name);
             fs::remove_dir_all(&directory.join(FILLING))?;
             move_in(&directory)?;
