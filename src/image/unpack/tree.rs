@@ -91,6 +91,8 @@ pub struct Tree {
     /// Directories whose times are set at the end, when nothing is written into them any more.
     times: Vec<(PathBuf, Time)>,
     times_bytes: usize,
+    /// Read-only directories, which an ordinary user must keep writable until the end.
+    modes: Vec<(PathBuf, Mode)>,
     entries: u64,
     /// Bytes of the archive, compressed as it is, that have arrived.
     taken: u64,
@@ -132,6 +134,7 @@ impl Tree {
             born,
             times: Vec::new(),
             times_bytes: 0,
+            modes: Vec::new(),
             entries: 0,
             taken: 0,
             file_bytes: 0,
@@ -179,6 +182,12 @@ impl Tree {
             if let Ok(directory) = self.open_directory(path) {
                 rustix::fs::futimens(&directory, &attributes::times(*mtime))
                     .context(|| format!("set the time of {}", path.display()))?;
+            }
+        }
+        for (path, mode) in self.modes.iter().rev() {
+            if let Ok(directory) = self.open_directory(path) {
+                rustix::fs::fchmod(&directory, *mode)
+                    .context(|| format!("set the mode of {}", path.display()))?;
             }
         }
         Ok(Written {
@@ -410,6 +419,11 @@ impl Tree {
         if needs != Needs::NOTHING || !entry.xattrs.is_empty() {
             let directory = self.open_directory(path)?;
             attributes::own(directory.as_fd(), entry, needs)?;
+            let mode = attributes::mode(entry);
+            if !mode.contains(Mode::RWXU) && !rustix::process::geteuid().is_root() {
+                rustix::fs::fchmod(&directory, mode | Mode::RWXU)?;
+                self.modes.push((path.to_owned(), mode));
+            }
             attributes::set_xattrs(directory.as_fd(), &entry.xattrs)?;
         }
         self.times_bytes += path.as_os_str().len() + size_of::<(PathBuf, Time)>();
