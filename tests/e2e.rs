@@ -19,6 +19,7 @@ mod firewall;
 mod flags;
 mod foreground;
 mod hostile;
+mod images;
 mod kernel;
 mod lab;
 mod log_driver;

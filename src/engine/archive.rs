@@ -116,7 +116,7 @@ pub(crate) async fn write(
     })
     .await?;
     let tar = StreamReader::new(tar.map_err(|error| std::io::Error::other(error.to_string())));
-    let received = files::receive(root, into, tar).await;
+    let received = files::receive_within(root, into, core.images.unpack_limits(), tar).await;
     drop(files);
     received?;
     core.say(cell, "extract-to-dir", &[]);

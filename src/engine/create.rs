@@ -119,7 +119,8 @@ async fn make(
         core.store.save_intent(&record.id, &record.anonymous)?;
     }
     given::keep(&core.store, &record.id, files)?;
-    core.images.create_snapshot(&record.id, &image.id)?;
+    let snapshot = core.images.create_snapshot(&record.id, &image.id)?;
+    orc_image::init_files::create(&snapshot).context(|| "create /.dockerenv and /etc/mtab")?;
     create_volumes(core, record).await?;
     fill_volumes(core, record).await?;
     core.store.save_state(

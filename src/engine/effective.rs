@@ -80,12 +80,12 @@ pub(crate) fn effective(id: &Id, spec: &ContainerSpec, image: &ImageConfig) -> R
 
 /// Entry point and command, as Docker puts them together.
 fn args(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>> {
-    let entrypoint = match &spec.entrypoint {
-        // `--entrypoint ""` clears the image's.
-        Some(given) if given.iter().all(String::is_empty) => Vec::new(),
-        Some(given) => given.clone(),
-        None => image.entrypoint.clone().unwrap_or_default(),
-    };
+    let entrypoint = spec.entrypoint.as_ref().or(image.entrypoint.as_ref());
+    // `--entrypoint ""` and `ENTRYPOINT [""]` clear it.
+    let entrypoint = entrypoint
+        .filter(|words| !words.iter().all(String::is_empty))
+        .cloned()
+        .unwrap_or_default();
     let command = match (&spec.command, &spec.entrypoint) {
         (Some(command), _) => command.clone(),
         (None, Some(_)) => Vec::new(),
@@ -154,6 +154,8 @@ fn healthcheck(
         None | Some("NONE") => return Ok(None),
         Some("CMD") if test.len() > 1 => {}
         Some("CMD-SHELL") if test.len() == 2 => {}
+        // Docker runs an image whose own health check cannot work.
+        Some(_) if spec.is_none_or(|spec| spec.test.is_empty()) => return Ok(None),
         Some("CMD" | "CMD-SHELL") => {
             return Err(Error::invalid(
                 "healthcheck test needs a command: use [\"CMD\", program, …] or [\"CMD-SHELL\", line]",
@@ -169,10 +171,15 @@ fn healthcheck(
 }
 
 fn stop_signal(spec: &ContainerSpec, image: &ImageConfig) -> Result<String> {
+    // As in Docker, an unknown signal in an image means the default.
+    let inherited = image
+        .stop_signal
+        .as_ref()
+        .filter(|signal| orc_runtime::signal::parse(signal).is_ok());
     let given = spec
         .stop_signal
         .as_ref()
-        .or(image.stop_signal.as_ref())
+        .or(inherited)
         .filter(|signal| !signal.is_empty());
     let Some(given) = given else {
         return Ok("SIGTERM".into());
@@ -214,9 +221,23 @@ fn exposed_ports(spec: &ContainerSpec, image: &ImageConfig) -> BTreeSet<Port> {
 fn volumes(spec: &ContainerSpec, image: &ImageConfig) -> Result<BTreeSet<String>> {
     spec.anonymous_volumes
         .iter()
-        .chain(&image.volumes)
-        .map(|target| mount_target(target))
+        .cloned()
+        .chain(image.volumes.iter().map(|path| rooted(path)))
+        .map(|target| mount_target(&target))
         .collect()
+}
+
+/// Docker resolves the path of a `VOLUME` lexically, from the root.
+fn rooted(path: &str) -> String {
+    let mut parts = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => drop(parts.pop()),
+            name => parts.push(name),
+        }
+    }
+    format!("/{}", parts.join("/"))
 }
 
 /// Checks where something is mounted and brings it to one spelling: absolute, no empty or `.` part,
@@ -397,5 +418,26 @@ mod tests {
         for bad in ["", "a", "/", "/.", "/../etc", "/a/..", "/a\0"] {
             assert!(mount_target(bad).is_err(), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn irregular_image_settings_do_not_prevent_a_start() {
+        let image = ImageConfig {
+            entrypoint: Some(strings(&[""])),
+            volumes: strings(&["data", "./a/../b/", "/../../c"]),
+            stop_signal: Some("SIGNONE".into()),
+            healthcheck: Some(Healthcheck {
+                test: strings(&["curl"]),
+                ..Healthcheck::default()
+            }),
+            ..image()
+        };
+        let all = effective(&Id::random(), &ContainerSpec::default(), &image).unwrap();
+        assert_eq!(all.args, ["serve"]);
+        assert_eq!(Vec::from_iter(all.volumes), ["/b", "/c", "/data"]);
+        assert_eq!(
+            (all.stop_signal.as_str(), all.healthcheck),
+            ("SIGTERM", None)
+        );
     }
 }

@@ -14,6 +14,7 @@ use orc_host::container::RemoveOptions;
 use orc_image::images::Images;
 use orc_image::registry::config::RegistryConfig;
 use orc_image::registry::proxy::Proxies;
+use orc_image::unpack::limits::Limits;
 use orc_net::Net;
 use orc_runtime::Runtime;
 use tokio::sync::mpsc;
@@ -48,6 +49,8 @@ pub struct Options {
     pub exe: Option<PathBuf>,
     /// How registries are spoken to.
     pub registries: RegistryConfig,
+    /// The bounds of layers and archives.
+    pub unpack_limits: Limits,
     /// How many bytes builds may keep to use again, zero for no limit; a tenth of the disk when
     /// nobody says.
     pub build_cache_limit: Option<u64>,
@@ -65,6 +68,7 @@ impl Options {
             cgroup_parent: "/orc".into(),
             exe: None,
             registries: RegistryConfig::default(),
+            unpack_limits: Limits::default(),
             build_cache_limit: None,
             log: LogConfig::default(),
             clock: Arc::new(SystemClock),
@@ -92,7 +96,7 @@ impl Engine {
         .context(|| "start the launcher")?;
         let (directory, mut registries) = (dirs.images(), options.registries);
         registries.proxies = registries.proxies.or(&Proxies::from_env());
-        let images = blocking(move || Images::open(&directory, registries))
+        let images = blocking(move || Images::open(&directory, registries, options.unpack_limits))
             .await
             .context(|| "open the images")?;
         if let Some(bytes) = options.build_cache_limit {

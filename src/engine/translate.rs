@@ -23,8 +23,8 @@ use crate::words::log_size;
 
 /// How many processes a container may have unless it is said otherwise.
 const PIDS: i64 = 2048;
-/// How many open files a process may have, soft and hard.
-const NOFILE: (u64, u64) = (1024, 524_288);
+/// How many open files a process may have. As in Docker 28, the soft limit equals the hard one.
+const NOFILE: u64 = 524_288;
 /// The size of `/dev/shm`.
 pub(crate) const SHM_BYTES: u64 = 64 << 20;
 /// How much of an output is kept that only `attach` can see.
@@ -179,8 +179,8 @@ fn rlimits(wanted: &[Ulimit], machine: &Machine) -> Vec<Rlimit> {
     if !wanted.iter().any(|limit| limit.name == "nofile") {
         limits.push(Rlimit {
             name: "nofile".into(),
-            soft: Some(NOFILE.0),
-            hard: Some(NOFILE.1),
+            soft: Some(NOFILE),
+            hard: Some(NOFILE),
         });
     }
     for limit in &mut limits {
@@ -414,7 +414,7 @@ mod tests {
             limits,
             [
                 ("core", Some(0), Some(0)),
-                ("nofile", Some(1024), Some(4096))
+                ("nofile", Some(4096), Some(4096))
             ]
         );
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use orc_base::{Error, Result, Time};
 
 use crate::digest::Digest;
+use crate::go_json::{self, Duplicates};
 
 /// The most bytes a config may have.
 pub const MAX_CONFIG_BYTES: u64 = 8 << 20;
@@ -111,7 +112,8 @@ impl ConfigFile {
                 "the image config is larger than {MAX_CONFIG_BYTES} bytes"
             )));
         }
-        let wire: wire::File = serde_json::from_slice(bytes).map_err(|error| not_valid(&error))?;
+        let wire: wire::File =
+            go_json::from_slice(bytes, Duplicates::Merge).map_err(|error| not_valid(&error))?;
         let file = wire.into_config()?;
         file.check()?;
         Ok(file)
@@ -143,7 +145,7 @@ fn not_valid(error: &serde_json::Error) -> Error {
     let text: Vec<char> = error.to_string().chars().collect();
     let half = MAX_MESSAGE / 2;
     let shown: String = match text.len() > MAX_MESSAGE {
-        // The end says where it is.
+        // The end says what was expected.
         true => [&text[..half], &['…'], &text[text.len() - half..]].concat(),
         false => text,
     }
@@ -191,6 +193,7 @@ mod wire {
 
     use super::{ConfigFile, Healthcheck, History, ImageConfig};
     use crate::digest::Digest;
+    use crate::go_json::string_or_array;
 
     type Set = Option<BTreeMap<String, Empty>>;
 
@@ -248,8 +251,10 @@ mod wire {
         #[serde(skip_serializing_if = "Option::is_none")]
         env: Option<Vec<String>>,
         #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(deserialize_with = "string_or_array")]
         entrypoint: Option<Vec<String>>,
         #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(deserialize_with = "string_or_array")]
         cmd: Option<Vec<String>>,
         #[serde(skip_serializing_if = "Option::is_none")]
         healthcheck: Option<Health>,
@@ -264,6 +269,7 @@ mod wire {
         #[serde(skip_serializing_if = "Option::is_none")]
         stop_signal: Option<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(deserialize_with = "string_or_array")]
         shell: Option<Vec<String>>,
     }
 
@@ -301,7 +307,12 @@ mod wire {
 
     impl File {
         pub(super) fn into_config(self) -> orc_base::Result<ConfigFile> {
-            if let Some(kind) = self.rootfs.kind.as_deref().filter(|kind| *kind != "layers") {
+            if let Some(kind) = self
+                .rootfs
+                .kind
+                .as_deref()
+                .filter(|kind| !matches!(*kind, "layers" | ""))
+            {
                 return Err(Error::unsupported(format!(
                     "the image has a root file system of type `{}`, only `layers` is known",
                     kind.escape_default().take(80).collect::<String>()
@@ -339,8 +350,11 @@ mod wire {
 
     impl Config {
         fn into_config(self) -> ImageConfig {
+            let mut env = self.env.unwrap_or_default();
+            // An entry without a name sets nothing.
+            env.retain(|entry| !entry.is_empty() && !entry.starts_with('='));
             ImageConfig {
-                env: self.env.unwrap_or_default(),
+                env,
                 entrypoint: self.entrypoint.filter(|words| !words.is_empty()),
                 cmd: self.cmd.filter(|words| !words.is_empty()),
                 user: self.user.unwrap_or_default(),
@@ -500,7 +514,7 @@ mod tests {
         let long = format!("\"{}\"", "x".repeat(1 << 20));
         let error = ConfigFile::parse(long.as_bytes()).unwrap_err().to_string();
         assert!(error.len() < 400, "{} bytes", error.len());
-        assert!(error.ends_with("at line 1 column 1048578"), "{error}");
+        assert!(error.ends_with("expected an object"), "{error}");
     }
 
     #[test]
@@ -530,12 +544,36 @@ mod tests {
             r#"{"rootfs":{"type":"layers"},"config":{"Env":"A=b"}}"#,
             r#"{"rootfs":{"type":"layers"},"config":{"Cmd":["a\u0000b"]}}"#,
             r#"{"rootfs":{"type":"magic"}}"#,
-            r#"{"rootfs":{},"history":[null]}"#,
+            r#"{"rootfs":{},"history":[1]}"#,
             &many,
             &deep,
         ] {
             let error = ConfigFile::parse(bad.as_bytes()).unwrap_err();
             assert!(!error.to_string().contains('\n'), "{error}");
         }
+    }
+
+    #[test]
+    fn reads_what_go_reads() {
+        let parse = |config: &[u8]| {
+            let text = [br#"{"RootFS":{},"history":[null],"Config":"#, config, b"}"].concat();
+            ConfigFile::parse(&text).unwrap().config
+        };
+        for text in [
+            r#"{"user":"100"}"#,
+            r#"{"U\u017fER":"100"}"#,
+            r#"{"User":"0","user":"100"}"#,
+            r#"{"User":"100","User":null}"#,
+            r#"{"User":"100"},"config":{"Cmd":[]}"#,
+            r#"{"User":"100","Labels":{"\ud800":"\udc00"},"Other":1e999}"#,
+        ] {
+            assert_eq!(parse(text.as_bytes()).user, "100", "{text}");
+        }
+        assert_eq!(parse(br#"{"Cmd":"a b"}"#).cmd.unwrap(), ["a b"]);
+        assert_eq!(parse(br#"{"Cmd":["a",null]}"#).cmd.unwrap(), ["a", ""]);
+        assert_eq!(parse(br#"{"Cmd":["a"],"cmd":null}"#).cmd, None);
+        assert_eq!(parse(b"{\"env\":[\"\",\"A=\xff\"]}").env, ["A=\u{fffd}"]);
+        let labels = parse(br#"{"labels":{"a":"1","A":null}}"#).labels;
+        assert_eq!(Vec::from_iter(labels.values()), ["", "1"]);
     }
 }

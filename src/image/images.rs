@@ -47,6 +47,7 @@ use crate::transfer::artifact::{self, Artifact, Found};
 use crate::transfer::documents::{self, Pulled};
 use crate::transfer::pull::{self, PullOptions};
 use crate::transfer::push::{self, Push, Pushed};
+use crate::unpack::limits::Limits;
 use crate::usage::Usage;
 
 /// The images below one directory. Clones share everything.
@@ -68,8 +69,9 @@ impl fmt::Debug for Images {
 impl Images {
     /// Opens the images below `directory`, which nobody else may have open, and puts right what a
     /// crash left.
-    pub fn open(directory: &Path, registries: RegistryConfig) -> Result<Self> {
-        Self::open_with(directory, registries, Durability::Synced)
+    pub fn open(directory: &Path, registries: RegistryConfig, limits: Limits) -> Result<Self> {
+        let store = Store::with_limits(directory, Durability::Synced, limits)?;
+        Self::of_store(store, directory, registries)
     }
 
     /// [`Images::open`] with a say in whether an image must survive a power loss as soon as it is here.
@@ -78,9 +80,13 @@ impl Images {
         registries: RegistryConfig,
         durability: Durability,
     ) -> Result<Self> {
+        Self::of_store(Store::open(directory, durability)?, directory, registries)
+    }
+
+    fn of_store(store: Store, directory: &Path, registries: RegistryConfig) -> Result<Self> {
         let http = Http::new(registries, Realms(Some(directory.join("realms"))));
         let inner = Inner {
-            store: Store::open(directory, durability)?,
+            store,
             snapshots: Snapshots::open(&directory.join("snapshots"))?,
             builder: Builder::open(&directory.join("builds"))?,
         };
@@ -103,6 +109,11 @@ impl Images {
         config.proxies = config.proxies.overridden_by(client);
         let http = Http::new(config, self.http().realms.clone());
         Self(Arc::clone(&self.0), Arc::new(http))
+    }
+
+    /// The bounds of every archive that is unpacked.
+    pub fn unpack_limits(&self) -> Limits {
+        self.0.store.layers().limits
     }
 
     /// Brings an image here from its registry and gives it the name.

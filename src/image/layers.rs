@@ -41,6 +41,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub struct Layers {
     directory: Arc<Path>,
     flights: Arc<Flights<Digest>>,
+    /// The bounds of every archive that this store unpacks.
+    pub(crate) limits: Limits,
 }
 
 /// What is remembered of a layer.
@@ -93,6 +95,7 @@ impl Layers {
         Ok(Self {
             directory: directory.into(),
             flights: Arc::default(),
+            limits: Limits::default(),
         })
     }
 
@@ -155,8 +158,8 @@ impl Layers {
         progress: &mut dyn FnMut(u64),
     ) -> Result<Staged> {
         let mut options = Options {
-            limits: Limits::default(),
-            needs_end_marker: false,
+            limits: self.limits,
+            digest_known: true,
             watch,
             progress,
         };
@@ -198,8 +201,8 @@ impl Layers {
         progress: &mut dyn FnMut(u64),
     ) -> Result<Unpacked> {
         let mut options = Options {
-            limits: Limits::default(),
-            needs_end_marker: true,
+            limits: self.limits,
+            digest_known: false,
             watch,
             progress,
         };
@@ -395,7 +398,8 @@ mod tests {
         for (diff_id, source, text) in [
             (&other, &packed[..], "its config says"),
             (&diff_id, &packed[..packed.len() - 1], "truncated"),
-            (&diff_id, &bytes[..600], "truncated"),
+            (&diff_id, &bytes[..514], "truncated"),
+            (&diff_id, &bytes[..600], "its config says"),
             (&diff_id, &[&packed[..], &[b'x'; 20]].concat(), "corrupt"),
             (&Digest::of(&escape), &escape, "`../x`"),
         ] {

@@ -24,8 +24,10 @@ pub mod download;
 pub mod flight;
 #[cfg(test)]
 mod format_tests;
+mod go_json;
 pub mod image;
 pub mod images;
+pub mod init_files;
 pub mod layers;
 mod ledger;
 pub mod manifest;

@@ -12,6 +12,7 @@ use orc_base::{Error, Result};
 
 use crate::config::MAX_CONFIG_BYTES;
 use crate::digest::Digest;
+use crate::go_json::{self, Duplicates};
 use crate::platform::Platform;
 
 /// The most bytes of a manifest or an index.
@@ -147,7 +148,8 @@ impl Document {
         for media_type in announced {
             refuse_schema_1(essence(media_type))?;
         }
-        let raw: Raw = serde_json::from_slice(bytes).map_err(|error| not_json(bytes, &error))?;
+        let raw: Raw = go_json::from_slice(bytes, Duplicates::Reject)
+            .map_err(|error| not_json(bytes, &error))?;
         raw.check(announced)
     }
 
@@ -269,8 +271,10 @@ fn one_type<'a>(own: Option<&'a str>, announced: &[&'a str]) -> Result<Option<&'
 /// Refuses what is not a container image: charts, signatures and other artifacts have manifests too.
 pub fn require_image(manifest: &Manifest) -> Result<()> {
     let config = essence(&manifest.config.media_type);
-    // Some builders of the first hour wrote `application/json` or the bare Docker type.
-    if ![OCI_CONFIG, DOCKER_CONFIG, "application/json", ""].contains(&config) {
+    // Old builders and registries guessed these types from the bytes, or left them out.
+    let unspecific =
+        |media_type: &str| matches!(media_type, "" | "text/html") || VAGUE.contains(&media_type);
+    if ![OCI_CONFIG, DOCKER_CONFIG].contains(&config) && !unspecific(config) {
         return Err(Error::unsupported(format!(
             "it is not a container image but `{}`",
             shown(config)
@@ -278,7 +282,7 @@ pub fn require_image(manifest: &Manifest) -> Result<()> {
     }
     let strange = manifest.layers.iter().find(|layer| {
         let media_type = essence(&layer.media_type);
-        !media_type.is_empty() && !LAYERS.contains(&media_type)
+        !unspecific(media_type) && !LAYERS.contains(&media_type)
     });
     match strange {
         None => Ok(()),

@@ -18,8 +18,10 @@ const MAX_NAMED: usize = 20;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Platform {
     /// The operating system, `linux`.
+    #[serde(default)]
     pub os: String,
     /// The processor in Go's words, `amd64`.
+    #[serde(default)]
     pub architecture: String,
     /// The processor's version, `v7`; empty when it makes no difference.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -43,7 +45,8 @@ impl Platform {
         let (architecture, variant) = match (architecture.as_str(), variant.as_str()) {
             ("x86_64" | "x86-64" | "amd64", "v1") => ("amd64", ""),
             ("x86_64" | "x86-64" | "amd64", other) => ("amd64", other),
-            ("aarch64" | "arm64", "8" | "v8") => ("arm64", ""),
+            ("aarch64" | "arm64", "8" | "v8" | "v8.0") => ("arm64", ""),
+            ("aarch64" | "arm64", "9" | "9.0" | "v9.0") => ("arm64", "v9"),
             ("aarch64" | "arm64", other) => ("arm64", other),
             ("i386" | "i486" | "i586" | "i686" | "x86" | "386", _) => ("386", ""),
             ("armhf", _) => ("arm", "v7"),
@@ -74,8 +77,27 @@ impl Platform {
 
     /// How well `image` fits; lower is better.
     fn rank(&self, image: &Platform) -> Option<usize> {
-        let image = image.normalised();
-        self.runs().iter().position(|wanted| *wanted == image)
+        let mut image = image.normalised();
+        if image.os.is_empty() {
+            image.os = "linux".into();
+        }
+        let mut candidates = self.runs().into_iter().chain(self.fallbacks(amd64_level()));
+        candidates.position(|wanted| wanted == image)
+    }
+
+    /// What else runs: the x86-64 levels up to `level` if none was asked for, then 32-bit programs.
+    fn fallbacks(&self, level: u8) -> Vec<Platform> {
+        let own = self.normalised();
+        let of = |architecture: &str, variant: &str| Self::new(&own.os, architecture, variant);
+        match (own.architecture.as_str(), own.variant.as_str()) {
+            ("amd64", "") => (2..=level)
+                .map(|level| of("amd64", &format!("v{level}")))
+                .chain([of("386", "")])
+                .collect(),
+            ("amd64", _) => vec![of("386", "")],
+            ("arm64", _) => of("arm", "v8").runs(),
+            _ => Vec::new(),
+        }
     }
 
     /// What runs here, best first.
@@ -99,9 +121,28 @@ impl Platform {
     }
 }
 
+/// The microarchitecture level of this CPU (x86-64 psABI); 1 on other architectures.
+fn amd64_level() -> u8 {
+    #[cfg(target_arch = "x86_64")]
+    let levels = {
+        macro_rules! has {
+            ($($feature:tt),+) => { $(std::arch::is_x86_feature_detected!($feature))&&+ };
+        }
+        [
+            has!("cmpxchg16b", "popcnt", "sse3", "ssse3", "sse4.1", "sse4.2"),
+            has!("avx2", "bmi1", "bmi2", "f16c", "fma", "lzcnt", "movbe"),
+            has!("avx512f", "avx512bw", "avx512cd", "avx512dq", "avx512vl"),
+        ]
+    };
+    #[cfg(not(target_arch = "x86_64"))]
+    let levels = [false];
+    1 + levels.into_iter().take_while(|has| *has).count() as u8
+}
+
 /// Chooses among the platforms of an index the one that fits `wanted` best: its position.
 ///
-/// Entries without a platform are taken only when there is nothing else to choose from.
+/// Without a direct match it takes an image that the CPU can run as well, and then, as containerd does, the
+/// first entry without a platform.
 pub fn choose(wanted: &Platform, offered: &[Option<Platform>]) -> Result<usize> {
     let best = offered
         .iter()
@@ -111,8 +152,13 @@ pub fn choose(wanted: &Platform, offered: &[Option<Platform>]) -> Result<usize> 
     if let Some((_, index)) = best {
         return Ok(index);
     }
-    if let [None] = offered {
-        return Ok(0);
+    let unspecified = |platform: &Option<Platform>| {
+        platform
+            .as_ref()
+            .is_none_or(|platform| platform.architecture.is_empty())
+    };
+    if let Some(index) = offered.iter().position(unspecified) {
+        return Ok(index);
     }
     Err(Error::not_found(format!(
         "there is no image for {wanted}; {}",
@@ -221,6 +267,10 @@ mod tests {
             ("arm64", &["linux/aarch64"], "0"),
             ("linux/amd64", &["linux/amd64", "linux/amd64"], "0"),
             ("linux/amd64", &[""], "0"),
+            ("linux/amd64", &["unknown/unknown", ""], "1"),
+            ("linux/amd64", &["", "linux/386"], "1"),
+            ("linux/amd64", &["linux/386", "linux/amd64"], "1"),
+            ("linux/arm64", &["linux/arm/v6", "linux/arm/v7"], "1"),
         ] {
             assert_eq!(choice(wanted, offered), index, "{wanted} of {offered:?}");
         }
@@ -231,16 +281,16 @@ mod tests {
         assert_eq!(
             choice(
                 "linux/s390x",
-                &["linux/amd64", "unknown/unknown", "linux/arm/v6", ""]
+                &["linux/amd64", "unknown/unknown", "linux/arm/v6"]
             ),
             "there is no image for linux/s390x; there are linux/amd64, linux/arm/v6"
         );
         assert_eq!(
-            choice("linux/amd64", &["linux/amd64/v3"]),
-            "there is no image for linux/amd64; there are linux/amd64/v3"
+            choice("linux/amd64/v2", &["linux/amd64/v3"]),
+            "there is no image for linux/amd64/v2; there are linux/amd64/v3"
         );
         assert_eq!(
-            choice("linux/amd64", &["", ""]),
+            choice("linux/amd64", &["unknown/unknown"]),
             "there is no image for linux/amd64; the index names no platform"
         );
         let many: Vec<String> = (0..500).map(|n| format!("linux/p{n:03}")).collect();
@@ -270,5 +320,12 @@ mod tests {
         ] {
             assert!(bad.parse::<Platform>().is_err(), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn only_levels_that_the_cpu_has_are_fallbacks() {
+        let fallbacks = Platform::new("linux", "amd64", "").fallbacks(2);
+        let names: Vec<_> = fallbacks.iter().map(Platform::to_string).collect();
+        assert_eq!(names, ["linux/amd64/v2", "linux/386"]);
     }
 }

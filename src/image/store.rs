@@ -39,6 +39,7 @@ use crate::ledger::{self, Ledger};
 use crate::rebuild;
 use crate::reference::Reference;
 use crate::reserve::Reserve;
+use crate::unpack::limits::Limits;
 
 /// How long an interrupted download is kept.
 pub const RESUME_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
@@ -100,10 +101,20 @@ impl Store {
     /// Opens the images below `directory`, which nobody else may have open, and removes what a crash
     /// left behind.
     pub fn open(directory: &Path, durability: Durability) -> Result<Self> {
+        Self::with_limits(directory, durability, Limits::default())
+    }
+
+    /// [`Store::open`] with configured unpack limits.
+    pub(crate) fn with_limits(
+        directory: &Path,
+        durability: Durability,
+        limits: Limits,
+    ) -> Result<Self> {
         fs::create_dir_all(directory, 0o700)
             .context(|| format!("make the image store {}", directory.display()))?;
         let content = Content::open(&directory.join("blobs"))?;
-        let layers = Layers::open(&directory.join("layers"))?;
+        let mut layers = Layers::open(&directory.join("layers"))?;
+        layers.limits = limits;
         let ledger = Ledger::new(directory, durability);
         let store = Self(Arc::new(Inner {
             catalog: Mutex::new(load(&ledger, &content, &layers)?),

@@ -331,7 +331,7 @@ fn mounts(mounts: &[Mount], steps: &mut Vec<Step>) {
                 exec,
                 ..
             } => {
-                let mut options = vec![("mode", format!("{:o}", mode.unwrap_or(0o1777)))];
+                let mut options = Vec::from_iter(mode.map(|mode| ("mode", format!("{mode:o}"))));
                 options.extend(size_bytes.map(|bytes| ("size", bytes.to_string())));
                 options.extend(uid.map(|uid| ("uid", uid.to_string())));
                 options.extend(gid.map(|gid| ("gid", gid.to_string())));
@@ -591,7 +591,7 @@ make the terminal on /dev/console
 enter the control groups
 mount own control groups on /sys/fs/cgroup (ro)
 mount #1 on /image
-mount tmpfs on /data (rw, noexec, mode=1777, size=1024, uid=7)
+mount tmpfs on /data (rw, noexec, size=1024, uid=7)
 mount #0 on /data/inner/deep
 mount #2 on /run/secrets/s
 make /proc/sys read-only

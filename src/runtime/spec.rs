@@ -142,7 +142,7 @@ pub enum Mount {
         target: String,
         /// The most it may hold; the kernel's default is half the machine's memory.
         size_bytes: Option<u64>,
-        /// Permission bits of its root directory, 1777 unless given.
+        /// Permission bits of its root directory; by default those of the image's directory, else 1777.
         mode: Option<u32>,
         /// Owner of its root directory.
         uid: Option<u32>,

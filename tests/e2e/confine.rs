@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::support::lab::Lab;
 
-fn inside(lab: &Lab, flags: &str, script: &str) -> String {
+pub(super) fn inside(lab: &Lab, flags: &str, script: &str) -> String {
     let mut args = vec!["run".to_owned(), "--rm".to_owned()];
     args.extend(flags.split_whitespace().map(str::to_owned));
     args.extend(["example/busybox:1", "sh", "-c", script].map(str::to_owned));

@@ -115,20 +115,26 @@ fn word(json: &str, field: &str) -> Option<String> {
     serde_json::from_str(&json[start - 1..=end]).ok()
 }
 
+/// A mock registry on the loopback interface of `lab`.
+pub(super) fn registry_in(lab: &Lab) -> Registry {
+    let namespace = std::fs::File::open(format!("/run/netns/{}", lab.namespace()));
+    let namespace = namespace.expect("a namespace");
+    let listener = std::thread::spawn(move || {
+        rustix::thread::move_into_link_name_space(namespace.as_fd(), None).expect("enter it");
+        TcpListener::bind("127.0.0.1:0").expect("a free port")
+    });
+    let listener = listener.join().expect("a listener");
+    Registry::on(listener).expect("a registry")
+}
+
 impl Host {
     fn on(lab: Lab) -> Self {
         let trap = Trap::below(lab.path());
-        let namespace = std::fs::File::open(format!("/run/netns/{}", lab.namespace()));
-        let namespace = namespace.expect("a namespace");
-        let listener = std::thread::spawn(move || {
-            rustix::thread::move_into_link_name_space(namespace.as_fd(), None).expect("enter it");
-            TcpListener::bind("127.0.0.1:0").expect("a free port")
-        });
-        let listener = listener.join().expect("a listener");
+        let registry = registry_in(&lab);
         Self {
             lab,
             trap,
-            registry: Registry::on(listener).expect("a registry"),
+            registry,
         }
     }
 
@@ -319,7 +325,7 @@ fn judge(host: &Host, reader: &Reader, case: &Case) -> Option<String> {
     }
     match (reader.style.map(|style| case.expect(style)), &error) {
         (Some(Expect::Refused(_)), None) => Some(format!("is not refused: {}", answer.body)),
-        (Some(Expect::Lands(_)), Some(error)) if !case.unfinished => {
+        (Some(Expect::Lands(_)), Some(error)) if !case.needs_digest => {
             Some(format!("is refused: {error}"))
         }
         _ => None,

@@ -5,6 +5,7 @@
 
 mod attributes;
 mod bombs;
+mod irregular;
 mod links;
 mod names;
 mod numbers;
@@ -31,8 +32,8 @@ pub struct Case {
     pub name: String,
     /// The streams as they are in blobs, lowest layer first.
     pub layers: Vec<Vec<u8>>,
-    /// Whether the stream ends without the marker of archives: only a digest says that it is whole.
-    pub unfinished: bool,
+    /// Whether it is irregular in a way that is accepted only in a layer whose digest is known.
+    pub needs_digest: bool,
     /// What to expect of readers that take whiteouts for what they are.
     layer: Expect,
     /// What to expect of readers of plain files.
@@ -58,7 +59,10 @@ impl Case {
         Self {
             name: name.into(),
             layers: layers.iter().map(|entries| archive(entries)).collect(),
-            unfinished: false,
+            needs_digest: layers
+                .iter()
+                .flatten()
+                .any(|entry| matches!(entry.kind, Kind::File(_)) && entry.name.ends_with(b"/")),
             layer: expect(layers, Style::Layer),
             plain: expect(layers, Style::Plain),
             build: expect(layers, Style::Build),
@@ -76,7 +80,7 @@ impl Case {
         Self {
             name: name.into(),
             layers: vec![stream],
-            unfinished: false,
+            needs_digest: false,
             layer: Expect::Refused(words.clone()),
             plain: Expect::Refused(words.clone()),
             build: Expect::Refused(words),
@@ -89,10 +93,18 @@ impl Case {
         Self {
             name: name.into(),
             layers: vec![stream],
-            unfinished: false,
+            needs_digest: false,
             layer: expect(&layers, Style::Layer),
             plain: expect(&layers, Style::Plain),
             build: expect(&layers, Style::Build),
+        }
+    }
+
+    /// A stream that Go reads as these entries, and other readers differently or not at all.
+    fn irregular(name: impl Into<String>, stream: Vec<u8>, entries: &[Entry]) -> Self {
+        Self {
+            needs_digest: true,
+            ..Self::like(name, stream, entries)
         }
     }
 
@@ -153,6 +165,7 @@ pub fn corpus(outside: &Path) -> Vec<Case> {
         pax::cases(),
         sparse::cases(),
         streams::cases(),
+        irregular::cases(),
         bombs::small(),
     ]
     .concat()

@@ -4,6 +4,10 @@
 
 use crate::tape::{Tape, tape};
 
+/// `u::rw-,u:100:r--,g::---,m::r--,o::---` as an extended attribute (`linux/posix_acl_xattr.h`).
+pub const ACL: &[u8] = b"\x02\0\0\0\x01\0\x06\0\xff\xff\xff\xff\x02\0\x04\0\x64\0\0\0\
+    \x04\0\0\0\xff\xff\xff\xff\x10\0\x04\0\xff\xff\xff\xff\x20\0\0\0\xff\xff\xff\xff";
+
 /// What an archive says about one file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {

@@ -70,6 +70,8 @@ fn refusal(layer: usize, (entry, says): (&Entry, Why)) -> Refusal {
 
 type Id = usize;
 const ROOT: Id = 0;
+/// Holds the targets of hard links in layers from AUFS, and is no part of the result.
+const AUFS_LINKS: &[u8] = b".wh..wh.plnk";
 
 /// A layer in memory. Names lead to nodes; several names of one node are hard links.
 struct Layer {
@@ -116,6 +118,9 @@ impl Layer {
         for entry in entries {
             layer.put(entry).map_err(|why| (entry, why))?;
         }
+        if style == Style::Layer {
+            layer.children(ROOT).remove(AUFS_LINKS);
+        }
         Ok(layer)
     }
 
@@ -126,9 +131,6 @@ impl Layer {
         {
             return Err("");
         }
-        if matches!(entry.kind, Kind::File(_)) && entry.name.ends_with(b"/") {
-            return Err("a file with the name of a directory");
-        }
         let Some((last, above)) = path.split_last() else {
             return match entry.kind {
                 Kind::Directory => self.describe(ROOT, entry),
@@ -138,7 +140,13 @@ impl Layer {
         if self.style == Style::Build && path.iter().any(|name| name.starts_with(b".wh.")) {
             return Err("");
         }
-        if self.style == Style::Layer {
+        if self.style == Style::Layer && above != [AUFS_LINKS] {
+            if above
+                .first()
+                .is_some_and(|top| top.starts_with(b".wh..wh.") && top != b".wh..wh..opq")
+            {
+                return Ok(());
+            }
             if above.iter().any(|name| name.starts_with(b".wh.")) {
                 return Err("whiteout in the middle");
             }
@@ -470,13 +478,13 @@ fn parse(name: &[u8]) -> Result<Path, Why> {
     if name.is_empty() || name.contains(&0) {
         return Err("");
     }
-    let parts: Path = name
-        .split(|byte| *byte == b'/')
-        .filter(|part| !matches!(*part, b"" | b"."))
-        .map(<[u8]>::to_vec)
-        .collect();
-    if parts.iter().any(|part| part == b"..") {
-        return Err("`..`");
+    let mut parts = Path::new();
+    for part in name.split(|byte| *byte == b'/') {
+        match part {
+            b"" | b"." => {}
+            b".." => drop(parts.pop().ok_or("`..`")?),
+            _ => parts.push(part.to_vec()),
+        }
     }
     if parts.iter().any(|part| part.len() > 255) {
         return Err("255 bytes");

@@ -142,3 +142,10 @@ pub fn gzip(bytes: &[u8]) -> Vec<u8> {
 pub fn zstd(bytes: &[u8]) -> Vec<u8> {
     zstd::stream::encode_all(bytes, 1).expect("memory takes all")
 }
+
+/// A zstd frame that declares a window of two to the power of `log` bytes (RFC 8878, 3.1.1.1.2).
+pub fn zstd_with_window(bytes: &[u8], log: u8) -> Vec<u8> {
+    let head = [0x28, 0xb5, 0x2f, 0xfd, 0x00, (log - 10) << 3];
+    let raw_last_block = (bytes.len() << 3 | 1).to_le_bytes();
+    [&head, &raw_last_block[..3], bytes].concat()
+}

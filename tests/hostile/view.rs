@@ -144,6 +144,7 @@ pub(crate) fn symlink(target: &[u8]) -> String {
 pub(crate) fn is_kept(name: &str) -> bool {
     (name.starts_with("user.") && !name.starts_with("user.overlay."))
         || name == "security.capability"
+        || name.starts_with("system.posix_acl_")
 }
 
 /// All attributes but those that overlayfs makes for itself, which no layer can set either.

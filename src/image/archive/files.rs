@@ -69,11 +69,20 @@ pub async fn send_all(root: OwnedFd, out: impl AsyncWrite + Unpin) -> Result<()>
 
 /// Writes the files of a tar archive, compressed or not, below `root`.
 pub async fn receive(root: Root, files: Files, tar: impl AsyncRead + Unpin) -> Result<()> {
+    receive_within(root, files, Limits::default(), tar).await
+}
+
+/// [`receive`] with configured unpack limits.
+pub async fn receive_within(
+    root: Root,
+    files: Files,
+    limits: Limits,
+    tar: impl AsyncRead + Unpin,
+) -> Result<()> {
     pipe::feed(tar, &Silent, move |tar, _| {
-        let limits = Limits::default();
         let watch = Watch::default();
         let write = |stream: &mut stream::Uncompressed| {
-            let mut tree = Tree::of_files(root, files, limits);
+            let mut tree = Tree::of_files(root, files, limits).reporting_holes(&watch);
             let mut reader = Reader::new(stream);
             while let Some(entry) = reader.next_entry()? {
                 tree.arrived(watch.taken.load(Ordering::Relaxed));

@@ -16,7 +16,6 @@ use crate::pack::compress::compress;
 use crate::partial::Incoming;
 use crate::store::Ingest;
 use crate::unpack::compression::{Compression, MAGIC_BYTES};
-use crate::unpack::limits::Limits;
 use crate::unpack::stream::{self, Watch, read_full};
 
 const CHUNKS_IN_FLIGHT: usize = 8;
@@ -40,7 +39,8 @@ pub(crate) fn take(ingest: &Ingest, mut source: impl Read + Send) -> Result<Take
     match compression.is_of_layers() {
         true => keep(ingest, source, compression),
         false => {
-            stream::with_uncompressed(source, &Limits::default(), &Watch::default(), |plain| {
+            let limits = ingest.store().layers().limits;
+            stream::with_uncompressed(source, &limits, &Watch::default(), |plain| {
                 keep(ingest, plain, Compression::None)
             })
             .map(|(taken, _)| taken)

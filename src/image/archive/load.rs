@@ -55,7 +55,8 @@ pub(crate) fn load(
     tar: impl Read + Send,
     reports: &Reports,
 ) -> Result<Vec<Loaded>> {
-    let files = read(ingest.store().content(), tar).context(|| "load the archive")?;
+    let limits = ingest.store().layers().limits;
+    let files = read(ingest.store().content(), tar, limits).context(|| "load the archive")?;
     let images = describe(ingest.store().content(), &files).context(|| "load the archive")?;
     for image in &images {
         unpack(ingest, image, reports).context(|| format!("load {}", image.shown()))?;
@@ -79,9 +80,8 @@ struct Files {
 }
 
 /// Keeps every file of the archive.
-fn read(content: &Content, tar: impl Read + Send) -> Result<Files> {
+fn read(content: &Content, tar: impl Read + Send, limits: Limits) -> Result<Files> {
     let watch = Watch::default();
-    let limits = Limits::default();
     let (files, _) = stream::with_uncompressed(tar, &limits, &watch, |stream| {
         let mut reader = Reader::new(stream);
         let mut files = Files::default();

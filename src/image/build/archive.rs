@@ -27,14 +27,14 @@ pub(crate) fn unpack(
     source: impl Read + Send,
     directory: impl AsFd,
     owner: Option<Ids>,
+    limits: Limits,
     stop: &Stop,
 ) -> Result<()> {
-    let limits = Limits::default();
     let watch = Watch::default();
     let directory = path_of(directory.as_fd());
     stream::with_uncompressed(source, &limits, &watch, |stream| {
         let mut reader = Reader::new(stream);
-        let mut tree = Tree::new(&directory, limits)?;
+        let mut tree = Tree::new(&directory, limits)?.reporting_holes(&watch);
         while let Some(mut entry) = reader.next_entry()? {
             stop.check()?;
             check(&entry)?;
@@ -54,10 +54,12 @@ pub(crate) fn unpack(
 
 fn check(entry: &Entry) -> Result<()> {
     match path::place(&entry.name) {
-        Ok(Place::Whiteout(_) | Place::Opaque(_) | Place::Ignored) => Err(Error::invalid(format!(
-            "the entry {}: a name that begins with `.wh.` cannot be in an image",
-            path::shown(&entry.name)
-        ))),
+        Ok(Place::Whiteout(_) | Place::Opaque(_) | Place::AufsLink(_) | Place::Ignored) => {
+            Err(Error::invalid(format!(
+                "the entry {}: a name that begins with `.wh.` cannot be in an image",
+                path::shown(&entry.name)
+            )))
+        }
         _ => Ok(()),
     }
 }

@@ -120,7 +120,13 @@ fn unpack(shared: &Shared, mut source: impl Read + Send) -> Result<Opened> {
     let directory = shared.place.directory("context")?;
     let held = std::fs::File::open(&directory)?;
     let source = std::io::Cursor::new(start).chain(source);
-    archive::unpack(source, held.as_fd(), None, &shared.stop)?;
+    archive::unpack(
+        source,
+        held.as_fd(),
+        None,
+        shared.layers().limits,
+        &shared.stop,
+    )?;
     Ok(Opened::Directory(Root::open(&directory)?))
 }
 

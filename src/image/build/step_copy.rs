@@ -337,8 +337,14 @@ fn unpack(
     let flags = OFlags::PATH | OFlags::DIRECTORY;
     let directory = open_plain(std::os::fd::AsFd::as_fd(root), &at, flags)?;
     let source = chosen.view.open_file(&picked.at)?;
-    archive::unpack(source, &directory, owner, &shared.stop)
-        .context(|| format!("unpack /{}", picked.at.display()))
+    archive::unpack(
+        source,
+        &directory,
+        owner,
+        shared.layers().limits,
+        &shared.stop,
+    )
+    .context(|| format!("unpack /{}", picked.at.display()))
 }
 
 async fn ids_in(shared: &Arc<Shared>, files: &Files, owner: &Owner) -> Result<Ids> {

@@ -2,10 +2,11 @@
 //!
 //! A container gets its `/proc`, its `/etc/hosts` and the like mounted; where its image has no place
 //! for them, an empty file or directory is made. That is no change anyone made to the image: neither
-//! `diff` nor `commit` shows it, as long as nothing else has become of it.
+//! `diff` nor `commit` shows it, as long as nothing else has become of it. The same goes for
+//! the files of [`crate::init_files`].
 
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
+use std::ffi::{CStr, OsStr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,8 @@ use rustix::io::Errno;
 use orc_base::Result;
 use orc_base::root::Root;
 
+use crate::init_files::{DOCKERENV, MTAB, MTAB_TARGET};
+use crate::pack::layer::is_opaque;
 use crate::pack::walk::Met;
 
 /// The places that may have been made, and what was there before.
@@ -29,7 +32,7 @@ impl Leftovers {
     /// `below` is the merged view of the layers below, `candidates` are absolute or seen from there.
     pub fn new<'p>(below: Root, candidates: impl IntoIterator<Item = &'p str>) -> Self {
         let mut all = BTreeSet::new();
-        for path in candidates {
+        for path in candidates.into_iter().chain([DOCKERENV, MTAB]) {
             let path = Path::new(path.trim_start_matches('/'));
             let ancestors = path.ancestors().filter(|one| !one.as_os_str().is_empty());
             all.extend(ancestors.map(Path::to_owned));
@@ -45,16 +48,34 @@ impl Leftovers {
         &self.below
     }
 
-    /// Whether what was met is such a place: nothing is there below, and nothing is in it but such
-    /// places.
+    /// Whether what was met is such a place, or a directory that is here only to hold such places.
     pub(crate) fn contains(&self, met: &Met<'_>) -> Result<bool> {
-        if !self.candidates.contains(met.path) || stat_below(&self.below, met.path)?.is_some() {
+        if !self.candidates.contains(met.path) {
             return Ok(false);
         }
-        match met.directory {
-            Some(directory) => self.is_hollow(directory, met.path),
-            None => Ok(is_blank(met.stat)),
+        let Some(directory) = met.directory else {
+            return self.is_placeholder(met.parent, met.name, met.path);
+        };
+        let attributes = |stat: &Stat| (stat.st_mode, stat.st_uid, stat.st_gid);
+        if let Some(before) = stat_below(&self.below, met.path)?
+            && (attributes(&before) != attributes(met.stat) || is_opaque(directory)?)
+        {
+            return Ok(false);
         }
+        self.is_hollow(directory, met.path)
+    }
+
+    fn is_placeholder(&self, parent: BorrowedFd<'_>, name: &CStr, path: &Path) -> Result<bool> {
+        if path == Path::new(MTAB) {
+            let target = rustix::fs::readlinkat(parent, name, Vec::new());
+            return Ok(target.is_ok_and(|target| target.as_bytes() == MTAB_TARGET.as_bytes()));
+        }
+        // An image made from an exported container has a `.dockerenv` of its own.
+        Ok(is_blank(&rustix::fs::statat(
+            parent,
+            name,
+            AtFlags::SYMLINK_NOFOLLOW,
+        )?) && (path == Path::new(DOCKERENV) || stat_below(&self.below, path)?.is_none()))
     }
 
     fn is_hollow(&self, directory: BorrowedFd<'_>, path: &Path) -> Result<bool> {
@@ -67,11 +88,7 @@ impl Leftovers {
             if !self.candidates.contains(&path.join(name)) {
                 return Ok(false);
             }
-            if !is_blank(&rustix::fs::statat(
-                directory,
-                name,
-                AtFlags::SYMLINK_NOFOLLOW,
-            )?) {
+            if !self.is_placeholder(directory, entry.file_name(), &path.join(name))? {
                 return Ok(false);
             }
         }

@@ -101,7 +101,7 @@ pub(crate) fn xattrs(file: BorrowedFd<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
 }
 
 /// The names of all extended attributes.
-pub(super) fn names(file: BorrowedFd<'_>) -> Result<Vec<Vec<u8>>> {
+pub(crate) fn names(file: BorrowedFd<'_>) -> Result<Vec<Vec<u8>>> {
     // The kernel's XATTR_LIST_MAX is the largest answer there is.
     let mut list = Vec::with_capacity(1 << 10);
     let result = rustix::fs::flistxattr(file, rustix::buffer::spare_capacity(&mut list));
@@ -121,7 +121,7 @@ pub(super) fn names(file: BorrowedFd<'_>) -> Result<Vec<Vec<u8>>> {
 }
 
 /// One extended attribute; none when it is gone.
-pub(super) fn xattr(file: BorrowedFd<'_>, name: &[u8]) -> Result<Option<Vec<u8>>> {
+pub(crate) fn xattr(file: BorrowedFd<'_>, name: &[u8]) -> Result<Option<Vec<u8>>> {
     let mut value = Vec::with_capacity(256);
     let read = |value: &mut Vec<u8>| {
         let room = rustix::buffer::spare_capacity(value);

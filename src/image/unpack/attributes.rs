@@ -15,6 +15,11 @@ use crate::unpack::born::Needs;
 use crate::unpack::entry::Entry;
 use crate::unpack::limits::MAX_XATTR_BYTES;
 
+/// The POSIX ACL of a file.
+pub(crate) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
+/// The ACL that new files in a directory inherit.
+pub(crate) const DEFAULT_ACL: &[u8] = b"system.posix_acl_default";
+
 /// Owner first: changing it drops set-id bits and file capabilities. Times last.
 pub(crate) fn finish(file: impl AsFd, entry: &Entry, needs: Needs) -> Result<()> {
     let file = file.as_fd();
@@ -94,28 +99,35 @@ pub(crate) fn is_kept(name: &[u8]) -> bool {
     user || name == b"security.capability"
 }
 
-/// The extended attributes that are kept.
+/// Sets the extended attributes that are kept, and the access ACL. ACLs are unpacked but never packed:
+/// those of a build context or of the data root name users of the host.
 pub(crate) fn set_xattrs(file: BorrowedFd<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) -> Result<()> {
-    for (name, value) in xattrs.iter().filter(|(name, _)| is_kept(name)) {
-        let shown = name.escape_ascii();
-        if value.len() > MAX_XATTR_BYTES {
-            return Err(Error::exhausted(format!(
-                "has the extended attribute `{shown}` of more than {MAX_XATTR_BYTES} bytes"
-            )));
-        }
-        let set = rustix::fs::fsetxattr(file, OsStr::from_bytes(name), value, XattrFlags::empty());
-        match set {
-            // The file system of this machine knows no attributes of users: Docker goes on as well.
-            Err(Errno::OPNOTSUPP) if name.starts_with(b"user.") => {}
-            // An ordinary user's `orc cp` cannot set file capabilities.
-            Err(Errno::PERM | Errno::ACCESS) if !rustix::process::geteuid().is_root() => {}
-            other => other.context(|| {
-                format!(
-                    "set its extended attribute `{shown}` of {} bytes",
-                    value.len()
-                )
-            })?,
-        }
+    xattrs
+        .iter()
+        .filter(|(name, _)| is_kept(name) || name == ACCESS_ACL)
+        .try_for_each(|(name, value)| set_xattr(file, name, value))
+}
+
+/// Sets one extended attribute.
+pub(crate) fn set_xattr(file: BorrowedFd<'_>, name: &[u8], value: &[u8]) -> Result<()> {
+    let shown = name.escape_ascii();
+    if value.len() > MAX_XATTR_BYTES {
+        return Err(Error::exhausted(format!(
+            "has the extended attribute `{shown}` of more than {MAX_XATTR_BYTES} bytes"
+        )));
+    }
+    let set = rustix::fs::fsetxattr(file, OsStr::from_bytes(name), value, XattrFlags::empty());
+    match set {
+        // The file system of this machine has no user attributes or ACLs: Docker goes on as well.
+        Err(Errno::OPNOTSUPP) if name != b"security.capability" => {}
+        // An ordinary user's `orc cp` cannot set file capabilities.
+        Err(Errno::PERM | Errno::ACCESS) if !rustix::process::geteuid().is_root() => {}
+        other => other.context(|| {
+            format!(
+                "set its extended attribute `{shown}` of {} bytes",
+                value.len()
+            )
+        })?,
     }
     Ok(())
 }

@@ -17,7 +17,8 @@ impl Header {
         Self(block)
     }
 
-    pub(crate) fn check(&self) -> Result<()> {
+    /// Verifies checksum and format; if `lenient`, after rewriting the irregular forms that Go accepts.
+    pub(crate) fn check(&mut self, lenient: bool) -> Result<()> {
         let stored = number(&self.0[148..156]);
         let (unsigned, signed) = self.sums();
         let matches = |sum: i64| stored.is_some() && stored == u64::try_from(sum).ok();
@@ -26,13 +27,52 @@ impl Header {
                 "has a wrong checksum: this is no tar archive, or it is damaged",
             ));
         }
+        if lenient {
+            self.normalize();
+        }
         // Some readers take what stands at the place of a prefix for one in the old format as well.
         let is_old = self.0[257..265] == [0; 8] && self.0[345..500] == [0; 155];
-        let known = self.is_posix() || self.is_gnu() || is_old;
+        let known = self.is_posix() || (self.is_gnu() && !self.has_go_prefix()) || is_old;
         match known {
             true => Ok(()),
             false => Err(Error::unsupported("has a header of an unknown format")),
         }
+    }
+
+    fn normalize(&mut self) {
+        if self.is_gnu() && self.has_go_prefix() {
+            self.0[257..265].copy_from_slice(b"ustar\x0000");
+        } else if !self.is_posix() && !self.is_gnu() {
+            // Without a known magic only the V7 fields count.
+            self.0[257..].fill(0);
+        }
+        // Numbers may be padded with leading NULs.
+        for field in [
+            100..108,
+            108..116,
+            116..124,
+            124..136,
+            136..148,
+            329..337,
+            337..345,
+        ] {
+            let padding = self.0[field]
+                .iter_mut()
+                .take_while(|byte| matches!(byte, 0 | b' '));
+            padding.for_each(|byte| *byte = b' ');
+        }
+    }
+
+    /// Go before 1.8 wrote a ustar name prefix into GNU headers, where atime and ctime belong.
+    fn has_go_prefix(&self) -> bool {
+        let prefix = until_nul(&self.0[345..500]);
+        let is_text = |time: &[u8]| time[0] != 0 && signed(time).is_none();
+        !prefix.is_empty() && prefix.is_ascii() && self.0[345..369].chunks(12).any(is_text)
+    }
+
+    /// Whether the type is one that no data follows, whatever the size field says.
+    pub(crate) fn has_no_data(&self, name: &[u8]) -> bool {
+        matches!(self.kind(), b'1'..=b'6') || (self.kind() == 0 && name.ends_with(b"/"))
     }
 
     /// The sums of all bytes, those of the checksum taken for spaces; some writers took bytes for
@@ -53,7 +93,8 @@ impl Header {
     }
 
     fn is_posix(&self) -> bool {
-        &self.0[257..265] == b"ustar\x0000"
+        // Neither Go nor GNU tar looks at the version that follows.
+        &self.0[257..263] == b"ustar\0"
     }
 
     /// The pairs of offset and length of a sparse file (GNU).
@@ -93,19 +134,9 @@ impl Header {
         size: u64,
     ) -> Result<EntryKind> {
         let is_directory = kind == b'5' || kind == 0 && name.ends_with(b"/");
-        if matches!(kind, b'0' | b'7' | 0) && !is_directory {
-            return match name.ends_with(b"/") {
-                true => Err(Error::invalid("is a file with the name of a directory")),
-                false => Ok(EntryKind::File(size)),
-            };
-        }
-        if size != 0 {
-            return Err(Error::invalid(format!(
-                "is no regular file and yet has {size} bytes of data"
-            )));
-        }
         Ok(match kind {
             _ if is_directory => EntryKind::Directory,
+            b'0' | b'7' | 0 => EntryKind::File(size),
             b'1' => EntryKind::HardLink(link),
             b'2' => EntryKind::Symlink(link),
             b'3' => EntryKind::Char(self.device()?),
@@ -124,17 +155,17 @@ impl Header {
         Ok((self.number(100..108, "mode")? & 0o7777) as u32)
     }
 
-    /// The largest number means "leave it" to chown(2), so it cannot be meant.
     pub(crate) fn owner(&self, field: std::ops::Range<usize>, what: &str) -> Result<u32> {
-        let number = self.number(field, what)?;
-        let owner = u32::try_from(number).ok().filter(|id| *id != u32::MAX);
-        owner.ok_or_else(|| Error::invalid(format!("has the impossible {what} {number}")))
+        let field = &self.0[field];
+        let number = signed(field).ok_or_else(|| bad_number(what, field))?;
+        owner_id(number)
+            .ok_or_else(|| Error::invalid(format!("has the impossible {what} {number}")))
     }
 
     pub(crate) fn mtime(&self) -> Result<Time> {
         let field = &self.0[136..148];
         match signed(field) {
-            Some(secs) => Ok(Time::from_secs(secs)),
+            Some(secs) => Ok(time(secs, 0)),
             None => Err(bad_number("mtime", field)),
         }
     }
@@ -158,6 +189,20 @@ impl Header {
         let field = &self.0[field];
         number(field).ok_or_else(|| bad_number(what, field))
     }
+}
+
+/// A uid or gid, which some systems write as a signed number. To chown(2) -1 means "unchanged", so in
+/// Docker such a file belongs to root.
+pub(crate) fn owner_id(number: i64) -> Option<u32> {
+    let signed = i32::try_from(number).map(i32::cast_unsigned);
+    let id = signed.or(u32::try_from(number)).ok()?;
+    Some(if id == u32::MAX { 0 } else { id })
+}
+
+/// A timestamp. One that does not fit, such as the Windows epoch, becomes 1970 as in Docker.
+pub(crate) fn time(secs: i64, nanos: i64) -> Time {
+    let total = i128::from(secs) * 1_000_000_000 + i128::from(nanos);
+    i64::try_from(total).map_or(Time::EPOCH, Time::from_nanos)
 }
 
 /// The text of a field.

@@ -17,8 +17,8 @@ use crate::unpack::tree::{Tree, Written};
 pub struct Options<'a> {
     /// The bounds.
     pub limits: Limits,
-    /// Whether the archive must have its end marker. A known digest makes up for a missing one.
-    pub needs_end_marker: bool,
+    /// Whether the caller verifies the digest. Only then are irregular archives accepted.
+    pub digest_known: bool,
     /// Lets others see how far it is, and end it.
     pub watch: &'a Watch,
     /// Hears how many compressed bytes were taken, now and then.
@@ -53,8 +53,12 @@ fn write(
     directory: &Path,
     options: &mut Options<'_>,
 ) -> Result<Written> {
-    let mut tree = Tree::new(directory, options.limits)?;
-    let mut reader = Reader::new(stream);
+    let mut tree = Tree::new(directory, options.limits)?.reporting_holes(options.watch);
+    let mut reader = if options.digest_known {
+        Reader::lenient(stream)
+    } else {
+        Reader::new(stream)
+    };
     let mut seen = 0;
     let mut report = || {
         let taken = options.watch.taken.load(Ordering::Relaxed);
@@ -72,7 +76,7 @@ fn write(
             })
         })?;
     }
-    if options.needs_end_marker && !reader.has_end_marker() {
+    if !options.digest_known && !reader.has_end_marker() {
         return Err(Error::invalid(
             "the archive has no end: it is truncated, or no tar archive at all",
         ));

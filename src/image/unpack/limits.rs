@@ -1,6 +1,7 @@
 //! How much a layer may ask of this machine. Generous for what people build, fatal for bombs.
 
-use orc_base::{Error, Result};
+use orc_base::{Context, Error, Result, units};
+use serde_json::Value;
 
 /// The most bytes of one PAX record block or GNU long name; what Go's reader allows as well.
 pub const MAX_EXTENSION_BYTES: u64 = 1 << 20;
@@ -14,8 +15,8 @@ pub const MAX_SPARSE_PIECES: usize = 64 << 10;
 /// 128 MiB, what `zstd` itself allows and twice what `xz -9` wants.
 pub const MAX_WINDOW_LOG: u32 = 27;
 
-/// The bounds of one layer.
-#[derive(Debug, Clone, Copy)]
+/// The bounds of one layer or archive: `unpack-limits` in the daemon configuration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Entries that any layer may have, however small it is; whiteouts included.
     pub entries: u64,
@@ -30,11 +31,14 @@ pub struct Limits {
     /// Bytes of all files, holes included.
     pub file_bytes: u64,
     /// Bytes of the names of all directories: their times are set at the end and kept until then.
-    pub directory_name_bytes: usize,
+    pub directory_name_bytes: u64,
     /// Uncompressed bytes for each compressed one, once `ratio_after_bytes` are reached.
     pub ratio: u64,
     /// Uncompressed bytes that any layer may have, however well it was compressed.
     pub ratio_after_bytes: u64,
+    /// Bytes of zeros, written as holes, that are exempt from `ratio`. They cost only CPU time. `useradd`
+    /// writes 324 bytes to `lastlog` and `faillog` for every uid below the new one.
+    pub hole_bytes: u64,
 }
 
 impl Default for Limits {
@@ -47,11 +51,49 @@ impl Default for Limits {
             directory_name_bytes: 32 << 20,
             ratio: 200,
             ratio_after_bytes: 1 << 30,
+            hole_bytes: 32 << 30,
         }
     }
 }
 
 impl Limits {
+    /// Parses the value of `unpack-limits`. Omitted keys keep their defaults.
+    pub fn from_json(value: &Value) -> Result<Self> {
+        let not_object = || Error::invalid(r#"expected an object such as {"ratio": 1000}"#);
+        let mut limits = Self::default();
+        let mut fields = [
+            ("entries", &mut limits.entries),
+            ("bytes-per-entry", &mut limits.entry_bytes),
+            ("max-entries", &mut limits.most_entries),
+            ("file-bytes", &mut limits.file_bytes),
+            ("directory-name-bytes", &mut limits.directory_name_bytes),
+            ("ratio", &mut limits.ratio),
+            ("ratio-after-bytes", &mut limits.ratio_after_bytes),
+            ("hole-bytes", &mut limits.hole_bytes),
+        ];
+        let known = fields.each_ref().map(|(name, _)| *name).join(", ");
+        for (key, value) in value.as_object().ok_or_else(not_object)? {
+            let Some((_, field)) = fields.iter_mut().find(|(name, _)| name == key) else {
+                let key = key.escape_default();
+                return Err(Error::invalid(format!(
+                    "unknown key `{key}`: use one of {known}"
+                )));
+            };
+            **field = match (value.as_str(), value.as_u64()) {
+                (Some(size), _) if key.contains("bytes") => {
+                    units::parse_bytes(size).context(|| format!("`{key}`"))?
+                }
+                (_, number) => number.unwrap_or(0),
+            };
+            if **field == 0 {
+                return Err(Error::invalid(format!(
+                    "`{key}` is {value}: use a positive whole number"
+                )));
+            }
+        }
+        Ok(limits)
+    }
+
     /// Whether there may be so many entries in an archive of which `taken` bytes have arrived,
     /// compressed as they were.
     pub(crate) fn check_entries(&self, entries: u64, taken: u64) -> Result<()> {
@@ -60,43 +102,71 @@ impl Limits {
         if entries <= allowed {
             return Ok(());
         }
-        Err(Error::exhausted(format!(
-            "the archive has more than {allowed} entries: beyond {} it may have one for each {} bytes, up to {}",
-            self.entries, self.entry_bytes, self.most_entries
-        )))
+        let key = if allowed == self.most_entries {
+            "max-entries"
+        } else {
+            "entries"
+        };
+        Err(exceeded(
+            key,
+            &format!(
+                "the archive has more than {allowed} entries: beyond {} it may have one for each {} bytes, up to {}",
+                self.entries, self.entry_bytes, self.most_entries
+            ),
+        ))
     }
 
     pub(crate) fn check_file_bytes(&self, bytes: u64) -> Result<()> {
-        within(bytes, self.file_bytes, "bytes in files")
+        within(bytes, self.file_bytes, "file-bytes", "bytes in files")
     }
 
     pub(crate) fn check_directory_names(&self, bytes: usize) -> Result<()> {
-        let limit = self.directory_name_bytes as u64;
-        within(bytes as u64, limit, "bytes in names of directories")
+        let limit = self.directory_name_bytes;
+        within(
+            bytes as u64,
+            limit,
+            "directory-name-bytes",
+            "bytes in names of directories",
+        )
     }
 
     /// Whether a stream may have grown this much.
-    pub(crate) fn check_ratio(&self, compressed: u64, uncompressed: u64) -> Result<()> {
+    pub(crate) fn check_ratio(&self, compressed: u64, uncompressed: u64, holes: u64) -> Result<()> {
         let allowed = self
             .ratio_after_bytes
             .max(compressed.saturating_mul(self.ratio));
-        if uncompressed <= allowed {
+        if uncompressed.saturating_sub(holes.min(self.hole_bytes)) <= allowed {
             return Ok(());
         }
-        Err(Error::exhausted(format!(
-            "{compressed} compressed bytes became more than {uncompressed}: that is over the limit of {} to 1 beyond {} bytes",
-            self.ratio, self.ratio_after_bytes
-        )))
+        let key = if holes > self.hole_bytes {
+            "hole-bytes"
+        } else {
+            "ratio"
+        };
+        Err(exceeded(
+            key,
+            &format!(
+                "{compressed} compressed bytes became more than {uncompressed}: that is over the limit of {} to 1 beyond {} bytes",
+                self.ratio, self.ratio_after_bytes
+            ),
+        ))
     }
 }
 
-fn within(value: u64, limit: u64, what: &str) -> Result<()> {
+fn exceeded(key: &str, what: &str) -> Error {
+    Error::exhausted(format!(
+        "{what}; to allow it, raise `unpack-limits.{key}` in daemon.json"
+    ))
+}
+
+fn within(value: u64, limit: u64, key: &str, what: &str) -> Result<()> {
     if value <= limit {
         return Ok(());
     }
-    Err(Error::exhausted(format!(
-        "the archive has more than {limit} {what}"
-    )))
+    Err(exceeded(
+        key,
+        &format!("the archive has more than {limit} {what}"),
+    ))
 }
 
 #[cfg(test)]
@@ -106,9 +176,9 @@ mod tests {
     #[test]
     fn small_streams_may_grow_and_large_ones_may_not() {
         let limits = Limits::default();
-        limits.check_ratio(1, 1 << 30).unwrap();
-        limits.check_ratio(1 << 30, 200 << 30).unwrap();
-        let error = limits.check_ratio(1 << 20, (1 << 30) + 1).unwrap_err();
+        limits.check_ratio(1, 1 << 30, 0).unwrap();
+        limits.check_ratio(1 << 30, 200 << 30, 0).unwrap();
+        let error = limits.check_ratio(1 << 20, (1 << 30) + 1, 0).unwrap_err();
         assert!(error.to_string().contains("200 to 1"), "{error}");
     }
 
@@ -121,5 +191,40 @@ mod tests {
         assert!(error.to_string().contains("200000 entries"), "{error}");
         limits.check_entries(1_200_000, 1 << 30).unwrap();
         assert!(limits.check_entries(4_000_001, u64::MAX).is_err());
+    }
+
+    #[test]
+    fn holes_are_exempt_up_to_their_own_limit() {
+        let limits = Limits::default();
+        limits.check_ratio(30 << 20, 30 << 30, 30 << 30).unwrap();
+        let error = limits.check_ratio(1 << 20, 34 << 30, 34 << 30).unwrap_err();
+        assert!(
+            error.to_string().contains("`unpack-limits.hole-bytes`"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn settings_are_parsed_and_checked() {
+        let parse = |text: &str| Limits::from_json(&text.parse().unwrap());
+        let expected = Limits {
+            ratio: 5,
+            file_bytes: 2 << 30,
+            ..Limits::default()
+        };
+        assert_eq!(
+            parse(r#"{"ratio": 5, "file-bytes": "2g"}"#).unwrap(),
+            expected
+        );
+        for (text, why) in [
+            ("5", "an object"),
+            (r#"{"ration": 5}"#, "unknown key `ration`"),
+            (r#"{"ratio": -1}"#, "`ratio` is -1"),
+            (r#"{"bytes-per-entry": 0}"#, "positive"),
+            (r#"{"hole-bytes": "much"}"#, "`hole-bytes`"),
+        ] {
+            let error = parse(text).unwrap_err().to_string();
+            assert!(error.contains(why), "{error}");
+        }
     }
 }

@@ -9,6 +9,7 @@ pub(crate) mod born;
 pub mod compression;
 pub mod contents;
 pub mod entry;
+pub(crate) mod frames;
 pub(crate) mod header;
 pub mod layer;
 pub mod limits;

@@ -20,6 +20,8 @@ const MAX_DEPTH: usize = 512;
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 const AUFS: &[u8] = b".wh..wh.";
+/// Where AUFS kept the targets of hard links.
+pub(crate) const AUFS_LINKS: &str = ".wh..wh.plnk";
 
 /// What the name of an entry asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +34,8 @@ pub enum Place {
     Whiteout(PathBuf),
     /// All that the layers below have in this directory is hidden.
     Opaque(PathBuf),
+    /// A file that exists only as the target of later hard links.
+    AufsLink(PathBuf),
     /// Something that only AUFS knew what to do with.
     Ignored,
 }
@@ -43,6 +47,13 @@ pub fn place(name: &[u8]) -> Result<Place> {
         return Ok(Place::Root);
     };
     let parent = path.parent().unwrap_or(Path::new(""));
+    if parent == Path::new(AUFS_LINKS) {
+        return Ok(Place::AufsLink(path));
+    }
+    let top = parent.iter().next().unwrap_or_default().as_bytes();
+    if top.starts_with(AUFS) && top != OPAQUE {
+        return Ok(Place::Ignored);
+    }
     let hidden = |component: &OsStr| component.as_bytes().starts_with(WHITEOUT);
     if parent.iter().any(hidden) {
         return Err(refuse("has a whiteout in the middle of its name"));
@@ -79,8 +90,7 @@ pub fn link_target(name: &[u8]) -> Result<PathBuf> {
 }
 
 /// A relative path of plain components; empty for the root. Leading slashes, `.` and empty components
-/// mean nothing, `..` is refused wherever it stands: what it means depends on links, and no one who
-/// makes layers writes it.
+/// mean nothing, `..` is resolved lexically as in Docker, and must stay inside the root.
 fn clean(name: &[u8]) -> Result<PathBuf> {
     if name.is_empty() {
         return Err(refuse("has no name"));
@@ -89,10 +99,10 @@ fn clean(name: &[u8]) -> Result<PathBuf> {
         return Err(refuse("has a NUL byte in its name"));
     }
     let mut path = PathBuf::new();
-    let mut depth = 0;
     for component in name.split(|byte| *byte == b'/') {
         match component {
-            b"" | b"." => continue,
+            b"" | b"." => {}
+            b".." if path.pop() => {}
             b".." => return Err(refuse("has `..` in its name and could leave the layer")),
             _ if component.len() > MAX_NAME => {
                 return Err(refuse(&format!(
@@ -101,12 +111,11 @@ fn clean(name: &[u8]) -> Result<PathBuf> {
             }
             _ => path.push(OsStr::from_bytes(component)),
         }
-        depth += 1;
     }
     if path.as_os_str().len() > MAX_PATH {
         return Err(refuse(&format!("has a name of more than {MAX_PATH} bytes")));
     }
-    if depth > MAX_DEPTH {
+    if path.iter().count() > MAX_DEPTH {
         return Err(refuse(&format!("lies deeper than {MAX_DEPTH} directories")));
     }
     Ok(path)
@@ -132,7 +141,9 @@ mod tests {
 
     #[test]
     fn plain_names_lose_their_ornaments() {
-        for name in ["a/b", "/a/b", "./a/b", "//a//b//", "a/./b/", "/./a/b/."] {
+        for name in [
+            "a/b", "/a/b", "./a/b", "//a//b//", "a/./b/", "/./a/b/.", "a/x/../b",
+        ] {
             let place = place(name.as_bytes()).unwrap();
             assert_eq!(place, Place::File("a/b".into()), "{name}");
         }
@@ -169,18 +180,18 @@ mod tests {
     fn plain_names_mean_themselves() {
         assert_eq!(plain(b"a/.wh.b").unwrap(), Place::File("a/.wh.b".into()));
         assert_eq!(plain(b"./").unwrap(), Place::Root);
-        assert!(plain(b"a/../b").is_err());
+        assert!(plain(b"a/../../b").is_err());
     }
 
     #[test]
     fn what_could_leave_is_refused() {
         for bad in [
             &b"../a"[..],
-            b"a/../b",
+            b"a/../../b",
             b"/..",
             b"./..",
             b"..",
-            b"a/..",
+            b"a/../..",
             b"",
             b"a\0b",
             &[b'a'; 256],

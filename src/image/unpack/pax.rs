@@ -6,6 +6,7 @@
 
 use orc_base::{Error, Result, Time};
 
+use crate::unpack::header;
 use crate::unpack::limits::MAX_XATTRS;
 
 const XATTR: &[u8] = b"SCHILY.xattr.";
@@ -46,19 +47,18 @@ pub fn parse(bytes: &[u8]) -> Result<Pax> {
     Ok(pax)
 }
 
-/// Reads the records of a `g` header. They may comment; readers differ about all the rest.
-pub fn check_global(bytes: &[u8]) -> Result<()> {
+/// Reads the records of a `g` header, and returns a key that GNU tar would apply to all later entries.
+/// Go ignores such keys.
+pub fn global_override(bytes: &[u8]) -> Result<Option<&[u8]>> {
+    let mut found = None;
     for record in records(bytes) {
         let (key, _) = record?;
         let steers = matches!(key, b"path" | b"linkpath" | b"size" | b"uid" | b"gid");
         if steers || key.starts_with(b"GNU.sparse.") || key.starts_with(XATTR) {
-            return Err(Error::invalid(format!(
-                "a global PAX header sets `{}` for all entries",
-                key.escape_ascii()
-            )));
+            found = Some(key);
         }
     }
-    Ok(())
+    Ok(found)
 }
 
 fn take(pax: &mut Pax, key: &[u8], value: &[u8]) -> Result<()> {
@@ -152,10 +152,13 @@ fn number(key: &[u8], value: &[u8]) -> Result<Option<u64>> {
 }
 
 fn owner(key: &[u8], value: &[u8]) -> Result<Option<u32>> {
-    let Some(number) = number(key, value)? else {
+    if value.is_empty() {
         return Ok(None);
-    };
-    let owner = u32::try_from(number).ok().filter(|id| *id != u32::MAX);
+    }
+    let number = str::from_utf8(value)
+        .ok()
+        .and_then(|text| text.parse().ok());
+    let owner = number.and_then(header::owner_id);
     owner.map(Some).ok_or_else(|| malformed(key, value))
 }
 
@@ -192,8 +195,8 @@ fn seconds(value: &[u8]) -> Option<Time> {
     }
     let digits = fraction.iter().chain(std::iter::repeat(&b'0')).take(9);
     let nanos = digits.fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0'));
-    let total = whole.checked_mul(1_000_000_000)?.checked_add(nanos)?;
-    Some(Time::from_nanos(if negative { -total } else { total }))
+    let sign = if negative { -1 } else { 1 };
+    Some(header::time(sign * whole, sign * nanos))
 }
 
 /// Digits only: no sign, no space, no overflow.
@@ -273,7 +276,7 @@ mod tests {
             &record("size", b"-1"),
             &record("size", b"1x"),
             &record("size", b"99999999999999999999"),
-            &record("uid", b"4294967295"),
+            &record("uid", b"4294967296"),
             &record("mtime", b"soon"),
             &record("mtime", b"1.-5"),
             &record("SCHILY.xattr.", b"x"),
@@ -290,11 +293,18 @@ mod tests {
     }
 
     #[test]
-    fn a_global_header_may_only_comment() {
-        check_global(&record("comment", b"0123")).unwrap();
-        check_global(&record("mtime", b"1")).unwrap();
-        for key in ["path", "size", "linkpath", "GNU.sparse.map"] {
-            assert!(check_global(&record(key, b"1")).is_err());
+    fn overrides_in_a_global_header_are_found() {
+        for (key, overrides) in [
+            ("comment", false),
+            ("mtime", false),
+            ("path", true),
+            ("size", true),
+            ("GNU.sparse.map", true),
+        ] {
+            assert_eq!(
+                global_override(&record(key, b"1")).unwrap().is_some(),
+                overrides
+            );
         }
     }
 }

@@ -15,6 +15,7 @@ use orc_base::{Error, Kind, Result};
 
 use crate::digest::{Digest, Hasher};
 use crate::unpack::compression::{Compression, MAGIC_BYTES};
+use crate::unpack::frames::Frames;
 use crate::unpack::limits::Limits;
 use crate::unpack::window::Window;
 
@@ -26,6 +27,8 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 pub struct Watch {
     /// Compressed bytes taken from the source.
     pub taken: AtomicU64,
+    /// Uncompressed bytes that were written as holes.
+    pub holes: Arc<AtomicU64>,
     /// Set to give up.
     pub cancelled: AtomicBool,
 }
@@ -159,12 +162,16 @@ impl Decode<'_> {
     fn decode(&self, mut source: impl BufRead + Send) -> Result<Compression> {
         let start = read_start(&mut source).map_err(error)?;
         let compression = Compression::detect(&start)?;
-        let window = Window::claim(compression, &start, &self.watch.cancelled)?;
+        let mut window = Window::claim(compression, &start, &self.watch.cancelled)?;
         let source = Counted {
             source: io::Cursor::new(start).chain(source),
             taken: &self.watch.taken,
         };
-        let mut decoder = compression.decoder_within(source, window.log())?;
+        let mut decoder = if compression == Compression::Zstd {
+            Box::new(Frames::new(source, &mut window, &self.watch.cancelled)?)
+        } else {
+            compression.decoder_within(source, window.log())?
+        };
         let mut total = 0;
         loop {
             let mut memory = self.recycled.try_recv().unwrap_or_default();
@@ -178,7 +185,8 @@ impl Decode<'_> {
             total += count as u64;
             if compression != Compression::None {
                 let taken = self.watch.taken.load(Ordering::Relaxed);
-                self.limits.check_ratio(taken, total)?;
+                let holes = self.watch.holes.load(Ordering::Relaxed);
+                self.limits.check_ratio(taken, total, holes)?;
             }
             if self.watch.cancelled.load(Ordering::Relaxed) {
                 return Err(Error::new(Kind::Timeout, "unpacking was cancelled"));
@@ -248,16 +256,12 @@ fn corrupt(why: io::Error, compression: Compression) -> Error {
         io::ErrorKind::UnexpectedEof => {
             format!("the {name} stream ends in the middle: it is truncated")
         }
-        // Of zstd (ZSTD_error_frameParameter_windowTooLarge) and of xz.
-        _ if is_about_memory(&why) => {
+        // Only xz: the window of zstd grows.
+        io::ErrorKind::OutOfMemory => {
             format!("a later part of the {name} stream wants a larger window than its start")
         }
         _ => format!("the {name} stream is corrupt: {why}"),
     })
-}
-
-fn is_about_memory(why: &io::Error) -> bool {
-    why.kind() == io::ErrorKind::OutOfMemory || why.to_string().contains("too much memory")
 }
 
 /// An error of ours that went through `std::io` comes out as it was.

@@ -2,10 +2,12 @@
 //!
 //! Reads POSIX ustar and PAX, GNU and the old format. It is our own reader because the `tar` crate
 //! reads extension headers of any size into memory, cuts PAX records at newlines (a file capability
-//! may contain one) and passes over malformed ones. Here every extension is bounded, and where
-//! readers in the world disagree about an archive (two names for one entry, data behind a directory,
-//! a size that is not a number, something behind the end) it is refused: nothing may be seen by one
-//! and hidden from another. Knows nothing of files: names and targets are bytes.
+//! may contain one) and passes over malformed ones. Here every extension is bounded. Knows nothing of
+//! files: names and targets are bytes.
+//!
+//! Tar readers disagree about some archives: two names for one entry, a directory with a size, bytes after
+//! the end marker. [`Reader::lenient`] reads those as Go's `archive/tar` does, which defines what a layer
+//! means to other engines and to scanners. [`Reader::new`] rejects them.
 
 use std::io::BufRead;
 
@@ -19,6 +21,8 @@ use crate::unpack::pax::{self, Pax};
 use crate::unpack::sparse::{self, Map, Piece};
 use crate::unpack::stream;
 
+const REPEATED: &str = "has two extension headers of one kind";
+
 /// Reads entries one after the other.
 #[derive(Debug)]
 pub struct Reader<R> {
@@ -30,6 +34,7 @@ pub struct Reader<R> {
     position: u64,
     /// Whether the two zero blocks at the end were seen.
     end_marker: bool,
+    lenient: bool,
 }
 
 /// The extension headers before an entry.
@@ -55,27 +60,43 @@ impl<R: BufRead> Reader<R> {
             padding: 0,
             position: 0,
             end_marker: false,
+            lenient: false,
         }
     }
 
-    /// The next entry, or none at the end of the archive; then the rest of the stream was read too and
-    /// held nothing. Data that was not read is passed over.
+    /// Reads a layer. Truncation can go unnoticed, so the caller must verify the digest of the stream.
+    pub fn lenient(stream: R) -> Self {
+        Self {
+            lenient: true,
+            ..Self::new(stream)
+        }
+    }
+
+    /// Rejects an irregularity that Go accepts, unless this reader is lenient.
+    fn tolerate(&self, irregular: bool, what: &str) -> Result<()> {
+        if irregular && !self.lenient {
+            return Err(Error::invalid(what));
+        }
+        Ok(())
+    }
+
+    /// The next entry, or none at the end of the archive; then the rest of the stream was read too.
+    /// Data that was not read is passed over.
     pub fn next_entry(&mut self) -> Result<Option<Entry>> {
         self.skip()?;
         let mut extensions = Extensions::default();
         loop {
             let position = self.position;
             let Some(header) = self.header()? else {
-                if !extensions.is_empty() {
-                    return Err(Error::invalid(
-                        "the archive ends between an extension header and its entry",
-                    ));
-                }
+                self.tolerate(
+                    !extensions.is_empty(),
+                    "the archive ends between an extension header and its entry",
+                )?;
                 return Ok(None);
             };
-            let header = Header::new(header);
+            let mut header = Header::new(header);
             let entry = header
-                .check()
+                .check(self.lenient)
                 .and_then(|()| self.after_header(&header, &mut extensions));
             let entry = entry.map_err(|error| {
                 let raw = extensions.pax.as_ref().and_then(|pax| pax.path.clone());
@@ -121,24 +142,35 @@ impl<R: BufRead> Reader<R> {
         match header.kind() {
             b'g' => {
                 let bytes = self.extension(header)?;
-                pax::check_global(&bytes)?;
+                self.tolerate(
+                    !extensions.is_empty(),
+                    "is a global header after an extension header",
+                )?;
+                *extensions = Extensions::default();
+                if let Some(key) = pax::global_override(&bytes)? {
+                    let key = shown(key);
+                    self.tolerate(
+                        true,
+                        &format!("a global PAX header sets {key} for all entries"),
+                    )?;
+                }
                 Ok(None)
             }
             b'x' => {
                 let bytes = self.extension(header)?;
-                only_once(&extensions.pax)?;
+                self.tolerate(extensions.pax.is_some(), REPEATED)?;
                 extensions.pax = Some(pax::parse(&bytes)?);
                 Ok(None)
             }
             b'L' => {
                 let name = self.long_text(header)?;
-                only_once(&extensions.name)?;
+                self.tolerate(extensions.name.is_some(), REPEATED)?;
                 extensions.name = Some(name);
                 Ok(None)
             }
             b'K' => {
                 let link = self.long_text(header)?;
-                only_once(&extensions.link)?;
+                self.tolerate(extensions.link.is_some(), REPEATED)?;
                 extensions.link = Some(link);
                 Ok(None)
             }
@@ -148,22 +180,34 @@ impl<R: BufRead> Reader<R> {
 
     fn entry(&mut self, header: &Header, extensions: Extensions) -> Result<Entry> {
         let pax = extensions.pax.unwrap_or_default();
-        if extensions.name.is_some() && pax.path.is_some() {
-            return Err(Error::invalid("has two long names"));
-        }
-        if extensions.link.is_some() && pax.link.is_some() {
-            return Err(Error::invalid("has two long link targets"));
-        }
-        let size = match pax.size {
+        self.tolerate(
+            extensions.name.is_some() && pax.path.is_some(),
+            "has two long names",
+        )?;
+        self.tolerate(
+            extensions.link.is_some() && pax.link.is_some(),
+            "has two long link targets",
+        )?;
+        let mut size = match pax.size {
             Some(size) => size,
+            // Some writers repeat the size of the target; no reader expects data then.
+            None if header.kind() == b'1' => header.number(124..136, "size").map(|_| 0)?,
             None => header.number(124..136, "size")?,
         };
         let map_in_records = pax.sparse != pax::Sparse::default();
         let name = pax.sparse.name.clone();
-        let name = name.or(pax.path).or(extensions.name);
+        let counts = |text: &Vec<u8>| !(self.lenient && text.is_empty());
+        let name = name.or(extensions.name.filter(counts)).or(pax.path);
         let name = name.unwrap_or_else(|| header.name());
-        let link = pax.link.or(extensions.link);
+        let link = extensions.link.filter(counts).or(pax.link);
         let link = link.unwrap_or_else(|| header.link());
+        if size != 0 && header.has_no_data(&name) {
+            self.tolerate(
+                true,
+                &format!("is no regular file and yet has {size} bytes of data"),
+            )?;
+            size = 0;
+        }
         self.expect(size)?;
         let kind = match header.kind() {
             b'S' if map_in_records => return Err(sparse::wrong("two forms")),
@@ -172,6 +216,11 @@ impl<R: BufRead> Reader<R> {
             _ if map_in_records => return Err(sparse::wrong("no regular file")),
             kind => header.entry_kind(kind, &name, link, size)?,
         };
+        let is_file = matches!(kind, EntryKind::File(_));
+        self.tolerate(
+            is_file && name.ends_with(b"/"),
+            "is a file with the name of a directory",
+        )?;
         if name.is_empty() {
             return Err(Error::invalid("has no name"));
         }
@@ -213,9 +262,8 @@ impl<R: BufRead> Reader<R> {
             follows = follows.or(piece.first().copied());
             Ok(())
         })?;
-        if !bytes.contains(&0) && follows.is_some_and(|byte| byte != 0) {
-            return Err(Error::invalid("has a long name that does not end"));
-        }
+        let continues = !bytes.contains(&0) && follows.is_some_and(|byte| byte != 0);
+        self.tolerate(continues, "has a long name that does not end")?;
         Ok(until_nul(&bytes).to_vec())
     }
 
@@ -287,8 +335,30 @@ impl<R: BufRead> Reader<R> {
 
     /// Passes over what is left of the current entry.
     fn skip(&mut self) -> Result<()> {
-        self.data += std::mem::take(&mut self.padding);
-        self.data(&mut |_| Ok(()))
+        self.data(&mut |_| Ok(()))?;
+        let padding = std::mem::take(&mut self.padding);
+        let skipped = self.discard(padding)?;
+        // umoci and stacker used to end a layer with the last byte of its last file.
+        if skipped < padding && !self.lenient {
+            return Err(truncated());
+        }
+        Ok(())
+    }
+
+    /// Skips `limit` bytes, or fewer at the end of the stream; returns how many.
+    fn discard(&mut self, limit: u64) -> Result<u64> {
+        let mut left = limit;
+        while left > 0 {
+            let available = self.stream.fill_buf().map_err(stream::error)?.len();
+            if available == 0 {
+                break;
+            }
+            let count = available.min(clamp(left));
+            self.stream.consume(count);
+            left -= count as u64;
+        }
+        self.position += limit - left;
+        Ok(limit - left)
     }
 
     /// The next header, or none at the end.
@@ -301,12 +371,13 @@ impl<R: BufRead> Reader<R> {
         if block != [0; BLOCK] {
             return Ok(Some(block));
         }
-        self.rest_is_zero()?;
+        self.read_trailer()?;
         Ok(None)
     }
 
-    /// After the end marker there may be zeros, however many, and nothing else.
-    fn rest_is_zero(&mut self) -> Result<()> {
+    /// Reads what follows the first zero block. Only a lenient reader accepts anything but zeros, and
+    /// only after the second block.
+    fn read_trailer(&mut self) -> Result<()> {
         let begin = self.position;
         loop {
             let bytes = self.stream.fill_buf().map_err(stream::error)?;
@@ -315,7 +386,9 @@ impl<R: BufRead> Reader<R> {
                 self.end_marker = self.position - begin >= BLOCK as u64;
                 return Ok(());
             }
-            if bytes.iter().any(|byte| *byte != 0) {
+            let marker_left = BLOCK.saturating_sub(clamp(self.position - begin));
+            let checked = if self.lenient { marker_left } else { count };
+            if bytes.iter().take(checked).any(|byte| *byte != 0) {
                 return Err(Error::invalid(
                     "the archive goes on behind its end: there is garbage or a second archive",
                 ));
@@ -344,13 +417,6 @@ impl<R: BufRead> Reader<R> {
 
 fn clamp(size: u64) -> usize {
     usize::try_from(size).unwrap_or(usize::MAX)
-}
-
-fn only_once<T>(extension: &Option<T>) -> Result<()> {
-    match extension {
-        None => Ok(()),
-        Some(_) => Err(Error::invalid("has two extension headers of one kind")),
-    }
 }
 
 fn truncated() -> Error {

@@ -13,6 +13,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
@@ -28,6 +29,7 @@ use crate::unpack::entry::{Device, Entry, EntryKind};
 use crate::unpack::limits::Limits;
 use crate::unpack::parents::{Parent, Parents};
 use crate::unpack::path::{self, Place};
+use crate::unpack::stream::Watch;
 
 /// The mode of directories that no entry describes.
 const IMPLIED_MODE: u32 = 0o755;
@@ -90,9 +92,14 @@ pub struct Tree {
     born: Option<Born>,
     /// Directories whose times are set at the end, when nothing is written into them any more.
     times: Vec<(PathBuf, Time)>,
-    times_bytes: usize,
     /// Read-only directories, which an ordinary user must keep writable until the end.
     modes: Vec<(PathBuf, Mode)>,
+    /// Also set at the end, so that the files of the archive do not inherit them.
+    default_acls: Vec<(PathBuf, Vec<u8>)>,
+    /// The memory that both lists take.
+    deferred_bytes: usize,
+    holes: Arc<AtomicU64>,
+    has_aufs_links: bool,
     entries: u64,
     /// Bytes of the archive, compressed as it is, that have arrived.
     taken: u64,
@@ -133,13 +140,23 @@ impl Tree {
             parents: Parents::default(),
             born,
             times: Vec::new(),
-            times_bytes: 0,
             modes: Vec::new(),
+            default_acls: Vec::new(),
+            deferred_bytes: 0,
+            holes: Arc::default(),
+            has_aufs_links: false,
             entries: 0,
             taken: 0,
             file_bytes: 0,
             has_root: false,
         }
+    }
+
+    /// Tells the decompressor behind `watch` about zeros that took no space.
+    #[must_use]
+    pub fn reporting_holes(mut self, watch: &Watch) -> Self {
+        self.holes = watch.holes.clone();
+        self
     }
 
     /// Hears how many bytes of the archive have arrived, compressed as it is: more of them allow more
@@ -159,6 +176,10 @@ impl Tree {
             Place::File(path) => self.file(&path, entry, data),
             Place::Whiteout(path) => self.whiteout(&path),
             Place::Opaque(path) => self.opaque(&path),
+            Place::AufsLink(path) => {
+                self.has_aufs_links = true;
+                self.file(&path, entry, data)
+            }
             Place::Ignored => Ok(()),
         });
         result.context(|| format!("the entry {}", path::shown(&entry.name)))
@@ -175,7 +196,17 @@ impl Tree {
     }
 
     /// Sets what had to wait for the last entry.
-    pub fn finish(self) -> Result<Written> {
+    pub fn finish(mut self) -> Result<Written> {
+        if self.has_aufs_links {
+            self.clear(Path::new(path::AUFS_LINKS))?;
+        }
+        for (path, acl) in &self.default_acls {
+            if let Ok(directory) = self.open_directory(path) {
+                attributes::set_xattr(directory.as_fd(), attributes::DEFAULT_ACL, acl).context(
+                    || format!("the entry {}", path::shown(path.as_os_str().as_bytes())),
+                )?;
+            }
+        }
         // In order: of two entries for one directory the later one counts.
         for (path, mtime) in &self.times {
             // A directory that another entry has replaced since has no time to set.
@@ -219,7 +250,7 @@ impl Tree {
             EntryKind::File(size) => {
                 self.count(*size)?;
                 let file = self.create_file(path, parent, name, mode)?;
-                contents::write(&file, data)?;
+                contents::write(&file, data, &self.holes)?;
                 attributes::finish(&file, entry, needs)
             }
             EntryKind::Sparse(map) => {
@@ -426,8 +457,14 @@ impl Tree {
             }
             attributes::set_xattrs(directory.as_fd(), &entry.xattrs)?;
         }
-        self.times_bytes += path.as_os_str().len() + size_of::<(PathBuf, Time)>();
-        self.limits.check_directory_names(self.times_bytes)?;
+        self.deferred_bytes += path.as_os_str().len() + size_of::<(PathBuf, Time)>();
+        for (name, acl) in &entry.xattrs {
+            if name == attributes::DEFAULT_ACL {
+                self.deferred_bytes += path.as_os_str().len() + acl.len();
+                self.default_acls.push((path.to_owned(), acl.clone()));
+            }
+        }
+        self.limits.check_directory_names(self.deferred_bytes)?;
         self.times.push((path.to_owned(), entry.mtime));
         Ok(())
     }

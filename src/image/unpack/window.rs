@@ -61,6 +61,19 @@ impl Window {
         })
     }
 
+    /// Whether it is large enough for the zstd frame that begins with `header`.
+    pub(crate) fn fits(&self, header: &[u8]) -> bool {
+        window_of(header).is_none_or(|bytes| bytes <= 1 << self.log)
+    }
+
+    /// Exchanges it for the window of that frame. The old one is released first, or two growing streams
+    /// would wait for each other.
+    pub(crate) fn grow(&mut self, header: &[u8], cancelled: &AtomicBool) -> Result<()> {
+        self._room = ROOMS.wait(0, cancelled)?;
+        *self = Self::claim(Compression::Zstd, header, cancelled)?;
+        Ok(())
+    }
+
     /// The largest window that the stream may have, as a power of two.
     pub(crate) fn log(&self) -> u32 {
         self.log

@@ -84,6 +84,8 @@ pub(crate) fn build_files(steps: &[Step], mountpoint: &Path) -> Result<Root> {
 struct Work {
     sources: BTreeMap<usize, (OwnedFd, Shape)>,
     root: Option<Root>,
+    /// The layers of the image.
+    lowers: Vec<PathBuf>,
     proc: Option<Root>,
     dev: Option<Root>,
     pts: Option<OwnedFd>,
@@ -185,6 +187,7 @@ impl Work {
             Step::Overlay(rootfs) => {
                 let mount = overlay::mount(rootfs, mountpoint)?;
                 self.root = Some(Root::from_fd(mount));
+                self.lowers.clone_from(&rootfs.lowers);
                 Ok(())
             }
             Step::Bind { number, target } => {
@@ -206,13 +209,24 @@ impl Work {
                 if !*exec {
                     attributes |= NOEXEC;
                 }
-                let tmpfs = filesystem("tmpfs", options, attributes)?;
-                let target = target::ensure(self.root()?, target, Shape::Directory)?;
-                attach(&tmpfs, &target)
+                let place = target::ensure(self.root()?, target, Shape::Directory)?;
+                let mut options = options.clone();
+                if options.iter().all(|(key, _)| *key != "mode") && self.is_in_image(target)? {
+                    let mode = rustix::fs::fstat(&place)?.st_mode & 0o7777;
+                    options.push(("mode", format!("{mode:o}")));
+                }
+                attach(&filesystem("tmpfs", &options, attributes)?, &place)
             }
             Step::ReadonlyRoot => Ok(set_attributes(self.root()?.as_fd(), RDONLY, false)?),
             _ => Err(Error::internal("a step that needs a process")),
         }
+    }
+
+    /// Tells a directory of the image from a mount point that this or an earlier start has created.
+    fn is_in_image(&self, path: &Path) -> Result<bool> {
+        let path = self.root()?.canonical(path)?;
+        let open = |layer: &Path| Root::open(layer)?.open_at(&path, OFlags::PATH, Mode::empty());
+        Ok(self.lowers.iter().any(|layer| open(layer).is_ok()))
     }
 
     /// Keeps what is open under a number, for the step that mounts it.

@@ -3,7 +3,8 @@
 //! Rules are tried in their order and the first that fits decides, else `defaultAction` does. As with
 //! Docker, a rule whose `includes` and `excludes` do not fit the container, and names that this
 //! processor does not have, are as if they were not there. Calls of another ABI (32-bit, x32) are
-//! always denied: their numbers mean other calls, and a list of what is denied would miss them.
+//! denied unless `architectures` or `archMap` lists it. As with runc, an allow-list answers ENOSYS to
+//! calls that are newer than every call it names.
 //! Actions that need somebody who listens (`TRACE`, `NOTIFY`) are refused.
 
 use std::collections::BTreeMap;
@@ -12,20 +13,17 @@ use orc_base::{Context, Error, Result};
 use serde::Deserialize;
 
 use crate::capability::{Capability, Set};
-use crate::seccomp::names;
+use crate::seccomp::abi::{ABIS, Abi, FIRST_PRIVATE, multiplexed};
 use crate::seccomp::program::{
-    ACCUMULATOR_AND, ARCHITECTURE, AUDIT_ARCH, JUMP_AT_LEAST, JUMP_EQUAL, JUMP_GREATER, NUMBER,
-    RETURN, instruction, jump, load, tree,
+    ACCUMULATOR_AND, JUMP_AT_LEAST, JUMP_EQUAL, JUMP_GREATER, LOAD_CONSTANT, MISSING, RETURN,
+    by_abi, instruction, jump, load, ranges, tree,
 };
-use crate::seccomp::table::Number;
 use crate::sys::linux::Instruction;
 
 /// The longest text of a profile.
 pub(super) const MAX_PROFILE: usize = 1 << 20;
 /// The most instructions that the kernel takes (`BPF_MAXINSNS`).
 const MAX_INSTRUCTIONS: usize = 4096;
-/// Numbers from here on are x32's.
-const X32: Number = 0x4000_0000;
 /// Go's word for this processor.
 #[cfg(target_arch = "x86_64")]
 const GO_ARCH: &str = "amd64";
@@ -40,6 +38,29 @@ struct Profile {
     default_errno_ret: Option<u16>,
     #[serde(default)]
     syscalls: Option<Vec<Rule>>,
+    architectures: Option<Vec<String>>,
+    arch_map: Option<Vec<ArchMapping>>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "camelCase", default)]
+struct ArchMapping {
+    architecture: String,
+    sub_architectures: Option<Vec<String>>,
+}
+
+impl Profile {
+    fn covers(&self, abi: &Abi) -> bool {
+        let mut listed = self
+            .arch_map
+            .iter()
+            .flatten()
+            .filter(|mapping| mapping.architecture == ABIS[0].name)
+            .flat_map(|mapping| &mapping.sub_architectures)
+            .chain(&self.architectures)
+            .flatten();
+        abi.is_native() || listed.any(|name| name == abi.name)
+    }
 }
 
 #[derive(Deserialize)]
@@ -71,7 +92,7 @@ struct Circumstances {
     min_kernel: Option<String>,
 }
 
-#[derive(Deserialize, Clone)]
+#[derive(Deserialize, Clone, PartialEq)]
 #[serde(rename_all = "camelCase")]
 struct Argument {
     index: u32,
@@ -85,7 +106,7 @@ struct Argument {
 type Verdict = u32;
 
 /// One rule for one call: all conditions must hold.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 struct Case {
     conditions: Vec<Argument>,
     verdict: Verdict,
@@ -107,21 +128,14 @@ pub(super) fn program(
         .map_err(|error| Error::invalid(error.to_string()))
         .context(|| "read the seccomp profile")?;
     let default = verdict(&profile.default_action, profile.default_errno_ret)?;
-    let mut calls: BTreeMap<Number, Vec<Case>> = BTreeMap::new();
+    let mut calls: BTreeMap<&str, Vec<Case>> = BTreeMap::new();
     for rule in profile.syscalls.iter().flatten() {
         if fits(rule, capabilities, kernel)? {
             add(rule, &mut calls)?;
         }
     }
-    let mut program = vec![
-        load(ARCHITECTURE),
-        jump(JUMP_EQUAL, AUDIT_ARCH, 1, 0),
-        instruction(RETURN, 0, 0, denied()),
-        load(NUMBER),
-    ];
-    program.extend(tree(&ranges(&calls, default), &|cases: &Vec<Case>| {
-        leaf(cases, default)
-    }));
+    let abis = ABIS.iter().filter(|abi| profile.covers(abi));
+    let program = by_abi(abis.map(|abi| (abi, section(abi, &calls, default))));
     match program.len() <= MAX_INSTRUCTIONS {
         true => Ok(program),
         false => Err(Error::exhausted(format!(
@@ -131,8 +145,8 @@ pub(super) fn program(
     }
 }
 
-fn denied() -> Verdict {
-    libc::SECCOMP_RET_ERRNO | libc::EPERM as u32
+fn permits(verdict: Verdict) -> bool {
+    matches!(verdict, libc::SECCOMP_RET_ALLOW | libc::SECCOMP_RET_LOG)
 }
 
 fn verdict(action: &str, errno: Option<u16>) -> Result<Verdict> {
@@ -203,7 +217,7 @@ pub(super) fn version(text: &str) -> (u32, u32) {
     (parts.next().unwrap_or(0), parts.next().unwrap_or(0))
 }
 
-fn add(rule: &Rule, calls: &mut BTreeMap<Number, Vec<Case>>) -> Result<()> {
+fn add<'a>(rule: &'a Rule, calls: &mut BTreeMap<&'a str, Vec<Case>>) -> Result<()> {
     let verdict = verdict(&rule.action, rule.errno_ret)?;
     let arguments = rule.args.clone().unwrap_or_default();
     if let Some(bad) = arguments.iter().find(|one| one.index > 5) {
@@ -222,8 +236,24 @@ fn add(rule: &Rule, calls: &mut BTreeMap<Number, Vec<Case>>) -> Result<()> {
         false => vec![arguments],
     };
     let names = rule.names.iter().flatten().chain(Some(&rule.name));
-    for number in names.filter_map(|name| names::number(name)) {
-        let cases = calls.entry(number).or_default();
+    for name in names {
+        // A multiplexer hides the arguments, so a conditional rule can only be applied by denying more.
+        if let Some((multiplexer, operation)) = multiplexed(name)
+            && (alternatives[0].is_empty() || !permits(verdict))
+        {
+            let conditions = vec![Argument {
+                index: 0,
+                // ipc(2) takes a version in the upper half.
+                value: 0xffff,
+                value_two: operation,
+                op: "SCMP_CMP_MASKED_EQ".into(),
+            }];
+            calls.entry(multiplexer).or_default().push(Case {
+                conditions,
+                verdict,
+            });
+        }
+        let cases = calls.entry(name).or_default();
         cases.extend(alternatives.iter().map(|conditions| Case {
             conditions: conditions.clone(),
             verdict,
@@ -232,45 +262,33 @@ fn add(rule: &Rule, calls: &mut BTreeMap<Number, Vec<Case>>) -> Result<()> {
     Ok(())
 }
 
-/// The cases of every number, as ranges: each begins at its number and ends before the next.
-fn ranges(calls: &BTreeMap<Number, Vec<Case>>, default: Verdict) -> Vec<(u32, Vec<Case>)> {
-    let always = |verdict| {
-        vec![Case {
-            conditions: Vec::new(),
-            verdict,
-        }]
+/// The part of the program for one ABI.
+fn section(abi: &Abi, by_name: &BTreeMap<&str, Vec<Case>>, default: Verdict) -> Vec<Instruction> {
+    let calls: BTreeMap<u32, &[Case]> = abi
+        .calls()
+        .into_iter()
+        .filter_map(|(name, number)| Some((number, by_name.get(name)?.as_slice())))
+        .collect();
+    let (newest, verdict) = match calls.range(..FIRST_PRIVATE).next_back() {
+        Some((newest, _)) if !permits(default) => (*newest, MISSING),
+        _ => (0, default),
     };
-    let mut ranges: Vec<(u32, Vec<Case>)> = Vec::new();
-    let mut push = |start, cases: Vec<Case>| {
-        let same = ranges.last().is_some_and(|(_, last): &(u32, Vec<Case>)| {
-            let plain = |cases: &[Case]| match cases {
-                [one, ..] if one.conditions.is_empty() => Some(one.verdict),
-                _ => None,
-            };
-            plain(last).is_some() && plain(last) == plain(&cases)
-        });
-        if !same {
-            ranges.push((start, cases));
-        }
-    };
-    let mut next = 0;
-    for (number, cases) in calls {
-        if *number > next {
-            push(next, always(default));
-        }
-        push(*number, cases.clone());
-        next = number + 1;
-    }
-    push(next, always(default));
-    push(X32, always(denied()));
-    ranges
+    let conditions = Vec::new();
+    let newer: &[Case] = &[Case {
+        conditions,
+        verdict,
+    }];
+    let unlisted: &[Case] = &[];
+    tree(&ranges(&calls, &unlisted, newest, &newer), &|cases| {
+        leaf(abi, cases, default)
+    })
 }
 
 /// The cases in turn; one without conditions is the last.
-fn leaf(cases: &[Case], default: Verdict) -> Vec<Instruction> {
+fn leaf(abi: &Abi, cases: &[Case], default: Verdict) -> Vec<Instruction> {
     let mut program = Vec::new();
     for case in cases {
-        program.extend(block(case));
+        program.extend(block(abi, case));
         if case.conditions.is_empty() {
             return program;
         }
@@ -297,8 +315,12 @@ enum Step {
 
 /// Returns the verdict when all conditions hold, else falls through. At most six conditions of at
 /// most seven steps: every jump is short.
-fn block(case: &Case) -> Vec<Instruction> {
-    let conditions: Vec<Vec<Step>> = case.conditions.iter().map(condition).collect();
+fn block(abi: &Abi, case: &Case) -> Vec<Instruction> {
+    let conditions: Vec<Vec<Step>> = case
+        .conditions
+        .iter()
+        .map(|one| condition(abi, one))
+        .collect();
     let length: usize = conditions.iter().map(Vec::len).sum::<usize>() + 1;
     let mut program = Vec::with_capacity(length);
     let mut end = 0;
@@ -333,17 +355,23 @@ fn comparison(op: &str) -> Result<()> {
 }
 
 /// One condition about one argument of 64 bits; what a program loads has 32.
-fn condition(argument: &Argument) -> Vec<Step> {
+fn condition(abi: &Abi, argument: &Argument) -> Vec<Step> {
     let offset = 16 + 8 * argument.index;
-    let (low, high) = (Step::Do(load(offset)), Step::Do(load(offset + 4)));
-    let halves = |value: u64| (value as u32, (value >> 32) as u32);
+    // A 32-bit call ignores the upper half of a register, so the comparison must too.
+    let (load_high, high_mask) = if abi.is_native() {
+        (load(offset + 4), u32::MAX)
+    } else {
+        (instruction(LOAD_CONSTANT, 0, 0, 0), 0)
+    };
+    let (low, high) = (Step::Do(load(offset)), Step::Do(load_high));
+    let halves = |value: u64| (value as u32, (value >> 32) as u32 & high_mask);
     let (value_low, value_high) = halves(argument.value);
     let and = |mask: u32| Step::Do(instruction(ACCUMULATOR_AND, 0, 0, mask));
     let equal = |value, yes, no| Step::Jump(JUMP_EQUAL, value, yes, no);
     // The high halves decide unless they are the same.
     let order = |above, below, last| {
         vec![
-            Step::Do(load(offset + 4)),
+            Step::Do(load_high),
             Step::Jump(JUMP_GREATER, value_high, above, To::Next),
             equal(value_high, To::Next, below),
             Step::Do(load(offset)),

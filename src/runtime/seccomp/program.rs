@@ -1,16 +1,62 @@
 //! Classic BPF for system call filters: instructions, and a search among ranges of numbers.
 //! Pure; what is decided about which call is `seccomp` and `profile`.
 
+use std::collections::BTreeMap;
+
+use crate::seccomp::abi::{Abi, X32_BIT};
 use crate::sys::linux::Instruction;
 
 /// Offsets in `struct seccomp_data`.
 pub(super) const NUMBER: u32 = 0;
 pub(super) const ARCHITECTURE: u32 = 4;
 
-#[cfg(target_arch = "x86_64")]
-pub(super) const AUDIT_ARCH: u32 = 0xc000_003e;
-#[cfg(target_arch = "aarch64")]
-pub(super) const AUDIT_ARCH: u32 = 0xc000_00b7;
+/// Fails a call with EPERM.
+pub(super) const DENIED: u32 = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
+/// Fails a call with ENOSYS, on which C libraries fall back to an older one.
+pub(super) const MISSING: u32 = libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32;
+
+/// Runs the section of the caller's ABI with the number of the call loaded, less the ABI's base. Calls of
+/// any other ABI are denied.
+pub(super) fn by_abi<'a>(
+    sections: impl IntoIterator<Item = (&'a Abi, Vec<Instruction>)>,
+) -> Vec<Instruction> {
+    let mut program = Vec::new();
+    for (abi, section) in sections {
+        let x32 = abi.base == X32_BIT;
+        program.extend([
+            load(ARCHITECTURE),
+            jump(JUMP_EQUAL, abi.audit, 0, 2),
+            load(NUMBER),
+            jump(JUMP_AT_LEAST, X32_BIT, x32.into(), (!x32).into()),
+            skip(section.len() + 1),
+            instruction(ACCUMULATOR_AND, 0, 0, !abi.base),
+        ]);
+        program.extend(section);
+    }
+    program.push(instruction(RETURN, 0, 0, DENIED));
+    program
+}
+
+/// Covers all numbers with ranges, each given by its start. Numbers that are not in `calls` get `unlisted`
+/// up to `newest`, and `newer` above it.
+pub(super) fn ranges<'a, T: PartialEq>(
+    calls: &'a BTreeMap<u32, T>,
+    unlisted: &'a T,
+    newest: u32,
+    newer: &'a T,
+) -> Vec<(u32, &'a T)> {
+    let starts = calls.keys().flat_map(|number| [*number, number + 1]);
+    let mut ranges: Vec<_> = starts
+        .chain([0, newest + 1])
+        .map(|start| {
+            let otherwise = if start > newest { newer } else { unlisted };
+            (start, calls.get(&start).unwrap_or(otherwise))
+        })
+        .collect();
+    ranges.sort_by_key(|(start, _)| *start);
+    ranges.dedup_by_key(|(_, what)| *what);
+    ranges
+}
 
 /// A binary search for the range of what was loaded; every path ends in a leaf, and every leaf ends.
 pub(super) fn tree<T>(
@@ -45,6 +91,8 @@ pub(super) const JUMP_GREATER: u16 = 0x25;
 pub(super) const ACCUMULATOR_AND: u16 = 0x54;
 /// `BPF_LD | BPF_W | BPF_ABS`
 pub(super) const LOAD: u16 = 0x20;
+/// `BPF_LD | BPF_IMM`
+pub(super) const LOAD_CONSTANT: u16 = 0x00;
 /// `BPF_RET | BPF_K`
 pub(super) const RETURN: u16 = 0x06;
 

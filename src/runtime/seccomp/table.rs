@@ -1,451 +1,119 @@
 //! Which system calls the default profile lets through: data, no code.
 //!
-//! The same rules as Docker's default profile, for the machine's own ABI, grouped by what the calls
+//! The same rules as Docker's default profile, as space-separated names, grouped by what the calls
 //! are for. Not in here, and so denied: the kernel's keyrings, io_uring, userfaultfd, kexec, swap,
 //! NUMA policy, quotas, old and unused calls.
 
 use crate::capability::{self, Capability};
 
-/// A system call number.
-pub(super) type Number = u32;
-
 /// The highest number that this table was made with. What is newer answers that it does not exist.
-pub(super) const LAST_KNOWN: Number = 466;
+pub(super) const LAST_KNOWN: u32 = 466;
 
 /// Allowed to every container.
-pub(super) const ALLOWED: &[&[Number]] = &[
+pub(super) const ALLOWED: &[&str] = &[
     // Files by descriptor.
-    &[
-        libc::SYS_close as Number,
-        libc::SYS_close_range as Number,
-        libc::SYS_copy_file_range as Number,
-        libc::SYS_dup as Number,
-        libc::SYS_dup3 as Number,
-        libc::SYS_fadvise64 as Number,
-        libc::SYS_fallocate as Number,
-        libc::SYS_fchmod as Number,
-        libc::SYS_fchown as Number,
-        libc::SYS_fcntl as Number,
-        libc::SYS_fdatasync as Number,
-        libc::SYS_fgetxattr as Number,
-        libc::SYS_flistxattr as Number,
-        libc::SYS_flock as Number,
-        libc::SYS_fremovexattr as Number,
-        libc::SYS_fsetxattr as Number,
-        libc::SYS_fstat as Number,
-        libc::SYS_fstatfs as Number,
-        libc::SYS_fsync as Number,
-        libc::SYS_ftruncate as Number,
-        libc::SYS_getdents64 as Number,
-        libc::SYS_ioctl as Number,
-        libc::SYS_lseek as Number,
-        libc::SYS_pread64 as Number,
-        libc::SYS_preadv as Number,
-        libc::SYS_preadv2 as Number,
-        libc::SYS_pwrite64 as Number,
-        libc::SYS_pwritev as Number,
-        libc::SYS_pwritev2 as Number,
-        libc::SYS_read as Number,
-        libc::SYS_readahead as Number,
-        libc::SYS_readv as Number,
-        libc::SYS_sendfile as Number,
-        libc::SYS_splice as Number,
-        libc::SYS_sync as Number,
-        libc::SYS_sync_file_range as Number,
-        libc::SYS_syncfs as Number,
-        libc::SYS_tee as Number,
-        libc::SYS_vmsplice as Number,
-        libc::SYS_write as Number,
-        libc::SYS_writev as Number,
-    ],
+    "close close_range copy_file_range dup dup3 fadvise64 fallocate fchmod fchown fcntl \
+     fdatasync fgetxattr flistxattr flock fremovexattr fsetxattr fstat fstatfs fsync ftruncate \
+     getdents64 ioctl lseek pread64 preadv preadv2 pwrite64 pwritev pwritev2 read readahead \
+     readv sendfile splice sync sync_file_range syncfs tee vmsplice write writev",
     // Files by path.
-    &[
-        libc::SYS_chdir as Number,
-        libc::SYS_faccessat as Number,
-        libc::SYS_faccessat2 as Number,
-        libc::SYS_fchdir as Number,
-        libc::SYS_fchmodat as Number,
-        libc::SYS_fchownat as Number,
-        libc::SYS_getcwd as Number,
-        libc::SYS_getxattr as Number,
-        libc::SYS_lgetxattr as Number,
-        libc::SYS_linkat as Number,
-        libc::SYS_listxattr as Number,
-        libc::SYS_llistxattr as Number,
-        libc::SYS_lremovexattr as Number,
-        libc::SYS_lsetxattr as Number,
-        libc::SYS_mkdirat as Number,
-        libc::SYS_mknodat as Number,
-        libc::SYS_name_to_handle_at as Number,
-        libc::SYS_newfstatat as Number,
-        libc::SYS_openat as Number,
-        libc::SYS_openat2 as Number,
-        libc::SYS_readlinkat as Number,
-        libc::SYS_removexattr as Number,
-        libc::SYS_renameat as Number,
-        libc::SYS_renameat2 as Number,
-        libc::SYS_setxattr as Number,
-        libc::SYS_statfs as Number,
-        libc::SYS_statx as Number,
-        libc::SYS_symlinkat as Number,
-        libc::SYS_truncate as Number,
-        libc::SYS_umask as Number,
-        libc::SYS_unlinkat as Number,
-        libc::SYS_utimensat as Number,
-    ],
+    "chdir faccessat faccessat2 fchdir fchmodat fchownat getcwd getxattr lgetxattr linkat \
+     listxattr llistxattr lremovexattr lsetxattr mkdirat mknodat name_to_handle_at newfstatat \
+     openat openat2 readlinkat removexattr renameat renameat2 setxattr statfs statx symlinkat \
+     truncate umask unlinkat utimensat",
     // Notification of changes.
-    &[
-        libc::SYS_fanotify_mark as Number,
-        libc::SYS_inotify_add_watch as Number,
-        libc::SYS_inotify_init1 as Number,
-        libc::SYS_inotify_rm_watch as Number,
-    ],
+    "fanotify_mark inotify_add_watch inotify_init1 inotify_rm_watch",
     // Memory.
-    &[
-        libc::SYS_brk as Number,
-        libc::SYS_madvise as Number,
-        libc::SYS_membarrier as Number,
-        libc::SYS_memfd_create as Number,
-        libc::SYS_memfd_secret as Number,
-        libc::SYS_mincore as Number,
-        libc::SYS_mlock as Number,
-        libc::SYS_mlock2 as Number,
-        libc::SYS_mlockall as Number,
-        libc::SYS_mmap as Number,
-        libc::SYS_mprotect as Number,
-        libc::SYS_mremap as Number,
-        libc::SYS_mseal as Number,
-        libc::SYS_msync as Number,
-        libc::SYS_munlock as Number,
-        libc::SYS_munlockall as Number,
-        libc::SYS_munmap as Number,
-        libc::SYS_pkey_alloc as Number,
-        libc::SYS_pkey_free as Number,
-        libc::SYS_pkey_mprotect as Number,
-        libc::SYS_process_mrelease as Number,
-        libc::SYS_remap_file_pages as Number,
-    ],
+    "brk madvise membarrier memfd_create memfd_secret mincore mlock mlock2 mlockall mmap \
+     mprotect mremap mseal msync munlock munlockall munmap pkey_alloc pkey_free pkey_mprotect \
+     process_mrelease remap_file_pages",
     // Processes and threads.
-    &[
-        libc::SYS_execve as Number,
-        libc::SYS_execveat as Number,
-        libc::SYS_exit as Number,
-        libc::SYS_exit_group as Number,
-        libc::SYS_get_robust_list as Number,
-        libc::SYS_getcpu as Number,
-        libc::SYS_getpgid as Number,
-        libc::SYS_getpid as Number,
-        libc::SYS_getppid as Number,
-        libc::SYS_getpriority as Number,
-        libc::SYS_getrlimit as Number,
-        libc::SYS_getrusage as Number,
-        libc::SYS_getsid as Number,
-        libc::SYS_gettid as Number,
-        libc::SYS_kill as Number,
-        libc::SYS_pidfd_open as Number,
-        libc::SYS_pidfd_send_signal as Number,
-        libc::SYS_prctl as Number,
-        libc::SYS_prlimit64 as Number,
-        libc::SYS_process_vm_readv as Number,
-        libc::SYS_process_vm_writev as Number,
-        libc::SYS_ptrace as Number,
-        libc::SYS_restart_syscall as Number,
-        libc::SYS_rseq as Number,
-        libc::SYS_set_robust_list as Number,
-        libc::SYS_set_tid_address as Number,
-        libc::SYS_setpgid as Number,
-        libc::SYS_setpriority as Number,
-        libc::SYS_setrlimit as Number,
-        libc::SYS_setsid as Number,
-        libc::SYS_sysinfo as Number,
-        libc::SYS_tgkill as Number,
-        libc::SYS_times as Number,
-        libc::SYS_tkill as Number,
-        libc::SYS_uname as Number,
-        libc::SYS_wait4 as Number,
-        libc::SYS_waitid as Number,
-    ],
+    "execve execveat exit exit_group get_robust_list getcpu getpgid getpid getppid getpriority \
+     getrlimit getrusage getsid gettid kill pidfd_open pidfd_send_signal prctl prlimit64 \
+     process_vm_readv process_vm_writev ptrace restart_syscall rseq set_robust_list \
+     set_tid_address setpgid setpriority setrlimit setsid sysinfo tgkill times tkill uname wait4 \
+     waitid",
     // Users and capabilities.
-    &[
-        libc::SYS_capget as Number,
-        libc::SYS_capset as Number,
-        libc::SYS_getegid as Number,
-        libc::SYS_geteuid as Number,
-        libc::SYS_getgid as Number,
-        libc::SYS_getgroups as Number,
-        libc::SYS_getresgid as Number,
-        libc::SYS_getresuid as Number,
-        libc::SYS_getuid as Number,
-        libc::SYS_setfsgid as Number,
-        libc::SYS_setfsuid as Number,
-        libc::SYS_setgid as Number,
-        libc::SYS_setgroups as Number,
-        libc::SYS_setregid as Number,
-        libc::SYS_setresgid as Number,
-        libc::SYS_setresuid as Number,
-        libc::SYS_setreuid as Number,
-        libc::SYS_setuid as Number,
-    ],
+    "capget capset getegid geteuid getgid getgroups getresgid getresuid getuid setfsgid setfsuid \
+     setgid setgroups setregid setresgid setresuid setreuid setuid",
     // Confining oneself further.
-    &[
-        libc::SYS_landlock_add_rule as Number,
-        libc::SYS_landlock_create_ruleset as Number,
-        libc::SYS_landlock_restrict_self as Number,
-        libc::SYS_seccomp as Number,
-    ],
+    "landlock_add_rule landlock_create_ruleset landlock_restrict_self seccomp",
     // Scheduling.
-    &[
-        libc::SYS_ioprio_get as Number,
-        libc::SYS_ioprio_set as Number,
-        libc::SYS_sched_get_priority_max as Number,
-        libc::SYS_sched_get_priority_min as Number,
-        libc::SYS_sched_getaffinity as Number,
-        libc::SYS_sched_getattr as Number,
-        libc::SYS_sched_getparam as Number,
-        libc::SYS_sched_getscheduler as Number,
-        libc::SYS_sched_rr_get_interval as Number,
-        libc::SYS_sched_setaffinity as Number,
-        libc::SYS_sched_setattr as Number,
-        libc::SYS_sched_setparam as Number,
-        libc::SYS_sched_setscheduler as Number,
-        libc::SYS_sched_yield as Number,
-    ],
+    "ioprio_get ioprio_set sched_get_priority_max sched_get_priority_min sched_getaffinity \
+     sched_getattr sched_getparam sched_getscheduler sched_rr_get_interval sched_setaffinity \
+     sched_setattr sched_setparam sched_setscheduler sched_yield",
     // Signals.
-    &[
-        libc::SYS_rt_sigaction as Number,
-        libc::SYS_rt_sigpending as Number,
-        libc::SYS_rt_sigprocmask as Number,
-        libc::SYS_rt_sigqueueinfo as Number,
-        libc::SYS_rt_sigreturn as Number,
-        libc::SYS_rt_sigsuspend as Number,
-        libc::SYS_rt_sigtimedwait as Number,
-        libc::SYS_rt_tgsigqueueinfo as Number,
-        libc::SYS_sigaltstack as Number,
-        libc::SYS_signalfd4 as Number,
-    ],
+    "rt_sigaction rt_sigpending rt_sigprocmask rt_sigqueueinfo rt_sigreturn rt_sigsuspend \
+     rt_sigtimedwait rt_tgsigqueueinfo sigaltstack signalfd4",
     // Time.
-    &[
-        libc::SYS_adjtimex as Number,
-        libc::SYS_clock_adjtime as Number,
-        libc::SYS_clock_getres as Number,
-        libc::SYS_clock_gettime as Number,
-        libc::SYS_clock_nanosleep as Number,
-        libc::SYS_getitimer as Number,
-        libc::SYS_gettimeofday as Number,
-        libc::SYS_nanosleep as Number,
-        libc::SYS_setitimer as Number,
-        libc::SYS_timer_create as Number,
-        libc::SYS_timer_delete as Number,
-        libc::SYS_timer_getoverrun as Number,
-        libc::SYS_timer_gettime as Number,
-        libc::SYS_timer_settime as Number,
-        libc::SYS_timerfd_create as Number,
-        libc::SYS_timerfd_gettime as Number,
-        libc::SYS_timerfd_settime as Number,
-    ],
+    "adjtimex clock_adjtime clock_getres clock_gettime clock_nanosleep getitimer gettimeofday \
+     nanosleep setitimer timer_create timer_delete timer_getoverrun timer_gettime timer_settime \
+     timerfd_create timerfd_gettime timerfd_settime",
     // Waiting for events, and locks.
-    &[
-        libc::SYS_epoll_create1 as Number,
-        libc::SYS_epoll_ctl as Number,
-        libc::SYS_epoll_pwait as Number,
-        libc::SYS_epoll_pwait2 as Number,
-        libc::SYS_eventfd2 as Number,
-        libc::SYS_futex as Number,
-        libc::SYS_futex_waitv as Number,
-        libc::SYS_io_cancel as Number,
-        libc::SYS_io_destroy as Number,
-        libc::SYS_io_getevents as Number,
-        libc::SYS_io_setup as Number,
-        libc::SYS_io_submit as Number,
-        libc::SYS_ppoll as Number,
-        libc::SYS_pselect6 as Number,
-    ],
+    "epoll_create1 epoll_ctl epoll_pwait epoll_pwait2 eventfd2 futex futex_waitv io_cancel \
+     io_destroy io_getevents io_setup io_submit ppoll pselect6",
     // Pipes and sockets (`socket` itself depends on the family).
-    &[
-        libc::SYS_accept as Number,
-        libc::SYS_accept4 as Number,
-        libc::SYS_bind as Number,
-        libc::SYS_connect as Number,
-        libc::SYS_getpeername as Number,
-        libc::SYS_getsockname as Number,
-        libc::SYS_getsockopt as Number,
-        libc::SYS_listen as Number,
-        libc::SYS_pipe2 as Number,
-        libc::SYS_recvfrom as Number,
-        libc::SYS_recvmmsg as Number,
-        libc::SYS_recvmsg as Number,
-        libc::SYS_sendmmsg as Number,
-        libc::SYS_sendmsg as Number,
-        libc::SYS_sendto as Number,
-        libc::SYS_setsockopt as Number,
-        libc::SYS_shutdown as Number,
-        libc::SYS_socketpair as Number,
-    ],
+    "accept accept4 bind connect getpeername getsockname getsockopt listen pipe2 recvfrom \
+     recvmmsg recvmsg sendmmsg sendmsg sendto setsockopt shutdown socketpair",
     // System V IPC and message queues.
-    &[
-        libc::SYS_mq_getsetattr as Number,
-        libc::SYS_mq_notify as Number,
-        libc::SYS_mq_open as Number,
-        libc::SYS_mq_timedreceive as Number,
-        libc::SYS_mq_timedsend as Number,
-        libc::SYS_mq_unlink as Number,
-        libc::SYS_msgctl as Number,
-        libc::SYS_msgget as Number,
-        libc::SYS_msgrcv as Number,
-        libc::SYS_msgsnd as Number,
-        libc::SYS_semctl as Number,
-        libc::SYS_semget as Number,
-        libc::SYS_semop as Number,
-        libc::SYS_semtimedop as Number,
-        libc::SYS_shmat as Number,
-        libc::SYS_shmctl as Number,
-        libc::SYS_shmdt as Number,
-        libc::SYS_shmget as Number,
-    ],
+    "mq_getsetattr mq_notify mq_open mq_timedreceive mq_timedsend mq_unlink msgctl msgget msgrcv \
+     msgsnd semctl semget semop semtimedop shmat shmctl shmdt shmget",
     // Chance.
-    &[libc::SYS_getrandom as Number],
-    // New calls, whose numbers are the same on all machines: cachestat, map_shadow_stack, futex_wake,
-    // futex_wait, futex_requeue, statmount, listmount, setxattrat, getxattrat, listxattrat,
-    // removexattrat.
-    &[451, 453, 454, 455, 456, 457, 458, 463, 464, 465, 466],
-    OF_THIS_MACHINE,
+    "getrandom",
+    // Recent additions.
+    "cachestat fchmodat2 futex_requeue futex_wait futex_wake getxattrat io_pgetevents listmount \
+     listxattrat map_shadow_stack removexattrat setxattrat statmount uretprobe",
+    // Legacy forms that not every ABI has.
+    "access alarm arch_prctl chmod chown creat dup2 epoll_create epoll_ctl_old epoll_wait \
+     epoll_wait_old eventfd fork futimesat get_thread_area getdents getpgrp inotify_init lchown \
+     link lstat mkdir mknod modify_ldt open pause pipe poll readlink rename rmdir select \
+     set_thread_area signalfd stat symlink time unlink utime utimes vfork",
+    // 32-bit ABIs: wider offsets, ids and times.
+    "_llseek arm_fadvise64_64 chown32 clock_adjtime64 clock_getres_time64 clock_gettime64 \
+     clock_nanosleep_time64 fadvise64_64 fchown32 fcntl64 fstat64 fstatat64 fstatfs64 \
+     ftruncate64 futex_time64 getegid32 geteuid32 getgid32 getgroups32 getresgid32 getresuid32 \
+     getuid32 io_pgetevents_time64 lchown32 lstat64 mmap2 mq_timedreceive_time64 \
+     mq_timedsend_time64 ppoll_time64 pselect6_time64 recvmmsg_time64 rt_sigtimedwait_time64 \
+     sched_rr_get_interval_time64 semtimedop_time64 sendfile64 setfsgid32 setfsuid32 setgid32 \
+     setgroups32 setregid32 setresgid32 setresuid32 setreuid32 setuid32 stat64 statfs64 \
+     timer_gettime64 timer_settime64 timerfd_gettime64 timerfd_settime64 truncate64 \
+     utimensat_time64",
+    // 32-bit ABIs: other variants, and the private calls of ARM.
+    "_newselect arm_sync_file_range breakpoint cacheflush ipc recv send set_tls sigprocmask \
+     sigreturn ugetrlimit waitpid",
 ];
-
-/// Older forms that only this kind of machine has.
-#[cfg(target_arch = "x86_64")]
-const OF_THIS_MACHINE: &[Number] = &[
-    libc::SYS_access as Number,
-    libc::SYS_alarm as Number,
-    libc::SYS_arch_prctl as Number,
-    libc::SYS_chmod as Number,
-    libc::SYS_chown as Number,
-    libc::SYS_creat as Number,
-    libc::SYS_dup2 as Number,
-    libc::SYS_epoll_create as Number,
-    libc::SYS_epoll_ctl_old as Number,
-    libc::SYS_epoll_wait as Number,
-    libc::SYS_epoll_wait_old as Number,
-    libc::SYS_eventfd as Number,
-    libc::SYS_fchmodat2 as Number,
-    libc::SYS_fork as Number,
-    libc::SYS_futimesat as Number,
-    libc::SYS_get_thread_area as Number,
-    libc::SYS_getdents as Number,
-    libc::SYS_getpgrp as Number,
-    libc::SYS_inotify_init as Number,
-    libc::SYS_lchown as Number,
-    libc::SYS_link as Number,
-    libc::SYS_lstat as Number,
-    libc::SYS_mkdir as Number,
-    libc::SYS_mknod as Number,
-    libc::SYS_modify_ldt as Number,
-    libc::SYS_open as Number,
-    libc::SYS_pause as Number,
-    libc::SYS_pipe as Number,
-    libc::SYS_poll as Number,
-    libc::SYS_readlink as Number,
-    libc::SYS_rename as Number,
-    libc::SYS_rmdir as Number,
-    libc::SYS_select as Number,
-    libc::SYS_set_thread_area as Number,
-    libc::SYS_signalfd as Number,
-    libc::SYS_stat as Number,
-    libc::SYS_symlink as Number,
-    libc::SYS_time as Number,
-    libc::SYS_unlink as Number,
-    libc::SYS_utime as Number,
-    libc::SYS_utimes as Number,
-    libc::SYS_vfork as Number,
-    // io_pgetevents, uretprobe
-    333,
-    335,
-];
-
-/// Older forms that only this kind of machine has: io_pgetevents and fchmodat2.
-#[cfg(target_arch = "aarch64")]
-const OF_THIS_MACHINE: &[Number] = &[292, 452];
 
 /// Allowed to a container that has the capability; the kernel asks for it again.
-pub(super) const WITH_CAPABILITY: &[(Capability, &[Number])] = &[
-    (
-        capability::DAC_READ_SEARCH,
-        &[libc::SYS_open_by_handle_at as Number],
-    ),
+pub(super) const WITH_CAPABILITY: &[(Capability, &str)] = &[
+    (capability::DAC_READ_SEARCH, "open_by_handle_at"),
     (
         capability::SYS_ADMIN,
-        // The last three: lsm_get_self_attr, lsm_set_self_attr, lsm_list_modules.
-        &[
-            libc::SYS_bpf as Number,
-            libc::SYS_clone as Number,
-            libc::SYS_clone3 as Number,
-            libc::SYS_fanotify_init as Number,
-            libc::SYS_fsconfig as Number,
-            libc::SYS_fsmount as Number,
-            libc::SYS_fsopen as Number,
-            libc::SYS_fspick as Number,
-            libc::SYS_lookup_dcookie as Number,
-            libc::SYS_mount as Number,
-            libc::SYS_mount_setattr as Number,
-            libc::SYS_move_mount as Number,
-            libc::SYS_open_tree as Number,
-            libc::SYS_perf_event_open as Number,
-            libc::SYS_quotactl as Number,
-            libc::SYS_quotactl_fd as Number,
-            libc::SYS_setdomainname as Number,
-            libc::SYS_sethostname as Number,
-            libc::SYS_setns as Number,
-            libc::SYS_syslog as Number,
-            libc::SYS_umount2 as Number,
-            libc::SYS_unshare as Number,
-            459,
-            460,
-            461,
-        ],
+        "bpf clone clone3 fanotify_init fsconfig fsmount fsopen fspick lookup_dcookie \
+         lsm_get_self_attr lsm_list_modules lsm_set_self_attr mount mount_setattr move_mount \
+         open_tree perf_event_open quotactl quotactl_fd setdomainname sethostname setns syslog \
+         umount umount2 unshare",
     ),
-    (capability::SYS_BOOT, &[libc::SYS_reboot as Number]),
-    (capability::SYS_CHROOT, &[libc::SYS_chroot as Number]),
+    (capability::SYS_BOOT, "reboot"),
+    (capability::SYS_CHROOT, "chroot"),
     (
         capability::SYS_MODULE,
-        &[
-            libc::SYS_delete_module as Number,
-            libc::SYS_finit_module as Number,
-            libc::SYS_init_module as Number,
-        ],
+        "delete_module finit_module init_module",
     ),
-    (capability::SYS_PACCT, &[libc::SYS_acct as Number]),
-    (
-        capability::SYS_PTRACE,
-        &[
-            libc::SYS_kcmp as Number,
-            libc::SYS_pidfd_getfd as Number,
-            libc::SYS_process_madvise as Number,
-        ],
-    ),
-    #[cfg(target_arch = "x86_64")]
-    (
-        capability::SYS_RAWIO,
-        &[libc::SYS_iopl as Number, libc::SYS_ioperm as Number],
-    ),
+    (capability::SYS_PACCT, "acct"),
+    (capability::SYS_PTRACE, "kcmp pidfd_getfd process_madvise"),
+    (capability::SYS_RAWIO, "ioperm iopl"),
     (
         capability::SYS_TIME,
-        &[
-            libc::SYS_clock_settime as Number,
-            libc::SYS_settimeofday as Number,
-        ],
+        "clock_settime clock_settime64 settimeofday stime",
     ),
-    (capability::SYS_TTY_CONFIG, &[libc::SYS_vhangup as Number]),
+    (capability::SYS_TTY_CONFIG, "vhangup"),
     (
         capability::SYS_NICE,
-        &[
-            libc::SYS_get_mempolicy as Number,
-            libc::SYS_mbind as Number,
-            libc::SYS_set_mempolicy as Number,
-            libc::SYS_set_mempolicy_home_node as Number,
-        ],
+        "get_mempolicy mbind set_mempolicy set_mempolicy_home_node",
     ),
-    (capability::SYSLOG, &[libc::SYS_syslog as Number]),
-    (capability::BPF, &[libc::SYS_bpf as Number]),
-    (capability::PERFMON, &[libc::SYS_perf_event_open as Number]),
+    (capability::SYSLOG, "syslog"),
+    (capability::BPF, "bpf"),
+    (capability::PERFMON, "perf_event_open"),
 ];
 
 /// Socket families: all that a program may need, without the kernel's crypto interface (38), the
@@ -460,6 +128,10 @@ pub(super) const SOCKET_FAMILIES: &[(u32, u32)] = &[
     (39, 39),
     (41, 45),
 ];
+
+/// Operations of socketcall(2): all but `socket` (1) and `socketpair` (8). Their address family is behind
+/// a pointer, where a filter cannot read it.
+pub(super) const SOCKETCALL_OPERATIONS: &[(u32, u32)] = &[(2, 7), (9, 20)];
 
 /// Values of personality(2): Linux, 32-bit Linux, each with `UNAME26`, and the question what it is.
 pub(super) const PERSONALITIES: &[(u32, u32)] = &[

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::cases::Case;
-use crate::entry::{Entry, Kind};
+use crate::entry::{ACL, Entry, Kind};
 
 /// A file capability as `setcap` writes it (linux/capability.h, version 2).
 const CAPABILITY: &[u8] = b"\x01\0\0\x02\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
@@ -104,7 +104,6 @@ fn names() -> Vec<Case> {
         ("security.ima", b"\x04"),
         ("security.apparmor", b"unconfined"),
         ("security.capability", CAPABILITY),
-        ("system.posix_acl_access", b"\x02\0\0\0"),
         ("user.fine", b"1\n2=\0"),
         ("user.empty", b""),
         ("user.long", &large),
@@ -128,6 +127,16 @@ fn names() -> Vec<Case> {
             });
         }
     }
+    cases.push(Case::one(
+        "ACLs are kept and not inherited",
+        vec![
+            Entry::directory("d").xattr("system.posix_acl_default", ACL),
+            Entry::file("d/plain", "x"),
+            Entry::file("d/shared", "x")
+                .mode(0o640)
+                .xattr("system.posix_acl_access", ACL),
+        ],
+    ));
     let many = |count: usize| {
         (0..count).fold(Entry::file("e", "x"), |entry, n| {
             entry.xattr(&format!("user.{n}"), b"")

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use crate::cases::Case;
 use crate::entry::Entry;
-use crate::tape::{checksum, record, tape};
+use crate::tape::{checksum, record, tape, zstd_with_window};
 
 /// Quick to make and to refuse.
 pub(super) fn small() -> Vec<Case> {
@@ -21,8 +21,16 @@ pub(super) fn small() -> Vec<Case> {
             pax(deep(2_000)),
             &["deeper than"],
         ),
-        Case::refused("zstd that wants a window of 2 GiB", window(31), &["zstd"]),
-        Case::refused("zstd that wants a window of 256 MiB", window(28), &["zstd"]),
+        Case::refused(
+            "zstd that wants a window of 2 GiB",
+            zstd_with_window(b"x", 31),
+            &["zstd"],
+        ),
+        Case::refused(
+            "zstd that wants a window of 256 MiB",
+            zstd_with_window(b"x", 28),
+            &["zstd"],
+        ),
         Case::refused(
             "an honest small file that says 1 EiB",
             tape().raw_file("f", 1 << 60, b"x").end(),
@@ -50,18 +58,11 @@ fn many_times(name: &str, times: usize) -> Case {
     )
 }
 
-/// The head of a frame whose window is a power of two (RFC 8878, 3.1.1.1.2), and a block of a byte.
-fn window(log: u8) -> Vec<u8> {
-    let head = [0x28, 0xb5, 0x2f, 0xfd, 0x00, (log - 10) << 3];
-    let raw_last_block = [0x09, 0x00, 0x00, b'x'];
-    [&head[..], &raw_last_block].concat()
-}
-
 /// Each takes seconds; the bytes are made when asked for.
 pub(super) fn large() -> Vec<Case> {
     vec![
-        bomb("gzip of zeros, 1000 to 1", gzip_of_zeros(), "200 to 1"),
-        bomb("zstd of zeros, 10 000 to 1", zstd_of(zeros()), "200 to 1"),
+        bomb("gzip of ones, 1000 to 1", gzip_of_ones(), "200 to 1"),
+        bomb("zstd of ones, 10 000 to 1", zstd_of(ones()), "200 to 1"),
         bomb(
             "gzip of zeros behind the end",
             gzip_behind_the_end(),
@@ -91,10 +92,10 @@ fn bomb(name: &str, stream: Vec<u8>, says: &str) -> Case {
 
 const MEBIBYTE: usize = 1 << 20;
 
-/// A file of 4 GiB of zeros, its bytes in members of 16 MiB each that are all the same.
-fn gzip_of_zeros() -> Vec<u8> {
-    let head = gzip_best(&tape().raw_file("zeros", 4 << 30, b"").done());
-    let member = gzip_best(&vec![0; 16 * MEBIBYTE]);
+/// A file of 4 GiB of ones, its bytes in members of 16 MiB each that are all the same.
+fn gzip_of_ones() -> Vec<u8> {
+    let head = gzip_best(&tape().raw_file("ones", 4 << 30, b"").done());
+    let member = gzip_best(&vec![1; 16 * MEBIBYTE]);
     [head, member.repeat(256)].concat()
 }
 
@@ -120,9 +121,9 @@ fn zstd_of(pieces: Pieces) -> Vec<u8> {
     encoder.finish().expect("memory takes all")
 }
 
-fn zeros() -> Pieces {
-    let head = tape().raw_file("zeros", 2 << 30, b"").done();
-    Box::new(std::iter::once(head).chain(std::iter::repeat_n(vec![0; MEBIBYTE], 2048)))
+fn ones() -> Pieces {
+    let head = tape().raw_file("ones", 2 << 30, b"").done();
+    Box::new(std::iter::once(head).chain(std::iter::repeat_n(vec![1; MEBIBYTE], 2048)))
 }
 
 /// Comments before every entry, as large as a header may be.

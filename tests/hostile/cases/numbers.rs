@@ -50,8 +50,7 @@ fn wrong() -> Vec<Case> {
         ("minor", MINOR, b'4'),
     ] {
         let mut texts: Vec<(String, Vec<u8>)> = [
-            "8", "\x007", " \x005", "00000009", "-1", "+1", "0x1", "1 1", "seven", "\u{e9}", "1.5",
-            "7777777x",
+            "8", "00000009", "-1", "+1", "0x1", "1 1", "seven", "\u{e9}", "1.5", "7777777x",
         ]
         .iter()
         .map(|text| {
@@ -65,7 +64,7 @@ fn wrong() -> Vec<Case> {
             "a marker and nothing like a number".into(),
             b"\xc0\x01\x02\x03\x04\x05\x06\x07".into(),
         ));
-        if what != "mtime" {
+        if !matches!(what, "mtime" | "uid" | "gid") {
             texts.push(("-1 in base 256".into(), binary(&field, -1)));
             texts.push(("-512 in base 256".into(), binary(&field, -512)));
         }
@@ -101,9 +100,8 @@ fn wrong() -> Vec<Case> {
         }
     }
     for (what, field, text) in [
-        ("uid of 2^32 - 1", UID, binary(&UID, (1 << 32) - 1)),
         ("uid of 2^32", UID, binary(&UID, 1 << 32)),
-        ("gid of 2^32 - 1", GID, binary(&GID, (1 << 32) - 1)),
+        ("gid of 2^32", GID, binary(&GID, 1 << 32)),
         ("major of 4096", MAJOR, b"0010000".into()),
         ("minor of 2^20", MINOR, b"4000000".into()),
         ("size of 8 GiB", SIZE, b"77777777777".into()),
@@ -147,6 +145,13 @@ fn unusual() -> Vec<Case> {
             UID,
             b"\x80\0\0\0\x05\xf5\xe1\0",
             entry.clone().owner(100_000_000, 0),
+        ),
+        ("uid of -1", UID, &[0xff; 8], entry.clone()),
+        (
+            "gid of 2^32 - 1",
+            GID,
+            b"\x80\0\0\0\xff\xff\xff\xff",
+            entry.clone(),
         ),
         ("mtime of nothing", MTIME, b"", entry.clone().mtime(0)),
         (
@@ -203,30 +208,13 @@ fn headers() -> Vec<Case> {
             &["`raw`", "unknown type"],
         ));
     }
-    for (what, magic) in [
-        ("no magic and a version", &b"\0\0\0\0\0\0\x30\x30"[..]),
-        ("another magic", b"ustar\x0001"),
-        ("a magic of text", b"not tar\0"),
-    ] {
-        let tape = tape().raw(|header| header[257..265].copy_from_slice(magic));
-        cases.push(Case::tape(what, tape, &["unknown format"]));
-    }
-    let old = tape().raw(|header| {
-        header[257..].fill(0);
-        header[345] = b'p';
-    });
-    cases.push(Case::tape(
-        "an old header with something like a prefix",
-        old,
-        &["unknown format"],
-    ));
     for kind in *b"123456" {
         let tape = tape().raw_with_data(&[b'x'; 512], |header| {
             header[156] = kind;
             header[157] = b'f';
         });
         let name = format!("type `{}` with data behind it", kind as char);
-        cases.push(Case::tape(name, tape, &["`raw`", "yet has 512"]));
+        cases.push(Case::tape(name, tape, &[]));
     }
     cases
 }

@@ -72,11 +72,11 @@ fn values() -> Vec<Case> {
                 "99999999999999999999",
             ][..],
         ),
-        ("uid", &["-1", "4294967295", "4294967296", "root", "1e3"]),
-        ("gid", &["-1", "4294967295", "18446744073709551616"]),
+        ("uid", &["-2147483649", "4294967296", "root", "1e3"]),
+        ("gid", &["-2147483649", "18446744073709551616"]),
         (
             "mtime",
-            &["soon", "1.-5", "--1", "1,5", "9223372036854775807", "."],
+            &["soon", "1.-5", "--1", "1,5", "9223372036854775808", "."],
         ),
         ("path", &["a\0b", "../x", "/../x", "a/../../x"]),
         ("linkpath", &["a\0b"]),
@@ -143,25 +143,6 @@ fn sizes() -> Vec<Case> {
             &both,
         ),
         Case::tape(
-            "PAX size of a directory",
-            record("512").directory("d").bytes(&inner),
-            &["`d`", "yet has 512"],
-        ),
-        Case::tape(
-            "PAX size of a symlink",
-            record("512").link(b'2', "l", "x").bytes(&inner),
-            &["yet has 512"],
-        ),
-        Case::tape(
-            "PAX size of a hard link",
-            tape()
-                .file("f", b"")
-                .pax(&[("size", b"512")])
-                .link(b'1', "l", "f")
-                .bytes(&inner),
-            &["yet has 512"],
-        ),
-        Case::tape(
             "PAX size twice, the last counts",
             tape()
                 .pax(&[("size", b"512"), ("size", b"99999")])
@@ -205,10 +186,10 @@ fn global() -> Vec<Case> {
         let tape = tape()
             .extension(b'g', &record(key, value.as_bytes()))
             .file("f", b"x");
-        cases.push(Case::tape(
+        cases.push(Case::irregular(
             format!("global PAX header with {key}"),
-            tape,
-            &["global", key],
+            tape.end(),
+            &[Entry::file("f", "x").mtime(1_610_612_736)],
         ));
     }
     let malformed = tape().extension(b'g', b"99 comment=a\n").file("f", b"x");
@@ -238,65 +219,7 @@ fn global() -> Vec<Case> {
 
 fn long_names() -> Vec<Case> {
     let long = "n/".repeat(80) + "f";
-    // Its header says one byte less than there is: some readers go on to the NUL.
-    let cut = tape().raw_with_data(b"long-name\0", |header| {
-        header[156] = b'L';
-        header[124..135].copy_from_slice(b"00000000004");
-    });
     let mut cases = vec![
-        Case::tape(
-            "GNU long name that goes on behind its size",
-            cut.file("f", b"x"),
-            &["does not end"],
-        ),
-        Case::tape(
-            "GNU long name and PAX path",
-            tape()
-                .extension(b'L', b"one\0")
-                .pax(&[("path", b"two")])
-                .file("f", b""),
-            &["two long names"],
-        ),
-        Case::tape(
-            "PAX path and GNU long name",
-            tape()
-                .pax(&[("path", b"two")])
-                .extension(b'L', b"one\0")
-                .file("f", b""),
-            &["two long names"],
-        ),
-        Case::tape(
-            "GNU long link and PAX linkpath",
-            tape()
-                .extension(b'K', b"one\0")
-                .pax(&[("linkpath", b"two")])
-                .link(b'2', "l", "x"),
-            &["two long link targets"],
-        ),
-        Case::tape(
-            "two GNU long names",
-            tape()
-                .extension(b'L', b"one\0")
-                .extension(b'L', b"two\0")
-                .file("f", b""),
-            &["two extension headers"],
-        ),
-        Case::tape(
-            "two GNU long links",
-            tape()
-                .extension(b'K', b"one\0")
-                .extension(b'K', b"two\0")
-                .link(b'2', "l", "x"),
-            &["two extension headers"],
-        ),
-        Case::tape(
-            "two PAX headers",
-            tape()
-                .pax(&[("path", b"one")])
-                .pax(&[("path", b"two")])
-                .file("f", b""),
-            &["two extension headers"],
-        ),
         Case::tape(
             "GNU long name that climbs",
             tape().extension(b'L', b"../../x\0").file("f", b""),
@@ -306,16 +229,6 @@ fn long_names() -> Vec<Case> {
             "GNU long link that climbs",
             tape().extension(b'K', b"../../x\0").link(b'1', "l", "x"),
             &["`..`"],
-        ),
-        Case::tape(
-            "GNU long name of nothing",
-            tape().extension(b'L', b"").file("f", b""),
-            &["no name"],
-        ),
-        Case::tape(
-            "GNU long name of a NUL",
-            tape().extension(b'L', b"\0").file("f", b""),
-            &["no name"],
         ),
         Case::tape(
             "GNU long name of more than 1 MiB",
@@ -335,16 +248,6 @@ fn long_names() -> Vec<Case> {
                 .pax(&[("path", &[&b"n/".repeat(500_000)[..], b"n"].concat())])
                 .file("f", b""),
             &["4095 bytes"],
-        ),
-        Case::tape(
-            "nothing behind a PAX header",
-            tape().pax(&[("path", b"x")]),
-            &["extension header"],
-        ),
-        Case::tape(
-            "nothing behind a GNU long name",
-            tape().extension(b'L', b"x\0"),
-            &["extension header"],
         ),
         Case::tape(
             "header of a record that wants 1 GiB",

@@ -2,7 +2,7 @@
 
 use crate::cases::Case;
 use crate::entry::{Entry, archive};
-use crate::tape::{gzip, tape, zstd};
+use crate::tape::{gzip, tape, zstd, zstd_with_window};
 
 pub(super) fn cases() -> Vec<Case> {
     [ends(), compressed(), foreign()].concat()
@@ -29,25 +29,25 @@ fn ends() -> Vec<Case> {
             &entries,
         ),
         Case::refused("half a block of zeros", end(100), &["truncated"]),
-        Case::refused(
+        Case::irregular(
             "garbage behind the end",
             [&whole[..], b"garbage"].concat(),
-            &["behind its end"],
+            &entries,
         ),
-        Case::refused(
+        Case::irregular(
             "garbage far behind the end",
             [&end(100_000)[..], b"x"].concat(),
-            &["behind its end"],
+            &entries,
         ),
-        Case::refused(
+        Case::irregular(
             "another archive behind the end",
             [&whole[..], &tape().file("second", b"").end()].concat(),
-            &["behind its end"],
+            &entries,
         ),
-        Case::refused(
+        Case::irregular(
             "an archive that climbs behind the end",
             [&whole[..], &tape().file("../x", b"").end()].concat(),
-            &["behind its end"],
+            &entries,
         ),
         Case::refused(
             "a single block of zeros, then another entry",
@@ -56,13 +56,12 @@ fn ends() -> Vec<Case> {
         ),
     ];
     for (what, zeros) in [("no end", 0), ("half an end", 512)] {
-        let mut case = Case::like(what, end(zeros), &entries);
-        case.unfinished = true;
-        cases.push(case);
+        cases.push(Case::irregular(what, end(zeros), &entries));
     }
-    let mut nothing = Case::like("nothing at all", Vec::new(), &[]);
-    nothing.unfinished = true;
-    cases.push(nothing);
+    for (what, cut) in [("no padding", 4024), ("half the padding", 4060)] {
+        cases.push(Case::irregular(what, whole[..cut].to_vec(), &entries[..2]));
+    }
+    cases.push(Case::irregular("nothing at all", Vec::new(), &[]));
     cases.push(Case::like(
         "an end and nothing before it",
         vec![0; 1024],
@@ -94,10 +93,10 @@ fn compressed() -> Vec<Case> {
         cases.extend([
             Case::like(format!("{name} in one part"), packed.clone(), &entries),
             Case::like(format!("{name} in three parts"), parts.clone(), &entries),
-            Case::refused(
+            Case::irregular(
                 format!("{name} of a second archive behind the first"),
                 [pack(&whole), pack(&tape().file("second", b"").end())].concat(),
-                &["behind its end"],
+                &entries,
             ),
             Case::refused(
                 format!("{name} with garbage behind it"),
@@ -146,6 +145,14 @@ fn compressed() -> Vec<Case> {
     let skippable = b"\x50\x2a\x4d\x18\x04\0\0\0abcd";
     let chunked = [&zstd(first)[..], skippable, &zstd(second), skippable].concat();
     cases.push(Case::like("zstd with skippable frames", chunked, &entries));
+    let growing = [zstd(first), zstd_with_window(second, 25)].concat();
+    cases.push(Case::like("zstd whose window grows", growing, &entries));
+    let excessive = [zstd(first), zstd_with_window(second, 28)].concat();
+    cases.push(Case::refused(
+        "zstd whose window grows too far",
+        excessive,
+        &["wants a window"],
+    ));
     cases
 }
 

@@ -125,7 +125,7 @@ const PULLS: &[Row] = &[
     row("an empty object", Manifest, Invalid, "schemaVersion", |_, _, _, _| body("{}")),
     row("a number", Manifest, Invalid, "cannot be read", |_, _, _, _| body("7")),
     row("half a manifest", Manifest, Invalid, "cannot be read", |_, _, _, honest| body(&honest.body[..100])),
-    row("text that is not UTF-8", Manifest, Invalid, "cannot be read", |_, _, _, _| body(b"{\"\xff\xfe\": 1}".to_vec())),
+    row("text that is not UTF-8", Manifest, Invalid, "schemaVersion", |_, _, _, _| body(b"{\"\xff\xfe\": 1}".to_vec())),
     row("a hundred thousand brackets", Manifest, Invalid, "cannot be read", |_, _, _, _| body("[".repeat(100_000))),
     row("a manifest and an index in one", Manifest, Invalid, "both `layers` and `manifests`", |fixture, _, _, _| {
         changed(fixture, |manifest| manifest["manifests"] = json!([]))

@@ -84,8 +84,10 @@ fn compare(
         (Expect::Contained, _) => None,
         (_, Err(_)) if reader.refuses_all => None,
         (_, Ok(_)) if reader.refuses_all => Some("is taken for images".into()),
-        (_, Err(_)) if case.unfinished && !reader.knows_digest => None,
-        (_, Ok(_)) if case.unfinished && !reader.knows_digest => Some("is taken for whole".into()),
+        (_, Err(_)) if case.needs_digest && !reader.knows_digest => None,
+        (_, Ok(_)) if case.needs_digest && !reader.knows_digest => {
+            Some("is accepted without a digest".into())
+        }
         (Expect::Refused(_), Ok(_)) => Some("is not refused".into()),
         (Expect::Refused(words), Err(error)) => {
             let text = error.to_string();

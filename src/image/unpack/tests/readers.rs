@@ -31,6 +31,7 @@ use crate::removal;
 use crate::testing::tape;
 use crate::transfer::pull::PullOptions;
 use crate::unpack::compression::Compression;
+use crate::unpack::limits::Limits;
 use crate::unpack::stream::Watch;
 
 /// One way in for archives.
@@ -384,7 +385,13 @@ fn build(machine: &Machine, streams: &[Vec<u8>]) -> Result<Vec<PathBuf>> {
     std::fs::create_dir(&directory)?;
     let open = std::fs::File::open(&directory)?;
     for stream in streams {
-        archive::unpack(&stream[..], &open, None, &Stop::default())?;
+        archive::unpack(
+            &stream[..],
+            &open,
+            None,
+            Limits::default(),
+            &Stop::default(),
+        )?;
     }
     Ok(vec![directory])
 }

@@ -109,13 +109,13 @@ fn what_readers_disagree_about_is_refused() {
         (b"hello world".repeat(100), "no tar archive"),
         (
             tape()
-                .raw(|h| h[257..265].copy_from_slice(b"ustar\x0099"))
+                .raw(|h| h[257..265].copy_from_slice(b"not tar\0"))
                 .end(),
             "unknown format",
         ),
         (
             tape()
-                .raw(|h| h[108..116].copy_from_slice(b"\xff\xff\xff\xff\xff\xff\xff\xff"))
+                .raw(|h| h[108..116].copy_from_slice(b"\x80\xff\xff\xff\xff\xff\xff\xff"))
                 .end(),
             "uid",
         ),

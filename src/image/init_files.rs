@@ -1,0 +1,60 @@
+//! The files that Docker adds to every container, and that programs rely on: `/.dockerenv` and `/etc/mtab`.
+//!
+//! They are created in the new, empty upper directory, so no link of the image is followed. `diff` and
+//! `commit` omit them while they are unchanged (`pack::leftovers`).
+
+use std::fs::{File, Permissions};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown, symlink};
+use std::path::Path;
+
+use orc_base::Result;
+
+use crate::pack::look;
+use crate::snapshot::Snapshot;
+use crate::unpack::attributes::{ACCESS_ACL, DEFAULT_ACL, is_kept, set_xattr};
+
+/// An empty file by which programs detect a container.
+pub(crate) const DOCKERENV: &str = ".dockerenv";
+/// A link to the kernel's mount table; it replaces the image's file.
+pub(crate) const MTAB: &str = "etc/mtab";
+pub(crate) const MTAB_TARGET: &str = "/proc/mounts";
+
+/// Adds the files to a snapshot that has never been mounted.
+pub fn create(snapshot: &Snapshot) -> Result<()> {
+    let mode = Permissions::from_mode(0o755);
+    File::create_new(snapshot.upper.join(DOCKERENV))?.set_permissions(mode.clone())?;
+    let in_image = snapshot.lowers.iter().find_map(|layer| {
+        let path = layer.join("etc");
+        Some((path.symlink_metadata().ok()?.file_type(), path))
+    });
+    // A character device is a whiteout.
+    let in_image = in_image.filter(|(kind, _)| !kind.is_char_device());
+    if in_image.as_ref().is_some_and(|(kind, _)| !kind.is_dir()) {
+        // A directory would hide the image's link.
+        return Ok(());
+    }
+    let etc = snapshot.upper.join("etc");
+    std::fs::create_dir(&etc)?;
+    symlink(MTAB_TARGET, snapshot.upper.join(MTAB))?;
+    match in_image {
+        Some((_, original)) => copy_attributes(&original, &etc),
+        None => Ok(std::fs::set_permissions(etc, mode)?),
+    }
+}
+
+/// overlayfs shows the attributes of the topmost directory, so this does what a copy-up would.
+fn copy_attributes(from: &Path, to: &Path) -> Result<()> {
+    let (from, to) = (File::open(from)?, File::open(to)?);
+    let metadata = from.metadata()?;
+    fchown(&to, Some(metadata.uid()), Some(metadata.gid()))?;
+    to.set_permissions(metadata.permissions())?;
+    for name in look::names(from.as_fd())? {
+        if (is_kept(&name) || name == ACCESS_ACL || name == DEFAULT_ACL)
+            && let Some(value) = look::xattr(from.as_fd(), &name)?
+        {
+            set_xattr(to.as_fd(), &name, &value)?;
+        }
+    }
+    Ok(to.set_modified(metadata.modified()?)?)
+}

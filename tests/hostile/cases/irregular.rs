@@ -1,0 +1,180 @@
+//! Archives that break the standard and that Docker unpacks. The expected entries are those of Go's
+//! `archive/tar`.
+
+use crate::cases::Case;
+use crate::entry::Entry;
+use crate::tape::{Tape, tape};
+
+/// The time in every header of a [`Tape`].
+const MTIME: i64 = 1_610_612_736;
+
+pub(super) fn cases() -> Vec<Case> {
+    [unambiguous(), headers(), names(), link_targets(), sizes()].concat()
+}
+
+fn file(name: &str) -> Entry {
+    Entry::file(name, "").mtime(MTIME)
+}
+
+/// Appends a header named `raw`, with bytes replaced at these offsets.
+fn patched(tape: Tape, patches: &[(usize, &[u8])]) -> Vec<u8> {
+    tape.raw(|header| {
+        for (at, bytes) in patches {
+            header[*at..at + bytes.len()].copy_from_slice(bytes);
+        }
+    })
+    .end()
+}
+
+/// Accepted without a digest too.
+fn unambiguous() -> Vec<Case> {
+    let pax = |key, value: &str| tape().pax(&[(key, value.as_bytes())]).file("f", b"").end();
+    vec![
+        Case::like(
+            "the Windows epoch",
+            pax("mtime", "-11644473600"),
+            &[file("f").mtime(0)],
+        ),
+        Case::like(
+            "the year 9999",
+            pax("mtime", "253402300799"),
+            &[file("f").mtime(0)],
+        ),
+        Case::like(
+            "PAX uid of 2^32 - 1",
+            pax("uid", "4294967295"),
+            &[file("f")],
+        ),
+        Case::like(
+            "PAX gid of -2",
+            pax("gid", "-2"),
+            &[file("f").owner(0, u32::MAX - 1)],
+        ),
+        Case::like(
+            "ustar without a version",
+            patched(tape(), &[(263, b"\0\0"), (345, b"p")]),
+            &[file("p/raw")],
+        ),
+        Case::like(
+            "hard link with the size of its target",
+            patched(tape().file("f", b"xy"), &[(134, b"2"), (156, b"1f")]),
+            &[
+                Entry::file("f", "xy").mtime(MTIME),
+                Entry::hard_link("raw", "f"),
+            ],
+        ),
+        Case::one(
+            "hard links from AUFS",
+            vec![
+                Entry::directory(".wh..wh.plnk"),
+                Entry::file(".wh..wh.plnk/1.2", "x"),
+                Entry::hard_link("a", ".wh..wh.plnk/1.2"),
+                Entry::hard_link("b", ".wh..wh.plnk/1.2"),
+            ],
+        ),
+        Case::one(
+            "runs of zeros",
+            vec![Entry::file(
+                "f",
+                [&b"x"[..], &[0; 300_000]].concat().repeat(2),
+            )],
+        ),
+    ]
+}
+
+fn headers() -> Vec<Case> {
+    let case = |name, patches: &[(usize, &[u8])], entry| {
+        Case::irregular(name, patched(tape(), patches), &[entry])
+    };
+    vec![
+        case("a version without magic", &[(257, &[0; 6])], file("raw")),
+        case("an unknown magic", &[(257, b"not tar\0")], file("raw")),
+        case(
+            "a prefix in a V7 header",
+            &[(257, &[0; 8]), (345, b"p")],
+            file("raw"),
+        ),
+        case(
+            "a prefix from Go 1.7",
+            &[(257, b"ustar  \0"), (345, b"p")],
+            file("p/raw"),
+        ),
+        case(
+            "NULs before a number",
+            &[(108, b"\0 \x000007")],
+            file("raw").owner(7, 0),
+        ),
+    ]
+}
+
+fn names() -> Vec<Case> {
+    let gnu = |tape: Tape, name: &str| tape.extension(b'L', name.as_bytes());
+    let pax = |tape: Tape, name: &str| tape.pax(&[("path", name.as_bytes())]);
+    let cut = tape().raw_with_data(b"long-name\0", |header| {
+        header[156] = b'L';
+        header[124..135].copy_from_slice(b"00000000004");
+    });
+    let mut cases = vec![
+        Case::irregular("a PAX header at the end", pax(tape(), "a").end(), &[]),
+        Case::irregular("a GNU name at the end", gnu(tape(), "a").end(), &[]),
+    ];
+    for (what, tape, name) in [
+        ("GNU name, PAX path", pax(gnu(tape(), "a"), "b"), "a"),
+        ("PAX path, GNU name", gnu(pax(tape(), "a"), "b"), "b"),
+        ("two GNU names", gnu(gnu(tape(), "a"), "b"), "b"),
+        ("two PAX headers", pax(pax(tape(), "a"), "b"), "b"),
+        (
+            "PAX path, global header",
+            pax(tape(), "a").extension(b'g', b""),
+            "f",
+        ),
+        ("empty GNU name", gnu(tape(), ""), "f"),
+        ("GNU name of a NUL", gnu(tape(), "\0"), "f"),
+        ("GNU name longer than its size", cut, "long"),
+    ] {
+        cases.push(Case::irregular(
+            what,
+            tape.file("f", b"").end(),
+            &[file(name)],
+        ));
+    }
+    cases
+}
+
+fn link_targets() -> Vec<Case> {
+    let first = || tape().extension(b'K', b"a\0");
+    [
+        (
+            "GNU link, PAX linkpath",
+            first().pax(&[("linkpath", b"b")]),
+            "a",
+        ),
+        ("two GNU links", first().extension(b'K', b"b\0"), "b"),
+    ]
+    .map(|(what, tape, target)| {
+        Case::irregular(
+            what,
+            tape.link(b'2', "l", "x").end(),
+            &[Entry::symlink("l", target).mtime(MTIME)],
+        )
+    })
+    .into()
+}
+
+/// No data follows these types, so the next block is a header.
+fn sizes() -> Vec<Case> {
+    [
+        (b'1', Entry::hard_link("e", "f")),
+        (b'2', Entry::symlink("e", "f")),
+        (b'5', Entry::directory("e")),
+    ]
+    .map(|(kind, entry)| {
+        let sized = tape().file("f", b"").pax(&[("size", b"512")]);
+        Case::irregular(
+            format!("PAX size of type {}", kind as char),
+            sized.link(kind, "e", "f").file("next", b"").end(),
+            &[file("f"), entry.mtime(MTIME), file("next")],
+        )
+    })
+    .into()
+}
