@@ -4,6 +4,8 @@
 //! and its process id is in the file. The engine opens first, while this process is small and has
 //! few threads, because it starts the launcher. Containers do not end with the daemon.
 
+pub(crate) mod config;
+
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
@@ -17,6 +19,7 @@ use rustix::fs::FlockOperation;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::daemon::config::Config;
 use crate::member::Member;
 
 /// The exit code when another daemon holds the lock (`EX_TEMPFAIL` of sysexits.h).
@@ -28,53 +31,48 @@ const MAX_LOCK_BYTES: u64 = 32;
 /// Somebody who only asks who holds the lock has it for a moment, too.
 const LOCK_TRIES: usize = 5;
 const BETWEEN_TRIES: Duration = Duration::from_millis(2);
-/// Where the file about registries is when none is named.
-const REGISTRIES: &str = "/etc/orc/registries.json";
 /// Who else may use the socket.
 const GROUP: &str = "orc";
 /// More of `/etc/group` is not read.
 const MAX_GROUP_BYTES: u64 = 1 << 20;
 
 /// How a daemon works.
-#[derive(Debug)]
 pub(crate) struct Options {
-    /// Its places.
-    pub(crate) dirs: Dirs,
+    pub(crate) config: Config,
     /// Where it listens.
     pub(crate) socket: PathBuf,
-    /// Below which cgroup containers run.
-    pub(crate) cgroup_parent: String,
-    /// Registries that are spoken to without TLS, beside those on this machine.
-    pub(crate) insecure_registries: Vec<String>,
-    /// The file about registries, when one is named.
-    pub(crate) registries: Option<PathBuf>,
-    /// How many bytes builds may keep to use again; the default is the image layer's.
-    pub(crate) build_cache_limit: Option<u64>,
-    /// What it logs.
-    pub(crate) log_level: String,
     /// It leaves the session it was started from.
     pub(crate) detached: bool,
 }
 
 /// Runs the daemon until it is asked to end. Returns the exit code.
-pub(crate) fn run(options: &Options) -> Result<u8> {
+pub(crate) fn run(options: Options) -> Result<u8> {
+    let dirs = options.config.engine.dirs.clone();
     if options.detached {
         // A child is never the leader of its process group, so this cannot fail for that reason.
         rustix::process::setsid().context(|| "leave the session of the terminal")?;
     }
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    log_to_stderr(&options.log_level);
-    options.dirs.create()?;
-    let Some(_lock) = lock(&options.dirs)? else {
-        let pid = holder(&options.dirs)?
+    log_to_stderr(options.config.log_level);
+    for warning in &options.config.warnings {
+        tracing::warn!("{warning}");
+    }
+    dirs.create()?;
+    let Some(_lock) = lock(&dirs)? else {
+        let pid = holder(&dirs)?
             .map(|pid| format!(" (process {pid})"))
             .unwrap_or_default();
         tracing::error!(
             "another daemon{pid} works under {} already",
-            options.dirs.run().display()
+            dirs.run().display()
         );
         return Ok(LOCKED);
     };
+    orc_base::fs::write_atomic(
+        &dirs.run().join("daemon.json"),
+        &options.config.text,
+        orc_base::fs::Durability::Process,
+    )?;
     let processors = std::thread::available_parallelism().map_or(THREADS.0, usize::from);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(processors.clamp(THREADS.0, THREADS.1))
@@ -130,16 +128,17 @@ const LAYERS: [&str; 11] = [
     "orc_cluster",
 ];
 
-async fn serve(options: &Options) -> Result<()> {
+async fn serve(options: Options) -> Result<()> {
+    let dirs = options.config.engine.dirs.clone();
     let mut terminate = signal(SignalKind::terminate()).context(|| "listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context(|| "listen for SIGINT")?;
-    let engine = open(options).await?;
-    let member = Member::open(&options.dirs, &options.socket, engine.clone()).await?;
+    let engine = open(options.config).await?;
+    let member = Member::open(&dirs, &options.socket, engine.clone()).await?;
     let listener = listen(&options.socket)?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         socket = %options.socket.display(),
-        data = %options.dirs.data().display(),
+        data = %dirs.data().display(),
         "ready"
     );
     let (ending, leaving) = (engine.clone(), member.clone());
@@ -154,7 +153,7 @@ async fn serve(options: &Options) -> Result<()> {
     };
     let docker = orc_docker::Options {
         version: env!("CARGO_PKG_VERSION").into(),
-        storage: Some(Arc::new(crate::storage::DiskStorage::open(&options.dirs))),
+        storage: Some(Arc::new(crate::storage::DiskStorage::open(&dirs))),
         ..orc_docker::Options::default()
     };
     let served = orc_docker::serve(listener, engine.clone(), member, docker, asked).await;
@@ -163,17 +162,11 @@ async fn serve(options: &Options) -> Result<()> {
     served
 }
 
-async fn open(options: &Options) -> Result<Arc<orc_engine::Engine>> {
-    let mut wanted = orc_engine::Options::new(options.dirs.clone());
-    wanted.cgroup_parent.clone_from(&options.cgroup_parent);
-    wanted
-        .registries
-        .insecure
-        .clone_from(&options.insecure_registries);
-    wanted.registries = std::mem::take(&mut wanted.registries)
-        .load(options.registries.as_deref(), Path::new(REGISTRIES))?;
-    wanted.build_cache_limit = options.build_cache_limit;
-    orc_engine::Engine::open(wanted).await
+async fn open(mut config: Config) -> Result<Arc<orc_engine::Engine>> {
+    if let Some(parent) = config.cgroup_parent {
+        config.engine.cgroup_parent = parent;
+    }
+    orc_engine::Engine::open(config.engine).await
 }
 
 /// A socket that root and the group `orc` may use. What lies at its path is a leftover: we hold the

@@ -226,7 +226,7 @@ fn foreground(cli: &Cli) -> Option<Outcome> {
     };
     match daemon.foreground(&cli.place) {
         Ok(None) => None,
-        Ok(Some(options)) => Some(crate::daemon::run(&options).map_err(Failure::from)),
+        Ok(Some(options)) => Some(crate::daemon::run(options).map_err(Failure::from)),
         Err(error) => Some(Err(error.into())),
     }
 }

@@ -64,7 +64,7 @@ async fn start(place: &Place, socket: &Path) -> Result<Client> {
             "no orc daemon runs here, and only root can start one: use sudo",
         ));
     }
-    let dirs = place.dirs()?;
+    let dirs = place.config()?.engine.dirs;
     if socket != dirs.socket() && Client::connect(&dirs.socket()).await.is_ok() {
         return Err(Error::unavailable(format!(
             "nobody listens at {}, and the daemon of {} listens at {}: leave out `--host`, or give it other roots",

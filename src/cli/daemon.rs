@@ -64,13 +64,8 @@ impl Daemon {
             return Err(Error::denied("only root can run the daemon: use sudo"));
         }
         Ok(Some(Options {
-            dirs: place.dirs()?,
+            config: place.config()?,
             socket: place.socket()?,
-            cgroup_parent: place.cgroup_parent()?,
-            insecure_registries: place.insecure_registry.clone(),
-            registries: place.registries()?,
-            build_cache_limit: place.build_cache_limit,
-            log_level: place.log_level()?.to_owned(),
             detached: run.detached,
         }))
     }
@@ -84,6 +79,8 @@ impl Daemon {
                 false => out::note("orc: no daemon runs here"),
             },
             Some(Command::Restart) => {
+                // A bad configuration must not cost the daemon that runs.
+                place.config()?;
                 stop(&place).await?;
                 connect::connect(&place).await?;
                 out::line("restarted");

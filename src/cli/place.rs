@@ -1,14 +1,25 @@
 //! Where the daemon is: the flags before the command, and the environment.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use orc_base::dirs::{DATA_ROOT, Dirs, RUN_ROOT};
 use orc_base::{Context, Error, Result};
 
+use crate::daemon::config::{self, Config};
+
 /// What says which daemon is meant. Several can live side by side under different roots.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Place {
+    /// Daemon configuration file [default: /etc/orc/daemon.json if it exists]
+    #[arg(
+        long,
+        env = "ORC_CONFIG_FILE",
+        value_name = "FILE",
+        hide_env_values = true
+    )]
+    pub(crate) config_file: Option<PathBuf>,
     /// Where images, volumes and containers are kept
     #[arg(
         long,
@@ -75,12 +86,15 @@ pub(crate) struct Place {
 
 /// The cgroup of a daemon that was given none.
 const CGROUP_PARENT: &str = "/orc";
+/// The registries file that is read, if it exists, when `--registries` names none.
+const REGISTRIES: &str = "/etc/orc/registries.json";
 
 impl Place {
     /// This one, and where it says nothing, the other.
     #[must_use]
     pub(crate) fn or(self, other: Self) -> Self {
         Self {
+            config_file: self.config_file.or(other.config_file),
             data_root: self.data_root.or(other.data_root),
             run_root: self.run_root.or(other.run_root),
             host: self.host.or(other.host),
@@ -123,67 +137,81 @@ impl Place {
 
     /// Below which cgroup containers run; begins with a slash.
     pub(crate) fn cgroup_parent(&self) -> Result<String> {
-        let parent = self
-            .cgroup_parent
-            .as_deref()
-            .filter(|parent| !parent.is_empty());
-        let parent = format!("/{}", parent.unwrap_or(CGROUP_PARENT).trim_matches('/'));
-        match parent.split('/').any(|part| part == "..") || parent == "/" {
-            true => Err(Error::invalid(format!(
-                "`--cgroup-parent {parent}`: use a path below the root such as /orc"
-            ))),
-            false => Ok(parent),
-        }
+        Ok(self.given_cgroup_parent()?.unwrap_or(CGROUP_PARENT.into()))
+    }
+
+    fn given_cgroup_parent(&self) -> Result<Option<String>> {
+        let parent = self.cgroup_parent.as_deref().unwrap_or_default();
+        config::cgroup_parent(parent).context(|| format!("`--cgroup-parent {parent}`"))
     }
 
     /// The file about registries, absolute: the daemon works elsewhere.
     pub(crate) fn registries(&self) -> Result<Option<PathBuf>> {
-        let named = self.registries.as_deref();
-        named
-            .filter(|path| !path.as_os_str().is_empty())
-            .map(|path| std::path::absolute(path).context(|| format!("use {}", path.display())))
+        given(self.registries.as_deref())
+    }
+
+    /// The log level that the flags ask for.
+    pub(crate) fn log_level(&self) -> Result<Option<&'static str>> {
+        let level = self.log_level.as_deref().or(self.debug.then_some("debug"));
+        level
+            .map(|level| config::log_level(level).context(|| format!("`--log-level {level}`")))
             .transpose()
     }
 
-    /// What is logged.
-    pub(crate) fn log_level(&self) -> Result<&str> {
-        const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
-        match self.log_level.as_deref() {
-            Some(level) if LEVELS.contains(&level) => Ok(level),
-            Some(level) => Err(Error::invalid(format!(
-                "`--log-level {level}`: use one of {}",
-                LEVELS.join(", ")
-            ))),
-            None if self.debug => Ok("debug"),
-            None => Ok("info"),
+    /// The daemon's settings: its configuration file, overridden by flags and environment variables.
+    pub(crate) fn config(&self) -> Result<Config> {
+        let file = given(self.config_file.as_deref())?;
+        let mut config = Config::load(file.as_deref(), self.dirs()?)?;
+        config.cgroup_parent = self.given_cgroup_parent()?.or(config.cgroup_parent);
+        config.log_level = self.log_level()?.unwrap_or(config.log_level);
+        let engine = &mut config.engine;
+        if self.data_root.is_some() {
+            engine.dirs = self.dirs()?;
         }
+        engine.build_cache_limit = self.build_cache_limit.or(engine.build_cache_limit);
+        let mut registries = std::mem::take(&mut engine.registries);
+        registries
+            .insecure
+            .extend_from_slice(&self.insecure_registry);
+        engine.registries =
+            registries.load(self.registries()?.as_deref(), Path::new(REGISTRIES))?;
+        Ok(config)
     }
 
-    /// The arguments that lead another process of this binary to the same place.
-    pub(crate) fn arguments(&self) -> Result<Vec<std::ffi::OsString>> {
-        let dirs = self.dirs()?;
-        let mut arguments = vec![
-            "--data-root".into(),
-            dirs.data().into(),
-            "--run-root".into(),
-            dirs.run().into(),
+    /// The given settings as flags, for a process with another directory and environment.
+    pub(crate) fn arguments(&self) -> Result<Vec<OsString>> {
+        let path =
+            |path: &Option<PathBuf>| given(path.as_deref()).map(|path| path.map(OsString::from));
+        let host = self.host.as_ref().filter(|host| !host.is_empty());
+        let cache_limit = self.build_cache_limit.map(|bytes| bytes.to_string());
+        let flags = [
+            ("--config-file", path(&self.config_file)?),
+            ("--data-root", path(&self.data_root)?),
+            ("--run-root", path(&self.run_root)?),
+            ("--registries", path(&self.registries)?),
+            ("--host", host.map(Into::into)),
+            (
+                "--cgroup-parent",
+                self.given_cgroup_parent()?.map(Into::into),
+            ),
+            ("--build-cache-limit", cache_limit.map(Into::into)),
+            ("--log-level", self.log_level()?.map(Into::into)),
         ];
-        if let Some(host) = &self.host {
-            arguments.extend(["--host".into(), host.into()]);
-        }
-        arguments.extend(["--cgroup-parent".into(), self.cgroup_parent()?.into()]);
-        for registry in &self.insecure_registry {
-            arguments.extend(["--insecure-registry".into(), registry.into()]);
-        }
-        if let Some(registries) = self.registries()? {
-            arguments.extend(["--registries".into(), registries.into()]);
-        }
-        if let Some(bytes) = self.build_cache_limit {
-            arguments.extend(["--build-cache-limit".into(), bytes.to_string().into()]);
-        }
-        arguments.extend(["--log-level".into(), self.log_level()?.into()]);
-        Ok(arguments)
+        let insecure = self.insecure_registry.iter();
+        Ok(flags
+            .into_iter()
+            .chain(insecure.map(|registry| ("--insecure-registry", Some(registry.into()))))
+            .filter_map(|(flag, value)| Some([flag.into(), value?]))
+            .flatten()
+            .collect())
     }
+}
+
+/// The absolute form of a path, unless it is unset or empty.
+fn given(path: Option<&Path>) -> Result<Option<PathBuf>> {
+    path.filter(|path| !path.as_os_str().is_empty())
+        .map(|path| std::path::absolute(path).context(|| format!("use {}", path.display())))
+        .transpose()
 }
 
 #[cfg(test)]
@@ -221,7 +249,7 @@ mod tests {
         assert!(parent("/").cgroup_parent().is_err());
         assert!(parent("/a/../..").cgroup_parent().is_err());
         let mut place = Place::default();
-        assert_eq!(place.log_level().unwrap(), "info");
+        assert_eq!(place.log_level().unwrap(), None);
         place.log_level = Some("loud".into());
         assert!(place.log_level().is_err());
     }

@@ -47,6 +47,8 @@ pub struct Options {
     pub cgroup_parent: String,
     /// The program whose `launcher` command runs containers; this very one when none is given.
     pub exe: Option<PathBuf>,
+    /// Address pools, DNS and firewall settings.
+    pub net: orc_net::Config,
     /// How registries are spoken to.
     pub registries: RegistryConfig,
     /// The bounds of layers and archives.
@@ -63,7 +65,10 @@ pub struct Options {
 impl Options {
     /// An engine at `dirs` with the defaults of everything else.
     pub fn new(dirs: Dirs) -> Self {
+        let mut net = orc_net::Config::new(dirs.namespaces());
+        net.table = dirs.tag();
         Self {
+            net,
             dirs,
             cgroup_parent: "/orc".into(),
             exe: None,
@@ -102,8 +107,7 @@ impl Engine {
         if let Some(bytes) = options.build_cache_limit {
             images.cache_limit(bytes);
         }
-        let mut config = orc_net::Config::new(dirs.namespaces());
-        config.table = dirs.tag();
+        let config = options.net;
         let net = Net::open(config).await.context(|| "open the network")?;
         let tails = Tails::open();
         let (wishes, wished) = mpsc::unbounded_channel();

@@ -50,6 +50,7 @@ impl Lab {
         let name = format!("orc-{test}-{}", suffix.trim_start_matches("orc-lab-"));
         let lab = Self { directory, name };
         run(Command::new("ip").args(["netns", "add", &lab.name])).ok();
+        lab.configure("{}");
         lab.host(["ip", "link", "set", "lo", "up"]).ok();
         lab
     }
@@ -59,6 +60,11 @@ impl Lab {
         let lab = Self::new(test);
         lab.import("busybox", "example/busybox:1");
         lab
+    }
+
+    /// Writes the daemon's configuration file, which the next daemon reads.
+    pub(crate) fn configure(&self, json: &str) {
+        std::fs::write(self.path().join("daemon.json"), json).expect("a file");
     }
 
     /// A directory of the test's own.
@@ -105,6 +111,7 @@ impl Lab {
         );
         command
             .env("PATH", path)
+            .env("ORC_CONFIG_FILE", self.path().join("daemon.json"))
             .env("ORC_DATA_ROOT", self.data_root())
             .env("ORC_RUN_ROOT", self.run_root())
             .env("ORC_CGROUP_PARENT", self.cgroup_parent())

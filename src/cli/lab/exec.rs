@@ -18,9 +18,10 @@ use crate::cli::lab::record::Shelf;
 use crate::cli::lab::target::{self, Target};
 
 /// Variables of this machine's user that would lead programs away from the machine of the lab.
-const FOREIGN: [&str; 8] = [
+const FOREIGN: [&str; 9] = [
     "KUBECONFIG",
     "ORC_HOST",
+    "ORC_CONFIG_FILE",
     "ORC_REGISTRIES",
     "ORC_INSECURE_REGISTRIES",
     "DOCKER_CONTEXT",

@@ -1,0 +1,224 @@
+//! The daemon's configuration file: a JSON object with the key names of Docker's `daemon.json`.
+//!
+//! Reading it has no side effects, so a bad file is rejected before anything on the host changes.
+
+use std::path::{Path, PathBuf};
+
+use orc_base::dirs::Dirs;
+use orc_base::{Context, Error, Kind, Result, spelling, units};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+/// The file that is read, if it exists, when `--config-file` names none.
+pub(crate) const DEFAULT_PATH: &str = "/etc/orc/daemon.json";
+const MAX_BYTES: u64 = 1 << 20;
+
+/// Every key of [`Config::set`] with a valid value, which errors show as an example.
+const EXAMPLES: &[(&str, &str)] = &[
+    ("build-cache-limit", r#""20GB""#),
+    ("cgroup-parent", r#""/orc""#),
+    ("data-root", r#""/srv/orc""#),
+    ("debug", "true"),
+    ("log-level", r#""warn""#),
+];
+
+/// Keys of dockerd that are safe to ignore, so that its file can be copied. Others, such as
+/// `userns-remap` or `icc`, are errors: ignoring them would weaken isolation.
+const IGNORED: &[&str] = &[
+    "builder",
+    "containerd",
+    "exec-opts",
+    "experimental",
+    "features",
+    "labels",
+    "live-restore",
+    "max-concurrent-downloads",
+    "max-concurrent-uploads",
+    "max-download-attempts",
+    "metrics-addr",
+    "runtimes",
+    "shutdown-timeout",
+    "storage-driver",
+    "userland-proxy",
+];
+
+/// The daemon's settings.
+pub(crate) struct Config {
+    pub(crate) engine: orc_engine::Options,
+    /// Unset, it depends on whether the host runs systemd.
+    pub(crate) cgroup_parent: Option<String>,
+    pub(crate) log_level: &'static str,
+    /// One for each ignored key.
+    pub(crate) warnings: Vec<String>,
+    /// The file as it was read.
+    pub(crate) text: Vec<u8>,
+}
+
+impl Config {
+    /// Reads the named file, or the default file if there is one.
+    pub(crate) fn load(named: Option<&Path>, dirs: Dirs) -> Result<Self> {
+        let path = named.unwrap_or(Path::new(DEFAULT_PATH));
+        let text = match orc_base::fs::read_limited(path, MAX_BYTES) {
+            Err(error) if error.kind() == Kind::NotFound && named.is_none() => Vec::new(),
+            other => other.context(|| "load the daemon's configuration")?,
+        };
+        Self::parse(text, dirs).context(|| path.display().to_string())
+    }
+
+    fn parse(text: Vec<u8>, dirs: Dirs) -> Result<Self> {
+        let keys = object(&text)?;
+        let mut config = Self {
+            engine: orc_engine::Options::new(dirs),
+            cgroup_parent: None,
+            log_level: "info",
+            warnings: Vec::new(),
+            text,
+        };
+        let given = keys.iter().filter(|(_, value)| !value.is_null());
+        Error::all(given.filter_map(|(key, value)| {
+            let error = config.set(key, value).err()?;
+            let example = EXAMPLES.iter().find(|(known, _)| known == key);
+            let example = example.map(|(_, value)| format!(" (example: {key:?}: {value})"));
+            let example = example.unwrap_or_default();
+            Some(Error::invalid(format!("{key:?}: {error}{example}")))
+        }))?;
+        if keys.get("debug") == Some(&Value::Bool(true)) {
+            config.log_level = "debug";
+        }
+        Ok(config)
+    }
+
+    fn set(&mut self, key: &str, value: &Value) -> Result<()> {
+        let engine = &mut self.engine;
+        match key {
+            "build-cache-limit" => engine.build_cache_limit = Some(bytes(value)?),
+            "cgroup-parent" => {
+                self.cgroup_parent = cgroup_parent(typed::<String>(value)?.as_str())?
+            }
+            "data-root" => engine.dirs = Dirs::new(absolute(value)?, engine.dirs.run()),
+            // Applied last, because it overrides `log-level`.
+            "debug" => typed::<bool>(value).map(drop)?,
+            "log-level" => self.log_level = log_level(&typed::<String>(value)?)?,
+            _ if IGNORED.contains(&key) => self
+                .warnings
+                .push(format!("the setting {key:?} has no effect in orc")),
+            _ => return Err(unknown(key)),
+        }
+        Ok(())
+    }
+}
+
+fn object(text: &[u8]) -> Result<Map<String, Value>> {
+    let text = std::str::from_utf8(text)
+        .map_err(|_| Error::invalid("invalid text encoding: save the file as UTF-8"))?;
+    let text = text.trim_start_matches('\u{feff}');
+    if text.trim().is_empty() {
+        return Ok(Map::new());
+    }
+    serde_json::from_str(text).map_err(|error| {
+        Error::invalid(format!(
+            "{error}: the file must be one JSON object, without comments or trailing commas"
+        ))
+    })
+}
+
+fn unknown(key: &str) -> Error {
+    let known = EXAMPLES.iter().map(|(key, _)| *key);
+    Error::invalid(match spelling::nearest(key, known.clone()) {
+        Some(nearest) => format!("unknown key: did you mean {nearest:?}?"),
+        None => format!(
+            "unsupported key: remove it (supported: {})",
+            known.collect::<Vec<_>>().join(", ")
+        ),
+    })
+}
+
+fn typed<T: DeserializeOwned>(value: &Value) -> Result<T> {
+    T::deserialize(value).map_err(|error| Error::invalid(error.to_string()))
+}
+
+/// A number of bytes, or a size with a unit.
+fn bytes(value: &Value) -> Result<u64> {
+    match value {
+        Value::String(text) => units::parse_bytes(text),
+        number => typed(number),
+    }
+}
+
+fn absolute(value: &Value) -> Result<PathBuf> {
+    Some(typed::<PathBuf>(value)?)
+        .filter(|path| path.is_absolute())
+        .ok_or_else(|| Error::invalid("use an absolute path"))
+}
+
+/// Normalises a cgroup path; an empty one means the default.
+pub(crate) fn cgroup_parent(text: &str) -> Result<Option<String>> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let parent = format!("/{}", text.trim_matches('/'));
+    if orc_runtime::cgroup::Cgroup::new(&Default::default(), &format!("{parent}/name")).is_err() {
+        return Err(Error::invalid("use a path below the root such as /orc"));
+    }
+    Ok(Some(parent))
+}
+
+/// Checks the name of a log level.
+pub(crate) fn log_level(text: &str) -> Result<&'static str> {
+    const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
+    let level = LEVELS.into_iter().find(|level| *level == text);
+    level.ok_or_else(|| Error::invalid(format!("use one of {}", LEVELS.join(", "))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<Config> {
+        Config::parse(text.into(), Dirs::default())
+    }
+
+    fn error(text: &str) -> String {
+        parse(text).err().expect(text).to_string()
+    }
+
+    #[test]
+    fn every_example_is_valid_and_shown_for_a_wrong_type() {
+        for (key, value) in EXAMPLES {
+            let config = parse(&format!("{{{key:?}: {value}}}")).expect(key);
+            assert!(config.warnings.is_empty(), "{key}");
+            let error = error(&format!("{{{key:?}: -1.5}}"));
+            assert!(error.contains(&format!("{key:?}: {value}")), "{error}");
+        }
+    }
+
+    #[test]
+    fn accepts_what_dockerd_accepts() {
+        for text in ["", " \r\n", "\u{feff}{}", r#"{"log-level": null}"#] {
+            assert_eq!(parse(text).expect(text).log_level, "info");
+        }
+        let config =
+            parse(r#"{"debug": true, "log-level": "warn", "live-restore": true}"#).unwrap();
+        assert_eq!((config.log_level, config.warnings.len()), ("debug", 1));
+    }
+
+    #[test]
+    fn errors_name_the_key_and_the_fix() {
+        for (text, expected) in [
+            (r#"{"log_level": "warn"}"#, r#"did you mean "log-level"?"#),
+            (
+                r#"{"userns-remap": "default"}"#,
+                "unsupported key: remove it",
+            ),
+            (
+                r#"{"data-root": "orc"}"#,
+                r#""data-root": use an absolute path"#,
+            ),
+            (r#"{"\u001b[2J": 1}"#, r#""\u{1b}[2J""#),
+            ("{\n\"debug\": true,\n}", "trailing comma at line 3"),
+            ("[]", "must be one JSON object"),
+        ] {
+            assert!(error(text).contains(expected), "{}", error(text));
+        }
+    }
+}
