@@ -33,7 +33,13 @@ pub(crate) async fn lead(manager: Manager, node: String, clock: Arc<dyn Clock>) 
         tracing::info!("this manager leads");
         let lost = manager.store.wait(|status| !leads(status));
         tokio::select! {
-            _ = lost => tracing::info!("another manager leads"),
+            lost = lost => {
+                // A closed store still reports its last leader.
+                if lost.is_err() {
+                    return;
+                }
+                tracing::info!("another manager leads");
+            }
             ended = govern(&manager, &node, clock.clone()) => {
                 // It ends well for other times.
                 if let Err(error) = ended {
