@@ -2,6 +2,7 @@
 
 mod archive;
 mod attributes;
+mod autostart;
 mod bad_input;
 mod bombs;
 mod bridge;

@@ -11,7 +11,7 @@ use crate::cli::apply::delete::Delete;
 use crate::cli::completion::{Completion, Man};
 use crate::cli::compose::command::{Compose, ShortDown, ShortPlan, ShortUp};
 use crate::cli::daemon::Daemon;
-use crate::cli::failure::{Failure, Outcome};
+use crate::cli::failure::Outcome;
 use crate::cli::kube::command::Kube;
 use crate::cli::place::Place;
 use crate::cli::service::command::Service;
@@ -224,11 +224,7 @@ fn foreground(cli: &Cli) -> Option<Outcome> {
     let Command::Daemon(daemon) = &cli.command else {
         return None;
     };
-    match daemon.foreground(&cli.place) {
-        Ok(None) => None,
-        Ok(Some(options)) => Some(crate::daemon::run(options).map_err(Failure::from)),
-        Err(error) => Some(Err(error.into())),
-    }
+    daemon.foreground(&cli.place)
 }
 
 fn in_runtime(cli: Cli) -> Outcome {

@@ -2,23 +2,14 @@
 //!
 //! Stopping the daemon stops no container.
 
-use std::time::Duration;
-
 use clap::{Args, Subcommand};
-use orc_base::{Context, Error, Result};
-use rustix::process::{Pid, Signal};
-use tokio::time::Instant;
+use orc_base::{Error, Result};
 
 use crate::cli::connect;
-use crate::cli::failure::{OK, Outcome};
+use crate::cli::failure::{Failure, OK, Outcome};
 use crate::cli::place::Place;
-use crate::daemon::{self, Options};
+use crate::daemon::{self, Mode, install, lock};
 use crate::ui::out;
-
-/// How long a daemon may take to end.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// Between two looks at whether it has.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(10);
 
 /// Run, stop or ask the daemon that the other commands talk to
 #[derive(Debug, Args)]
@@ -43,45 +34,79 @@ enum Command {
 
 #[derive(Debug, Args, Default)]
 struct Run {
-    /// In a session of its own: no terminal ends it
+    /// Check the configuration and exit
+    #[arg(long)]
+    validate: bool,
+    /// Stop the running daemon and all containers for a shutdown of the host, then exit
+    #[arg(long, conflicts_with = "validate")]
+    shutdown: bool,
+    /// Run under a supervisor, detached from the calling session
     #[arg(long, hide = true)]
     detached: bool,
     #[command(flatten)]
     place: Place,
 }
 
-impl Daemon {
-    /// What to run in this very process, before any thread is started; `None` for the others.
-    pub(crate) fn foreground(&self, place: &Place) -> Result<Option<Options>> {
-        let none = Run::default();
-        let run = match &self.command {
-            None => &none,
-            Some(Command::Run(run)) => run,
-            Some(_) => return Ok(None),
-        };
-        let place = run.place.clone().or(self.place.clone()).or(place.clone());
-        if !rustix::process::geteuid().is_root() {
-            return Err(Error::denied("only root can run the daemon: use sudo"));
+impl Run {
+    fn run(&self, place: &Place) -> Outcome {
+        if self.validate {
+            validate(place)?;
+            out::line("configuration OK");
+            return Ok(OK);
         }
-        Ok(Some(Options {
-            config: place.config()?,
-            socket: place.socket()?,
-            detached: run.detached,
-        }))
+        if !rustix::process::geteuid().is_root() {
+            return Err(Error::denied("only root can run the daemon: use sudo").into());
+        }
+        let (config, mode) = if self.shutdown {
+            (place.config_without_registries(), Mode::Shutdown)
+        } else if self.detached {
+            (place.config(), Mode::Supervise(place.arguments()?))
+        } else {
+            (place.config(), Mode::Serve)
+        };
+        let code = if config.is_err() && daemon::is_service() {
+            daemon::BAD_CONFIG
+        } else {
+            1
+        };
+        config
+            .and_then(|config| daemon::run(config, &mode))
+            .map_err(|error| {
+                daemon::socket::refuse_waiting_clients(&error);
+                Failure {
+                    code,
+                    error: Some(error),
+                }
+            })
+    }
+}
+
+impl Daemon {
+    /// Runs the daemon in this process, before any thread is started; `None` for the other commands.
+    pub(crate) fn foreground(&self, place: &Place) -> Option<Outcome> {
+        let run = match &self.command {
+            None => &Run::default(),
+            Some(Command::Run(run)) => run,
+            Some(_) => return None,
+        };
+        Some(run.run(&run.place.clone().or(self.place.clone()).or(place.clone())))
     }
 
     /// Everything but running it here.
     pub(crate) async fn run(self, place: Place) -> Outcome {
         let place = self.place.or(place);
         match self.command {
-            Some(Command::Stop) => match stop(&place).await? {
-                true => out::line("stopped"),
-                false => out::note("orc: no daemon runs here"),
-            },
+            Some(Command::Stop) => {
+                if lock::stop_daemon(&place.dirs()?)? {
+                    out::line("stopped");
+                } else {
+                    out::note("orc: no daemon runs here");
+                }
+            }
             Some(Command::Restart) => {
-                // A bad configuration must not cost the daemon that runs.
-                place.config()?;
-                stop(&place).await?;
+                // A bad configuration must not stop the running daemon.
+                validate(&place)?;
+                lock::stop_daemon(&place.dirs()?)?;
                 connect::connect(&place).await?;
                 out::line("restarted");
             }
@@ -92,54 +117,38 @@ impl Daemon {
     }
 }
 
-async fn status(place: &Place) -> Outcome {
-    let dirs = place.dirs()?;
-    match (connect::running(place).await?, daemon::holder(&dirs)?) {
-        (Some(_), pid) => {
-            let pid = pid
-                .map(|pid| format!(", process {pid}"))
-                .unwrap_or_default();
-            out::line(&format!(
-                "running{pid}, socket {}, log {}",
-                place.socket()?.display(),
-                dirs.daemon_log().display()
-            ));
-            Ok(OK)
-        }
-        (None, Some(pid)) => {
-            out::line(&format!(
-                "not answering, process {pid}, log {}",
-                dirs.daemon_log().display()
-            ));
-            Ok(1)
-        }
-        (None, None) => {
-            out::line("not running");
-            Ok(1)
-        }
+fn validate(place: &Place) -> Result<()> {
+    for warning in place.config()?.warnings {
+        out::warning(&warning);
     }
+    Ok(())
 }
 
-/// Asks the daemon to end and waits until it has; `false` when there is none.
-async fn stop(place: &Place) -> Result<bool> {
-    let dirs = place.dirs()?;
-    let Some(pid) = daemon::holder(&dirs)? else {
-        return Ok(false);
+async fn status(place: &Place) -> Outcome {
+    let socket = place.socket()?;
+    // A user who cannot read the configuration file cannot read the log either.
+    let dirs = place
+        .config()
+        .map(|config| config.engine.dirs)
+        .or(place.dirs())?;
+    let pid = lock::holder(&dirs.lock())?;
+    let is_service = install::is_installed(&socket);
+    let log = if is_service {
+        "`journalctl -u orc`".to_owned()
+    } else {
+        dirs.daemon_log().display().to_string()
     };
-    let process =
-        Pid::from_raw(pid).ok_or_else(|| Error::internal(format!("`{pid}` is not a process")))?;
-    rustix::process::kill_process(process, Signal::TERM)
-        .context(|| format!("ask the daemon (process {pid}) to end"))?;
-    let deadline = Instant::now() + PATIENCE;
-    while daemon::holder(&dirs)? == Some(pid) {
-        if Instant::now() >= deadline {
-            return Err(Error::timeout(format!(
-                "the daemon (process {pid}) did not end within {} s; see its log {}",
-                PATIENCE.as_secs(),
-                dirs.daemon_log().display()
-            )));
-        }
-        tokio::time::sleep(BETWEEN_LOOKS).await;
-    }
-    Ok(true)
+    // Connecting would start a stopped service.
+    let responds = (pid.is_some() || !is_service) && connect::running(place).await?.is_some();
+    let process = pid
+        .map(|pid| format!(", process {pid}"))
+        .unwrap_or_default();
+    out::line(&if responds {
+        format!("running{process}, socket {}, log {log}", socket.display())
+    } else if pid.is_some() {
+        format!("not answering{process}, log {log}")
+    } else {
+        "not running".to_owned()
+    });
+    Ok(u8::from(!responds))
 }

@@ -33,6 +33,7 @@ pub(crate) mod health_flags;
 pub(crate) mod help;
 pub(crate) mod images;
 pub(crate) mod inspect;
+pub(crate) mod install;
 pub(crate) mod kube;
 pub(crate) mod lab;
 pub(crate) mod lifecycle;

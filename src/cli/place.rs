@@ -160,21 +160,29 @@ impl Place {
 
     /// The daemon's settings: its configuration file, overridden by flags and environment variables.
     pub(crate) fn config(&self) -> Result<Config> {
-        let file = given(self.config_file.as_deref())?;
-        let mut config = Config::load(file.as_deref(), self.dirs()?)?;
-        config.cgroup_parent = self.given_cgroup_parent()?.or(config.cgroup_parent);
-        config.log_level = self.log_level()?.unwrap_or(config.log_level);
+        let mut config = self.config_without_registries()?;
         let engine = &mut config.engine;
-        if self.data_root.is_some() {
-            engine.dirs = self.dirs()?;
-        }
-        engine.build_cache_limit = self.build_cache_limit.or(engine.build_cache_limit);
         let mut registries = std::mem::take(&mut engine.registries);
         registries
             .insecure
             .extend_from_slice(&self.insecure_registry);
         engine.registries =
             registries.load(self.registries()?.as_deref(), Path::new(REGISTRIES))?;
+        Ok(config)
+    }
+
+    /// Enough to stop containers, which a broken registries file must not prevent.
+    pub(crate) fn config_without_registries(&self) -> Result<Config> {
+        let file = given(self.config_file.as_deref())?;
+        let mut config = Config::load(file.as_deref(), self.dirs()?)?;
+        config.cgroup_parent = self.given_cgroup_parent()?.or(config.cgroup_parent);
+        config.log_level = self.log_level()?.unwrap_or(config.log_level);
+        let engine = &mut config.engine;
+        engine.socket = self.socket()?;
+        if self.data_root.is_some() {
+            engine.dirs = self.dirs()?;
+        }
+        engine.build_cache_limit = self.build_cache_limit.or(engine.build_cache_limit);
         Ok(config)
     }
 

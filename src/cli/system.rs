@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::cli::{connect, disk, prune};
+use crate::cli::{connect, disk, install, prune};
 use crate::ui::format::{Format, Row};
 use crate::ui::{escape, out};
 
@@ -20,6 +20,10 @@ pub(crate) enum System {
     Df(disk::Df),
     /// Show facts about this machine
     Info(Info),
+    /// Run the daemon as a systemd service that starts at boot, and create the group `orc`
+    Install,
+    /// Stop all containers and remove the systemd service; data is kept
+    Uninstall,
     /// Remove what nothing uses
     Prune(prune::Everything),
     /// Show what happens, as it happens
@@ -33,6 +37,8 @@ impl System {
             Self::Check(verb) => verb.run(session).await,
             Self::Df(verb) => verb.run(session).await,
             Self::Info(verb) => verb.run(session).await,
+            Self::Install => install::install(&session.place).await,
+            Self::Uninstall => install::uninstall(&session.place),
             Self::Prune(verb) => verb.run(session).await,
             Self::Events(verb) => verb.run(session).await,
         }

@@ -482,7 +482,11 @@ fn hooks(report: &mut Report, node: &Node, trail: &Trail<'_>) {
 fn bind(report: &mut Report, item: &Node, trail: &Trail<'_>, files: &dyn Files) {
     let source = item.get("source").and_then(Node::text).unwrap_or_default();
     let path = Path::new(source);
-    if files.look(path) != Found::Nothing {
+    // The engine mounts its own socket where the host has none of Docker's.
+    let is_api_socket = ["/var/run/docker.sock", "/run/docker.sock"]
+        .map(Path::new)
+        .contains(&path);
+    if is_api_socket || files.look(path) != Found::Nothing {
         return;
     }
     let may_create = item

@@ -108,6 +108,11 @@ impl Config {
     }
 }
 
+/// A copy of the file that the last daemon started with.
+pub(crate) fn last_good(dirs: &Dirs) -> PathBuf {
+    dirs.run().join("daemon.json")
+}
+
 fn object(text: &[u8]) -> Result<Map<String, Value>> {
     let text = std::str::from_utf8(text)
         .map_err(|_| Error::invalid("invalid text encoding: save the file as UTF-8"))?;

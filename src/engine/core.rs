@@ -3,8 +3,10 @@
 //! No lock here is held while something waits. Long work belongs to the engine, not to the caller
 //! that asked for it: [`whole`] finishes it even when the caller goes away half-way.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use orc_base::task::Tasks;
@@ -64,6 +66,14 @@ pub(crate) struct Core {
     pub builds: RunningBuilds,
     /// Which boot of the machine this is.
     pub boot: String,
+    /// Whether a service manager runs the daemon.
+    pub starts_at_boot: bool,
+    /// The Compose projects that were warned that none does.
+    pub warned_projects: Mutex<BTreeSet<String>>,
+    /// The engine is about to close, and leaves restart policies to the next one.
+    pub closing: AtomicBool,
+    /// The daemon's API socket.
+    pub socket: PathBuf,
     /// What this machine lets be set.
     pub machine: Machine,
     /// When images were last fetched.
@@ -145,6 +155,12 @@ impl Core {
 
     /// A container's cgroup below each hierarchy. A parent that its spec names is below orc's own.
     pub(crate) fn cgroup_of(&self, id: &Id) -> String {
+        if let Some(cgroup) = self
+            .runtime
+            .cgroup_of_running(&self.store.dirs().run_container(id))
+        {
+            return cgroup;
+        }
         let record = self.containers.get(id).map(|cell| cell.record());
         let wanted = record
             .as_ref()

@@ -49,7 +49,8 @@ pub(crate) async fn create(
     let inherited = mounts::inherited(core, &spec)?;
     let image_id = |name: &str| Ok(core.images.find(name)?.id.to_string());
     let plan = mounts::plan(&spec, &effective, inherited, &image_id)?;
-    mounts::check_sources(&plan.mounts)?;
+    mounts::check_sources(&plan.mounts, &core.socket)?;
+    warnings.extend(crate::api_socket::warnings(&plan.mounts, &core.socket));
     let record = ContainerRecord {
         format: FORMAT,
         name: reservation.name().clone(),
@@ -68,6 +69,7 @@ pub(crate) async fn create(
         undo(core, &record).await;
         return Err(error.within(format!("create container {}", record.name)));
     }
+    warnings.extend(crate::shutdown::boot_warning(core, &record.spec));
     let cell = Arc::new(Cell::new(record, StateRecord::new(&core.boot)));
     core.containers.insert(cell.clone());
     drop(seat);

@@ -1,6 +1,7 @@
 //! Opens an engine: the layers below it, the records, and the loop that acts on what ended.
 
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -45,6 +46,12 @@ pub struct Options {
     pub dirs: Dirs,
     /// Below which cgroup those of containers are, such as `/orc`.
     pub cgroup_parent: String,
+    /// The cgroup of the shims; by default the daemon's own.
+    pub shim_cgroup: Option<String>,
+    /// The daemon's API socket, for containers that mount it.
+    pub socket: PathBuf,
+    /// Whether a service manager runs the daemon, so that restart policies apply at boot.
+    pub starts_at_boot: bool,
     /// The program whose `launcher` command runs containers; this very one when none is given.
     pub exe: Option<PathBuf>,
     /// Address pools, DNS and firewall settings.
@@ -69,6 +76,9 @@ impl Options {
         net.table = dirs.tag();
         Self {
             net,
+            socket: dirs.socket(),
+            shim_cgroup: None,
+            starts_at_boot: true,
             dirs,
             cgroup_parent: "/orc".into(),
             exe: None,
@@ -90,6 +100,19 @@ impl Engine {
     /// Opens the engine at `options.dirs`, which nobody else may have open, takes over the containers
     /// of an earlier one, and removes what that left half done.
     pub async fn open(options: Options) -> Result<Arc<Self>> {
+        Self::open_with(options, false).await
+    }
+
+    /// Opens the engine only to stop its containers for the host's shutdown. DNS keeps working while
+    /// they stop, their exit codes are recorded, and the next engine applies their restart policies.
+    pub async fn shut_down(options: Options) -> Result<()> {
+        let engine = Self::open_with(options, true).await?;
+        let stopped = crate::shutdown::stop_all(&engine.core).await;
+        engine.release().await;
+        stopped
+    }
+
+    async fn open_with(options: Options, closing: bool) -> Result<Arc<Self>> {
         let dirs = &options.dirs;
         let store = Store::open(dirs)?;
         // Before anything large is read: the launcher forks from a small process.
@@ -99,6 +122,9 @@ impl Engine {
             exe: options.exe.clone(),
         })
         .context(|| "start the launcher")?;
+        if let Some(cgroup) = &options.shim_cgroup {
+            runtime.place_shims(cgroup)?;
+        }
         let (directory, mut registries) = (dirs.images(), options.registries);
         registries.proxies = registries.proxies.or(&Proxies::from_env());
         let images = blocking(move || Images::open(&directory, registries, options.unpack_limits))
@@ -121,6 +147,10 @@ impl Engine {
             cluster: Default::default(),
             execs: Execs::default(),
             boot: system::boot_id(),
+            starts_at_boot: options.starts_at_boot,
+            warned_projects: Mutex::default(),
+            closing: closing.into(),
+            socket: options.socket,
             machine: system::machine(),
             pulls: Pulls::open(&store.dirs().data().join("pulled.json")),
             cgroup_parent: options.cgroup_parent,
@@ -167,6 +197,7 @@ impl Engine {
 
     /// Takes what no container needs off the machine: the last thing to be asked of an engine.
     pub async fn release(&self) {
+        self.core.closing.store(true, Ordering::Relaxed);
         let released = async {
             self.core.net.release().await?;
             let settled = tokio::time::timeout(SETTLE_TIMEOUT, self.core.net.settle());
@@ -195,6 +226,7 @@ async fn act(core: Arc<Core>, mut wished: mpsc::UnboundedReceiver<Wish>) {
 
 async fn fulfil(core: &Arc<Core>, wish: Wish) {
     let (id, result) = match wish {
+        Wish::Retry(_) if core.closing.load(Ordering::Relaxed) => return,
         Wish::Retry(id) => match core.containers.get(&id) {
             Some(cell) => (id, retry(core, &cell).await),
             None => return,

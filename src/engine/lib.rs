@@ -7,6 +7,7 @@
 
 mod actions;
 mod agents;
+mod api_socket;
 mod archive;
 mod attach;
 mod backing;
@@ -59,6 +60,7 @@ mod restart;
 mod run_exec;
 mod running_builds;
 mod sandboxes;
+mod shutdown;
 mod start;
 mod stats;
 mod steps;

@@ -450,9 +450,11 @@ fn boot(next: &mut Life, rules: Rules, phase: &Phase, now: Time) -> Vec<Action> 
     };
     let tear_down = Action::TearDown;
     if restart::at_boot(rules.restart, was_running, next.by_hand) {
-        next.phase = Phase::Restarting { exit };
-        next.waited = Duration::ZERO;
-        next.by_hand = false;
+        // As in Docker, a boot resets the restart count.
+        *next = Life {
+            phase: Phase::Restarting { exit },
+            ..Life::new()
+        };
         return vec![tear_down, Action::RetryAfter(Duration::ZERO)];
     }
     next.phase = Phase::Exited { exit };

@@ -9,6 +9,7 @@ use orc_host::volume::VolumeSpec;
 use orc_image::digest::Digest;
 use orc_runtime::spec::{self, Propagation};
 
+use crate::api_socket;
 use crate::core::Core;
 use crate::effective::{Effective, mount_target};
 use crate::given::given;
@@ -107,7 +108,7 @@ pub(crate) fn inherited(core: &Core, spec: &ContainerSpec) -> Result<Vec<Mount>>
 }
 
 /// Refuses a bind mount whose source is missing and not to be made.
-pub(crate) fn check_sources(mounts: &[Mount]) -> Result<()> {
+pub(crate) fn check_sources(mounts: &[Mount], socket: &Path) -> Result<()> {
     for mount in mounts {
         if let Mount::Bind {
             source,
@@ -115,7 +116,7 @@ pub(crate) fn check_sources(mounts: &[Mount]) -> Result<()> {
             ..
         } = mount
         {
-            exists(source)?;
+            exists(api_socket::resolve(source, socket))?;
         }
     }
     Ok(())
@@ -153,7 +154,8 @@ fn find(mount: &Mount, core: &Core, user: &Id) -> Result<spec::Mount> {
             create_source,
             submounts,
         } => {
-            if *create_source {
+            let source = api_socket::resolve(source, &core.socket);
+            if *create_source && source != core.socket {
                 orc_base::fs::create_dir_all(source, 0o755)
                     .or_else(|error| match error.kind() {
                         // A file is there.
@@ -164,7 +166,7 @@ fn find(mount: &Mount, core: &Core, user: &Id) -> Result<spec::Mount> {
             }
             exists(source)?;
             Ok(spec::Mount::Bind {
-                source: source.clone(),
+                source: source.to_owned(),
                 target: target.clone(),
                 readonly: *read_only,
                 submounts: match submounts {
@@ -367,8 +369,8 @@ mod tests {
             create_source,
             submounts: Submounts::Follow,
         };
-        check_sources(&[bind("", false), bind("later", true)]).unwrap();
-        let error = check_sources(&[bind("nope", false)]).unwrap_err();
+        check_sources(&[bind("", false), bind("later", true)], Path::new("")).unwrap();
+        let error = check_sources(&[bind("nope", false)], Path::new("")).unwrap_err();
         assert_eq!(error.kind(), Kind::Invalid);
         let text = error.to_string();
         assert!(text.contains("bind source path does not exist: ") && text.ends_with("/nope"));

@@ -176,6 +176,7 @@ async fn bring_up_to_date(core: &Arc<Core>, cell: &Arc<Cell>, found: Found) -> R
                 let actions = cell.step(Event::Started { pid }, core.now())?;
                 perform(core, cell, actions).await;
             }
+            crate::api_socket::refresh(core, cell, &run).await;
             // Whatever cannot be written on a full disk: somebody must watch it.
             let kept = keep_network(core, cell).await;
             cell.save_or_warn(&core.store, Durability::Process);

@@ -16,6 +16,7 @@ use orc_runtime::capability;
 use orc_runtime::spec::{Mount, Namespace, Namespaces, Propagation, Rootfs, Submounts};
 
 use crate::actions::{perform, tear_down};
+use crate::api_socket::DOCKER_SOCKET;
 use crate::cell::{Cell, Run};
 use crate::core::{Core, blocking};
 use crate::effective::mount_target;
@@ -29,8 +30,6 @@ use crate::translate::{self, Facts};
 use crate::validate::capabilities;
 use crate::{devices, enclose, mounts, wiring};
 
-/// Where a container that may speak to the engine finds it.
-const API_SOCKET: &str = "/var/run/docker.sock";
 /// How long after its start it is synced that a container runs.
 const SYNC_PAUSE: Duration = Duration::from_secs(1);
 /// Where programs find POSIX shared memory (shm_overview(7)).
@@ -357,8 +356,8 @@ fn generate(
     }
     if record.spec.api_socket {
         mounts.push(Mount::Bind {
-            source: core.store.dirs().socket(),
-            target: API_SOCKET.into(),
+            source: core.socket.clone(),
+            target: DOCKER_SOCKET.into(),
             readonly: false,
             submounts: Submounts::Leave,
             propagation: Propagation::Private,

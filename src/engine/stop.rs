@@ -58,13 +58,28 @@ async fn end(core: &Arc<Core>, cell: &Arc<Cell>, how: &StopOptions) -> Result<()
     let asked = how.signal.as_deref().filter(|text| !text.is_empty());
     let number = signal::parse(asked.unwrap_or(&record.effective.stop_signal))?;
     by_hand(core, cell).context(|| format!("container {}", record.name))?;
+    terminate(core, cell, number, how.timeout).await
+}
+
+/// Stops a container without marking it as stopped by the user.
+pub(crate) async fn for_shutdown(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
+    let number = signal::parse(&cell.record().effective.stop_signal)?;
+    terminate(core, cell, number, None).await
+}
+
+/// Sends the stop signal, and SIGKILL after the grace period.
+async fn terminate(
+    core: &Arc<Core>,
+    cell: &Arc<Cell>,
+    number: i32,
+    timeout: Option<Duration>,
+) -> Result<()> {
     let Some(run) = cell.run() else {
         // It waited for its restart.
         return Ok(());
     };
-    let patience = how
-        .timeout
-        .or(record.spec.stop_timeout)
+    let patience = timeout
+        .or(cell.record().spec.stop_timeout)
         .unwrap_or(STOP_TIMEOUT);
     send(core, cell, &run, number).await?;
     let ended = cell.until(|pulse| !pulse.running);

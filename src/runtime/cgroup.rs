@@ -29,6 +29,7 @@ mod files;
 mod layout;
 mod limits;
 mod nested;
+mod placement;
 mod stats;
 
 pub use crate::cgroup::layout::Layout;

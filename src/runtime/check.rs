@@ -57,9 +57,8 @@ pub(crate) fn container(spec: &ContainerSpec, state_root: &Path, parent: &str) -
 }
 
 /// Refuses an exec that cannot be meant.
-pub(crate) fn exec(spec: &ExecSpec, parent: &str) -> Result<()> {
+pub(crate) fn exec(spec: &ExecSpec) -> Result<()> {
     process(&spec.process)?;
-    cgroup(&spec.cgroup, parent)?;
     oom_score(spec.oom_score_adj)
 }
 

@@ -18,6 +18,7 @@ use rustix::io::Errno;
 use rustix::mount::OpenTreeFlags;
 use rustix::net::SendFlags;
 
+use crate::cgroup::Cgroup;
 use crate::sys::linux::{MountAttributes, mount_setattr};
 use crate::wire;
 
@@ -30,6 +31,8 @@ const BUSY_PAUSE: Duration = Duration::from_millis(2);
 pub(crate) struct Launcher {
     socket: Option<OwnedFd>,
     child: Child,
+    /// Where it and its shims run, if not in the daemon's cgroup.
+    pub(crate) cgroup: Option<Cgroup>,
 }
 
 impl Launcher {
@@ -50,7 +53,13 @@ impl Launcher {
         Ok(Self {
             socket: Some(ours),
             child,
+            cgroup: None,
         })
+    }
+
+    /// Moves the launcher, and so the shims that it forks from now on.
+    pub(crate) fn move_to(&mut self, cgroup: Cgroup) -> Result<()> {
+        self.cgroup.insert(cgroup).add_process(self.child.id())
     }
 
     /// Hands an order over; a launcher that has died is replaced once.
@@ -58,7 +67,11 @@ impl Launcher {
         match self.send(fds) {
             Err(Errno::PIPE | Errno::CONNRESET) => {
                 tracing::warn!("the launcher has died: starting another one");
-                *self = Self::spawn(exe)?;
+                let mut next = Self::spawn(exe)?;
+                if let Some(cgroup) = &self.cgroup {
+                    next.move_to(cgroup.clone())?;
+                }
+                *self = next;
                 self.send(fds)
             }
             other => other,

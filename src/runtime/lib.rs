@@ -14,6 +14,8 @@
 pub mod capability;
 pub mod cgroup;
 pub mod log;
+pub mod process_state;
+pub mod rebind;
 pub mod sandbox;
 pub mod signal;
 pub mod spec;

@@ -79,6 +79,16 @@ impl Runtime {
         })
     }
 
+    /// Runs new and adopted shims in this cgroup instead of the daemon's.
+    pub fn place_shims(&self, cgroup: &str) -> Result<()> {
+        self.launcher().move_to(self.cgroup(cgroup)?)
+    }
+
+    /// The cgroup that a running container was started in, possibly under another parent.
+    pub fn cgroup_of_running(&self, state_dir: &Path) -> Option<String> {
+        Some(StateDir::new(state_dir).run().ok()??.cgroup)
+    }
+
     /// Starts a container: returns when its program has been executed, or the whole error and
     /// nothing left behind. When the future is dropped before that, the start is undone.
     pub async fn start(&self, spec: &ContainerSpec) -> Result<Monitor> {
@@ -95,7 +105,7 @@ impl Runtime {
 
     /// Starts one more process in a running container.
     pub async fn exec(&self, target: &Monitor, spec: &ExecSpec) -> Result<Exec> {
-        crate::check::exec(spec, &self.config.cgroup_parent)?;
+        crate::check::exec(spec)?;
         let container = target.pidfd().as_fd();
         let started = self.submit(OrderRef::Exec(spec), &[container]).await?;
         Exec::new(started.control, started.pid, started.stdio, started.fds)
@@ -104,7 +114,8 @@ impl Runtime {
     /// Finds a container again by its state directory.
     pub async fn adopt(&self, state_dir: &Path) -> Result<Adopted> {
         let state = StateDir::new(state_dir);
-        if let Some(monitor) = greet(&state).await? {
+        let shims = self.launcher().cgroup.clone();
+        if let Some(monitor) = greet(&state, shims).await? {
             return Ok(Adopted::Running(monitor));
         }
         if let Some(exit) = state.exit()? {
@@ -210,10 +221,16 @@ impl Runtime {
 }
 
 /// Connects to a monitor; none when there is none any more.
-async fn greet(state: &StateDir) -> Result<Option<Monitor>> {
+async fn greet(state: &StateDir, cgroup: Option<Cgroup>) -> Result<Option<Monitor>> {
     let Some(socket) = state.connect()? else {
         return Ok(None);
     };
+    // An earlier daemon may have left it in a login session, which kills it when it is stopped.
+    if let (Some(cgroup), Ok(shim)) = (cgroup, rustix::net::sockopt::socket_peercred(&socket))
+        && let Err(error) = cgroup.add_process(shim.pid.as_raw_pid().cast_unsigned())
+    {
+        tracing::warn!(%error, "cannot move a shim to orc's cgroup");
+    }
     let control = Control::new(socket)?;
     let report = tokio::time::timeout(GREETING_TIMEOUT, control.receive()).await;
     let report = report.map_err(|_| {

@@ -32,7 +32,10 @@ services:
     command: sh -c 'while [ ! -e /tmp/end ]; do usleep 100000; done; exit 42'
 ";
 
+/// Kills the supervisor too, so that the daemon stays down.
 fn kill_daemon(lab: &Lab) {
+    lab.sh(&lab.run_root(), "kill -9 $(cat supervisor.lock)")
+        .ok();
     let pid = lab.daemon_pid();
     assert!(
         Command::new("kill")

@@ -111,7 +111,7 @@ fn keep_daemon(log: &File) -> Result<()> {
 /// Whether there is a daemon's socket and no daemon: one that is asked to end takes its socket along.
 fn was_killed() -> bool {
     let dirs = Dirs::new(DATA_ROOT, RUN_ROOT);
-    Path::new(SOCKET).exists() && matches!(daemon::holder(&dirs), Ok(None))
+    Path::new(SOCKET).exists() && matches!(daemon::lock::holder(&dirs.lock()), Ok(None))
 }
 
 fn start_daemon(log: &File) -> Result<Pid> {

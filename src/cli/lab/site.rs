@@ -12,11 +12,11 @@ use orc_docker::Client;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use crate::cli::connect::last_line;
 use crate::cli::lab::boot;
 use crate::cli::lab::machine::{Machines, Power, within};
 use crate::cli::lab::record::{Lock, Node, Places, Record, Shelf};
 use crate::cli::lab::wires::{self, Wires};
+use crate::daemon::autostart::last_line;
 
 /// How long the daemon of a machine may take until it answers.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -49,6 +49,7 @@ fn settle() -> Result<()> {
     // Fails only for a process that leads a group already, which is as good.
     let _ = rustix::process::setsid();
     rustix::process::chdir("/")?;
+    crate::process_state::reset_oom_score();
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     // A huge page would make each monitor's memory two megabytes.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

@@ -443,6 +443,23 @@ fn bpf<T>(command: c_int, args: &T) -> Result<c_long, Errno> {
     check(unsafe { libc::syscall(libc::SYS_bpf, command, args as *const T, size_of::<T>()) })
 }
 
+/// Restores the default scheduling policy, I/O priority and personality(2), as far as permitted.
+pub(crate) fn reset_scheduling() {
+    const IOPRIO_WHO_PROCESS: c_int = 1;
+    let priority: c_int = 0;
+    // SAFETY: the kernel's sched_param is one int, which outlives the call; the rest are plain numbers.
+    unsafe {
+        libc::syscall(
+            libc::SYS_sched_setscheduler,
+            0,
+            libc::SCHED_OTHER,
+            &raw const priority,
+        );
+        libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, 0);
+        libc::personality(0);
+    }
+}
+
 /// Turns what was inherited at descriptor 0 into an owned one and leaves `/dev/null` there.
 pub(crate) fn take_stdin() -> Result<OwnedFd, Errno> {
     const FIRST_OWN: RawFd = 3;

@@ -1,0 +1,151 @@
+//! Starts a daemon for a command that found none: the installed service, or else a supervisor.
+//!
+//! Of two supervisors that start at once the one that gets the lock stays, and both commands talk to
+//! its daemon.
+
+use std::ffi::OsString;
+use std::fs::{File, OpenOptions};
+use std::io::{Read, Seek, SeekFrom};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use orc_base::dirs::Dirs;
+use orc_base::{Context, Error, Kind, Result};
+use orc_docker::Client;
+
+use crate::daemon::{LOCKED, PATH, install, lock};
+
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How much of the end of a log is searched for its last line.
+const LOG_TAIL_BYTES: u64 = 8 << 10;
+/// The only variables of the caller that the daemon gets; `ORC_*` settings are passed as flags.
+const KEPT_VARIABLES: [&str; 3] = ["SSL_CERT_FILE", "SSL_CERT_DIR", "RUST_BACKTRACE"];
+
+/// Connects to the daemon; `None` if nothing listens on `socket`.
+pub(crate) async fn try_connect(socket: &Path) -> Result<Option<Client>> {
+    match Client::connect(socket).await {
+        Ok(client) => Ok(Some(client)),
+        Err(error) => match error.kind() {
+            Kind::NotFound | Kind::Unavailable | Kind::Timeout => Ok(None),
+            _ => Err(error),
+        },
+    }
+}
+
+/// Starts a daemon with these flags and connects to it.
+pub(crate) async fn start(dirs: &Dirs, socket: &Path, flags: &[OsString]) -> Result<Client> {
+    if install::is_installed(socket) {
+        install::service("start")?;
+        return wait_for(socket, || Ok(())).await;
+    }
+    dirs.create()?;
+    let path = dirs.daemon_log();
+    let log = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .open(&path);
+    let log = log.context(|| format!("open the daemon's log {}", path.display()))?;
+    let begin = log.metadata().map_or(0, |meta| meta.len());
+    let mut supervisor: Option<Child> = None;
+    let keep_starting = || {
+        if let Some(child) = &mut supervisor {
+            match child.try_wait()? {
+                None => return Ok(()),
+                Some(status) if status.code() == Some(LOCKED.into()) => {}
+                Some(_) => return Err(Error::unavailable("the daemon did not start")),
+            }
+        }
+        // A process that holds a lock is starting or stopping.
+        if lock::holder(&lock::of_supervisor(dirs))?
+            .or(lock::holder(&dirs.lock())?)
+            .is_none()
+        {
+            supervisor = Some(spawn(flags, &log).context(|| "start the daemon")?);
+        }
+        Ok(())
+    };
+    wait_for(socket, keep_starting).await.map_err(|why| {
+        Error::unavailable(match last_line(&path, begin) {
+            Some(line) => format!(
+                "{why}; the last line of its log {} is: {line}",
+                path.display()
+            ),
+            None => format!("{why}; its log is {}", path.display()),
+        })
+    })
+}
+
+fn spawn(flags: &[OsString], log: &File) -> std::io::Result<Child> {
+    let kept = KEPT_VARIABLES
+        .iter()
+        .filter_map(|name| Some((name, std::env::var_os(name)?)));
+    Command::new(std::env::current_exe()?)
+        .args(flags)
+        .args(["daemon", "run", "--detached"])
+        .env_clear()
+        .envs([("PATH", PATH), ("HOME", "/root")])
+        .envs(kept)
+        .current_dir("/")
+        .stdin(Stdio::null())
+        .stdout(log.try_clone()?)
+        .stderr(log.try_clone()?)
+        .spawn()
+}
+
+/// Calls `step` until the daemon responds.
+async fn wait_for(socket: &Path, mut step: impl FnMut() -> Result<()>) -> Result<Client> {
+    let poll = async {
+        loop {
+            step()?;
+            if let Some(client) = try_connect(socket).await? {
+                return Ok(client);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let late = |_| {
+        Error::timeout(format!(
+            "the daemon did not respond within {START_TIMEOUT:?}"
+        ))
+    };
+    tokio::time::timeout(START_TIMEOUT, poll)
+        .await
+        .map_err(late)?
+}
+
+/// The last line that was written after `begin`.
+pub(crate) fn last_line(path: &Path, begin: u64) -> Option<String> {
+    let mut file = File::open(path).ok()?;
+    let end = file.metadata().ok()?.len();
+    file.seek(SeekFrom::Start(
+        begin.max(end.saturating_sub(LOG_TAIL_BYTES)),
+    ))
+    .ok()?;
+    let mut bytes = Vec::new();
+    file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes).ok()?;
+    let text = String::from_utf8_lossy(&bytes);
+    text.lines()
+        .rev()
+        .find(|line| !line.trim().is_empty())
+        .map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shows_what_this_daemon_said_last() {
+        let path = std::env::temp_dir().join(format!("orc-last-line-{}", std::process::id()));
+        std::fs::write(&path, "old\nnew\n\n").unwrap();
+        assert_eq!(last_line(&path, 0).as_deref(), Some("new"));
+        assert_eq!(last_line(&path, 4).as_deref(), Some("new"));
+        assert_eq!(last_line(&path, 9), None);
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(last_line(&path, 0), None);
+    }
+}

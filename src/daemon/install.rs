@@ -1,0 +1,153 @@
+//! Installs and removes the daemon's systemd service. Both are idempotent, and neither touches data.
+
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+use std::process::Command;
+
+use orc_base::dirs::Dirs;
+use orc_base::fs::{self, Durability};
+use orc_base::{Error, Result};
+
+use crate::daemon::systemd::{self, ContainersUnit, systemctl};
+use crate::daemon::{PATH, lock, socket};
+
+const SERVICE: &str = "orc.service";
+const SOCKET: &str = "orc.socket";
+const UNITS: [(&str, &str); 2] = [
+    (SOCKET, include_str!("../../packaging/systemd/orc.socket")),
+    (SERVICE, include_str!("../../packaging/systemd/orc.service")),
+];
+const PACKAGED_BINARY: &str = "/usr/bin/orc";
+const PACKAGED_UNITS: &str = "/lib/systemd/system";
+const LOCAL_UNITS: &str = "/etc/systemd/system";
+/// Marks the unit files that orc may replace or remove.
+const HEADER: &str = "# Written by `orc system install`. Use `systemctl edit` to make changes.\n";
+
+/// Creates the group and the units, and restarts the daemon as a service. Containers keep running.
+/// Returns warnings.
+pub(crate) fn install() -> Result<Vec<String>> {
+    check_host()?;
+    let binary = std::env::current_exe()?;
+    let mut warnings = Vec::new();
+    let foreign = |path: &&Path| path.metadata().is_ok_and(|file| file.uid() != 0);
+    if let Some(path) = binary.ancestors().find(foreign) {
+        warnings.push(format!(
+            "the service runs this binary as root, and the owner of {} can replace it: copy it to /usr/local/bin and install from there",
+            path.display()
+        ));
+    }
+    let mut groupadd = Command::new("groupadd");
+    systemd::output(
+        groupadd
+            .env("PATH", PATH)
+            .args(["-f", "--system", socket::GROUP]),
+    )?;
+    for (name, text) in UNITS {
+        let text = text.replace(PACKAGED_BINARY, &systemd::quote(&binary));
+        warnings.extend(write_unit(name, &text)?);
+    }
+    systemctl(&["daemon-reload"])?;
+    systemctl(&["reenable", SOCKET, SERVICE])?;
+    if systemctl(&["is-active", SOCKET]).is_err() {
+        // systemd does not start a socket unit while its service runs.
+        systemctl(&["stop", SERVICE])?;
+        lock::stop_daemon(&Dirs::default())?;
+    }
+    service("restart")?;
+    Ok(warnings)
+}
+
+fn write_unit(name: &str, text: &str) -> Result<Option<String>> {
+    let path = Path::new(LOCAL_UNITS).join(name);
+    let mut warning = None;
+    if let Ok(old) = std::fs::read_to_string(&path)
+        && !old.starts_with(HEADER)
+    {
+        if !is_replaceable(&old) {
+            return Ok(Some(format!(
+                "kept the customised {}: to use orc's unit, move its settings to /etc/orc/daemon.json, delete it and install again",
+                path.display()
+            )));
+        }
+        let backup = path.with_added_extension("bak");
+        std::fs::rename(&path, &backup)?;
+        warning = Some(format!("moved the previous unit to {}", backup.display()));
+    }
+    let packaged = std::fs::read_to_string(Path::new(PACKAGED_UNITS).join(name));
+    if packaged.is_ok_and(|packaged| packaged == text) {
+        fs::remove_file(&path)?;
+    } else {
+        fs::write_atomic(
+            &path,
+            [HEADER, text].concat().as_bytes(),
+            Durability::Synced,
+        )?;
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644))?;
+    }
+    Ok(warning)
+}
+
+/// Whether a hand-written unit is a simple service that passes no settings to the daemon.
+fn is_replaceable(unit: &str) -> bool {
+    let has = |prefix| unit.lines().any(|line| line.starts_with(prefix));
+    unit.lines()
+        .any(|line| line.trim_end().ends_with("/orc daemon run"))
+        && !has("Environment")
+        && !has("Type=notify")
+}
+
+/// Stops the daemon and all containers, and removes the units that [`install`] wrote.
+pub(crate) fn uninstall() -> Result<()> {
+    check_host()?;
+    for name in [SOCKET, SERVICE].into_iter().filter(|name| is_loaded(name)) {
+        systemctl(&["disable", "--now", name])?;
+    }
+    let dirs = Dirs::default();
+    let containers = ContainersUnit(&dirs).name();
+    // The transient unit disappears as soon as it has stopped.
+    if let Err(error) = systemctl(&["stop", &containers])
+        && is_loaded(&containers)
+    {
+        return Err(error);
+    }
+    lock::stop_daemon(&dirs)?;
+    fs::remove_file(&dirs.socket())?;
+    for (name, _) in UNITS {
+        let path = Path::new(LOCAL_UNITS).join(name);
+        if std::fs::read_to_string(&path).is_ok_and(|text| text.starts_with(HEADER)) {
+            fs::remove_file(&path)?;
+        }
+    }
+    systemctl(&["daemon-reload"]).map(drop)
+}
+
+/// Whether the daemon of this socket is an enabled service.
+pub(crate) fn is_installed(socket: &Path) -> bool {
+    socket == Dirs::default().socket()
+        && systemctl(&["is-enabled", SERVICE]).is_ok()
+        && sd_notify::booted().unwrap_or(false)
+}
+
+/// Starts or restarts the service and waits until it is ready.
+pub(crate) fn service(verb: &str) -> Result<()> {
+    // Clears the start rate limit. It fails for units that systemd has not loaded, which have none.
+    let _ = systemctl(&["reset-failed", SOCKET, SERVICE]);
+    systemctl(&[verb, SERVICE]).map(drop)
+}
+
+fn is_loaded(unit: &str) -> bool {
+    systemctl(&["show", "--value", "--property=LoadState", unit])
+        .is_ok_and(|state| state == "loaded")
+}
+
+fn check_host() -> Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        return Err(Error::denied("only root can manage the service: use sudo"));
+    }
+    if !sd_notify::booted().unwrap_or(false) {
+        return Err(Error::unsupported(
+            "this host does not run systemd: have its init system run `orc daemon run` at boot",
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,47 @@
+//! The daemon's log, written to standard error.
+
+use std::io::Write;
+
+pub(super) fn init(level: &str) {
+    // The layers of orc at the level asked for; what others say is only of interest when it is bad. What
+    // openraft warns of is told by our own layers where it matters.
+    let filter = format!(
+        "warn,openraft=error,openraft::raft::api=off,{}",
+        LAYERS.map(|layer| format!("{layer}={level}")).join(",")
+    );
+    tracing_subscriber::fmt()
+        .compact()
+        .with_ansi(false)
+        .with_env_filter(filter)
+        .with_writer(|| Lossy)
+        .init();
+}
+
+/// The daemon's log. What cannot be written is lost: a full disk or one that fails must not end work
+/// that has nothing to do with it, which is what the standard macros do.
+struct Lossy;
+
+impl Write for Lossy {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        let _ = std::io::stderr().write_all(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+const LAYERS: [&str; 11] = [
+    "orc",
+    "orc_base",
+    "orc_image",
+    "orc_runtime",
+    "orc_net",
+    "orc_engine",
+    "orc_docker",
+    "orc_compose",
+    "orc_store",
+    "orc_kube",
+    "orc_cluster",
+];

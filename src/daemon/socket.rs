@@ -1,0 +1,135 @@
+//! The API socket: passed in by systemd, or bound for root and the group `orc`.
+//!
+//! It exists before the engine opens, because containers that start at boot may mount it. Clients
+//! wait in its backlog until the daemon is ready.
+
+use std::io::{Read, Write};
+use std::os::fd::FromRawFd;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use orc_base::{Context, Error, Result, fs};
+use rustix::fs::Mode;
+
+/// The group whose members may use the socket.
+pub(crate) const GROUP: &str = "orc";
+const MAX_GROUP_BYTES: u64 = 16 << 20;
+/// How many waiting clients learn why the daemon did not start, and how long each may take to ask.
+const MAX_REFUSED: usize = 4096;
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// A listening socket. Dropping it removes the file if this process created it.
+pub(crate) struct Socket {
+    pub(crate) listener: UnixListener,
+    created: Option<(PathBuf, u64)>,
+}
+
+impl Socket {
+    /// The caller holds the daemon's lock, so any other file at `path` is stale.
+    pub(crate) fn open(path: &Path) -> Result<Self> {
+        let open = || -> Result<Self> {
+            let socket = match activated() {
+                // A daemon that ran beside the socket unit may have removed or replaced its file.
+                Some(listener) if UnixStream::connect(path).is_ok() => Self {
+                    listener: listener.try_clone()?,
+                    created: None,
+                },
+                _ => Self::bind(path)?,
+            };
+            socket.listener.set_nonblocking(true)?;
+            Ok(socket)
+        };
+        open().context(|| format!("listen on {}", path.display()))
+    }
+
+    fn bind(path: &Path) -> Result<Self> {
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent, 0o755)?;
+        }
+        fs::remove_file(path)?;
+        let umask = rustix::process::umask(Mode::from_raw_mode(0o177));
+        let listener = UnixListener::bind(path);
+        rustix::process::umask(umask);
+        let socket = Self {
+            listener: listener?,
+            created: Some((path.into(), path.metadata()?.ino())),
+        };
+        std::os::unix::fs::chown(path, None, group_id())?;
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660))?;
+        Ok(socket)
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        // A socket unit that is taking over has already put its own file there.
+        if let Some((path, inode)) = &self.created
+            && path.metadata().is_ok_and(|file| file.ino() == *inode)
+        {
+            let _ = std::fs::remove_file(path);
+        }
+    }
+}
+
+/// The socket that systemd passed in: sd_listen_fds(3).
+fn activated() -> Option<&'static UnixListener> {
+    static LISTENER: OnceLock<Option<UnixListener>> = OnceLock::new();
+    let take = || {
+        let fd = sd_notify::listen_fds().ok()?.next()?;
+        // SAFETY: systemd opened this descriptor for this pid, and the `OnceLock` takes it only once.
+        Some(unsafe { UnixListener::from_raw_fd(fd) })
+    };
+    LISTENER.get_or_init(take).as_ref()
+}
+
+/// Sends a start-up error to the clients that wait on systemd's socket. They would otherwise hang,
+/// and make systemd start the daemon again and again.
+pub(crate) fn refuse_waiting_clients(error: &Error) {
+    let Some(listener) = activated().filter(|listener| listener.set_nonblocking(true).is_ok())
+    else {
+        return;
+    };
+    let body = serde_json::json!({ "message": format!("the daemon did not start: {error}") });
+    let response = format!(
+        "HTTP/1.1 500 Internal Server Error\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.to_string().len()
+    );
+    for mut client in listener.incoming().take(MAX_REFUSED).map_while(Result::ok) {
+        // Closing a socket with an unread request resets the connection.
+        let _ = client
+            .set_read_timeout(Some(REQUEST_TIMEOUT))
+            .and_then(|()| client.read(&mut [0; 8192]))
+            .and_then(|_| client.write_all(response.as_bytes()));
+    }
+}
+
+/// The gid of [`GROUP`], if the host has that group.
+pub(crate) fn group_id() -> Option<u32> {
+    let text = fs::read_limited(Path::new("/etc/group"), MAX_GROUP_BYTES).ok()?;
+    find_group(&String::from_utf8_lossy(&text), GROUP)
+}
+
+/// The number of a group in group(5).
+fn find_group(text: &str, name: &str) -> Option<u32> {
+    text.lines().find_map(|line| {
+        let mut fields = line.split(':');
+        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok())?
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups() {
+        let text = "root:x:0:\norc:x:998:me\nbad:x:\n";
+        assert_eq!(find_group(text, "orc"), Some(998));
+        assert_eq!(find_group(text, "bad"), None);
+        assert_eq!(find_group(text, "docker"), None);
+    }
+}

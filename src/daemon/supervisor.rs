@@ -1,0 +1,107 @@
+//! The parent of an auto-started daemon. It does a service manager's job: it gives the daemon a
+//! process state that does not depend on the command that started it, and restarts it after a crash.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
+use std::time::{Duration, Instant};
+
+use orc_base::dirs::Dirs;
+use orc_base::{Context, Result};
+use orc_runtime::cgroup::{Cgroup, Layout};
+use rustix::process::{Pid, Signal};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::daemon::config::{self, Config};
+use crate::daemon::systemd::{self, ContainersUnit, RUNTIME_CGROUP};
+use crate::daemon::{LOCKED, lock};
+
+const RESTART_DELAY: Duration = Duration::from_millis(100);
+/// The supervisor gives up after this many runs in a row that were shorter than [`STABLE`].
+const MAX_QUICK_FAILURES: u32 = 30;
+const STABLE: Duration = Duration::from_secs(10);
+/// The exit code of a Rust panic.
+const PANIC: i32 = 101;
+
+/// Supervises a daemon with these flags until it stops cleanly. Returns the exit code.
+pub(super) fn run(config: &Config, flags: &[OsString]) -> Result<u8> {
+    orc_runtime::process_state::reset()?;
+    let dirs = &config.engine.dirs;
+    let Some(held) = lock::acquire(&lock::of_supervisor(dirs))? else {
+        return Ok(LOCKED);
+    };
+    if lock::holder(&dirs.lock())?.is_some() {
+        return Ok(LOCKED);
+    }
+    let in_unit = systemd::is_available();
+    let parent = if in_unit {
+        ContainersUnit(dirs).start()?
+    } else {
+        let parent = config.cgroup_parent.as_ref();
+        parent.unwrap_or(&config.engine.cgroup_parent).clone()
+    };
+    let cgroup = Cgroup::new(&Layout::detect()?, &format!("{parent}/{RUNTIME_CGROUP}"))?;
+    if let Err(error) = cgroup.add_process(std::process::id()) {
+        tracing::warn!(%error, "the daemon stays in its caller's cgroup");
+    }
+    // After the move: the caller's cpuset bounds the affinity.
+    orc_runtime::process_state::reset_affinity();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let code = runtime.block_on(supervise(dirs, flags, &held));
+    if !in_unit {
+        cgroup.leave();
+    }
+    code
+}
+
+async fn supervise(dirs: &Dirs, flags: &[OsString], lock: &File) -> Result<u8> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    // Resolved once: an upgrade replaces the file, and /proc/self/exe then names a deleted one.
+    let program = std::env::current_exe()?;
+    let mut failures = 0;
+    while failures < MAX_QUICK_FAILURES {
+        let mut command = tokio::process::Command::new(&program);
+        command.args(flags).args(["daemon", "run"]);
+        if failures > 0 {
+            // A half-edited configuration file must not turn a crash into an outage.
+            command.arg("--config-file").arg(config::last_good(dirs));
+        }
+        let started = Instant::now();
+        let mut daemon = command
+            .spawn()
+            .context(|| format!("run {}", program.display()))?;
+        let status = tokio::select! {
+            status = daemon.wait() => status?,
+            _ = terminate.recv() => {
+                if let Some(pid) = daemon.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+                    rustix::process::kill_process(pid, Signal::TERM)?;
+                }
+                daemon.wait().await?;
+                return Ok(0);
+            }
+        };
+        // An error of the first start is for the waiting command to report.
+        if let Some(code) = status.code().filter(|code| *code != PANIC)
+            && (failures == 0 || code == 0 || code == i32::from(LOCKED))
+        {
+            return Ok(u8::try_from(code).unwrap_or(1));
+        }
+        failures = if started.elapsed() < STABLE {
+            failures + 1
+        } else {
+            1
+        };
+        tracing::error!(%status, "the daemon exited unexpectedly");
+        tokio::select! {
+            () = tokio::time::sleep(RESTART_DELAY) => {}
+            _ = terminate.recv() => return Ok(0),
+        }
+        // The run root was deleted, and with it the means to stop this process.
+        if lock.metadata()?.nlink() == 0 {
+            break;
+        }
+    }
+    Ok(1)
+}

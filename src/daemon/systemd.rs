@@ -1,0 +1,202 @@
+//! The systemd unit that holds shims and containers.
+//!
+//! It is a transient service with a delegated cgroup, separate from the daemon's own unit, so it
+//! works however the daemon was started and survives its restarts. Stopping it, as a shutdown does,
+//! stops every container gracefully, whether or not a daemon is running.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use orc_base::dirs::Dirs;
+use orc_base::fs::{self, Durability};
+use orc_base::{Context, Error, Result};
+use orc_runtime::cgroup::{Cgroup, Layout};
+
+use crate::daemon::config;
+
+/// The cgroup of orc's own processes, beside those of the containers: on cgroup v2 only leaves may
+/// hold processes.
+pub(crate) const RUNTIME_CGROUP: &str = "orc-runtime";
+/// How long to wait for the previous instance of the unit to stop.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+const PROPERTIES: [&str; 12] = [
+    "Description=orc containers",
+    "Type=exec",
+    "Delegate=yes",
+    "TasksMax=infinity",
+    // Units stop in reverse order: the daemon, the containers, then network and file systems.
+    "Before=orc.service",
+    "After=network.target network-online.target nss-lookup.target remote-fs.target",
+    "TimeoutStopSec=15min",
+    "KillMode=mixed",
+    // The main process only keeps the cgroup alive. Neither a stray SIGTERM to it nor an OOM kill in
+    // a container may stop the unit.
+    "RemainAfterExit=yes",
+    "OOMScoreAdjust=-1000",
+    "OOMPolicy=continue",
+    "CollectMode=inactive-or-failed",
+];
+
+/// Whether PID 1 is systemd and its services would run in our namespaces.
+pub(crate) fn is_available() -> bool {
+    let shared = |kind: &str| {
+        let of = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/{kind}")).ok();
+        of("1") == of("self")
+    };
+    sd_notify::booted().unwrap_or(false)
+        && std::fs::read("/proc/1/comm").is_ok_and(|name| name == b"systemd\n")
+        && shared("net")
+        && shared("mnt")
+}
+
+/// Runs `systemctl` and returns its output.
+pub(crate) fn systemctl(arguments: &[&str]) -> Result<String> {
+    output(Command::new("systemctl").args(arguments))
+}
+
+/// Runs one of the host's administration tools and returns its output.
+pub(crate) fn output(command: &mut Command) -> Result<String> {
+    let program = command.get_program().display().to_string();
+    let output = command
+        .env_remove("NOTIFY_SOCKET")
+        .stdin(Stdio::null())
+        .output();
+    let output = output.context(|| format!("run {program}"))?;
+    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
+    if output.status.success() {
+        return Ok(text(&output.stdout));
+    }
+    Err(Error::unavailable(text(&output.stderr).replace('\n', " ")).within(program))
+}
+
+/// Quotes a path for a unit's command line: systemd.service(5).
+pub(crate) fn quote(path: &Path) -> String {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte);
+    let bytes = path.as_os_str().as_bytes().iter();
+    bytes
+        .map(|&byte| match byte {
+            b'%' => "%%".to_owned(),
+            _ if plain(byte) => char::from(byte).to_string(),
+            _ => format!("\\x{byte:02x}"),
+        })
+        .collect()
+}
+
+/// The containers' unit of one run root.
+pub(crate) struct ContainersUnit<'a>(pub(crate) &'a Dirs);
+
+impl ContainersUnit<'_> {
+    pub(crate) fn name(&self) -> String {
+        format!("{}-containers.service", self.0.tag())
+    }
+
+    /// Starts the unit unless it is active, and returns its cgroup.
+    pub(crate) fn start(&self) -> Result<String> {
+        let start = || -> Result<String> {
+            let cgroup = self.wait_until_active()?;
+            Cgroup::new(&Layout::detect()?, &format!("{cgroup}/{RUNTIME_CGROUP}"))?
+                .add_processes_of_parent()?;
+            self.write_stop_script()?;
+            Ok(cgroup)
+        };
+        start().context(|| format!("start {}", self.name()))
+    }
+
+    fn wait_until_active(&self) -> Result<String> {
+        let deadline = Instant::now() + START_TIMEOUT;
+        while Instant::now() < deadline {
+            let properties = "--property=LoadState,ActiveState,Job,ControlGroup";
+            let shown = systemctl(&["show", properties, &self.name()])?;
+            let get = |key| {
+                shown
+                    .lines()
+                    .find_map(|line| line.strip_prefix(key))
+                    .unwrap_or_default()
+            };
+            match ["LoadState=", "ActiveState=", "Job=", "ControlGroup="].map(get) {
+                ["not-found", ..] => self.create()?,
+                // All its processes were killed, and systemd removed the cgroup.
+                [_, "active", "", ""] => self.stop_empty()?,
+                [_, "active", "", cgroup] => return Ok(cgroup.to_owned()),
+                _ => std::thread::sleep(POLL_INTERVAL),
+            }
+        }
+        Err(Error::timeout("it is still stopping containers: try again"))
+    }
+
+    fn create(&self) -> Result<()> {
+        let mut mounts = OsString::from("--property=RequiresMountsFor=");
+        mounts.push(shell_quote(self.0.data().as_os_str()));
+        let mut directory = OsString::from("--working-directory=");
+        directory.push(self.0.run());
+        output(
+            Command::new("systemd-run")
+                .args(["--quiet", "--unit", &self.name()])
+                .args(PROPERTIES.map(|property| format!("--property={property}")))
+                .args([mounts, directory])
+                .args(["--property=ExecStop=/bin/sh stop.sh", "sleep", "infinity"]),
+        )
+        .map(drop)
+    }
+
+    fn stop_script(&self) -> PathBuf {
+        self.0.run().join("stop.sh")
+    }
+
+    /// A transient unit's `ExecStop` is fixed, but the binary's path may change with an upgrade.
+    fn write_stop_script(&self) -> Result<()> {
+        let mut script = OsString::new();
+        for (words, path) in [
+            ("exec ", std::env::current_exe()?.as_path()),
+            (" daemon run --shutdown --data-root ", self.0.data()),
+            (" --run-root ", self.0.run()),
+            (" --config-file ", &config::last_good(self.0)),
+        ] {
+            script.push(words);
+            script.push(shell_quote(path.as_os_str()));
+        }
+        fs::write_atomic(&self.stop_script(), script.as_bytes(), Durability::Process)
+    }
+
+    /// Stops the unit if no container runs in it. The caller holds the daemon's lock.
+    pub(crate) fn stop_if_empty(&self) -> Result<()> {
+        if fs::list(&self.0.run().join("containers"))?.is_empty() {
+            self.stop_empty()?;
+        }
+        Ok(())
+    }
+
+    fn stop_empty(&self) -> Result<()> {
+        // The script would stop the next daemon.
+        fs::write_atomic(&self.stop_script(), b"", Durability::Process)?;
+        // Waiting could deadlock: the unit stops after the daemon's.
+        systemctl(&["stop", "--no-block", &self.name()]).map(drop)
+    }
+}
+
+fn shell_quote(word: &OsStr) -> OsString {
+    let parts: Vec<&[u8]> = word.as_bytes().split(|byte| *byte == b'\'').collect();
+    OsStr::from_bytes(&[b"'", parts.join(&br"'\''"[..]).as_slice(), b"'"].concat()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_stay_text() {
+        let path = "/it's a $(dir) \\ \"100%\"";
+        let mut script = OsString::from("printf %s ");
+        script.push(shell_quote(path.as_ref()));
+        assert_eq!(
+            output(Command::new("sh").arg("-c").arg(script)).unwrap(),
+            path
+        );
+        assert_eq!(quote("/a b/1%\n".as_ref()), r"/a\x20b/1%%\x0a");
+    }
+}

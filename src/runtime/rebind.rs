@@ -1,0 +1,57 @@
+//! Replaces the bind mount of a socket in a running container.
+//!
+//! A bind mount pins an inode, and a server that listens again creates a new one.
+
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use orc_base::root::Root;
+use orc_base::{Error, Result};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags};
+use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags};
+use rustix::thread::ThreadNameSpaceType;
+
+use crate::monitor::Monitor;
+use crate::sys::linux::{self, MountAttributes};
+
+/// Mounts `source` at `target` in the container, if a deleted socket is mounted there. Blocks.
+pub fn socket(container: &Monitor, source: &Path, target: &Path, readonly: bool) -> Result<()> {
+    let replace = || -> Result<()> {
+        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+        let mount = rustix::mount::open_tree(CWD, source, flags)?;
+        let attributes = MountAttributes {
+            set: if readonly { libc::MOUNT_ATTR_RDONLY } else { 0 },
+            propagation: libc::MS_PRIVATE,
+            ..MountAttributes::default()
+        };
+        linux::mount_setattr(mount.as_fd(), attributes)?;
+        linux::unshare_root_of_thread()?;
+        let pidfd = container.pidfd().as_fd();
+        rustix::thread::move_into_thread_name_spaces(pidfd, ThreadNameSpaceType::MOUNT)?;
+        // The container controls these paths: the directory is resolved once, and no link in it is followed.
+        let (Some(parent), Some(name)) = (target.parent(), target.file_name()) else {
+            return Ok(());
+        };
+        let flags = OFlags::PATH | OFlags::DIRECTORY;
+        rustix::process::fchdir(Root::open(Path::new("/"))?.open_at(
+            parent,
+            flags,
+            Mode::empty(),
+        )?)?;
+        let old = rustix::fs::statat(CWD, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        if FileType::from_raw_mode(old.st_mode) != FileType::Socket || old.st_nlink > 0 {
+            return Ok(());
+        }
+        // The kernel mounts nothing on top of a deleted file.
+        rustix::mount::unmount(name, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
+        let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
+        Ok(rustix::mount::move_mount(&mount, c"", CWD, name, flags)?)
+    };
+    // Namespaces belong to threads, so this one is discarded.
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, replace)?;
+        thread
+            .join()
+            .map_err(|_| Error::internal("the thread that mounts a socket panicked"))?
+    })
+}
