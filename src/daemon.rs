@@ -7,6 +7,7 @@ pub(crate) mod config;
 pub(crate) mod install;
 pub(crate) mod lock;
 mod log;
+mod network_config;
 pub(crate) mod socket;
 mod supervisor;
 mod systemd;

@@ -1,5 +1,6 @@
 //! The whole program, as a person uses it: the real binary, the real kernel, real clients.
 
+mod addressing;
 mod archive;
 mod attributes;
 mod autostart;
@@ -13,6 +14,7 @@ mod compose;
 mod compose_cli;
 mod confine;
 mod daemon;
+mod dns;
 mod docker_cli;
 mod dot_env;
 mod examples;

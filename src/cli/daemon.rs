@@ -23,7 +23,7 @@ pub(crate) struct Daemon {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the daemon in the foreground (the default)
-    Run(Run),
+    Run(Box<Run>),
     /// Stop the daemon; containers go on
     Stop,
     /// Stop the daemon and start it again; containers go on
@@ -86,7 +86,7 @@ impl Daemon {
     pub(crate) fn foreground(&self, place: &Place) -> Option<Outcome> {
         let run = match &self.command {
             None => &Run::default(),
-            Some(Command::Run(run)) => run,
+            Some(Command::Run(run)) => run.as_ref(),
             Some(_) => return None,
         };
         Some(run.run(&run.place.clone().or(self.place.clone()).or(place.clone())))

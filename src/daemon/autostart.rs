@@ -22,7 +22,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How much of the end of a log is searched for its last line.
 const LOG_TAIL_BYTES: u64 = 8 << 10;
 /// The only variables of the caller that the daemon gets; `ORC_*` settings are passed as flags.
-const KEPT_VARIABLES: [&str; 3] = ["SSL_CERT_FILE", "SSL_CERT_DIR", "RUST_BACKTRACE"];
+const KEPT_VARIABLES: [&str; 5] = [
+    "DBUS_SYSTEM_BUS_ADDRESS",
+    "SSH_AUTH_SOCK",
+    "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
+    "RUST_BACKTRACE",
+];
 
 /// Connects to the daemon; `None` if nothing listens on `socket`.
 pub(crate) async fn try_connect(socket: &Path) -> Result<Option<Client>> {

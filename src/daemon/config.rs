@@ -6,8 +6,12 @@ use std::path::{Path, PathBuf};
 
 use orc_base::dirs::Dirs;
 use orc_base::{Context, Error, Kind, Result, spelling, units};
+use orc_image::unpack::limits::Limits;
+use orc_net::firewall;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+
+use crate::daemon::network_config as network;
 
 /// The file that is read, if it exists, when `--config-file` names none.
 pub(crate) const DEFAULT_PATH: &str = "/etc/orc/daemon.json";
@@ -15,11 +19,40 @@ const MAX_BYTES: u64 = 1 << 20;
 
 /// Every key of [`Config::set`] with a valid value, which errors show as an example.
 const EXAMPLES: &[(&str, &str)] = &[
+    ("bip", r#""10.200.0.1/24""#),
     ("build-cache-limit", r#""20GB""#),
     ("cgroup-parent", r#""/orc""#),
     ("data-root", r#""/srv/orc""#),
     ("debug", "true"),
+    (
+        "default-address-pools",
+        r#"[{"base": "10.201.0.0/16", "size": 24}]"#,
+    ),
+    (
+        "default-network-opts",
+        r#"{"bridge": {"com.docker.network.driver.mtu": "1400"}}"#,
+    ),
+    ("dns", r#"["192.0.2.53"]"#),
+    ("dns-opts", r#"["ndots:2"]"#),
+    ("dns-search", r#"["example.com"]"#),
+    ("firewall", r#""bypass-ufw""#),
+    (
+        "insecure-registries",
+        r#"["reg.example:5000", "10.0.0.0/24"]"#,
+    ),
+    ("ip-forward", "false"),
+    ("ip-forward-no-drop", "true"),
+    ("iptables", "false"),
+    ("log-driver", r#""json-file""#),
     ("log-level", r#""warn""#),
+    ("log-opts", r#"{"max-size": "10m", "max-file": "3"}"#),
+    ("mtu", "1400"),
+    (
+        "proxies",
+        r#"{"https-proxy": "http://proxy.example:3128", "no-proxy": ".corp.example"}"#,
+    ),
+    ("registry-mirrors", r#"["https://mirror.example"]"#),
+    ("unpack-limits", r#"{"ratio": 1000}"#),
 ];
 
 /// Keys of dockerd that are safe to ignore, so that its file can be copied. Others, such as
@@ -91,14 +124,50 @@ impl Config {
     fn set(&mut self, key: &str, value: &Value) -> Result<()> {
         let engine = &mut self.engine;
         match key {
+            "bip" => engine.net.bridge_address = network::bridge_address(&typed::<String>(value)?)?,
             "build-cache-limit" => engine.build_cache_limit = Some(bytes(value)?),
             "cgroup-parent" => {
-                self.cgroup_parent = cgroup_parent(typed::<String>(value)?.as_str())?
+                self.cgroup_parent = cgroup_parent(typed::<String>(value)?.as_str())?;
             }
             "data-root" => engine.dirs = Dirs::new(absolute(value)?, engine.dirs.run()),
             // Applied last, because it overrides `log-level`.
             "debug" => typed::<bool>(value).map(drop)?,
+            "default-address-pools" => engine.net.pools = network::pools(typed(value)?)?,
+            "default-network-opts" => engine.net.network_mtu = network::network_mtu(typed(value)?)?,
+            "dns" => engine.net.dns.nameservers = network::servers(typed(value)?),
+            "dns-opts" => {
+                engine.net.dns.options = network::words("resolver option", typed(value)?)?;
+            }
+            "dns-search" => engine.net.dns.search = network::words("search domain", typed(value)?)?,
+            "firewall" => engine.net.firewall.mode = typed::<String>(value)?.parse()?,
+            "insecure-registries" => typed::<Vec<String>>(value)?
+                .iter()
+                .try_for_each(|entry| engine.registries.add_insecure(entry))?,
+            "ip-forward" => engine.net.firewall.ip_forward = typed(value)?,
+            "ip-forward-no-drop" => engine.net.firewall.ip_forward_no_drop = typed(value)?,
+            "iptables" => {
+                if !typed::<bool>(value)? {
+                    engine.net.firewall.mode = firewall::Mode::Off;
+                }
+            }
+            "log-driver" => {
+                engine.log.driver = typed(value)?;
+                orc_engine::check_log_config(&engine.log)?;
+            }
             "log-level" => self.log_level = log_level(&typed::<String>(value)?)?,
+            "log-opts" => {
+                engine.log.options = typed(value)?;
+                orc_engine::check_log_config(&engine.log)?;
+            }
+            "mtu" => engine.net.bridge_mtu = network::mtu(typed(value)?)?,
+            "proxies" => {
+                engine.registries.proxies = typed(value)?;
+                engine.registries.proxies.check()?;
+            }
+            "registry-mirrors" => typed::<Vec<String>>(value)?
+                .iter()
+                .try_for_each(|url| engine.registries.add_hub_mirror(url))?,
+            "unpack-limits" => engine.unpack_limits = Limits::from_json(value)?,
             _ if IGNORED.contains(&key) => self
                 .warnings
                 .push(format!("the setting {key:?} has no effect in orc")),

@@ -140,7 +140,7 @@ fn the_printed_ufw_command_opens_the_port() {
 }
 
 #[test]
-fn ufw_on_iptables_legacy_starts_later() {
+fn ufw_on_iptables_legacy_starts_later_and_modes_apply() {
     let site = Site::new("ufw-legacy");
     let host = &site.host;
     site.start_containers("");
@@ -151,6 +151,18 @@ fn ufw_on_iptables_legacy_starts_later() {
     );
     site.assert_containers_work();
     assert_unreachable(&site.lan, HOST, 8080);
+    host.configure(r#"{"firewall": "bypass-ufw"}"#);
+    sh(host, "orc daemon restart");
+    site.assert_open_to_lan();
+    host.configure(r#"{"firewall": "off"}"#);
+    assert!(
+        !sh(
+            host,
+            "orc daemon restart; iptables-legacy-save; ip6tables-legacy-save"
+        )
+        .contains("ORC")
+    );
+    assert_doctor_fails(host, "outbound traffic", r#""firewall": "auto""#);
 }
 
 #[test]
@@ -263,4 +275,7 @@ fn doctor_fails_exactly_when_containers_would() {
     sh(&lab, "ip rule add to 10.99.0.1/24 lookup main; orc doctor");
     sh(&lab, "echo 0 >/proc/sys/net/ipv4/ip_forward");
     assert_doctor_fails(&lab, "IP forwarding", "sysctl -w net.ipv4.ip_forward=1");
+    sh(&lab, "orc daemon stop");
+    lab.configure(r#"{"firewall": "ufw"}"#);
+    assert_doctor_fails(&lab, "daemon", "bypass-ufw");
 }

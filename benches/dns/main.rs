@@ -1,0 +1,94 @@
+//! Queries per second for a container's name, beside aardvark-dns, Podman's DNS server.
+//!
+//! dnsperf runs in a container's network namespace and queries both servers in alternating rounds.
+//! aardvark-dns sits behind a bare veth pair, without the bridge and firewall rules that it has
+//! under Podman. `ORC_BIN` and `AARDVARK_DNS` select other binaries, by absolute path.
+
+#[path = "../../tests/support/mod.rs"]
+#[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]
+mod support;
+
+use crate::support::lab::Lab;
+
+const ROUNDS: usize = 5;
+const ROUND_SECONDS: u32 = 2;
+/// Pairs of client sockets and queries in flight.
+const LOADS: [(u32, u32); 2] = [(1, 1), (20, 100)];
+const AARDVARK_ADDRESS: &str = "10.89.0.1";
+
+fn main() {
+    let binary = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
+    let orc = binary("ORC_BIN", "orc");
+    let aardvark = binary("AARDVARK_DNS", "/usr/lib/podman/aardvark-dns");
+    let (lab, peer) = (Lab::new("bench-dns"), Lab::new("bench-aardvark"));
+    let pid = start_container(&lab, &orc);
+    start_aardvark(&peer, &aardvark, pid);
+    std::fs::write(lab.path().join("queries"), "web A\n").expect("a file");
+
+    let version = peer.host([&aardvark, "--version"]).ok();
+    println!(
+        "DNS queries per second beside {}, median of {ROUNDS}:",
+        version.trim()
+    );
+    for load @ (clients, in_flight) in LOADS {
+        let mut rates = [Vec::new(), Vec::new()];
+        for _ in 0..ROUNDS {
+            rates[0].push(dnsperf(&lab, pid, "127.0.0.11", load));
+            rates[1].push(dnsperf(&lab, pid, AARDVARK_ADDRESS, load));
+        }
+        let [ours, theirs] = rates.map(|mut rates| {
+            rates.sort_by(f64::total_cmp);
+            rates[ROUNDS / 2]
+        });
+        println!(
+            "  clients {clients:2}, in flight {in_flight:3}: orc {ours:7.0}  aardvark-dns {theirs:7.0}  {:5.2}×",
+            ours / theirs
+        );
+    }
+}
+
+/// Starts the container `web` on a user-defined network and returns its pid.
+fn start_container(lab: &Lab, orc: &str) -> u32 {
+    let image = concat!(env!("CARGO_MANIFEST_DIR"), "/target/images/busybox.tar");
+    lab.host([orc, "import", image, "bench"]).ok();
+    let run = |line: &str| lab.host([orc].into_iter().chain(line.split(' '))).ok();
+    run("network create n");
+    run("run -d --name web --network n bench /bin/sleep 3600");
+    run("inspect -f {{.State.Pid}} web")
+        .trim()
+        .parse()
+        .expect("a pid")
+}
+
+/// The server detaches once it listens, and ends with `peer`.
+fn start_aardvark(peer: &Lab, binary: &str, pid: u32) {
+    let script = format!(
+        "ip link add server up type veth peer name client netns {pid}
+         ip addr add {AARDVARK_ADDRESS}/24 dev server
+         nsenter -n -t {pid} sh -ec 'ip addr add 10.89.0.2/24 dev client; ip link set client up'
+         mkdir config
+         printf '{AARDVARK_ADDRESS}\\n%064d 10.89.0.2  web\\n' 1 >config/n
+         \"$0\" --config \"$PWD/config\" --port 53 run >log 2>&1 || {{ cat log; false; }}"
+    );
+    peer.host(["sh", "-ec", &script, binary]).ok();
+}
+
+/// Queries per second in one round, in which every response must be `NOERROR`.
+fn dnsperf(lab: &Lab, pid: u32, server: &str, (clients, in_flight): (u32, u32)) -> f64 {
+    let line = format!(
+        "nsenter -n -t {pid} dnsperf -s {server} -d queries -c {clients} -q {in_flight} -l {ROUND_SECONDS}"
+    );
+    let report = lab.host(line.split(' ')).ok();
+    let field = |name| {
+        let value = report
+            .lines()
+            .find_map(|line| line.trim().strip_prefix(name));
+        value.expect(&report).trim()
+    };
+    let codes = field("Response codes:");
+    assert!(
+        codes.starts_with("NOERROR") && !codes.contains(','),
+        "{report}"
+    );
+    field("Queries per second:").parse().expect("a number")
+}

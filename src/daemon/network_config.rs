@@ -1,0 +1,74 @@
+//! Checks the network settings of the configuration file.
+
+use std::net::IpAddr;
+
+use orc_base::{Error, Result};
+use orc_net::address::Subnet;
+use orc_net::model::check_mtu;
+use orc_net::pools::{BridgeAddress, Pool};
+use orc_net::resolv::{Nameserver, check_word};
+use serde::Deserialize;
+
+/// An entry of `default-address-pools`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with base and size")]
+pub(super) struct PoolEntry {
+    #[serde(alias = "Base")]
+    base: Subnet,
+    #[serde(alias = "Size")]
+    size: u8,
+}
+
+/// The value of `default-network-opts`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object of options by driver")]
+pub(super) struct NetworkOptions {
+    bridge: Option<BridgeOptions>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object of driver options")]
+struct BridgeOptions {
+    #[serde(rename = "com.docker.network.driver.mtu")]
+    mtu: Option<String>,
+}
+
+/// An empty list means the default pools.
+pub(super) fn pools(entries: Vec<PoolEntry>) -> Result<Vec<Pool>> {
+    if entries.is_empty() {
+        return Ok(Pool::defaults());
+    }
+    entries
+        .into_iter()
+        .map(|entry| Pool::new(entry.base, entry.size))
+        .collect()
+}
+
+/// An empty string means unset.
+pub(super) fn bridge_address(text: &str) -> Result<Option<BridgeAddress>> {
+    (!text.is_empty()).then(|| text.parse()).transpose()
+}
+
+/// Zero means unset.
+pub(super) fn mtu(bytes: u32) -> Result<Option<u32>> {
+    (bytes != 0).then(|| check_mtu(bytes)).transpose()
+}
+
+pub(super) fn network_mtu(options: NetworkOptions) -> Result<Option<u32>> {
+    let Some(text) = options.bridge.and_then(|bridge| bridge.mtu) else {
+        return Ok(None);
+    };
+    mtu(text
+        .parse()
+        .map_err(|_| Error::invalid(format!("{text:?} is not a number")))?)
+}
+
+pub(super) fn servers(addresses: Vec<IpAddr>) -> Vec<Nameserver> {
+    addresses.into_iter().map(Nameserver::from).collect()
+}
+
+/// Entries for one line of `resolv.conf`.
+pub(super) fn words(what: &str, words: Vec<String>) -> Result<Vec<String>> {
+    words.iter().try_for_each(|word| check_word(what, word))?;
+    Ok(words)
+}
