@@ -9,7 +9,7 @@ DEMO_PACKAGES = $(BUILD_PACKAGES) busybox-static debootstrap curl
 FUZZ_PACKAGES = $(BUILD_PACKAGES) g++
 TEST_PACKAGES = $(DEMO_PACKAGES) docker-registry git iproute2 iptables nftables openssl python3 python3-kubernetes skopeo strace ufw tinyproxy-bin
 # The completion scripts and man pages are tested in the real programs.
-TEST_PACKAGES += fish man-db zsh
+TEST_PACKAGES += dnsmasq-base fish man-db zsh
 
 export DEBIAN_FRONTEND = noninteractive
 install = @missing=; for package in $(1); do \
