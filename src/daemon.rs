@@ -13,6 +13,7 @@ mod supervisor;
 mod systemd;
 
 use std::ffi::OsString;
+use std::sync::Arc;
 
 use orc_base::dirs::Dirs;
 use orc_base::fs::{self, Durability};

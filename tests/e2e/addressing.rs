@@ -4,10 +4,10 @@ use crate::support::lab::Lab;
 
 fn subnet(lab: &Lab, network: &str) -> String {
     let text = lab.orc(["network", "inspect", network]).ok();
-    let networks: serde_json::Value = serde_json::from_str(&text).unwrap();
+    let networks: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     networks[0]["IPAM"]["Config"][0]["Subnet"]
         .as_str()
-        .unwrap()
+        .expect("a subnet")
         .to_owned()
 }
 
