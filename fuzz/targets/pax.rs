@@ -7,7 +7,7 @@ use orc_image::unpack::pax;
 
 fuzz_target!(|bytes: &[u8]| {
     let one = pax::parse(bytes).map(|_| ());
-    let all = pax::check_global(bytes);
+    let all = pax::global_override(bytes).map(|_| ());
     for error in [one, all].into_iter().filter_map(Result::err) {
         let text = error.to_string();
         assert!(text.len() < 1_000 && !text.contains('\n'), "{text}");

@@ -122,7 +122,8 @@ async fn make(
     }
     given::keep(&core.store, &record.id, files)?;
     let snapshot = core.images.create_snapshot(&record.id, &image.id)?;
-    orc_image::init_files::create(&snapshot).context(|| "create /.dockerenv and /etc/mtab")?;
+    orc_image::init_files::create(&snapshot.upper, &snapshot.lowers)
+        .context(|| "create /.dockerenv and /etc/mtab")?;
     create_volumes(core, record).await?;
     fill_volumes(core, record).await?;
     core.store.save_state(

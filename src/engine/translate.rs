@@ -362,7 +362,7 @@ mod tests {
             order.process.rlimits,
             [Rlimit {
                 name: "nofile".into(),
-                soft: Some(1024),
+                soft: Some(524_288),
                 hard: Some(524_288)
             }]
         );

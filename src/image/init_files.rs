@@ -6,12 +6,11 @@
 use std::fs::{File, Permissions};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use orc_base::Result;
 
 use crate::pack::look;
-use crate::snapshot::Snapshot;
 use crate::unpack::attributes::{ACCESS_ACL, DEFAULT_ACL, is_kept, set_xattr};
 
 /// An empty file by which programs detect a container.
@@ -20,11 +19,11 @@ pub(crate) const DOCKERENV: &str = ".dockerenv";
 pub(crate) const MTAB: &str = "etc/mtab";
 pub(crate) const MTAB_TARGET: &str = "/proc/mounts";
 
-/// Adds the files to a snapshot that has never been mounted.
-pub fn create(snapshot: &Snapshot) -> Result<()> {
+/// Adds the files to a snapshot that has never been mounted; `lowers` are topmost first.
+pub fn create(upper: &Path, lowers: &[PathBuf]) -> Result<()> {
     let mode = Permissions::from_mode(0o755);
-    File::create_new(snapshot.upper.join(DOCKERENV))?.set_permissions(mode.clone())?;
-    let in_image = snapshot.lowers.iter().find_map(|layer| {
+    File::create_new(upper.join(DOCKERENV))?.set_permissions(mode.clone())?;
+    let in_image = lowers.iter().find_map(|layer| {
         let path = layer.join("etc");
         Some((path.symlink_metadata().ok()?.file_type(), path))
     });
@@ -34,9 +33,9 @@ pub fn create(snapshot: &Snapshot) -> Result<()> {
         // A directory would hide the image's link.
         return Ok(());
     }
-    let etc = snapshot.upper.join("etc");
+    let etc = upper.join("etc");
     std::fs::create_dir(&etc)?;
-    symlink(MTAB_TARGET, snapshot.upper.join(MTAB))?;
+    symlink(MTAB_TARGET, upper.join(MTAB))?;
     match in_image {
         Some((_, original)) => copy_attributes(&original, &etc),
         None => Ok(std::fs::set_permissions(etc, mode)?),

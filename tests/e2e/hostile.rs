@@ -451,7 +451,11 @@ fn volumes_copy_nothing_from_outside() {
         ("/relative", ""),
         ("/magic", ""),
         ("/relative/d", ""),
-        ("/../../../../../../../../etc", ""),
+        // The container's own `/etc`, with only the generated files.
+        (
+            "/../../../../../../../../etc",
+            "hostname\nhosts\nresolv.conf\n",
+        ),
         ("/link", "file\n"),
         ("/inside/../inside", "file\n"),
     ] {

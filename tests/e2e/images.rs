@@ -1,6 +1,7 @@
 //! Unusual images that Docker runs, and what programs expect to find in a container.
 
 use orc_hostile::entry::{ACL, Entry, archive};
+use orc_hostile::tape::{tape, zstd};
 use orc_image::digest::Digest;
 use orc_image::manifest::{OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
 use serde_json::{Value, json};
@@ -50,6 +51,38 @@ fn an_irregular_image_runs() {
     );
     let other = lab.orc_line(&format!("run --rm -u 101:101 {image} cat /shared"));
     assert!(other.refused().contains("Permission denied"));
+}
+
+#[test]
+fn unpack_limits_are_configurable_and_exempt_zeros() {
+    let lab = Lab::new("unpack");
+    lab.configure(r#"{"unpack-limits": {"ratio-after-bytes": "4m"}}"#);
+    let write = |byte| {
+        let layer = tape().file("lastlog", &vec![byte; 16 << 20]).end();
+        std::fs::write(lab.path().join("layer"), zstd(&layer)).expect("a file");
+    };
+    write(0);
+    lab.orc_line("import layer sparse").ok();
+    let stat = lab
+        .sh(
+            &lab.data_root(),
+            "stat -c '%s %b' images/layers/*/fs/lastlog",
+        )
+        .ok();
+    let (size, blocks) = stat.trim().split_once(' ').expect("two numbers");
+    assert_eq!(size, "16777216");
+    assert!(blocks.parse::<u32>().expect("a number") < 64, "{stat}");
+    write(1);
+    lab.orc_line("create --name c sparse none").ok();
+    for line in [
+        "orc import layer",
+        "orc load -i layer",
+        "orc cp - c:/ <layer",
+        "orc build - <layer",
+    ] {
+        let error = lab.sh(lab.path(), line).refused();
+        assert!(error.contains("`unpack-limits.ratio`"), "{line}: {error}");
+    }
 }
 
 #[test]

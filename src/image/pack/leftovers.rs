@@ -18,8 +18,9 @@ use orc_base::Result;
 use orc_base::root::Root;
 
 use crate::init_files::{DOCKERENV, MTAB, MTAB_TARGET};
-use crate::pack::layer::is_opaque;
+use crate::pack::look;
 use crate::pack::walk::Met;
+use crate::unpack::tree::OPAQUE_XATTR;
 
 /// The places that may have been made, and what was there before.
 #[derive(Debug)]
@@ -58,7 +59,8 @@ impl Leftovers {
         };
         let attributes = |stat: &Stat| (stat.st_mode, stat.st_uid, stat.st_gid);
         if let Some(before) = stat_below(&self.below, met.path)?
-            && (attributes(&before) != attributes(met.stat) || is_opaque(directory)?)
+            && (attributes(&before) != attributes(met.stat)
+                || look::xattr(directory, OPAQUE_XATTR.as_bytes())?.is_some())
         {
             return Ok(false);
         }

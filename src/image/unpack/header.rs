@@ -5,6 +5,7 @@
 use orc_base::{Error, Result, Time};
 
 use crate::unpack::entry::{Device, EntryKind};
+use crate::unpack::pax::{owner_id, timestamp};
 
 /// The size of headers and what everything else is rounded up to.
 pub(crate) const BLOCK: usize = 512;
@@ -165,7 +166,7 @@ impl Header {
     pub(crate) fn mtime(&self) -> Result<Time> {
         let field = &self.0[136..148];
         match signed(field) {
-            Some(secs) => Ok(time(secs, 0)),
+            Some(secs) => Ok(timestamp(secs, 0)),
             None => Err(bad_number("mtime", field)),
         }
     }
@@ -189,20 +190,6 @@ impl Header {
         let field = &self.0[field];
         number(field).ok_or_else(|| bad_number(what, field))
     }
-}
-
-/// A uid or gid, which some systems write as a signed number. To chown(2) -1 means "unchanged", so in
-/// Docker such a file belongs to root.
-pub(crate) fn owner_id(number: i64) -> Option<u32> {
-    let signed = i32::try_from(number).map(i32::cast_unsigned);
-    let id = signed.or(u32::try_from(number)).ok()?;
-    Some(if id == u32::MAX { 0 } else { id })
-}
-
-/// A timestamp. One that does not fit, such as the Windows epoch, becomes 1970 as in Docker.
-pub(crate) fn time(secs: i64, nanos: i64) -> Time {
-    let total = i128::from(secs) * 1_000_000_000 + i128::from(nanos);
-    i64::try_from(total).map_or(Time::EPOCH, Time::from_nanos)
 }
 
 /// The text of a field.

@@ -6,7 +6,6 @@
 
 use orc_base::{Error, Result, Time};
 
-use crate::unpack::header;
 use crate::unpack::limits::MAX_XATTRS;
 
 const XATTR: &[u8] = b"SCHILY.xattr.";
@@ -158,7 +157,7 @@ fn owner(key: &[u8], value: &[u8]) -> Result<Option<u32>> {
     let number = str::from_utf8(value)
         .ok()
         .and_then(|text| text.parse().ok());
-    let owner = number.and_then(header::owner_id);
+    let owner = number.and_then(owner_id);
     owner.map(Some).ok_or_else(|| malformed(key, value))
 }
 
@@ -196,7 +195,21 @@ fn seconds(value: &[u8]) -> Option<Time> {
     let digits = fraction.iter().chain(std::iter::repeat(&b'0')).take(9);
     let nanos = digits.fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0'));
     let sign = if negative { -1 } else { 1 };
-    Some(header::time(sign * whole, sign * nanos))
+    Some(timestamp(sign * whole, sign * nanos))
+}
+
+/// A uid or gid, which some systems write as a signed number. To chown(2) -1 means "unchanged", so in
+/// Docker such a file belongs to root.
+pub(crate) fn owner_id(number: i64) -> Option<u32> {
+    let signed = i32::try_from(number).map(i32::cast_unsigned);
+    let id = signed.or(u32::try_from(number)).ok()?;
+    Some(if id == u32::MAX { 0 } else { id })
+}
+
+/// A timestamp. One that does not fit, such as the Windows epoch, becomes 1970 as in Docker.
+pub(crate) fn timestamp(secs: i64, nanos: i64) -> Time {
+    let total = i128::from(secs) * 1_000_000_000 + i128::from(nanos);
+    i64::try_from(total).map_or(Time::EPOCH, Time::from_nanos)
 }
 
 /// Digits only: no sign, no space, no overflow.
