@@ -121,6 +121,9 @@ fn commands(lab: &Lab) -> BTreeSet<String> {
     let mut counts = BTreeMap::<String, usize>::new();
     for pid in lab.processes() {
         let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        // A daemon that was restarted after a crash has one more flag.
+        let line = line.split_inclusive("\0daemon\0run\0").next();
+        let line = line.unwrap_or_default();
         *counts.entry(line.replace('\0', " ")).or_default() += 1;
     }
     counts

@@ -132,6 +132,8 @@ impl Bed {
         ] {
             left.extend(read_dir(&self.path(name)));
         }
+        // Records that orc enabled IP forwarding, which belongs to no container.
+        left.retain(|path| !path.ends_with("run/ns/orc_forwarding"));
         left.into_iter()
             .map(|path| path.display().to_string())
             .collect()
