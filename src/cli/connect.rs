@@ -1,13 +1,12 @@
 //! Connects to the daemon, and starts one if none is running.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use orc_base::{Error, Kind, Result};
 use orc_docker::Client;
 
 use crate::cli::place::Place;
-use crate::daemon::{self, autostart};
+use crate::daemon::autostart;
 
 /// The daemon of `place`, started when none answers.
 pub(crate) async fn connect(place: &Place) -> Result<Client> {
@@ -30,17 +29,10 @@ pub(crate) async fn running(place: &Place) -> Result<Option<Client>> {
         })
 }
 
-/// Names the steps that this host still needs before the user can connect.
+/// The restart gives the socket to a group that was created after the daemon started.
 fn denied(socket: &Path) -> Error {
-    const JOIN: &str = "sudo usermod -aG orc $USER";
-    let owner = socket.metadata().ok().map(|file| file.gid());
-    let steps = match daemon::socket::group_id() {
-        None => format!("sudo groupadd --system orc && {JOIN} && sudo orc daemon restart"),
-        group if group != owner => format!("{JOIN} && sudo orc daemon restart"),
-        Some(_) => JOIN.to_owned(),
-    };
     Error::denied(format!(
-        "permission denied on {}: use sudo, or join the group `orc` with `{steps}` and log in again",
+        "permission denied on {}: use sudo, or join the group `orc` with `sudo groupadd -rf orc && sudo usermod -aG orc $USER && sudo orc daemon restart` and log in again",
         socket.display()
     ))
 }

@@ -108,7 +108,7 @@ pub(crate) fn refuse_waiting_clients(error: &Error) {
 }
 
 /// The gid of [`GROUP`], if the host has that group.
-pub(crate) fn group_id() -> Option<u32> {
+fn group_id() -> Option<u32> {
     let text = fs::read_limited(Path::new("/etc/group"), MAX_GROUP_BYTES).ok()?;
     find_group(&String::from_utf8_lossy(&text), GROUP)
 }

@@ -164,7 +164,7 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     (
         "setpriv --reuid 65534 --regid 65534 --clear-groups orc ps",
         1,
-        "orc: ~/run/orc.sock may not be used by this user: run orc as root, or add the user to the group `orc`",
+        "orc: permission denied on ~/run/orc.sock: use sudo, or join the group `orc` with `sudo groupadd -rf orc && sudo usermod -aG orc $USER && sudo orc daemon restart` and log in again",
     ),
     // Compose files
     (
