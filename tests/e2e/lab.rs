@@ -269,6 +269,7 @@ fn reboot(host: &Lab) {
             .into_iter()
             .flatten()
             .flatten()
+            .filter(|entry| entry.file_name() != "orc_forwarding")
         {
             host.host(["umount", &pinned.path().display().to_string()])
                 .ok();
