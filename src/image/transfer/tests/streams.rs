@@ -348,10 +348,22 @@ async fn both_digests_must_match() {
 }
 
 #[tokio::test]
+async fn entries_after_the_end_marker_are_ignored_as_in_go() {
+    let (first, hidden) = (archive(), tape().file("hidden", b"x").end());
+    let blob = [gzip(&first), gzip(&hidden)].concat();
+    let fixture = image_of(&[first, hidden].concat(), &blob);
+    let server = spoiled(&fixture, |_, _, honest| honest).await;
+    let bench = Bench::new();
+    bench.pull(&server).await.unwrap();
+    assert_unpacked(&bench, &fixture);
+    let layer = bench.store.layers().path(&fixture.diff_ids[0]);
+    assert!(!layer.join("hidden").exists());
+}
+
+#[tokio::test]
 async fn what_follows_the_end_is_refused() {
     let archive = archive();
     let blob = gzip(&archive);
-    let hidden = tape().file("hidden", b"x").end();
     let cases: Vec<(&str, Vec<u8>, Vec<u8>)> = vec![
         (
             "garbage after gzip",
@@ -362,11 +374,6 @@ async fn what_follows_the_end_is_refused() {
             "zeros after gzip",
             archive.clone(),
             [&blob[..], &[0; 64]].concat(),
-        ),
-        (
-            "a second archive in a second member",
-            [&archive[..], &hidden].concat(),
-            [&blob[..], &gzip(&hidden)].concat(),
         ),
         (
             "a truncated stream with its digest",
