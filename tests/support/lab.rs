@@ -364,8 +364,9 @@ pub(crate) fn run(command: &mut Command) -> Ran {
     let output = match ended.recv_timeout(PATIENCE) {
         Ok(output) => output.expect("the output of a child"),
         Err(_) => {
+            // Without `--`, the kill of procps may read -1234 as -1, which means every process.
             let _ = Command::new("kill")
-                .args(["-9", &format!("-{pid}")])
+                .args(["-9", "--", &format!("-{pid}")])
                 .status();
             panic!("`{line}` did not end within {PATIENCE:?}");
         }
