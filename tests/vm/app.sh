@@ -61,8 +61,12 @@ vm user 'orc login --username ann --password-stdin registry.test' <<<"$password"
 
 step "orc up"
 in_project 'orc up -d --wait' 2>&1 | tee "$work/up.log"
-daemon=$(vm root 'systemctl show --value --property MainPID orc')
-expect '' vm root "sed -n /libnss/p /proc/$daemon/maps"
+if readelf --program-headers "$ORC" | grep INTERP >/dev/null; then
+    step "skipped: the check for NSS modules, because $ORC is linked dynamically"
+else
+    daemon=$(vm root 'systemctl show --value --property MainPID orc')
+    expect '' vm root "sed -n /libnss/p /proc/$daemon/maps"
+fi
 
 step "write a row through the published port"
 expect 'Hello! This page has been seen 1 times.' vm user 'curl -fsS -d name=Ada localhost:8080/visits'
