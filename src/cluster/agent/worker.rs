@@ -239,6 +239,9 @@ impl Worker {
                 }) = &outcome
                 {
                     self.remark(attempt, now);
+                    // The container may have exited since the operation inspected it, and that
+                    // event may be handled already. Inspect it again before deciding anything.
+                    self.mail.put(|mail| mail.change(&attempt.id));
                 }
                 self.known.learn(&operation, outcome, now);
             }

@@ -91,6 +91,21 @@ async fn what_crashes_waits_longer_each_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_exit_during_the_start_is_not_forgotten() {
+    let bench = Bench::new().await;
+    let mut web = sleeps("web");
+    web["lifecycle"] = json!({ "postStart": { "sleep": { "seconds": 20 } } });
+    let spec = json!({ "restartPolicy": "Never", "containers": [web] });
+    bench.pod("one", spec).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    bench.host.exit(&bench.container("one"), 0).unwrap();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    let pod = bench.get("one").await.unwrap();
+    assert_eq!(container(&pod, "web")["state"]["terminated"]["exitCode"], 0);
+    assert_eq!(pod.text(&["status", "phase"]), "Succeeded");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_task_succeeds_or_fails() {
     let bench = Bench::new().await;
     let spec = |script| json!({ "restartPolicy": "Never", "containers": [shell("web", script)] });
