@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use orc_base::{Error, Result};
+use orc_base::{Error, Kind, Result};
 use orc_host::stream::Stream;
 use orc_host::swarm::{
     self, Cluster, InitSpec, Invitation, JoinSpec, LocalState, Membership, Node, NodeSpec, Rotate,
@@ -20,6 +20,8 @@ use crate::client::address::Address;
 use crate::client::request::Ask;
 use crate::convert::{cluster, time};
 use crate::wire::cluster as wire;
+
+const NODE_UPDATE_RETRIES: usize = 5;
 
 impl Client {
     /// Changes settings; a flag rotates a token.
@@ -95,14 +97,30 @@ impl Membership for Client {
     }
 
     async fn update_node(&self, node: &str, spec: &NodeSpec) -> Result<()> {
-        let nodes = self.nodes().await?;
-        let held = swarm::find(&nodes, node, |node| (&node.id, &node.name))
-            .ok_or_else(|| Error::not_found(format!("node {node} not found")))?;
-        let address = Address::of("/nodes/{}/update", &held.id);
-        Ask::post(address.with("version", &held.version.to_string()))
-            .json(&cluster::node_body(spec))?
-            .done(&self.connections)
-            .await
+        let read = async || {
+            let nodes = self.nodes().await?;
+            let found = swarm::find(&nodes, node, |node| (&node.id, &node.name));
+            found
+                .cloned()
+                .ok_or_else(|| Error::not_found(format!("node {node} not found")))
+        };
+        let mut held = read().await?;
+        let mut retries = 0..NODE_UPDATE_RETRIES;
+        loop {
+            let address = Address::of("/nodes/{}/update", &held.id);
+            let ask = Ask::post(address.with("version", &held.version.to_string()));
+            let ask = ask.json(&cluster::node_body(spec))?;
+            let error = match ask.done(&self.connections).await {
+                Err(error) if error.kind() == Kind::Conflict => error,
+                other => return other,
+            };
+            // A status report changes the version too, and is no conflict.
+            let now = read().await?;
+            if now.version == held.version || now.spec != held.spec || retries.next().is_none() {
+                return Err(error);
+            }
+            held = now;
+        }
     }
 
     async fn remove_node(&self, node: &str, force: bool) -> Result<()> {
