@@ -79,6 +79,9 @@ impl Create {
         if !self.wait.detach {
             converge::wait(&*services, &made.id, self.wait.quiet).await?;
         }
+        if !spec.ports.is_empty() {
+            crate::cli::ufw::warn(&*host, None).await;
+        }
         Ok(OK)
     }
 
