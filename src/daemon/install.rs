@@ -9,7 +9,7 @@ use orc_base::fs::{self, Durability};
 use orc_base::{Error, Result};
 
 use crate::daemon::systemd::{self, ContainersUnit, systemctl};
-use crate::daemon::{PATH, lock, socket};
+use crate::daemon::{PATH, config, lock, socket};
 
 const SERVICE: &str = "orc.service";
 const SOCKET: &str = "orc.socket";
@@ -111,6 +111,17 @@ pub(crate) fn uninstall() -> Result<()> {
         return Err(error);
     }
     lock::stop_daemon(&dirs)?;
+    // A cluster node has firewall rules even when no container, and so no unit, is running.
+    let config = config::last_good(&dirs);
+    if config.exists() {
+        systemd::output(
+            Command::new(std::env::current_exe()?)
+                .env_clear()
+                .env("PATH", PATH)
+                .args(["daemon", "run", "--shutdown", "--config-file"])
+                .arg(config),
+        )?;
+    }
     fs::remove_file(&dirs.socket())?;
     for (name, _) in UNITS {
         let path = Path::new(LOCAL_UNITS).join(name);

@@ -19,6 +19,8 @@ pub(crate) async fn stop_all(core: &Arc<Core>) -> Result<()> {
     for sandbox in core.sandboxes.all() {
         results.push(enclose::discard(core, &sandbox.id).await);
     }
+    // Without its overlay, a cluster node's firewall rules are released like any other host's.
+    results.push(core.net.set_overlay(None).await);
     Error::all(results.into_iter().filter_map(Result::err))
 }
 

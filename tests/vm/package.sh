@@ -29,7 +29,9 @@ expect active vm root 'systemctl is-active orc'
 [ "$(daemon_pid)" != "$daemon" ] || fail "the daemon was not restarted"
 expect "$container" container_pid
 
-step "a purge removes the units and firewall rules"
+step "a purge removes the units and firewall rules, also those of a cluster node"
+vm root 'orc swarm init --advertise-addr 10.77.0.1' >/dev/null
+eventually vm root 'ip -o link show type vxlan | grep orc'
 vm root 'orc rm -f kept && dpkg --purge orc'
 expect '' vm root 'find /etc/systemd /lib/systemd -name "orc*"'
 expect '' vm root 'systemctl list-units --no-legend --type service,socket --state active,failed "orc*"'
