@@ -137,6 +137,11 @@ fn the_printed_ufw_command_opens_the_port() {
     assert_unreachable(lan, HOST, 8090);
     ufw("ufw limit 8090/tcp");
     eventually(lan, &fetch(HOST, 8090));
+
+    // What `orc system uninstall` runs removes the rules of a cluster node too.
+    sh(host, "orc rm -f web client; orc daemon run --shutdown");
+    let rules = sh(host, "nft list ruleset; ip -o link show type vxlan");
+    assert!(!rules.to_lowercase().contains("orc"), "{rules}");
 }
 
 #[test]
@@ -237,6 +242,29 @@ fn the_host_does_not_become_a_router() {
          orc daemon stop",
     );
     eventually(&other, &fetch(NEIGHBOUR, 8000));
+}
+
+#[test]
+fn dockers_keys_limit_what_is_changed_on_the_host() {
+    let lab = Lab::new("firewall-keys");
+    sh(&lab, "iptables -P FORWARD DROP");
+    // Whether forwarding is on, whether it is restricted, and whether iptables has orc's rules.
+    for (config, expected) in [
+        ("{}", [true, true, true]),
+        (r#"{"ip-forward": false}"#, [false, false, true]),
+        (r#"{"ip-forward-no-drop": true}"#, [true, false, true]),
+        (r#"{"iptables": false}"#, [true, true, false]),
+    ] {
+        lab.configure(config);
+        sh(&lab, "echo 0 >/proc/sys/net/ipv4/ip_forward; orc ps");
+        let found = [
+            sh(&lab, "cat /proc/sys/net/ipv4/ip_forward") == "1\n",
+            sh(&lab, "nft list tables").contains("orc_forwarding"),
+            sh(&lab, "iptables -S").contains("ORC"),
+        ];
+        assert_eq!(found, expected, "{config}");
+        sh(&lab, "orc daemon stop");
+    }
 }
 
 #[track_caller]

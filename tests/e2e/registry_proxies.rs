@@ -72,6 +72,27 @@ fn a_commands_proxy_applies_to_that_command_only() {
 }
 
 #[test]
+fn the_daemons_configuration_sets_proxy_mirror_and_insecure_registries() {
+    let (lab, _registry) = office("proxy-daemon");
+    lab.configure(&format!(
+        r#"{{"proxies": {{"https-proxy": "{PROXY}"}},
+            "insecure-registries": ["10.77.0.0/24"],
+            "registry-mirrors": ["https://10.77.0.1:5001"]}}"#
+    ));
+    let mirrored = "10.77.0.1:5001/library/app:1";
+    lab.import("busybox", mirrored);
+    lab.orc(["push", mirrored]).ok();
+    lab.orc(["rmi", mirrored]).ok();
+    lab.orc_line("run --rm app:1 true").ok();
+    let log = lab.host(["cat", "proxy.log"]).ok();
+    assert!(log.contains("CONNECT 10.77.0.1:5001"), "{log}");
+    for info in [lab.orc_line("info").ok(), lab.docker("info").ok()] {
+        assert!(info.contains("localhost:3128"), "{info}");
+        assert!(!info.contains("s3cr3t"), "{info}");
+    }
+}
+
+#[test]
 fn config_json_sets_proxy_variables_like_dockers_client() {
     let lab = Lab::with_busybox("proxy-variables");
     let project = lab.project("app", "services:\n  a:\n    build: .\n");
