@@ -4,7 +4,7 @@
 . "$(dirname "$0")/lib.sh"
 tests=${VM_TESTS:-$(echo e2e::{attributes,compose::,confine,daemon,images,kernel,mounts,network,storage})}
 
-copy_tests --package orc --test orc
+copy_tests orc
 # The test executable has the paths of the project and of the debug binary compiled in.
 project=$(pwd -P)
 debug=$(realpath "${CARGO_TARGET_DIR:-target}")/debug

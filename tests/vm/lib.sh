@@ -48,7 +48,8 @@ import_busybox() { # orc|docker
 }
 
 # Builds a test executable and installs it in the guest as /root/tests.
-copy_tests() { # CARGO-ARGUMENT...
-    vm copy "$("${CARGO:-cargo}" test --locked --no-run --message-format=json-render-diagnostics "$@" |
+# The arguments are those of `make test`, so that nothing is compiled twice.
+copy_tests() { # TEST-TARGET
+    vm copy "$("${CARGO:-cargo}" test --workspace --all-features --locked --no-run --message-format=json-render-diagnostics --test "$1" |
         sed -n 's/.*"kind":\["test"\].*"executable":"\([^"]*\)".*/\1/p')" /root/tests
 }

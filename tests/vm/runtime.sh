@@ -3,5 +3,5 @@
 # shellcheck source=tests/vm/lib.sh
 . "$(dirname "$0")/lib.sh"
 
-copy_tests --package orc-runtime --test containers
+copy_tests containers
 vm root /root/tests
