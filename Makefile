@@ -4,7 +4,7 @@
 CARGO ?= cargo
 # What building and testing need beyond Rust; `deps` installs only what is missing.
 BUILD_PACKAGES = gcc libc6-dev
-DEMO_PACKAGES = $(BUILD_PACKAGES) busybox-static debootstrap curl
+DEMO_PACKAGES = $(BUILD_PACKAGES) busybox-static mmdebstrap curl
 # libFuzzer is C++.
 FUZZ_PACKAGES = $(BUILD_PACKAGES) g++
 TEST_PACKAGES = $(DEMO_PACKAGES) docker-registry git iproute2 iptables nftables openssl python3 python3-kubernetes skopeo strace ufw tinyproxy-bin
@@ -130,7 +130,7 @@ fuzz: ## Each reader of foreign text and bytes under libFuzzer; docs/fuzzing.md 
 
 # Each stage is a script in tests/vm; tests/vm/README.md describes them.
 VM_STAGES ?= runtime engine systemd package app
-VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs mmdebstrap openssh-client qemu-utils xz-utils
+VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils
 
 vm: deps-test images dist ## Tests the packages on Debian 12 in QEMU, with systemd, cgroup v2, ufw and dockerd
 	$(call install,$(VM_PACKAGES))

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Makes the root file systems of the example images, offline: busybox from Debian's static binary,
-# the others by debootstrap from Debian packages. Writes target/images/NAME.tar and does nothing for
+# the others by mmdebstrap from Debian packages. Writes target/images/NAME.tar and does nothing for
 # one that is there already.
 #
 #   images/build.sh [NAME…]      (default: busybox python redis)
@@ -31,7 +31,9 @@ busybox() {
 }
 
 debian() { # ROOT PACKAGES
-    debootstrap --variant=minbase --include="$2" bookworm "$1" >"$1.log" 2>&1 || {
+    # Without the hook, the usrmerge package pulls in 50 MB of Perl.
+    mmdebstrap --variant=essential --include="$2" --dpkgopt=force-unsafe-io \
+        --hook-dir=/usr/share/mmdebstrap/hooks/merged-usr bookworm "$1" >"$1.log" 2>&1 || {
         tail -n 5 "$1.log" >&2
         return 1
     }
