@@ -6,6 +6,7 @@
 pub mod clock;
 pub mod dirs;
 pub mod error;
+pub mod failpoint;
 pub mod figures;
 pub mod fs;
 pub mod id;

@@ -12,6 +12,7 @@ use crate::daemon::autostart;
 pub(crate) async fn connect(place: &Place) -> Result<Client> {
     // Told also when the daemon runs already, and it does not matter: it is a mistake.
     place.log_level()?;
+    orc_base::failpoint::init(|| Some(place.dirs().ok()?.run().to_owned()));
     match running(place).await? {
         Some(client) => Ok(client),
         None => start(place, &place.socket()?).await,

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
+use orc_base::failpoint::failpoint;
 use orc_base::{Context, Result};
 
 use crate::credentials::Credentials;
@@ -85,6 +86,7 @@ async fn fetch(
     if let Err(error) = &kept {
         ingest.failed(error);
     }
+    failpoint("pull", "committed");
     ingest.end().await;
     let kept = kept?;
     progress.report(ProgressEvent::message(format!("Digest: {target}")));
@@ -99,7 +101,9 @@ async fn take(
     image: Resolved,
     progress: &dyn Progress,
 ) -> Result<Image> {
+    failpoint("pull", "resolved");
     fetch_layers(session, ingest, &image, progress).await?;
+    failpoint("pull", "layers");
     let (ingest, reference) = (ingest.clone(), reference.clone());
     download::blocking(move || keep(&ingest, &reference, &image)).await
 }
@@ -110,6 +114,7 @@ fn keep(ingest: &Ingest, reference: &Reference, image: &Resolved) -> Result<Imag
     let content = ingest.store().content();
     content.write_whole(&manifest.config.digest, &image.config_bytes)?;
     content.write_whole(&image.digest, &image.bytes)?;
+    failpoint("pull", "manifest");
     let commit = Commit {
         reference: Some(reference),
         target: Some(&image.target),
