@@ -23,7 +23,7 @@ use crate::pki::identity::{NodeIdentity, Role};
 use crate::pki::tls::explain;
 
 /// How long a member may take to take a connection.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT: Duration = Duration::from_secs(2);
 /// How long a member that has been asked something may be silent before the connection is given up.
 const SILENCE: Duration = Duration::from_secs(10);
 /// Messages that wait to be written, at most.
@@ -31,15 +31,18 @@ const QUEUE: usize = 1024;
 
 /// The way to the other members.
 pub struct Link {
+    dialer: Arc<Dialer>,
+    connections: Mutex<HashMap<NodeId, Way>>,
+}
+
+struct Dialer {
     node: NodeId,
     cluster: String,
     tls: TlsConnector,
-    connections: Mutex<HashMap<NodeId, Arc<Way>>>,
 }
 
 /// The way to one member. The lock is held while a connection is made, so that there is one.
-#[derive(Default)]
-struct Way(tokio::sync::Mutex<Option<Open>>);
+type Way = Arc<tokio::sync::Mutex<Option<Open>>>;
 
 #[derive(Clone)]
 struct Open {
@@ -58,14 +61,16 @@ impl Link {
     pub fn new(node: NodeId, cluster: &str, mut tls: ClientConfig) -> Self {
         tls.alpn_protocols = vec![PROTOCOL.into()];
         Self {
-            node,
-            cluster: cluster.to_owned(),
-            tls: TlsConnector::from(Arc::new(tls)),
+            dialer: Arc::new(Dialer {
+                node,
+                cluster: cluster.to_owned(),
+                tls: TlsConnector::from(Arc::new(tls)),
+            }),
             connections: Mutex::new(HashMap::new()),
         }
     }
 
-    fn connections(&self) -> MutexGuard<'_, HashMap<NodeId, Arc<Way>>> {
+    fn connections(&self) -> MutexGuard<'_, HashMap<NodeId, Way>> {
         self.connections
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -74,22 +79,30 @@ impl Link {
     /// The connection there is, or a new one.
     async fn open(&self, to: &Peer) -> Result<Open> {
         let way = Arc::clone(self.connections().entry(to.node).or_default());
-        let mut open = way.0.lock().await;
+        let mut open = way.lock_owned().await;
         if let Some(open) = open.as_ref()
             && open.address == to.address
             && !open.asks.is_closed()
         {
             return Ok(open.clone());
         }
-        let connect = tokio::time::timeout(CONNECT, self.connect(to)).await;
-        let connected = connect
-            .map_err(|_| Error::unavailable(format!("no answer in {} s", CONNECT.as_secs())));
-        let made = connected
-            .and_then(|connected| connected)
-            .context(|| format!("connect to {}", to.address))?;
-        Ok(open.insert(made).clone())
+        // On a slow link the handshake takes longer than a heartbeat waits, so it outlives its caller.
+        let (dialer, to) = (Arc::clone(&self.dialer), to.clone());
+        let dial = tokio::spawn(async move {
+            let connect = tokio::time::timeout(CONNECT, dialer.connect(&to)).await;
+            let connected = connect
+                .map_err(|_| Error::unavailable(format!("no answer in {} s", CONNECT.as_secs())));
+            let made = connected
+                .and_then(|connected| connected)
+                .context(|| format!("connect to {}", to.address))?;
+            Ok(open.insert(made).clone())
+        });
+        dial.await
+            .map_err(|error| Error::unavailable(error.to_string()))?
     }
+}
 
+impl Dialer {
     async fn connect(&self, to: &Peer) -> Result<Open> {
         let address: MemberAddress = to.address.parse()?;
         let identity = NodeIdentity::new(&self.cluster, &address.node, Role::Manager)?;

@@ -32,8 +32,8 @@ impl Calls {
         let answer = tokio::time::timeout(time, self.transport.call(to, message)).await;
         let answer = answer.unwrap_or_else(|_| {
             Err(Error::timeout(format!(
-                "no answer from node {} within {} ms",
-                to.node,
+                "manager {} did not respond within {} ms",
+                to.address,
                 time.as_millis()
             )))
         })?;

@@ -2,11 +2,12 @@
 
 use openraft::ReadPolicy;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
+use openraft::impls::ProgressResponder;
 use orc_base::{Error, Result};
 
 use crate::raft::machine::Machine;
 use crate::raft::message::Answer;
-use crate::raft::types::{Command, Outcome, Types};
+use crate::raft::types::{Command, LogId, Outcome, Types};
 use crate::transport::NodeId;
 
 /// openraft's own part of a member.
@@ -26,13 +27,22 @@ pub(crate) async fn propose(raft: &Raft, command: Command) -> Result<Proposed> {
             "it is not known whether the change was made: {why}"
         ))
     };
-    match raft.client_write(command).await {
-        Ok(response) => Ok(Proposed::Decided(response.data, response.log_id.index)),
-        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
-            Ok(Proposed::NotLeader(forward.leader_id))
+    let tag = command.tag();
+    let (responder, reply) = ProgressResponder::complete_only();
+    let mut write = raft.write(command).responder(responder);
+    if let Some(tag) = tag {
+        write = write.with_leader(LogId::new_term_index(tag.term, 0).leader_id);
+    }
+    write.await.map_err(|fatal| unknown(&fatal))?;
+    match reply.await {
+        Ok(Ok(response)) => Ok(Proposed::Decided(response.data, response.log_id.index)),
+        Ok(Err(ClientWriteError::ForwardToLeader(forward))) => {
+            // If it is this member, the proposer has yet to learn of its term.
+            let other = forward.leader_id.filter(|leader| leader != raft.node_id());
+            Ok(Proposed::NotLeader(other))
         }
-        Err(RaftError::APIError(error)) => Err(unknown(&error)),
-        Err(RaftError::Fatal(fatal)) => Err(unknown(&fatal)),
+        Ok(Err(error)) => Err(unknown(&error)),
+        Err(_) => Err(unknown(&"the leader has stopped")),
     }
 }
 

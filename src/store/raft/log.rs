@@ -10,14 +10,12 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bytes::Bytes;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use orc_base::{Error, Result};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
+use crate::raft::format::{Stored, decode, encode};
 use crate::raft::types::{Entry, LogId, Types, Vote};
 use crate::wal::{Contents, Record};
 use crate::writer::Writer;
@@ -99,17 +97,7 @@ impl Kept {
     }
 }
 
-fn decode<T: DeserializeOwned>(bytes: &Bytes) -> Result<T> {
-    postcard::from_bytes(bytes)
-        .map_err(|error| Error::unsupported(format!("a newer orc wrote the log: {error}")))
-}
-
-fn encode(value: &impl Serialize) -> Bytes {
-    let bytes = postcard::to_allocvec(value);
-    bytes.expect("plain data can always be encoded").into()
-}
-
-fn note(slot: u8, value: &impl Serialize) -> Record {
+fn note(slot: u8, value: &impl Stored) -> Record {
     Record::Note {
         slot,
         value: encode(value),

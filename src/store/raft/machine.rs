@@ -11,12 +11,13 @@ use futures_util::{Stream, StreamExt as _};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use orc_base::{Error, Result};
-use serde::{Deserialize, Serialize};
 
 use crate::disk::Disk;
 use crate::keys::Keys;
 use crate::map::{Limits, Map};
 use crate::news;
+use crate::raft::format::{self, SnapshotHeader, Stored};
+use crate::raft::pending::{Pending, Progress, Tracked};
 use crate::raft::types::{Entry, LogId, Membership, Outcome, Proposal, SnapshotMeta, Types};
 use crate::snapshot::{self, Image};
 use crate::transport::NodeId;
@@ -33,11 +34,12 @@ pub(crate) struct Machine {
     map: Shared,
     state: Arc<Mutex<State>>,
     applied: news::Sender<u64>,
+    pub(crate) pending: Pending,
     files: Files,
 }
 
 /// What is known beside the map. It changes only together with the map.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct State {
     /// The last entry that was applied.
     pub(crate) applied: Option<LogId>,
@@ -46,20 +48,45 @@ pub(crate) struct State {
     pub(crate) removed: BTreeSet<NodeId>,
 }
 
+impl Stored for State {
+    type Record = SnapshotHeader;
+
+    fn to_record(&self) -> SnapshotHeader {
+        let Self {
+            applied,
+            membership,
+            removed,
+        } = self;
+        SnapshotHeader {
+            applied: applied.to_record(),
+            membership_entry: membership.log_id().to_record(),
+            membership: membership.membership().to_record(),
+            removed: removed.clone(),
+        }
+    }
+
+    fn from_record(header: SnapshotHeader) -> Result<Self> {
+        Ok(Self {
+            applied: Stored::from_record(header.applied)?,
+            membership: Membership::new(
+                Stored::from_record(header.membership_entry)?,
+                Stored::from_record(header.membership)?,
+            ),
+            removed: header.removed,
+        })
+    }
+}
+
 impl State {
     /// The image of a map and this.
     pub(crate) fn image(&self, map: Map) -> Image {
-        let about = postcard::to_allocvec(self).expect("plain data can always be encoded");
-        Image {
-            map,
-            about: about.into(),
-        }
+        let about = format::encode(self);
+        Image { map, about }
     }
 
     /// What an image says beside its map.
     pub(crate) fn of(image: &Image) -> Result<Self> {
-        postcard::from_bytes(&image.about)
-            .map_err(|error| Error::unsupported(format!("a newer orc made the snapshot: {error}")))
+        format::decode(&image.about)
     }
 
     fn meta(&self) -> SnapshotMeta {
@@ -146,6 +173,7 @@ impl Machine {
             map: Shared::new(Map::new(limits)),
             state: Arc::default(),
             applied: news::Sender::new(0),
+            pending: Pending::default(),
             files: Files { disk, keys, limits },
         }
     }
@@ -170,6 +198,23 @@ impl Machine {
         self.applied.subscribe()
     }
 
+    /// Waits until it is final what became of a proposal that was sent to the leader of `term`.
+    pub(crate) async fn resolve(&self, proposal: &Tracked, term: u64) -> Progress {
+        let mut applied = self.applied();
+        loop {
+            let last = self.locked(|state| state.applied);
+            let term_is_over = last.is_some_and(|id| id.leader_id.term > term);
+            match proposal.progress() {
+                Progress::NotApplied if !term_is_over => {}
+                progress => return progress,
+            }
+            let index = last.map_or(0, |id| id.index);
+            if applied.wait_for(|now| *now > index).await.is_err() {
+                return Progress::Unknown;
+            }
+        }
+    }
+
     fn locked<T>(&self, look: impl FnOnce(&mut State) -> T) -> T {
         look(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -184,7 +229,11 @@ impl Machine {
         let last = last.log_id.index;
         let outcomes = self.map.write(|map| {
             self.locked(|state| {
-                let apply = |(entry, responder)| Ok((state.apply(map, &entry)?, responder));
+                let apply = |(entry, responder)| {
+                    let outcome = state.apply(map, &entry)?;
+                    self.pending.applied(&entry, &outcome);
+                    Ok((outcome, responder))
+                };
                 batch.into_iter().map(apply).collect::<Result<Vec<_>>>()
             })
         });
@@ -243,6 +292,7 @@ impl RaftStateMachine<Types> for Machine {
                     .write(&state, state.image(image.map.clone()))
                     .await?;
             }
+            self.pending.entries_skipped();
             let index = state.applied.map_or(0, |id| id.index);
             self.map.write(|map| {
                 self.locked(|held| *held = state);

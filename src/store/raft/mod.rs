@@ -1,6 +1,7 @@
 //! The store over openraft, which nothing outside of this directory knows.
 
 mod calls;
+mod format;
 #[cfg(test)]
 mod format_tests;
 mod lead;
@@ -10,6 +11,7 @@ mod members;
 mod message;
 mod network;
 mod options;
+mod pending;
 mod reads;
 mod receive;
 mod repair;

@@ -79,8 +79,8 @@ impl RaftNetworkV2<Types> for Way {
         option: RPCOption,
     ) -> Rpc<AppendEntriesResponse<Types>> {
         let time = match request.entries.is_empty() {
-            true => option.soft_ttl(),
-            false => APPEND,
+            true => option.hard_ttl(),
+            false => APPEND + option.hard_ttl(),
         };
         match self.ask(Request::Append(request), time).await? {
             Answer::Append(response) => Ok(response),
@@ -93,7 +93,7 @@ impl RaftNetworkV2<Types> for Way {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<Types>> {
-        match self.ask(Request::Vote(request), option.soft_ttl()).await? {
+        match self.ask(Request::Vote(request), option.hard_ttl()).await? {
             Answer::Vote(response) => Ok(response),
             _ => Err(failed(&unexpected())),
         }
@@ -105,7 +105,7 @@ impl RaftNetworkV2<Types> for Way {
         option: RPCOption,
     ) -> Rpc<VoteResponse<Types>> {
         let request = Request::PreVote(request);
-        match self.ask(request, option.soft_ttl()).await? {
+        match self.ask(request, option.hard_ttl()).await? {
             Answer::Vote(response) => Ok(response),
             _ => Err(failed(&unexpected())),
         }
@@ -117,7 +117,7 @@ impl RaftNetworkV2<Types> for Way {
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<Types>> {
         let request = Request::Transfer(request);
-        match self.ask(request, option.soft_ttl()).await? {
+        match self.ask(request, option.hard_ttl()).await? {
             Answer::Transfer(response) => Ok(response),
             _ => Err(failed(&unexpected())),
         }

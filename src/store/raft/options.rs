@@ -109,11 +109,12 @@ impl Options {
 /// How patient a member is.
 ///
 /// A dead leader is replaced `lease` and one of `election` to `lease` after its last word: with the usual
-/// ones after 850 ms at the latest, and some milliseconds for two rounds of votes. It must hold that
+/// ones after 1.1 s at the latest, and some milliseconds for two rounds of votes. It must hold that
 /// `heartbeat < election < lease`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// How often a leader says that it is there.
+    /// How often a leader says that it is there. openraft also uses it as the timeout of a heartbeat,
+    /// so it bounds the round trip between members.
     pub heartbeat: Duration,
     /// How long a member waits, at least, before it wants to lead.
     pub election: Duration,
@@ -123,13 +124,33 @@ pub struct Timing {
     pub patience: Duration,
 }
 
+impl Timing {
+    /// The timers for a heartbeat interval, and for how long followers wait for a silent leader.
+    pub fn new(heartbeat: Duration, lease: Duration) -> Result<Self> {
+        if heartbeat < Duration::from_millis(10)
+            || lease > Duration::from_secs(60)
+            || lease / 2 < heartbeat
+        {
+            return Err(Error::invalid(
+                "the heartbeat interval must be at least 10ms, and the election timeout at least twice as long and at most 1m",
+            ));
+        }
+        Ok(Self::derive(heartbeat, lease))
+    }
+
+    fn derive(heartbeat: Duration, lease: Duration) -> Self {
+        Self {
+            heartbeat,
+            // openraft's timer may send a heartbeat a fifth of the interval late.
+            election: (heartbeat * 13 / 10).max(lease / 2),
+            lease,
+            patience: (lease * 4).max(Duration::from_secs(5)),
+        }
+    }
+}
+
 impl Default for Timing {
     fn default() -> Self {
-        Self {
-            heartbeat: Duration::from_millis(100),
-            election: Duration::from_millis(250),
-            lease: Duration::from_millis(425),
-            patience: Duration::from_secs(5),
-        }
+        Self::derive(Duration::from_millis(250), Duration::from_millis(550))
     }
 }

@@ -1,11 +1,12 @@
 //! [`Store`] over a group of members that keep one log.
 //!
 //! Any member takes reads and writes: it puts them to the leader itself. A write that did not reach a
-//! leader is tried again until patience ends; one of which nothing is known is not.
+//! leader is tried again until patience ends; so is one that a failed leader lost (`pending.rs`).
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -31,10 +32,11 @@ use crate::raft::members::Status;
 use crate::raft::message::{Answer, MemberChange, Request};
 use crate::raft::network::Network;
 use crate::raft::options::{ClusterId, Options};
+use crate::raft::pending::Progress;
 use crate::raft::reads::Reads;
 use crate::raft::receive::Receiver;
 use crate::raft::repair::{self, Backup, Extent};
-use crate::raft::types::{Address, Command, Outcome, Proposal, Types};
+use crate::raft::types::{Address, Command, Outcome, Proposal, Tag, Types};
 use crate::transport::{NodeId, Peer, Transport};
 use crate::wal::Wal;
 use crate::watch::Watch;
@@ -268,7 +270,7 @@ impl RaftStore {
         self.0.keys.rotate(&ring, &options.key_file)
     }
 
-    /// Waits until this member cannot work any more, and says why. The process must end then: what its disk
+    /// Waits until this member cannot work any more, and says why. It must be opened again then: what its disk
     /// has is not known.
     pub async fn failed(&self) -> Error {
         let mut failure = self.0.failure.clone();
@@ -363,9 +365,42 @@ impl RaftStore {
 
     async fn put(&self, proposal: &Proposal) -> Result<Outcome> {
         let command = Command::encode(proposal)?;
+        let deadline = Instant::now() + self.0.options.timing.patience;
+        loop {
+            let (tracked, term) = (self.0.machine.pending.track(), AtomicU64::new(0));
+            let tagged = || {
+                let tag = Tag {
+                    request: tracked.id,
+                    term: self.0.raft.metrics().borrow_watched().current_term,
+                };
+                term.store(tag.term, Ordering::Relaxed);
+                command.tagged(tag)
+            };
+            let unknown = match self.submit(tagged).await {
+                Err(error) if error.kind() == Kind::Timeout => error,
+                outcome => return outcome,
+            };
+            tokio::select! {
+                biased;
+                progress = self.0.machine.resolve(&tracked, term.into_inner()) => match progress {
+                    Progress::Applied(outcome) => return Ok(outcome),
+                    Progress::NotApplied if Instant::now() < deadline => {}
+                    Progress::NotApplied | Progress::Unknown => return Err(unknown),
+                },
+                error = self.failed() => {
+                    let error = error.within("it is not known whether the change was made");
+                    return Err(error.with_kind(Kind::Timeout));
+                }
+                () = tokio::time::sleep_until(deadline) => return Err(unknown),
+            }
+        }
+    }
+
+    /// Hands a command to the leader. `Timeout` if it is not known what became of it.
+    async fn submit(&self, command: impl Fn() -> Command) -> Result<Outcome> {
         let raft = &self.0.raft;
         let here = || {
-            let command = command.clone();
+            let command = command();
             async move {
                 Ok(match propose(raft, command).await? {
                     Proposed::Decided(outcome, index) => Answer::Decided(outcome, index),
@@ -373,7 +408,7 @@ impl RaftStore {
                 })
             }
         };
-        let there = || Request::Propose(command.clone());
+        let there = || Request::Propose(command());
         let patience = self.0.options.timing.patience;
         match self.leader().ask(here, there, patience).await? {
             Answer::Decided(outcome, index) => {

@@ -50,11 +50,40 @@ pub(crate) enum Proposal {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Command(pub(crate) Bytes);
 
+/// Lets the member that proposed a command find out what became of it: see `pending.rs`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Tag {
+    pub(crate) request: RequestId,
+    /// The only term in which a leader may append it.
+    pub(crate) term: u64,
+}
+
+pub(crate) type RequestId = [u8; 16];
+
 impl Command {
     pub(crate) fn encode(proposal: &Proposal) -> Result<Self> {
         postcard::to_allocvec(proposal)
             .map(|bytes| Self(bytes.into()))
             .map_err(|error| Error::internal(format!("encode a proposal: {error}")))
+    }
+
+    /// The same proposal followed by a tag. Release 0.1.0 ignores what follows a proposal.
+    pub(crate) fn tagged(&self, tag: Tag) -> Self {
+        Self(
+            [&self.0[..], &tag.request, &tag.term.to_le_bytes()]
+                .concat()
+                .into(),
+        )
+    }
+
+    /// Its tag, if it has one.
+    pub(crate) fn tag(&self) -> Option<Tag> {
+        let (_, rest) = postcard::take_from_bytes::<Proposal>(&self.0).ok()?;
+        let (request, term) = rest.split_first_chunk()?;
+        Some(Tag {
+            request: *request,
+            term: u64::from_le_bytes(*term.first_chunk()?),
+        })
     }
 
     /// `Unsupported` when a newer orc made it.

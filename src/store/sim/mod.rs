@@ -11,6 +11,7 @@ mod history;
 mod linear;
 pub(crate) mod news;
 pub(crate) mod runtime;
+mod timers;
 mod watchers;
 mod world;
 
@@ -28,6 +29,13 @@ const HEAL: Duration = Duration::from_secs(5);
 
 /// Runs one seed, or says what was wrong.
 fn run(seed: u64) -> Result<Tally, String> {
+    simulate(seed, life)
+}
+
+fn simulate<T: Send + 'static>(
+    seed: u64,
+    life: impl AsyncFnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
     let work = move || {
         Chance::seed(seed);
         let runtime = tokio::runtime::Builder::new_current_thread()

@@ -28,6 +28,8 @@ struct State {
     cut: BTreeSet<(NodeId, NodeId)>,
     /// The longest a message takes.
     delay: Duration,
+    /// What every message takes in addition.
+    latency: Duration,
     complaints: Vec<String>,
     lives: u64,
     /// Who was removed: they never come back.
@@ -211,6 +213,10 @@ impl World {
         if let Some(held) = self.state().nodes.get(&node) {
             held.disk.slow(delay);
         }
+    }
+
+    pub(crate) fn set_round_trip(&self, time: Duration) {
+        self.state().latency = time / 2;
     }
 
     /// Lets `from` no longer reach `to`.
@@ -412,7 +418,8 @@ impl Way {
             false => 1,
         };
         let time = 50 + Chance::below(longest) * slow;
-        tokio::time::sleep(Duration::from_micros(time)).await;
+        let latency = self.world.state().latency;
+        tokio::time::sleep(latency + Duration::from_micros(time)).await;
     }
 
     fn there(&self, to: NodeId) -> Option<(RaftStore, u64)> {

@@ -1,0 +1,65 @@
+//! The default timers on slow networks and during a failover, in simulated time.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::model::Guard;
+use crate::sim::runtime::Chance;
+use crate::sim::simulate;
+use crate::sim::world::World;
+use crate::{Change, Key, RaftStore, Read, Store as _, Transaction, Verdict};
+
+/// Creates a key. The guard would refuse a second application.
+async fn create(store: &RaftStore, name: &str) -> Key {
+    let key = Key::new(name).unwrap();
+    let transaction = Transaction {
+        guards: vec![Guard::Absent(key.clone())],
+        changes: vec![Change::Put(key.clone(), "value".into())],
+    };
+    let verdict = store.commit(transaction).await.unwrap();
+    assert!(matches!(verdict, Verdict::Made { .. }), "{verdict:?}");
+    key
+}
+
+#[test]
+fn a_round_trip_of_150_ms_causes_no_election_and_no_failure() {
+    for seed in 1..=3 {
+        let scenario = async || {
+            let world = World::new(3).await;
+            world.set_round_trip(Duration::from_millis(150));
+            let term = world.store(1).unwrap().status().term;
+            for round in 0..30 {
+                let store = world.store(1 + round % 3).unwrap();
+                let key = create(&store, &format!("key-{round}")).await;
+                sleep(Duration::from_millis(Chance::below(2000))).await;
+                store.get(&key, Read::Latest).await.unwrap();
+                assert_eq!(store.status().term, term);
+            }
+            world.crash(1);
+            create(&world.store(2).unwrap(), "after-failover").await;
+            Ok(())
+        };
+        simulate(seed, scenario).unwrap();
+    }
+}
+
+#[test]
+fn a_write_during_a_failover_is_made_once_within_a_median_of_a_second() {
+    let scenario = async || {
+        let world = World::new(3).await;
+        sleep(Duration::from_millis(1000 + Chance::below(1000))).await;
+        let (store, began) = (world.store(2).unwrap(), Instant::now());
+        // The leader fails before it has the write, or before it replies, or just after.
+        let crash = async {
+            sleep(Duration::from_millis(Chance::below(8))).await;
+            world.crash(1);
+        };
+        tokio::join!(create(&store, "during"), crash);
+        create(&store, "after").await;
+        Ok(began.elapsed())
+    };
+    let mut times = Vec::from_iter((1..=41).map(|seed| simulate(seed, scenario).unwrap()));
+    times.sort();
+    assert!(times[20] <= Duration::from_secs(1), "{times:?}");
+}
