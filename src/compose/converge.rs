@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::FuturesUnordered;
+use orc_base::failpoint::failpoint;
 use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, RemoveOptions};
@@ -95,7 +96,7 @@ pub struct Outcome {
 }
 
 /// Carries out `plan`. After a failure nothing new is begun, waits are given up, the rest of what is
-/// under way is finished, what was made and is not used is taken back (`undo.rs`), and the first
+/// under way is finished, replacements are completed or taken back (`undo.rs`), and the first
 /// error is returned. What replicas of an update may cost is said in the plan (`trials.rs`).
 pub async fn converge(plan: &Plan, host: &dyn Host, observer: &dyn Observer) -> Result<()> {
     carry_out(plan, host, &NoPrograms, observer).await.done
@@ -158,8 +159,11 @@ async fn walk(plan: &Plan, world: &World<'_>, changes: &Changes) -> Outcome {
     let mut trials = Trials::new(plan);
     let (give_up, given_up) = tokio::sync::watch::channel(false);
     loop {
-        while first_error.is_none() && under_way.len() < at_once {
+        while under_way.len() < at_once {
             let Some(id) = ready.pop_front() else { break };
+            if first_error.is_some() && !undo::must_finish(plan, &succeeded, &operations[id]) {
+                continue;
+            }
             let how = match (
                 trials.leaves_out(&operations[id]),
                 trials.failed_before(&operations[id]),
@@ -186,6 +190,7 @@ async fn walk(plan: &Plan, world: &World<'_>, changes: &Changes) -> Outcome {
                 continue;
             }
             Verdict::Done => {
+                failpoint("compose", operation.action.verb());
                 succeeded[id] = true;
                 step(operation).tell(operation.action.words().1, Phase::Done);
             }
@@ -203,15 +208,14 @@ async fn walk(plan: &Plan, world: &World<'_>, changes: &Changes) -> Outcome {
         }
     }
     let back = trials.back();
-    let take_back = match first_error {
-        Some(_) => undo::undone(plan, &succeeded),
-        None => undo::failed_newcomers(plan, &succeeded),
-    };
-    for operation in take_back {
-        if undo::take_back(plan, world.host, operation).await {
-            step(operation).tell("Removed", Phase::Done);
+    for operation in undo::unused_replacements(plan, &succeeded) {
+        if let Some(name) = operation.action.container()
+            && undo::remove(world.host, name).await
+        {
+            step(operation).tell("Not replaced", Phase::Done);
         }
     }
+    undo::restore_networks(plan, world.host).await;
     Outcome {
         done: first_error.map_or(Ok(()), Err),
         back,

@@ -277,6 +277,8 @@ pub struct Plan {
     pub warnings: Vec<String>,
     /// More steps are not to be under way at the same time.
     pub at_once: Option<usize>,
+    /// The networks that it recreates, as they were.
+    pub(crate) replaced_networks: Vec<NetworkSpec>,
 }
 
 /// One step.

@@ -254,9 +254,15 @@ volumes: {{data: }}
         assert!(failed.stderr.contains(expected), "{failed}");
     }
     let running = lab
-        .sh(&project, "orc compose ps -a --format '{{.Name}}'")
+        .sh(
+            &project,
+            "orc compose ps -a --format '{{.Name}} {{.State}}'",
+        )
         .ok();
-    assert_eq!(running, "hooks-a-1\n", "b waits for the hook, init is gone");
+    assert_eq!(
+        running, "hooks-a-1 running\nhooks-b-1 created\n",
+        "b waits for the hook, init is gone"
+    );
 
     std::fs::write(project.join("compose.yaml"), text(0)).expect("a file");
     let done = lab.sh(&project, "orc up -d");

@@ -52,7 +52,7 @@ fn an_update_starts_the_new_one_first_and_keeps_the_names() {
         found.unwrap_or_else(|| panic!("no line {wanted}: {told}"))
     };
     assert!(at("_demo-web-1 Ready") < at("Container demo-web-1 Stopping"));
-    assert!(at("_demo-web-1 Renamed") < at("_demo-web-2 Creating"));
+    assert!(at(" demo-web-1 Renamed") < at(" demo-web-2 Creating"));
     let now = running(&lab, &directory);
     assert_eq!(now.len(), 2, "{now:?}");
     for (number, line) in now.iter().enumerate() {

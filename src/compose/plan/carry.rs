@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use orc_host::container::{Container, ContainerSpec, Mount, MountKind};
+use orc_host::container::{Container, ContainerSpec, Mount, MountKind, NetworkMode};
 
+use crate::labels;
 use crate::observe::Observed;
 
 /// Mounts the anonymous volumes of `old` by name in `spec`, where nothing else is mounted: those the
@@ -45,6 +46,24 @@ pub(crate) fn carry_over(old: &Container, spec: &mut ContainerSpec, observed: &O
             }),
         }
     }
+}
+
+/// A container that only refers to the anonymous volumes of `old`, if there are any. It has no config
+/// hash, so if it is left behind, the next `up` replaces it and carries them over.
+pub(crate) fn placeholder(old: &Container, observed: &Observed) -> Option<ContainerSpec> {
+    let mut spec = ContainerSpec {
+        image: old.image_id.clone(),
+        entrypoint: Some(vec!["false".into()]),
+        labels: old.spec.labels.clone(),
+        network_mode: NetworkMode::None,
+        mounts: old.spec.mounts.clone(),
+        ..ContainerSpec::default()
+    };
+    spec.labels.remove(labels::CONFIG_HASH);
+    spec.mounts
+        .retain(|mount| matches!(mount, Mount::Volume { name, .. } if name.is_empty()));
+    carry_over(old, &mut spec, observed);
+    (!spec.mounts.is_empty()).then_some(spec)
 }
 
 /// The anonymous volumes that a container has from one it replaced and that nobody else mounts: its

@@ -30,7 +30,7 @@ pub(crate) fn divergence(
     if image.is_some_and(|image| image.id != container.image_id) {
         return Some("image changed");
     }
-    if !is_attached(project, service, observed, container) {
+    if !is_attached(project, service, container) {
         return Some("network changed");
     }
     if !has_volumes(project, service, container) {
@@ -42,28 +42,16 @@ pub(crate) fn divergence(
     None
 }
 
-/// Whether the container is on each of the service's networks, as they are now. Nothing is concluded
-/// from a container of which no endpoints are known.
-fn is_attached(
-    project: &Project,
-    service: &Service,
-    observed: &Observed,
-    container: &Container,
-) -> bool {
+/// Whether the container is on each of the service's networks. Nothing is concluded from a container
+/// of which no endpoints are known.
+fn is_attached(project: &Project, service: &Service, container: &Container) -> bool {
     if service.network_mode.is_some() || container.endpoints.is_empty() {
         return true;
     }
     service.networks.keys().all(|key| {
         let name = lower::network_name(project, key);
-        container.endpoints.iter().any(|endpoint| {
-            let current = observed
-                .networks
-                .get(&name)
-                .map(|network| network.id.as_str());
-            endpoint.network_name == name
-                && current
-                    .is_none_or(|id| endpoint.network_id.is_empty() || endpoint.network_id == id)
-        })
+        let mut endpoints = container.endpoints.iter();
+        endpoints.any(|endpoint| endpoint.network_name == name)
     })
 }
 
@@ -93,12 +81,26 @@ pub(crate) fn name_beside(old_id: &str, name: &str) -> String {
     format!("{}_{name}", &old_id[..old_id.len().min(12)])
 }
 
+/// The name that [`name_beside`] was given, or the name itself if it is not a temporary one.
+pub(crate) fn final_name(name: &str) -> &str {
+    match name.split_once('_') {
+        Some((id, rest)) if id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+            rest
+        }
+        _ => name,
+    }
+}
+
 /// Whether [`name_beside`] made it of `name`.
 pub(crate) fn is_name_beside(beside: &str, name: &str) -> bool {
-    let prefix = beside
-        .strip_suffix(name)
-        .and_then(|rest| rest.strip_suffix('_'));
-    prefix.is_some_and(|id| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    beside != name && final_name(beside) == name
+}
+
+/// A service's containers, without replacements that an interrupted `up` left beside the originals.
+pub(crate) fn replicas<'o>(observed: &'o Observed, service: &str) -> Vec<&'o Container> {
+    let all = observed.of_service(service);
+    let waits = |one: &Container| all.iter().any(|old| is_name_beside(&one.name, &old.name));
+    all.iter().copied().filter(|one| !waits(one)).collect()
 }
 
 /// Whether the images that the service mounts are those that the container mounts. One that is not

@@ -6,6 +6,7 @@ use std::fmt;
 
 use orc_base::units::format_duration;
 
+use crate::plan::compare::final_name;
 use crate::plan::{Action, Operation, Plan, Until, When};
 use crate::provider::metadata::Verb;
 
@@ -23,13 +24,14 @@ impl Action {
             Self::RemoveNetwork { name } => format!("Network {name}"),
             Self::CreateVolume(spec) => format!("Volume {}", spec.name),
             Self::RemoveVolume { name } => format!("Volume {name}"),
-            Self::CreateContainer { name, .. }
-            | Self::StartContainer { name }
+            Self::CreateContainer { name, .. } | Self::RenameContainer { name, .. } => {
+                format!("Container {}", final_name(name))
+            }
+            Self::StartContainer { name }
             | Self::StopContainer { name, .. }
             | Self::RestartContainer { name, .. }
             | Self::KillContainer { name, .. }
             | Self::RemoveContainer { name, .. }
-            | Self::RenameContainer { name, .. }
             | Self::Prove { name, .. }
             | Self::RunHook {
                 container: name, ..

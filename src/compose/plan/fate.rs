@@ -10,6 +10,9 @@ use orc_host::container::Container;
 use crate::observe::number;
 use crate::plan::compare::is_up;
 
+/// Why one of two containers with the same replica number is removed.
+pub(super) const DUPLICATE: &str = "another container has its place";
+
 /// What happens to one replica.
 #[derive(Debug)]
 pub(super) enum Fate<'a> {
@@ -78,7 +81,7 @@ fn without_doubles<'a>(
             number(last) == number(container) && number(container) != u64::MAX
         });
         match doubled {
-            true => surplus.push((container, "another container has its place")),
+            true => surplus.push((container, DUPLICATE)),
             false => kept.push((container, cause)),
         }
     }

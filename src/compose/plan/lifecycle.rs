@@ -7,7 +7,7 @@ use orc_host::container::Container;
 
 use crate::model::Project;
 use crate::observe::{Observed, number};
-use crate::plan::compare::{ends_for_good, has_completed, is_so_far, is_up};
+use crate::plan::compare::{ends_for_good, has_completed, is_so_far, is_up, replicas};
 use crate::plan::hooks;
 use crate::plan::initial::{Before, Initial};
 use crate::plan::orphans::{orphans, warn_of};
@@ -25,7 +25,7 @@ pub(super) fn start(project: &Project, observed: &Observed, options: &Start) -> 
     let mut starts: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     let mut waits: BTreeMap<(String, u8, bool), usize> = BTreeMap::new();
     for name in graph::order(project, &scope)? {
-        let containers = observed.of_service(&name);
+        let containers = replicas(observed, &name);
         if containers.is_empty() && options.services.contains(&name) {
             return Err(Error::not_found(format!(
                 "service \"{name}\" has no container to start: make it with `orc up`"
@@ -44,7 +44,7 @@ pub(super) fn start(project: &Project, observed: &Observed, options: &Start) -> 
         }
         let mut after = Vec::new();
         for (other, dependency) in &service.depends_on {
-            let others = observed.of_service(other);
+            let others = replicas(observed, other);
             let started = starts.get(other).cloned().unwrap_or_default();
             after.extend(&started);
             let Some(until) = Until::of(dependency.condition) else {
@@ -93,7 +93,7 @@ pub(super) fn start(project: &Project, observed: &Observed, options: &Start) -> 
     }
     if options.wait {
         for name in &scope {
-            let containers = observed.of_service(name);
+            let containers = replicas(observed, name);
             let started = starts.get(name).cloned().unwrap_or_default();
             let settled = started.is_empty()
                 && containers
@@ -168,7 +168,7 @@ pub(super) fn restart(project: &Project, observed: &Observed, options: &Restart)
             .flatten()
             .copied()
             .collect();
-        for container in observed.of_service(&name) {
+        for container in replicas(observed, &name) {
             let after = hooks::before_stop(&mut plan, project, container, &after);
             let action = Action::RestartContainer {
                 name: container.name.clone(),

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::Result;
-use orc_host::container::Container;
+use orc_host::container::{Container, State};
 
 use crate::image_build::Overrides;
 use crate::lower::{self, Circumstances};
@@ -18,9 +18,11 @@ use crate::plan::carry::{carried, carry_over};
 use crate::plan::compare::{self, divergence, has_completed, is_so_far};
 use crate::plan::initial::{Before, Initial};
 use crate::plan::refuse::{self, Refusals};
-use crate::plan::removal::{Removal, remove_container};
+use crate::plan::removal::Removal;
 use crate::plan::resources::{self, Resources};
-use crate::plan::{Action, Plan, Recreate, Until, Up, graph, hooks, images, provide, rolling};
+use crate::plan::{
+    Action, Plan, Recreate, Until, Up, fate, graph, hooks, images, provide, rolling,
+};
 
 /// `up` says nothing about builds beside the files.
 static NO_OVERRIDES: Overrides = Overrides {
@@ -182,8 +184,8 @@ impl<'a> Planner<'a> {
 
     /// Why an existing container has to be replaced.
     pub(super) fn cause(&self, service: &Service, container: &Container) -> Option<&'static str> {
-        if let Some(gone) = self.resources.removed.get(&container.name) {
-            return Some(gone.cause);
+        if self.resources.removed.contains_key(&container.name) {
+            return Some(resources::VOLUME_CHANGED);
         }
         let named = &self.options.services;
         let recreate = match named.is_empty() || named.contains(&service.name) {
@@ -194,11 +196,6 @@ impl<'a> Planner<'a> {
             Recreate::Never => None,
             Recreate::Force => Some("forced"),
             Recreate::Diverged => divergence(self.project, service, self.observed, container)
-                .or_else(|| {
-                    self.resources
-                        .renews_network_of(service)
-                        .then_some("network changed")
-                })
                 .or_else(|| {
                     self.shares_renewed(service)
                         .then_some("a service it shares with was renewed")
@@ -228,8 +225,10 @@ impl<'a> Planner<'a> {
             && lower::restart(service).is_ok_and(compare::ends_for_good)
     }
 
-    /// Stops and removes the old one when all the new one needs is there, and steps of `before` are
-    /// done. The second is the last step.
+    /// Replaces a container once the steps of `before` are done. Returns the name and the last step.
+    ///
+    /// The replacement is created first, under a temporary name. So an invalid one leaves the old
+    /// container running, and at every moment some container refers to the anonymous volumes.
     pub(super) fn replace(
         &mut self,
         service: &'a Service,
@@ -242,26 +241,53 @@ impl<'a> Planner<'a> {
         let name = lower::container_name(self.project, service, number);
         let mut after = self.resources.of(service);
         after.extend(pull);
-        let removed = match self.resources.removed.get(&old.name) {
-            Some(gone) => gone.step,
-            None => {
-                let mut before = [before, &after].concat();
-                if self.options.start {
-                    before.extend(self.dependencies_of(service));
-                }
-                let removal = Removal {
-                    cause,
-                    timeout: self.options.timeout,
-                    volumes: self.options.renew_anonymous_volumes,
-                };
-                self.discard(old, &removal, &before)
+        after.extend(before);
+        let ready = if let Some(gone) = self.resources.removed.get(&old.name).cloned() {
+            after.push(gone.step);
+            let made = self.make(service, number, &name, Some(old), after, cause)?;
+            gone.remove_placeholder(&mut self.plan, made);
+            made
+        } else {
+            let temporary = (old.name == name).then(|| compare::name_beside(&old.id, &name));
+            let first_name = temporary.as_ref().unwrap_or(&name);
+            let mut before =
+                vec![self.make(service, number, first_name, Some(old), after, cause)?];
+            if self.options.start {
+                before.extend(self.dependencies_of(service));
+            }
+            let removal = Removal {
+                cause,
+                timeout: self.options.timeout,
+                volumes: self.options.renew_anonymous_volumes,
+            };
+            let removed = self.discard(old, &removal, &before);
+            match temporary {
+                Some(temporary) => self.rename(service, temporary, &name, vec![removed]),
+                None => removed,
             }
         };
-        after.push(removed);
-        let made = self.make(service, number, &name, Some(old), after, cause)?;
-        let started = self.start(service, number, &name, cause, &[made])?;
+        let started = self.start(service, number, &name, cause, &[ready])?;
         self.renewed.insert(service.name.clone());
-        Ok((name, started.unwrap_or(made)))
+        Ok((name, started.unwrap_or(ready)))
+    }
+
+    /// Gives a replacement its final name, by which other services refer to it.
+    pub(super) fn rename(
+        &mut self,
+        service: &Service,
+        temporary: String,
+        name: &str,
+        after: Vec<usize>,
+    ) -> usize {
+        let action = Action::RenameContainer {
+            name: temporary,
+            new_name: name.to_owned(),
+        };
+        let cause = "replaces the old container";
+        let step = self.plan.add(Some(&service.name), action, cause, after);
+        let starts = self.starts.entry(service.name.clone()).or_default();
+        starts.push(step);
+        step
     }
 
     /// Removes a container, and when its anonymous volumes go, those too that it has from another. The
@@ -272,7 +298,10 @@ impl<'a> Planner<'a> {
         removal: &Removal<'_>,
         after: &[usize],
     ) -> usize {
-        let removed = remove_container(&mut self.plan, self.project, container, removal, after);
+        let (plan, project) = (&mut self.plan, self.project);
+        let removed = self
+            .resources
+            .remove(plan, project, container, removal, after);
         if removal.volumes {
             for name in carried(container, self.observed) {
                 let name = name.to_owned();
@@ -319,6 +348,8 @@ impl<'a> Planner<'a> {
             after.extend(self.starts.get(other).into_iter().flatten());
         }
         after.extend(self.given_by(service)?);
+        // An interrupted command may have left a container of this name.
+        after.extend(self.gone.get(name));
         let action = Action::CreateContainer {
             name: name.to_owned(),
             spec: Box::new(spec),
@@ -427,12 +458,17 @@ impl<'a> Planner<'a> {
 
     pub(super) fn remove(&mut self, container: &Container, cause: &'static str) {
         let step = match self.resources.removed.get(&container.name) {
-            Some(gone) => gone.step,
+            Some(gone) => {
+                gone.clone().remove_placeholder(&mut self.plan, gone.step);
+                gone.step
+            }
             None => {
                 let removal = Removal {
                     cause,
                     timeout: self.options.timeout,
-                    volumes: true,
+                    // An interrupted replacement keeps the volumes that a completed one keeps.
+                    volumes: cause != fate::DUPLICATE
+                        || matches!(container.state, State::Created { .. }),
                 };
                 self.discard(container, &removal, &[])
             }
@@ -454,14 +490,8 @@ impl<'a> Planner<'a> {
             return (container.name.clone(), Vec::new());
         }
         let after = gone.flatten().copied().into_iter().collect();
-        let action = Action::RenameContainer {
-            name: container.name.clone(),
-            new_name: name.clone(),
-        };
-        let cause = "the other container is gone";
-        let step = self.plan.add(Some(&service.name), action, cause, after);
-        let starts = self.starts.entry(service.name.clone()).or_default();
-        starts.push(step);
+        let step = self.rename(service, container.name.clone(), &name, after);
+        self.renewed.insert(service.name.clone());
         (name, vec![step])
     }
 }

@@ -30,12 +30,22 @@ pub(crate) fn remove_container(
     removal: &Removal<'_>,
     after: &[usize],
 ) -> usize {
-    let service = label(container, labels::SERVICE);
     let (cause, timeout) = (removal.cause, removal.timeout);
     let after = match stop(plan, project, container, cause, timeout, after) {
         Some(step) => vec![step],
         None => after.to_vec(),
     };
+    remove_stopped(plan, container, removal, after)
+}
+
+/// Removes a container that does not run once the steps of `after` are done.
+pub(crate) fn remove_stopped(
+    plan: &mut Plan,
+    container: &Container,
+    removal: &Removal<'_>,
+    after: Vec<usize>,
+) -> usize {
+    let service = label(container, labels::SERVICE);
     let action = Action::RemoveContainer {
         name: container.name.clone(),
         volumes: removal.volumes,

@@ -11,7 +11,9 @@ use crate::model::Project;
 use crate::model::resources::{Network, Volume};
 use crate::model::service::Service;
 use crate::observe::{Observed, is_one_off, label};
-use crate::plan::removal::{Removal, remove_container};
+use crate::plan::carry::placeholder;
+use crate::plan::compare::name_beside;
+use crate::plan::removal::{Removal, remove_container, remove_stopped, stop};
 use crate::plan::{Action, Plan};
 
 /// The steps after which networks and volumes are ready, by their key in the file.
@@ -19,21 +21,33 @@ use crate::plan::{Action, Plan};
 pub(super) struct Resources {
     networks: BTreeMap<String, usize>,
     volumes: BTreeMap<String, usize>,
-    /// Containers that had to go with a network or volume.
+    /// The steps that stop containers whose network is recreated, by container name.
+    stopped: BTreeMap<String, usize>,
+    /// Containers that had to go with a volume.
     pub(super) removed: BTreeMap<String, Gone>,
 }
 
-/// A container that had to go with a network or volume.
-#[derive(Debug, Clone, Copy)]
+/// A container that had to go with a volume.
+#[derive(Debug, Clone)]
 pub(super) struct Gone {
     /// The step that removes it.
     pub(super) step: usize,
-    /// Why.
-    pub(super) cause: &'static str,
+    /// The container that keeps its anonymous volumes meanwhile.
+    placeholder: Option<String>,
 }
 
-const NETWORK_CHANGED: &str = "network changed";
-const VOLUME_CHANGED: &str = "volume changed";
+impl Gone {
+    pub(super) fn remove_placeholder(self, plan: &mut Plan, after: usize) {
+        if let Some(name) = self.placeholder {
+            let volumes = false;
+            let action = Action::RemoveContainer { name, volumes };
+            plan.add(None, action, VOLUME_CHANGED, vec![after]);
+        }
+    }
+}
+
+pub(super) const NETWORK_CHANGED: &str = "network changed";
+pub(super) const VOLUME_CHANGED: &str = "volume changed";
 
 impl Resources {
     /// The steps that a container of `service` has to wait for.
@@ -49,12 +63,24 @@ impl Resources {
         networks.chain(volumes).copied().collect()
     }
 
-    /// Whether a network of the service is made anew.
-    pub(super) fn renews_network_of(&self, service: &Service) -> bool {
-        service
-            .networks
-            .keys()
-            .any(|key| self.networks.contains_key(key))
+    /// Whether a container is stopped or removed because its network or volume is recreated.
+    pub(super) fn interrupts(&self, container: &Container) -> bool {
+        self.stopped.contains_key(&container.name) || self.removed.contains_key(&container.name)
+    }
+
+    /// Removes a container without stopping it a second time. Returns the last step.
+    pub(super) fn remove(
+        &self,
+        plan: &mut Plan,
+        project: &Project,
+        container: &Container,
+        removal: &Removal<'_>,
+        after: &[usize],
+    ) -> usize {
+        match self.stopped.get(&container.name) {
+            Some(stop) => remove_stopped(plan, container, removal, [after, &[*stop]].concat()),
+            None => remove_container(plan, project, container, removal, after),
+        }
     }
 }
 
@@ -200,6 +226,7 @@ pub(super) fn provide(
                     &mut resources,
                     pulls,
                 )?;
+                plan.replaced_networks.push(existing.spec.clone());
                 (NETWORK_CHANGED, vec![removed])
             }
         };
@@ -255,7 +282,8 @@ pub(super) fn provide(
     Ok(resources)
 }
 
-/// Takes the project's containers off a network and removes it. The answer is the last step.
+/// Stops the project's containers on a network and removes it. They join its successor by name when
+/// they start again. Returns the last step.
 fn remove_network(
     plan: &mut Plan,
     project: &Project,
@@ -293,15 +321,17 @@ fn remove_network(
         if !known || is_one_off(container) {
             return Err(in_the_way(name, &container.name));
         }
-        if !resources.removed.contains_key(&container.name) {
-            remove_with(plan, project, container, resources, pulls, NETWORK_CHANGED);
+        if !resources.stopped.contains_key(&container.name)
+            && let Some(step) = stop(plan, project, container, NETWORK_CHANGED, None, pulls)
+        {
+            resources.stopped.insert(container.name.clone(), step);
         }
     }
     let action = Action::RemoveNetwork {
         name: name.to_owned(),
     };
-    let removed = resources.removed.values().map(|gone| gone.step).collect();
-    Ok(plan.add(None, action, NETWORK_CHANGED, removed))
+    let after = resources.stopped.values().chain(pulls).copied().collect();
+    Ok(plan.add(None, action, NETWORK_CHANGED, after))
 }
 
 /// Removes a volume with its data, and the project's containers that mount it first. The answer is the
@@ -326,7 +356,7 @@ fn remove_volume(
             )));
         }
         if !resources.removed.contains_key(&container.name) {
-            remove_with(plan, project, container, resources, pulls, VOLUME_CHANGED);
+            remove_with_volume(plan, project, observed, container, resources, pulls);
         }
         after.extend(resources.removed.get(&container.name).map(|gone| gone.step));
     }
@@ -334,21 +364,35 @@ fn remove_volume(
     Ok(plan.add(None, action, VOLUME_CHANGED, after))
 }
 
-fn remove_with(
+/// The replacement would keep the volume from being removed, so it cannot be created first.
+fn remove_with_volume(
     plan: &mut Plan,
     project: &Project,
+    observed: &Observed,
     container: &Container,
     resources: &mut Resources,
     pulls: &[usize],
-    cause: &'static str,
 ) {
+    let mut after = pulls.to_vec();
+    let name = name_beside(&container.id, &container.name);
+    let exists = observed.containers.iter().any(|one| one.name == name);
+    let spec = placeholder(container, observed).filter(|_| !exists);
+    let placeholder = spec.map(|spec| {
+        let action = Action::CreateContainer {
+            name: name.clone(),
+            spec: Box::new(spec),
+        };
+        let service = label(container, labels::SERVICE);
+        after = vec![plan.add(service, action, "keeps anonymous volumes", pulls.to_vec())];
+        name
+    });
     let removal = Removal {
-        cause,
+        cause: VOLUME_CHANGED,
         timeout: None,
         volumes: false,
     };
-    let step = remove_container(plan, project, container, &removal, pulls);
-    let gone = Gone { step, cause };
+    let step = resources.remove(plan, project, container, &removal, &after);
+    let gone = Gone { step, placeholder };
     resources.removed.insert(container.name.clone(), gone);
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Services are gone through in the order of their dependencies; each container is kept, started,
 //! made or replaced. A second `up` with nothing changed adds nothing. A container that is replaced
-//! runs until all it needs is there: stop, remove, create and start follow each other at the end.
+//! runs until its replacement exists and all it needs is there: stop, remove, rename and start follow.
 //! Where the file gives an update a course (`rolling.rs`), replicas are replaced lot after lot.
 
 use orc_base::Result;
@@ -16,6 +16,7 @@ use crate::plan::compare::{self, is_up};
 use crate::plan::fate::{Fate, fates};
 use crate::plan::orphans::{orphans, warn_of};
 use crate::plan::planner::{Planner, replica};
+use crate::plan::resources::NETWORK_CHANGED;
 use crate::plan::{Action, Plan, Until, Up, hooks};
 
 /// Plans `up` or `create`.
@@ -91,6 +92,13 @@ impl<'a> Planner<'a> {
         let mut names = Vec::new();
         for fate in fates {
             let name = match fate {
+                Fate::Keep(container) if self.resources.interrupts(container) => {
+                    let (name, mut after) = self.right_name(service, container);
+                    after.extend(self.resources.of(service));
+                    self.start(service, replica(container), &name, NETWORK_CHANGED, &after)?;
+                    self.renewed.insert(service.name.clone());
+                    name
+                }
                 Fate::Keep(container) => {
                     self.keep(service, container);
                     self.right_name(service, container).0
@@ -100,9 +108,10 @@ impl<'a> Planner<'a> {
                         true => "has ended",
                         false => "does not run",
                     };
-                    let (name, renamed) = self.right_name(service, container);
+                    let (name, mut after) = self.right_name(service, container);
+                    after.extend(self.resources.of(service));
                     let replica = replica(container);
-                    let started = self.start(service, replica, &name, cause, &renamed)?;
+                    let started = self.start(service, replica, &name, cause, &after)?;
                     if let (Some(update), Some(started)) = (&mut update, started) {
                         let proof = self.prove(service, &name, update, None, started);
                         update.before.push(proof);

@@ -53,9 +53,9 @@ impl<'a> Planner<'a> {
         let Some(mut course) = course else {
             return Ok(None);
         };
-        if replaced().any(|old| self.resources.removed.contains_key(&old.name)) {
+        if replaced().any(|old| self.resources.interrupts(old)) {
             self.plan.warn(format!(
-                "service {} is replaced all at once: its network is made anew",
+                "service {} is replaced all at once: its network or volume is recreated",
                 service.name
             ));
             return Ok(None);
@@ -147,16 +147,7 @@ impl<'a> Planner<'a> {
             volumes: self.options.renew_anonymous_volumes,
         };
         let removed = self.discard(old, &removal, &[proof]);
-        let action = Action::RenameContainer {
-            name: beside,
-            new_name: name.clone(),
-        };
-        let cause = "it has the old one's place";
-        let renamed = self
-            .plan
-            .add(Some(&service.name), action, cause, vec![removed]);
-        let starts = self.starts.entry(service.name.clone()).or_default();
-        starts.push(renamed);
+        let renamed = self.rename(service, beside, &name, vec![removed]);
         self.renewed.insert(service.name.clone());
         Ok((name, renamed))
     }

@@ -87,10 +87,11 @@ async fn a_new_build_replaces_the_container() {
     assert_plan(
         &plan_of(&host, &project, &rest).await.unwrap(),
         "
-        0 stop demo-web-1  (image changed)
-        1 remove demo-web-1  (image changed)  after 0
-        2 create demo-web-1  (image changed)  after 1
-        3 start demo-web-1  (image changed)  after 2
+        0 create <id>_demo-web-1  (image changed)
+        1 stop demo-web-1  (image changed)  after 0
+        2 remove demo-web-1  (image changed)  after 1
+        3 rename <id>_demo-web-1 to demo-web-1  (replaces the old container)  after 2
+        4 start demo-web-1  (image changed)  after 3
         ",
     );
 }

@@ -71,13 +71,14 @@ async fn hooks_run_after_starts_and_before_stops() {
     assert_plan(
         &plan_of(&host, &changed, &up()).await.unwrap(),
         "
-        0 run pre_stop 1 in demo-a-1: echo bye  (before its stop)
-        1 stop demo-a-1  (configuration changed)  after 0
-        2 remove demo-a-1  (configuration changed)  after 1
-        3 create demo-a-1  (configuration changed)  after 2
-        4 start demo-a-1  (configuration changed)  after 3
-        5 run post_start 1 in demo-a-1: echo one  (after its start)  after 4
-        6 run post_start 2 in demo-a-1: echo two  (after its start)  after 5
+        0 create <id>_demo-a-1  (configuration changed)
+        1 run pre_stop 1 in demo-a-1: echo bye  (before its stop)  after 0
+        2 stop demo-a-1  (configuration changed)  after 1
+        3 remove demo-a-1  (configuration changed)  after 2
+        4 rename <id>_demo-a-1 to demo-a-1  (replaces the old container)  after 3
+        5 start demo-a-1  (configuration changed)  after 4
+        6 run post_start 1 in demo-a-1: echo one  (after its start)  after 5
+        7 run post_start 2 in demo-a-1: echo two  (after its start)  after 6
         ",
     );
     reach(&host, &project, &Goal::Stop(Stop::default()))
@@ -151,9 +152,10 @@ async fn what_a_hook_says_is_told_and_its_failure_ends_up() {
         *said.0.lock().unwrap(),
         ["a | one", "a | half", "a | broken"]
     );
-    let left = host.list_containers(&ContainerFilter::everything()).await;
-    let names: Vec<_> = left.unwrap().into_iter().map(|one| one.name).collect();
-    assert_eq!(names, ["demo-a-1"], "it is left to be looked at");
+    for (name, state) in [("demo-a-1", "running"), ("demo-b-1", "created")] {
+        let left = host.inspect_container(name).await.unwrap();
+        assert_eq!(left.state.as_str(), state);
+    }
 }
 
 #[tokio::test]
@@ -256,10 +258,14 @@ services:
     );
     let names = async || {
         let left = host.list_containers(&ContainerFilter::everything()).await;
-        let names: Vec<_> = left.unwrap().into_iter().map(|one| one.name).collect();
+        let mut names: Vec<_> = left.unwrap().into_iter().map(|one| one.name).collect();
+        names.sort();
         names
     };
-    assert_eq!(names().await, ["demo-a-pre_start-1"]);
+    assert_eq!(
+        names().await,
+        ["demo-a-1", "demo-a-pre_start-1", "demo-b-1"]
+    );
     let fixed = project(&text.replace("exit 4", "exit 0"));
     let plan = plan_of(&host, &fixed, &up()).await.unwrap().to_string();
     assert!(
@@ -267,7 +273,5 @@ services:
         "{plan}"
     );
     reach(&host, &fixed, &up()).await.unwrap();
-    let mut names = names().await;
-    names.sort();
-    assert_eq!(names, ["demo-a-1", "demo-b-1"]);
+    assert_eq!(names().await, ["demo-a-1", "demo-b-1"]);
 }

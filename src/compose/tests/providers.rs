@@ -150,7 +150,7 @@ async fn only_other_variables_replace_containers() {
     assert!(
         changed
             .to_string()
-            .contains("create demo-web-1  (what it is given changed)"),
+            .contains("remove demo-web-1  (what it is given changed)"),
         "{changed}"
     );
     assert!(
@@ -340,7 +340,6 @@ impl Observer for Told {
 async fn what_it_says_is_told_and_its_failure_ends_up() {
     let host = machine();
     let project = project(CLOUD);
-    let plan = plan_of(&host, &project, &up()).await.unwrap();
     let error = r#"{"type":"error","message":"no quota left"}"#;
     let info = r#"{"type":"info","message":"half way"}"#;
     for (last, expected) in [
@@ -355,6 +354,7 @@ async fn what_it_says_is_told_and_its_failure_ends_up() {
             lines: [("cloud compose", vec![info, last])].into(),
             ..Said::default()
         };
+        let plan = plan_of(&host, &project, &up()).await.unwrap();
         let outcome = carry_out(&plan, &host, &programs, &told).await;
         let error = outcome.done.unwrap_err().to_string();
         assert!(error.starts_with(expected), "{error}");

@@ -37,21 +37,24 @@ async fn one_after_the_other_by_default() {
     assert_plan(
         &plan,
         "
-        0 stop demo-web-1  (configuration changed)
-        1 remove demo-web-1  (configuration changed)  after 0
-        2 create demo-web-1  (configuration changed)  after 1
-        3 start demo-web-1  (configuration changed)  after 2
-        4 wait for demo-web-1: ready for 5s  (update of web, 1 of 3)  after 3
-        5 stop demo-web-2  (configuration changed)  after 4
-        6 remove demo-web-2  (configuration changed)  after 5
-        7 create demo-web-2  (configuration changed)  after 6
-        8 start demo-web-2  (configuration changed)  after 7
-        9 wait for demo-web-2: ready for 5s  (update of web, 2 of 3)  after 8
-        10 stop demo-web-3  (configuration changed)  after 9
-        11 remove demo-web-3  (configuration changed)  after 10
-        12 create demo-web-3  (configuration changed)  after 11
-        13 start demo-web-3  (configuration changed)  after 12
-        14 wait for demo-web-3: ready for 5s  (update of web, 3 of 3)  after 13
+        0 create <id>_demo-web-1  (configuration changed)
+        1 stop demo-web-1  (configuration changed)  after 0
+        2 remove demo-web-1  (configuration changed)  after 1
+        3 rename <id>_demo-web-1 to demo-web-1  (replaces the old container)  after 2
+        4 start demo-web-1  (configuration changed)  after 3
+        5 wait for demo-web-1: ready for 5s  (update of web, 1 of 3)  after 4
+        6 create <id>_demo-web-2  (configuration changed)  after 5
+        7 stop demo-web-2  (configuration changed)  after 6
+        8 remove demo-web-2  (configuration changed)  after 7
+        9 rename <id>_demo-web-2 to demo-web-2  (replaces the old container)  after 8
+        10 start demo-web-2  (configuration changed)  after 9
+        11 wait for demo-web-2: ready for 5s  (update of web, 2 of 3)  after 10
+        12 create <id>_demo-web-3  (configuration changed)  after 11
+        13 stop demo-web-3  (configuration changed)  after 12
+        14 remove demo-web-3  (configuration changed)  after 13
+        15 rename <id>_demo-web-3 to demo-web-3  (replaces the old container)  after 14
+        16 start demo-web-3  (configuration changed)  after 15
+        17 wait for demo-web-3: ready for 5s  (update of web, 3 of 3)  after 16
         ",
     );
 }
@@ -63,22 +66,25 @@ async fn lots_with_a_pause_between() {
     assert_plan(
         &plan,
         "
-        0 stop demo-web-1  (configuration changed)
-        1 remove demo-web-1  (configuration changed)  after 0
-        2 create demo-web-1  (configuration changed)  after 1
-        3 start demo-web-1  (configuration changed)  after 2
-        4 wait for demo-web-1: ready for 1s  (update of web, 1 of 3)  after 3
-        5 stop demo-web-2  (configuration changed)
-        6 remove demo-web-2  (configuration changed)  after 5
-        7 create demo-web-2  (configuration changed)  after 6
-        8 start demo-web-2  (configuration changed)  after 7
-        9 wait for demo-web-2: ready for 1s  (update of web, 2 of 3)  after 8
-        10 wait 10s  (update of web)  after 4 9
-        11 stop demo-web-3  (configuration changed)  after 10
-        12 remove demo-web-3  (configuration changed)  after 11
-        13 create demo-web-3  (configuration changed)  after 12
-        14 start demo-web-3  (configuration changed)  after 13
-        15 wait for demo-web-3: ready for 1s  (update of web, 3 of 3)  after 14
+        0 create <id>_demo-web-1  (configuration changed)
+        1 stop demo-web-1  (configuration changed)  after 0
+        2 remove demo-web-1  (configuration changed)  after 1
+        3 rename <id>_demo-web-1 to demo-web-1  (replaces the old container)  after 2
+        4 start demo-web-1  (configuration changed)  after 3
+        5 wait for demo-web-1: ready for 1s  (update of web, 1 of 3)  after 4
+        6 create <id>_demo-web-2  (configuration changed)
+        7 stop demo-web-2  (configuration changed)  after 6
+        8 remove demo-web-2  (configuration changed)  after 7
+        9 rename <id>_demo-web-2 to demo-web-2  (replaces the old container)  after 8
+        10 start demo-web-2  (configuration changed)  after 9
+        11 wait for demo-web-2: ready for 1s  (update of web, 2 of 3)  after 10
+        12 wait 10s  (update of web)  after 5 11
+        13 create <id>_demo-web-3  (configuration changed)  after 12
+        14 stop demo-web-3  (configuration changed)  after 13
+        15 remove demo-web-3  (configuration changed)  after 14
+        16 rename <id>_demo-web-3 to demo-web-3  (replaces the old container)  after 15
+        17 start demo-web-3  (configuration changed)  after 16
+        18 wait for demo-web-3: ready for 1s  (update of web, 3 of 3)  after 17
         ",
     );
 }
@@ -87,12 +93,12 @@ async fn lots_with_a_pause_between() {
 async fn none_at_once_means_all_at_once() {
     let host = machine();
     let plan = changed(&host, "parallelism: 0, monitor: 1s").await;
-    let stops = plan.operations().iter();
-    let stops: Vec<_> = stops
-        .filter(|step| step.action.verb() == "stop")
+    let steps = plan.operations().iter();
+    let waits: Vec<_> = steps
+        .filter(|step| step.action.verb() == "create")
         .map(|step| step.after.len())
         .collect();
-    assert_eq!(stops, [0, 0, 0]);
+    assert_eq!(waits, [0, 0, 0]);
 }
 
 /// As [`text`], one replica that starts before the old one stops.
@@ -139,7 +145,7 @@ async fn the_new_one_starts_first_and_takes_the_name() {
         2 wait for <id>_demo-web-1: ready for 50ms  (update of web, 1 of 1)  after 1
         3 stop demo-web-1  (configuration changed)  after 2
         4 remove demo-web-1  (configuration changed)  after 3
-        5 rename <id>_demo-web-1 to demo-web-1  (it has the old one's place)  after 4
+        5 rename <id>_demo-web-1 to demo-web-1  (replaces the old container)  after 4
         "
         )
     );
@@ -181,7 +187,7 @@ async fn what_cannot_run_twice_stops_first_and_it_is_said() {
         brought_up(&host, &beside("sleep 1", more)).await;
         let project = project(&beside("sleep 2", more));
         let plan = plan_of(&host, &project, &up()).await.unwrap();
-        assert_eq!(plan.operations()[0].action.verb(), "stop", "{plan}");
+        assert_eq!(plan.operations()[1].action.verb(), "stop", "{plan}");
         assert_eq!(
             plan.warnings,
             [format!(
@@ -209,7 +215,7 @@ async fn health_is_the_proof_where_somebody_checks_it() {
     let project = project(&text("sleep 2"));
     let plan = plan_of(&host, &project, &up()).await.unwrap();
     assert_eq!(
-        plan.operations()[4].to_string(),
+        plan.operations()[5].to_string(),
         "wait for demo-web-1: ready  (update of web, 1 of 3)"
     );
     // The second begins when the first is healthy, and never when it is not.
@@ -258,6 +264,7 @@ async fn a_pause_leaves_the_rest_as_it_was_and_the_next_up_goes_on() {
     let lines: Vec<String> = plan
         .operations()
         .iter()
+        .filter(|step| step.action.verb() != "create")
         .take(3)
         .map(ToString::to_string)
         .collect();
@@ -363,7 +370,7 @@ async fn going_back_has_a_course_of_its_own() {
         let project = project(&with("sleep 1", config));
         let plan = plan_of(&host, &project, &back).await.unwrap();
         let free = plan.operations().iter();
-        let free = free.filter(|step| step.action.verb() == "stop" && step.after.is_empty());
+        let free = free.filter(|step| step.action.verb() == "create" && step.after.is_empty());
         assert_eq!(free.count(), waits, "{plan}");
     }
 }
@@ -425,7 +432,7 @@ async fn an_update_that_was_cut_short_is_put_right() {
             "
         0 stop demo-web-1  (another container has its place)
         1 remove demo-web-1  (another container has its place)  after 0
-        2 rename <id>_demo-web-1 to demo-web-1  (the other container is gone)  after 1
+        2 rename <id>_demo-web-1 to demo-web-1  (replaces the old container)  after 1
         "
         )
     );

@@ -14,6 +14,7 @@ use crate::files::Memory;
 use crate::load::{LoadOptions, Loaded, load_from};
 use crate::model::Project;
 use crate::observe::{Observed, observe};
+use crate::plan::compare::final_name;
 use crate::plan::{Goal, Plan, Up, plan};
 
 /// Where all projects of the tests are.
@@ -102,5 +103,14 @@ pub(super) fn assert_plan(plan: &Plan, expected: &str) {
             .map(str::to_owned)
             .collect()
     };
-    assert_eq!(tidy(&plan.to_string()), tidy(expected), "\n{plan}");
+    let text = plan.to_string();
+    let words = text.split(' ').map(|word| match final_name(word) {
+        name if name == word => word.to_owned(),
+        name => format!("<id>_{name}"),
+    });
+    assert_eq!(
+        tidy(&Vec::from_iter(words).join(" ")),
+        tidy(expected),
+        "\n{plan}"
+    );
 }

@@ -64,10 +64,11 @@ async fn a_changed_service_alone_is_replaced() {
     assert_plan(
         &plan,
         "
-        0 stop demo-web-1  (configuration changed)
-        1 remove demo-web-1  (configuration changed)  after 0
-        2 create demo-web-1  (configuration changed)  after 1
-        3 start demo-web-1  (configuration changed)  after 2
+        0 create <id>_demo-web-1  (configuration changed)
+        1 stop demo-web-1  (configuration changed)  after 0
+        2 remove demo-web-1  (configuration changed)  after 1
+        3 rename <id>_demo-web-1 to demo-web-1  (replaces the old container)  after 2
+        4 start demo-web-1  (configuration changed)  after 3
         ",
     );
 }
@@ -261,7 +262,7 @@ async fn forced_and_forbidden_replacement() {
     let forced = plan_of(&host, &project, &with(Recreate::Force))
         .await
         .unwrap();
-    assert!(forced.to_string().contains("create demo-a-1  (forced)"));
+    assert!(forced.to_string().contains("remove demo-a-1  (forced)"));
     let changed = super::support::project("services: {a: {image: busybox, command: sleep 2}}");
     let never = plan_of(&host, &changed, &with(Recreate::Never))
         .await
@@ -337,15 +338,11 @@ networks: {n: {internal: false}}
         &plan_of(&host, &changed, &only_a).await.unwrap(),
         "
         0 stop demo-a-1  (network changed)
-        1 remove demo-a-1  (network changed)  after 0
-        2 stop demo-b-1  (network changed)
-        3 remove demo-b-1  (network changed)  after 2
-        4 remove network demo_n  (network changed)  after 1 3
-        5 create network demo_n  (network changed)  after 4
-        6 create demo-a-1  (network changed)  after 1 5
-        7 start demo-a-1  (network changed)  after 6
-        8 create demo-b-1  (network changed)  after 3 5
-        9 start demo-b-1  (network changed)  after 8
+        1 stop demo-b-1  (network changed)
+        2 remove network demo_n  (network changed)  after 0 1
+        3 create network demo_n  (network changed)  after 2
+        4 start demo-a-1  (network changed)  after 3
+        5 start demo-b-1  (network changed)  after 3
         ",
     );
     reach(&host, &changed, &only_a).await.unwrap();
@@ -401,7 +398,7 @@ services:
     let plan = plan_of(&host, &changed, &up()).await.unwrap();
     assert!(
         plan.to_string()
-            .contains("create demo-side-1  (a service it shares with was renewed)"),
+            .contains("remove demo-side-1  (a service it shares with was renewed)"),
         "{plan}"
     );
 }

@@ -109,7 +109,7 @@ services:
     let changed = project(&text.replacen("sleep 1, volumes:", "sleep 2, volumes:", 1));
     let plan = plan_of(&host, &changed, &up()).await.unwrap().to_string();
     assert!(
-        plan.contains("create demo-a-1  (a service it shares with was renewed)"),
+        plan.contains("remove demo-a-1  (a service it shares with was renewed)"),
         "{plan}"
     );
     reach(&host, &changed, &up()).await.unwrap();

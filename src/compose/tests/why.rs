@@ -151,11 +151,12 @@ async fn nothing_changed_is_an_empty_plan_and_a_change_has_its_cause() {
     assert_plan(
         &plan,
         "
-  0 stop demo-a-1  (configuration changed)
-  1 remove demo-a-1  (configuration changed)  after 0
-  2 create demo-a-1  (configuration changed)  after 1
-  3 start demo-a-1  (configuration changed)  after 2
-",
+        0 create <id>_demo-a-1  (configuration changed)
+        1 stop demo-a-1  (configuration changed)  after 0
+        2 remove demo-a-1  (configuration changed)  after 1
+        3 rename <id>_demo-a-1 to demo-a-1  (replaces the old container)  after 2
+        4 start demo-a-1  (configuration changed)  after 3
+        ",
     );
     assert!(host.calls().is_empty(), "nothing was done");
     assert_eq!(plan.operations()[0].action.verb(), "stop");

@@ -212,8 +212,9 @@ impl World {
             let network = self
                 .networks
                 .iter_mut()
-                .find(|network| network.id == endpoint.network_id);
+                .find(|network| network.spec.name == endpoint.network_name);
             if let Some(network) = network {
+                endpoint.network_id.clone_from(&network.id);
                 network.endpoints.push(NetworkEndpoint {
                     container: id.into(),
                     name: name.into(),
