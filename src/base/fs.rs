@@ -93,6 +93,25 @@ pub fn write_json(path: &Path, value: &impl Serialize, durability: Durability) -
     write_atomic(path, &sealed, durability)
 }
 
+/// Like [`write_json`], but into the blocks that the file already has, for when the disk is full.
+/// It is synced, and not atomic: the checksum reveals a torn write.
+pub fn overwrite_json(path: &Path, value: &impl Serialize) -> Result<()> {
+    let mut json = serde_json::to_vec(value)?;
+    let mut file = OpenOptions::new().write(true).open(path)?;
+    // Padding instead of truncating makes it a single write.
+    let room = usize::try_from(file.metadata()?.len()).unwrap_or(0);
+    json.resize(json.len().max(room.saturating_sub(seal::LENGTH)), b' ');
+    file.write_all(&seal::seal(json))?;
+    Ok(file.sync_data()?)
+}
+
+/// Makes the entries of a directory durable.
+pub fn sync_directory(path: &Path) -> Result<()> {
+    File::open(path)
+        .and_then(|directory| directory.sync_all())
+        .context(|| format!("sync {}", path.display()))
+}
+
 /// Reads a JSON file of at most `limit` bytes. `Invalid` when it is damaged, or another value.
 pub fn read_json<T: DeserializeOwned>(path: &Path, limit: u64) -> Result<T> {
     let bytes = read_limited(path, limit)?;

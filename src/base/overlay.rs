@@ -33,13 +33,15 @@ const DISABLED: [&str; 3] = ["index", "metacopy", "redirect_dir"];
 /// What overlayfs takes for itself in a path.
 const SPECIAL: &[char] = &[',', ':', '\\'];
 
-/// Where changes go. They are as durable as any file that nobody synced (`volatile`).
+/// Where changes go.
 #[derive(Debug, Clone, Copy)]
 pub struct Writable<'a> {
     /// The directory of the changes.
     pub upper: &'a Path,
     /// An empty directory beside it, for overlayfs itself.
     pub work: &'a Path,
+    /// Makes `fsync` do nothing. Otherwise it works, and unmounting syncs the whole file system.
+    pub volatile: bool,
 }
 
 /// Stacks `lowers`, topmost first, below `writable`; without it nothing can be written and there
@@ -55,6 +57,7 @@ pub fn stack(
         changes: writable
             .map(|writable| Ok::<_, Error>([open(writable.upper)?, open(writable.work)?]))
             .transpose()?,
+        volatile: writable.is_some_and(|writable| writable.volatile),
         attributes: attributes | MountAttrFlags::MOUNT_ATTR_NODEV,
     };
     match layers.one_by_one() {
@@ -98,6 +101,7 @@ struct Layers {
     lowers: Vec<Layer>,
     /// The upper and the work directory.
     changes: Option<[Layer; 2]>,
+    volatile: bool,
     attributes: MountAttrFlags,
 }
 
@@ -192,7 +196,10 @@ impl Layers {
         let mut options = format!("lowerdir={}", self.lowerdir());
         if let Some(changes) = &self.changes {
             let [upper, work] = changes.each_ref().map(|layer| layer.fd.as_raw_fd());
-            options += &format!(",upperdir={upper},workdir={work},volatile");
+            options += &format!(",upperdir={upper},workdir={work}");
+        }
+        if self.volatile {
+            options += ",volatile";
         }
         options.extend(DISABLED.map(|key| format!(",{key}=off")));
         if options.len() > MAX_OPTIONS {
@@ -209,6 +216,8 @@ impl Layers {
                 fsconfig_set_string(overlay, key, name(layer))
                     .context(|| format!("use {} as {key}", layer.path.display()))?;
             }
+        }
+        if self.volatile {
             fsconfig_set_flag(overlay, "volatile").context(|| "set volatile")?;
         }
         for key in DISABLED {
@@ -283,6 +292,7 @@ mod tests {
 
     fn layers(lowers: &[PathBuf], changes: Option<[&Path; 2]>) -> Layers {
         Layers {
+            volatile: changes.is_some(),
             lowers: lowers.iter().map(open).collect::<Result<_>>().unwrap(),
             changes: changes.map(|both| both.map(|path| open(path).unwrap())),
             attributes: MountAttrFlags::MOUNT_ATTR_NODEV,
@@ -345,6 +355,7 @@ mod tests {
         let writable = Writable {
             upper: &upper,
             work: &upper.join("work"),
+            volatile: true,
         };
         stack(&lowers, Some(writable), MountAttrFlags::empty()).unwrap_err();
         lowers.push(dir.path().join("missing"));

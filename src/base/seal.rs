@@ -8,6 +8,8 @@ use crate::error::{Error, Result};
 
 const MARK: &[u8] = b"\n#crc32 ";
 const DIGITS: usize = 8;
+/// The bytes that [`seal`] adds.
+pub(crate) const LENGTH: usize = MARK.len() + DIGITS + 1;
 
 /// Adds the line.
 pub(crate) fn seal(mut text: Vec<u8>) -> Vec<u8> {
@@ -19,8 +21,7 @@ pub(crate) fn seal(mut text: Vec<u8>) -> Vec<u8> {
 
 /// The text without the line. `Invalid` when they do not fit each other.
 pub(crate) fn open(bytes: &[u8]) -> Result<&[u8]> {
-    let length = MARK.len() + DIGITS + 1;
-    let Some(start) = bytes.len().checked_sub(length) else {
+    let Some(start) = bytes.len().checked_sub(LENGTH) else {
         return Ok(bytes);
     };
     let (text, line) = bytes.split_at(start);

@@ -237,6 +237,7 @@ fn stopped(core: &Core, record: &ContainerRecord, wanted: Mounts) -> Result<View
         upper: snapshot.upper,
         work: snapshot.work,
         readonly: record.spec.read_only,
+        volatile: true,
     };
     if wanted == Mounts::None {
         return View::of_stopped(&rootfs, &[]);

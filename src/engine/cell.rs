@@ -137,7 +137,13 @@ impl Cell {
     /// Its program, or `Conflict` when it does not run.
     pub(crate) fn running(&self) -> Result<Arc<Run>> {
         self.run().ok_or_else(|| {
-            Error::conflict(format!("container {} is not running", self.record().name))
+            let name = self.record().name.clone();
+            if self.phase().is_running() {
+                return Error::unavailable(format!(
+                    "the shim of container {name} is not responding"
+                ));
+            }
+            Error::conflict(format!("container {name} is not running"))
         })
     }
 

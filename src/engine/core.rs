@@ -70,6 +70,8 @@ pub(crate) struct Core {
     pub starts_at_boot: bool,
     /// The Compose projects that were warned that none does.
     pub warned_projects: Mutex<BTreeSet<String>>,
+    /// The Compose project of each container that is being created.
+    pub creations: tokio::sync::watch::Sender<Vec<String>>,
     /// The engine is about to close, and leaves restart policies to the next one.
     pub closing: AtomicBool,
     /// The daemon's API socket.

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use orc_base::failpoint::failpoint;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Id, Name, Result};
 use orc_host::container::{ContainerSpec, Created, GivenFile, Mount, NamespaceMode, NetworkMode};
@@ -27,6 +28,7 @@ pub(crate) async fn create(
     name: Option<&str>,
     mut spec: ContainerSpec,
 ) -> Result<Created> {
+    let _listed = crate::in_flight::Creation::begin(core, &spec);
     let name: Option<Name> = name
         .map(|name| name.trim_start_matches('/').parse())
         .transpose()?;
@@ -70,6 +72,7 @@ pub(crate) async fn create(
         return Err(error.within(format!("create container {}", record.name)));
     }
     warnings.extend(crate::shutdown::boot_warning(core, &record.spec));
+    failpoint("create", "recorded");
     let cell = Arc::new(Cell::new(record, StateRecord::new(&core.boot)));
     core.containers.insert(cell.clone());
     drop(seat);
@@ -121,11 +124,15 @@ async fn make(
         core.store.save_intent(&record.id, &record.anonymous)?;
     }
     given::keep(&core.store, &record.id, files)?;
+    failpoint("create", "intent");
     let snapshot = core.images.create_snapshot(&record.id, &image.id)?;
     orc_image::init_files::create(&snapshot.upper, &snapshot.lowers)
         .context(|| "create /.dockerenv and /etc/mtab")?;
+    failpoint("create", "snapshot");
     create_volumes(core, record).await?;
+    failpoint("create", "volumes");
     fill_volumes(core, record).await?;
+    failpoint("create", "filled");
     core.store.save_state(
         &record.id,
         &StateRecord::new(&core.boot),

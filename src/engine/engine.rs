@@ -112,6 +112,11 @@ impl Engine {
         stopped
     }
 
+    /// Waits for the operations that have begun on a Compose project's containers.
+    pub async fn wait_for_project(&self, project: &str) {
+        crate::in_flight::wait(&self.core, project).await;
+    }
+
     async fn open_with(options: Options, closing: bool) -> Result<Arc<Self>> {
         let dirs = &options.dirs;
         let store = Store::open(dirs)?;
@@ -148,6 +153,7 @@ impl Engine {
             execs: Execs::default(),
             boot: system::boot_id(),
             starts_at_boot: options.starts_at_boot,
+            creations: Default::default(),
             warned_projects: Mutex::default(),
             closing: closing.into(),
             socket: options.socket,

@@ -97,7 +97,7 @@ pub(crate) fn keep(store: &Store, id: &Id, files: &[GivenFile]) -> Result<()> {
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory, 0o700)?;
         }
-        fs::write_atomic(&path, &content.0, Durability::Process)
+        fs::write_atomic(&path, &content.0, Durability::Synced)
             .context(|| format!("keep the content of {}", file.target))?;
     }
     Ok(())

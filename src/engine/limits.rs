@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use orc_base::{Context, Result};
+use orc_base::{Context, Error, Result};
 use orc_host::container::{ContainerSpec, Resources};
 use orc_host::update::ContainerUpdate;
 
@@ -17,6 +17,9 @@ use crate::validate::validate;
 
 /// What this machine does not keep of what is asked for, one sentence each.
 pub(crate) fn warnings(core: &Core, spec: &ContainerSpec) -> Result<Vec<String>> {
+    let resources = &spec.resources;
+    check_online("CPUs", "cpu", resources.cpuset_cpus.as_deref())?;
+    check_online("memory nodes", "node", resources.cpuset_mems.as_deref())?;
     let mut warnings = Vec::new();
     if let Some(parent) = spec
         .cgroup_parent
@@ -41,6 +44,33 @@ pub(crate) fn warnings(core: &Core, spec: &ContainerSpec) -> Result<Vec<String>>
         .cgroup(&format!("{}/limits", core.cgroup_parent))?;
     warnings.extend(group.unkept(&wanted)?);
     Ok(warnings)
+}
+
+/// Refuses a cpuset that the kernel would refuse at the start, in Docker's words.
+fn check_online(what: &str, device: &str, wanted: Option<&str>) -> Result<()> {
+    let Some(wanted) = wanted.filter(|list| !list.is_empty()) else {
+        return Ok(());
+    };
+    // A kernel without NUMA has no such file, and one node.
+    let online = std::fs::read_to_string(format!("/sys/devices/system/{device}/online"));
+    let online = online.as_deref().map_or("0", str::trim);
+    let range = |text: &str| -> Option<(u32, u32)> {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        Some((first.parse().ok()?, last.parse().ok()?))
+    };
+    let is_online = |(first, last)| {
+        let mut ranges = online.split(',').filter_map(range);
+        ranges.any(|(low, high)| low <= first && first <= last && last <= high)
+    };
+    if wanted
+        .split_terminator(',')
+        .all(|text| range(text).is_some_and(is_online))
+    {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "Requested {what} are not available - requested {wanted}, available: {online}"
+    )))
 }
 
 fn is_elsewhere(core: &Core, path: &str) -> bool {

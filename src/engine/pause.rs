@@ -81,6 +81,7 @@ fn prepare(core: &Core, id: &Id, scratch: &Path) -> Result<ContainerSpec> {
             upper,
             work,
             readonly: true,
+            volatile: true,
         },
         mounts: Vec::new(),
         namespaces: Namespaces::default(),

@@ -1,8 +1,8 @@
 //! What the engine remembers on disk, as plain data.
 //!
 //! A container has two records: `container.json` says what was asked for and is synced when it
-//! changes; `state.json` says where it is in its life and need not outlive the machine's power,
-//! because a boot makes it meaningless anyway. Each carries a format version; a newer one is refused
+//! changes; `state.json` says where it is in its life and is not synced (see
+//! `restart_marker.rs`). Each carries a format version; a newer one is refused
 //! rather than misread. A sandbox has one record, beside what it is about in the run root.
 
 use orc_base::{Error, Id, Name, Result, Time};

@@ -6,13 +6,15 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, FutureExt, join_all};
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Id, Result};
 use orc_host::container::Mount;
 use orc_runtime::Adopted;
 use orc_runtime::spec::Exit;
+use tokio::time::timeout;
 
 use crate::actions::{perform, retry_after, tear_down};
 use crate::cell::{Cell, Run};
@@ -23,7 +25,10 @@ use crate::lifecycle::{Event, Phase};
 use crate::records::{ContainerRecord, StateRecord};
 use crate::remove::discard;
 use crate::start::{Failure, give_up, write_files};
-use crate::supervise::{ended, supervise};
+use crate::supervise::{SHIM_LOST, ended, supervise};
+
+/// How long the start of the daemon waits for a shim. A slower one is adopted when it answers.
+const SHIM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What became of a container that was running when the last daemon ended.
 enum Found {
@@ -32,6 +37,8 @@ enum Found {
     Runs(Box<orc_runtime::Monitor>),
     Ended(Exit),
     Lost,
+    /// Its shim is alive and has not answered yet.
+    Slow(BoxFuture<'static, Found>),
 }
 
 /// Brings memory, disk and kernel together.
@@ -40,11 +47,12 @@ pub(crate) async fn recover(core: &Arc<Core>) -> Result<()> {
     let cells = core.containers.all();
     let found = join_all(cells.iter().map(|cell| look(core, cell))).await;
     let left = enclose::adopt_all(core)?;
-    let running = cells
+    let running: Vec<_> = cells
         .iter()
         .zip(&found)
-        .filter(|(_, found)| matches!(found, Found::Runs(_)))
-        .filter_map(|(cell, _)| cell.state().sandbox);
+        .filter(|(_, found)| matches!(found, Found::Runs(_) | Found::Slow(_)))
+        .filter_map(|(cell, _)| cell.state().sandbox)
+        .collect();
     let sandboxes = core.sandboxes.models().into_iter().chain(running);
     core.net
         .restore(core.networks.models(), sandboxes.collect())
@@ -109,14 +117,16 @@ fn load_one(core: &Core, id: &Id) -> Result<Cell> {
 /// Where a container is whose state is missing or damaged. A program may still run in it, which must
 /// be found and not be started a second time: that is what is done with a start that was cut off.
 fn unknown_state(core: &Core, id: &Id) -> StateRecord {
-    if !core.store.dirs().run_container(id).exists() {
-        return StateRecord::new("");
+    let mut state = StateRecord::new("");
+    if core.store.dirs().run_container(id).exists() {
+        tracing::error!(
+            container = id.short(),
+            "its state is damaged: if it runs, it runs on without its networks until it is restarted"
+        );
+        state.boot.clone_from(&core.boot);
+    } else if !core.store.is_marked_started(id) {
+        return state;
     }
-    tracing::error!(
-        container = id.short(),
-        "its state is damaged: if it runs, it runs on without its networks until it is restarted"
-    );
-    let mut state = StateRecord::new(&core.boot);
     state.life.phase = Phase::Starting {
         at: core.now(),
         before: None,
@@ -135,7 +145,7 @@ fn remove_stranger(path: &Path) {
     }
 }
 
-async fn look(core: &Core, cell: &Cell) -> Found {
+async fn look(core: &Arc<Core>, cell: &Arc<Cell>) -> Found {
     let state = cell.state();
     let was_running = matches!(
         state.life.phase,
@@ -144,8 +154,28 @@ async fn look(core: &Core, cell: &Cell) -> Found {
     if !was_running || state.boot != core.boot {
         return Found::Nothing;
     }
+    let mut adoption = adopt(core.clone(), cell.clone()).boxed();
+    let found = timeout(SHIM_TIMEOUT, &mut adoption).await;
+    found.unwrap_or(Found::Slow(adoption))
+}
+
+/// Waits for a slow shim in the background. Operations on its container wait too.
+fn adopt_later(core: &Arc<Core>, cell: &Arc<Cell>, adoption: BoxFuture<'static, Found>) {
+    let record = cell.record();
+    tracing::warn!(container = %record.name, "its shim does not respond; waiting for it");
+    core.volumes.hold(volumes_of(&record), cell.id());
+    // No request is served yet, so the lock is free.
+    let turn = cell.turn.clone().try_lock_owned();
+    let (inner, cell) = (core.clone(), cell.clone());
+    core.spawn("adopt a shim", async move {
+        settle(&inner, &cell, adoption.await).await;
+        drop(turn);
+    });
+}
+
+async fn adopt(core: Arc<Core>, cell: Arc<Cell>) -> Found {
     let directory = core.store.dirs().run_container(cell.id());
-    match core.runtime.adopt(&directory).await {
+    match core.runtime.adopt_when_ready(&directory).await {
         Ok(Adopted::Running(monitor)) => Found::Runs(Box::new(monitor)),
         Ok(Adopted::Exited(exit)) => Found::Ended(exit),
         Ok(Adopted::Lost) => Found::Lost,
@@ -167,6 +197,10 @@ async fn settle(core: &Arc<Core>, cell: &Arc<Cell>, found: Found) {
 async fn bring_up_to_date(core: &Arc<Core>, cell: &Arc<Cell>, found: Found) -> Result<()> {
     match (cell.phase(), found) {
         (Phase::Removing { .. }, _) => discard(core, cell).await,
+        (_, Found::Slow(adoption)) => {
+            adopt_later(core, cell, adoption);
+            Ok(())
+        }
         (phase, Found::Runs(monitor)) => {
             let run = Arc::new(Run { monitor: *monitor });
             core.volumes.hold(volumes_of(&cell.record()), cell.id());
@@ -196,8 +230,7 @@ async fn bring_up_to_date(core: &Arc<Core>, cell: &Arc<Cell>, found: Found) -> R
                 oom_killed: false,
                 at: core.now(),
             };
-            let why = "its monitor was lost while no daemon watched: it was killed";
-            ended(core, cell, exit, Some(why.into())).await;
+            ended(core, cell, exit, Some(SHIM_LOST.into())).await;
             Ok(())
         }
         (Phase::Starting { .. }, Found::Lost) => {

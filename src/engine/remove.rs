@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use orc_base::failpoint::failpoint;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Kind, Name, Result};
 use orc_host::container::RemoveOptions;
@@ -47,6 +48,7 @@ pub(crate) async fn remove(
 pub(crate) async fn discard(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
     let record = cell.record();
     let volumes = matches!(cell.phase(), Phase::Removing { volumes: true });
+    failpoint("remove", "begun");
     if core.store.dirs().run_container(&record.id).exists() {
         tear_down(core, &record.id, &core.cgroup_of(&record.id)).await?;
     }
@@ -59,6 +61,7 @@ pub(crate) async fn discard(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
     // One rename and the container is no more. Files that are left are removed in the background, or
     // by the next daemon, which finds them without a container.
     let gone = core.store.hide_container(&record.id)?;
+    failpoint("remove", "hidden");
     core.say(cell, "destroy", &[]);
     core.execs.forget(&record.id);
     core.containers.remove(&record.id);
@@ -105,11 +108,13 @@ pub(crate) async fn rename(core: &Arc<Core>, cell: &Arc<Cell>, new: &str) -> Res
         ));
     }
     core.containers.reserve_new(&new, cell.id())?;
-    if let Err(error) = core.store.save_container(&record) {
+    let (inner, saved) = (core.clone(), record.clone());
+    if let Err(error) = blocking(move || inner.store.save_container(&saved)).await {
         core.containers.release(&new);
         return Err(error.within(format!("rename container {old}")));
     }
     cell.set_record(record);
+    failpoint("rename", "recorded");
     core.containers.release(&old);
     // What it is called on its networks changes at once; until the next start at the latest.
     if let Err(error) = renamed_on_networks(core, cell, new).await {

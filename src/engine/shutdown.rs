@@ -7,9 +7,7 @@ use orc_base::{Error, Result};
 use orc_host::container::{ContainerSpec, RestartPolicy};
 
 use crate::core::Core;
-use crate::{enclose, stop};
-
-const PROJECT_LABEL: &str = "com.docker.compose.project";
+use crate::{enclose, in_flight, stop};
 
 /// Stops all containers in parallel, each with its own signal and grace period. Unlike a manual stop,
 /// this leaves their restart policies in force.
@@ -26,7 +24,7 @@ pub(crate) async fn stop_all(core: &Arc<Core>) -> Result<()> {
 
 /// Warns once per Compose project if nothing will apply its restart policies at boot.
 pub(crate) fn boot_warning(core: &Core, spec: &ContainerSpec) -> Option<String> {
-    let project = spec.labels.get(PROJECT_LABEL)?;
+    let project = in_flight::project_of(spec)?;
     if core.starts_at_boot || spec.restart == RestartPolicy::No {
         return None;
     }

@@ -5,11 +5,11 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
+use orc_base::failpoint::failpoint;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Kind, Result};
-use orc_host::container::{NamespaceMode, NetworkMode, RestartPolicy};
+use orc_host::container::{NamespaceMode, NetworkMode};
 use orc_image::digest::Digest;
 use orc_net::model::{AttachRequest, Sandbox};
 use orc_runtime::capability;
@@ -28,10 +28,8 @@ use crate::supervise::supervise;
 use crate::system::hostname;
 use crate::translate::{self, Facts};
 use crate::validate::capabilities;
-use crate::{devices, enclose, mounts, wiring};
+use crate::{devices, enclose, mounts, restart_marker, wiring};
 
-/// How long after its start it is synced that a container runs.
-const SYNC_PAUSE: Duration = Duration::from_secs(1);
 /// Where programs find POSIX shared memory (shm_overview(7)).
 const SHM: &str = "/dev/shm";
 
@@ -56,12 +54,19 @@ pub(crate) async fn launch(core: &Arc<Core>, cell: &Arc<Cell>, why: Event) -> Re
     if !cell.phase().is_running() {
         cell.until_settled().await;
     }
-    let by_someone = why == Event::Start;
+    let is_marked = why == Event::Retry && core.store.is_marked_started(cell.id());
     cell.step(why, core.now())
         .context(|| format!("container {name}"))?;
     cell.set_boot(&core.boot);
     let started = match cell.save(&core.store, Durability::Process) {
-        Ok(()) => attempt(core, cell).await,
+        Ok(()) if is_marked => attempt(core, cell).await,
+        Ok(()) => {
+            let (marked, run) = tokio::join!(restart_marker::set(core, cell), attempt(core, cell));
+            if let Err(error) = marked {
+                tracing::error!(%error, container = %name, "it may stay down after a power cut");
+            }
+            run
+        }
         Err(error) => Err(Failure::before(error)),
     };
     match started {
@@ -77,34 +82,12 @@ pub(crate) async fn launch(core: &Arc<Core>, cell: &Arc<Cell>, why: Event) -> Re
             // Told before anyone looks for the end: `start` comes before `die`.
             perform(core, cell, actions).await;
             supervise(core, cell, run);
-            if by_someone {
-                sync_soon(core, cell);
-            }
             Ok(())
         }
         Err(failure) => Err(give_up(core, cell, failure)
             .await
             .within(format!("start {name}"))),
     }
-}
-
-/// What starts again with the machine must be known to have run after a power loss, too. Nobody waits
-/// for the disk, and those who start with it are not held up by it: thirty that were synced at once
-/// took a quarter longer to start.
-fn sync_soon(core: &Arc<Core>, cell: &Arc<Cell>) {
-    if cell.record().spec.restart == RestartPolicy::No {
-        return;
-    }
-    let (inner, cell) = (core.clone(), cell.clone());
-    core.spawn("sync a state", async move {
-        tokio::time::sleep(SYNC_PAUSE).await;
-        let work = move || {
-            cell.save_or_warn(&inner.store, Durability::Synced);
-            Ok(())
-        };
-        // It says by itself what fails.
-        let _ = blocking(work).await;
-    });
 }
 
 /// Why a start failed, and the exit code that says so.
@@ -157,10 +140,12 @@ async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
     let record = refresh_places(core, cell)?;
     let hostname = hostname(&record);
     let prepared = prepare(core, &record).map_err(Failure::before)?;
+    failpoint("start", "prepared");
     let namespaces = connect(core, cell, &record)
         .await
         .map_err(Failure::before)?;
     let state = cell.state();
+    failpoint("start", "connected");
     let facts = {
         let write = || -> Result<Facts> {
             let files = generate(core, &record, &state, &hostname)?;
@@ -189,6 +174,7 @@ async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
         .start(&spec)
         .await
         .map_err(Failure::of_program)?;
+    failpoint("start", "running");
     Ok(Run { monitor })
 }
 
@@ -239,6 +225,7 @@ fn prepare(core: &Core, record: &ContainerRecord) -> Result<Prepared> {
             upper: snapshot.upper,
             work: snapshot.work,
             readonly: record.spec.read_only,
+            volatile: record.spec.auto_remove,
         },
         state_dir,
         mounts,

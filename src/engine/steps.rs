@@ -320,6 +320,7 @@ impl Run {
                 upper: self.step.rootfs.upper.clone(),
                 work: self.step.rootfs.work.clone(),
                 readonly: false,
+                volatile: true,
             },
             cgroup: self.core.cgroup_of(&self.record.id),
             state_dir: directory.to_owned(),

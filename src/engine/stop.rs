@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use orc_base::failpoint::failpoint;
 use orc_base::fs::Durability;
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::RestartPolicy;
@@ -13,6 +14,7 @@ use orc_runtime::signal;
 use crate::cell::{Cell, Run};
 use crate::core::{Core, blocking};
 use crate::lifecycle::{Event, Phase};
+use crate::restart_marker;
 use crate::start::launch;
 
 /// How long the kernel may take to end what was killed.
@@ -57,8 +59,21 @@ async fn end(core: &Arc<Core>, cell: &Arc<Cell>, how: &StopOptions) -> Result<()
     // Read before anything is remembered: what is no signal changes nothing.
     let asked = how.signal.as_deref().filter(|text| !text.is_empty());
     let number = signal::parse(asked.unwrap_or(&record.effective.stop_signal))?;
-    by_hand(core, cell).context(|| format!("container {}", record.name))?;
-    terminate(core, cell, number, how.timeout).await
+    let within = || format!("container {}", record.name);
+    cell.step(Event::Stop, core.now()).context(within)?;
+    let (recorded, stopped) = tokio::join!(
+        biased;
+        record_stop(core, cell),
+        terminate(core, cell, number, how.timeout)
+    );
+    stopped?;
+    match recorded {
+        Err(error) if record.spec.restart != RestartPolicy::No => Err(error.within(format!(
+            "container {} has stopped, but may start again when the daemon restarts",
+            record.name
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Stops a container without marking it as stopped by the user.
@@ -90,15 +105,19 @@ async fn terminate(
     Ok(())
 }
 
-/// Remembers that someone wants it to end.
-fn by_hand(core: &Core, cell: &Cell) -> Result<()> {
+/// Records a manual stop, which the restart policy must respect after a power cut too.
+async fn record_stop(core: &Arc<Core>, cell: &Cell) -> Result<()> {
+    cell.save(&core.store, Durability::Process)?;
+    failpoint("stop", "recorded");
+    restart_marker::clear(core, cell).await
+}
+
+/// Remembers that someone wants it to end. A full disk must not keep it from being killed.
+async fn by_hand(core: &Arc<Core>, cell: &Cell) -> Result<()> {
     cell.step(Event::Stop, core.now())?;
-    // What the policy must not forget over a power loss.
-    let durability = match cell.record().spec.restart {
-        RestartPolicy::No => Durability::Process,
-        _ => Durability::Synced,
-    };
-    cell.save_or_warn(&core.store, durability);
+    if let Err(error) = record_stop(core, cell).await {
+        tracing::error!(%error, container = cell.id().short(), "record a stop");
+    }
     Ok(())
 }
 
@@ -138,7 +157,7 @@ pub(crate) async fn signal(core: &Arc<Core>, cell: &Arc<Cell>, text: Option<&str
     let run = cell.running()?;
     let stop = signal::parse(&cell.record().effective.stop_signal)?;
     if number == signal::KILL || number == stop {
-        match by_hand(core, cell) {
+        match by_hand(core, cell).await {
             Err(error) if error.kind() == Kind::Unchanged => {}
             other => other?,
         }
@@ -164,7 +183,7 @@ fn send_plain(core: &Core, cell: &Cell, run: &Run, number: i32) -> Result<()> {
 
 /// Kills a container for its removal, whoever's turn it is.
 pub(crate) async fn kill_now(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
-    match by_hand(core, cell) {
+    match by_hand(core, cell).await {
         Err(error) if error.kind() == Kind::Unchanged => return Ok(()),
         other => other?,
     }

@@ -77,7 +77,33 @@ impl Store {
         state: &StateRecord,
         durability: Durability,
     ) -> Result<()> {
-        fs::write_json(&self.state_file(id), state, durability)
+        let path = self.state_file(id);
+        fs::write_json(&path, state, durability).or_else(|error| match error.kind() {
+            Kind::Exhausted => fs::overwrite_json(&path, state).map_err(|_| error),
+            _ => Err(error),
+        })
+    }
+
+    /// Records durably that a container is meant to run. An empty file costs one sync of its directory,
+    /// and unlike `state.json`, a power cut cannot leave it truncated.
+    pub(crate) fn mark_started(&self, id: &Id) -> Result<()> {
+        let path = self.started_file(id);
+        std::fs::File::create(&path).context(|| format!("create {}", path.display()))?;
+        fs::sync_directory(&self.dirs.container(id))
+    }
+
+    /// Durably undoes [`Store::mark_started`]. It needs no free space.
+    pub(crate) fn unmark_started(&self, id: &Id) -> Result<()> {
+        fs::remove_file(&self.started_file(id))?;
+        fs::sync_directory(&self.dirs.container(id))
+    }
+
+    pub(crate) fn is_marked_started(&self, id: &Id) -> bool {
+        self.started_file(id).exists()
+    }
+
+    fn started_file(&self, id: &Id) -> PathBuf {
+        self.dirs.container(id).join("started")
     }
 
     /// What a container is.

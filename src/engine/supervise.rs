@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use orc_base::failpoint::failpoint;
 use orc_base::fs::Durability;
 use orc_runtime::spec::Exit;
 
@@ -9,7 +10,9 @@ use crate::actions::perform;
 use crate::cell::{Cell, Run};
 use crate::core::Core;
 use crate::lifecycle::{Event, Phase};
-use crate::probe;
+use crate::{probe, restart_marker};
+
+pub(crate) const SHIM_LOST: &str = "the shim exited unexpectedly, so the container was killed";
 
 /// Follows a run to its end, in the background.
 pub(crate) fn supervise(core: &Arc<Core>, cell: &Arc<Cell>, run: Arc<Run>) {
@@ -20,8 +23,9 @@ pub(crate) fn supervise(core: &Arc<Core>, cell: &Arc<Cell>, run: Arc<Run>) {
             exit = run.monitor.wait() => exit,
             never = probes => match never {},
         };
+        let error = run.monitor.was_lost().then(|| SHIM_LOST.into());
         drop(run);
-        ended(&core_, &cell_, exit, None).await;
+        ended(&core_, &cell_, exit, error).await;
     });
 }
 
@@ -45,9 +49,15 @@ pub(crate) async fn ended(core: &Arc<Core>, cell: &Arc<Cell>, exit: Exit, error:
         }
     };
     cell.forget_run();
+    failpoint("stop", "exited");
     core.execs.forget_unstarted(cell.id());
-    // The runtime keeps the exit status until the run directory is removed, which is done after
-    // this; a state that could not be written is found again from it.
     cell.save_or_warn(&core.store, Durability::Process);
+    let life = cell.state().life;
+    if life.phase.is_at_rest()
+        && !life.by_hand
+        && let Err(error) = restart_marker::clear(core, cell).await
+    {
+        tracing::error!(%error, container = cell.id().short(), "record an exit");
+    }
     perform(core, cell, actions).await;
 }

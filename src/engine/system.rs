@@ -37,6 +37,7 @@ pub(crate) fn info(core: &Core) -> Info {
             .into_iter()
             .chain(core.networks.warning(&core.net))
             .collect(),
+        pressure: crate::pressure::measure(core.store.dirs().data()),
         ..Info::default()
     };
     for cell in core.containers.all() {

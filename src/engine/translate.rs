@@ -334,6 +334,7 @@ mod tests {
                 upper: "/u".into(),
                 work: "/w".into(),
                 readonly: false,
+                volatile: false,
             },
             cgroup: "/orc/x".into(),
             state_dir: "/run/x".into(),

@@ -12,6 +12,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use orc_base::failpoint::failpoint;
 use orc_base::fs;
 use orc_base::root::Root;
 use orc_base::{Context, Error, Id, Kind, Name, Result, Time};
@@ -352,13 +353,20 @@ impl Volumes {
         let aside = directory.join(FILLING);
         fs::remove_dir_all(&aside)?;
         fs::create_dir_all(&aside, 0o700)?;
-        let copied =
-            open_dir(&aside).and_then(|aside| copy::contents(source.as_fd(), aside.as_fd()));
+        let copied = open_dir(&aside).and_then(|copy| {
+            copy::contents(source.as_fd(), copy.as_fd())?;
+            // A volume is filled only once, so files that a power cut truncates would stay so.
+            if !fs::list(&aside)?.is_empty() {
+                rustix::fs::syncfs(&copy)?;
+            }
+            Ok(())
+        });
         if let Err(error) = copied {
             let _ = fs::remove_dir_all(&aside);
             return Err(error.within(format!("fill volume {name} from {target} of the image")));
         }
         std::fs::rename(&aside, directory.join(FILLED))?;
+        failpoint("fill", "copied");
         move_in(&directory).context(|| format!("fill volume {name}"))
     }
 
@@ -376,6 +384,7 @@ fn move_in(directory: &Path) -> Result<()> {
     for path in fs::list(&filled)? {
         if let Some(name) = path.file_name() {
             std::fs::rename(&path, data.join(name))?;
+            failpoint("fill", "moved");
         }
     }
     // Nothing is left to copy but the directory's own owner, mode and attributes.

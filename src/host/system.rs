@@ -35,4 +35,18 @@ pub struct Info {
     pub images: usize,
     /// What this machine lacks and what follows from it, one sentence each.
     pub warnings: Vec<String>,
+    /// What it is running out of. The Docker API does not carry this.
+    #[serde(skip)]
+    pub pressure: Pressure,
+}
+
+/// The resources that a host is running out of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Pressure {
+    /// Available memory.
+    pub memory: bool,
+    /// Space or inodes in the data root.
+    pub disk: bool,
+    /// Process IDs.
+    pub pids: bool,
 }

@@ -36,6 +36,7 @@ pub(crate) struct Born {
     pub(crate) pid: Pid,
     pub(crate) pidfd: OwnedFd,
     pub(crate) terminal: Option<OwnedFd>,
+    pub(crate) root: Option<OwnedFd>,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -61,8 +62,9 @@ impl Birth<'_> {
             // A child that has failed does not listen; its error comes by the same socket.
             let _ = wire::send(&ours, &word, &[]);
         };
+        let mut due = Due::new(self.terminal);
         let result = match meanwhile(&say) {
-            Ok(warnings) => self.converse(&ours, warnings),
+            Ok(warnings) => self.converse(&ours, &mut due, warnings),
             Err(error) => Err(last_words(&ours, error)),
         };
         match result {
@@ -70,6 +72,7 @@ impl Birth<'_> {
                 pid,
                 pidfd,
                 terminal,
+                root: due.root,
                 warnings,
             }),
             Err(error) => {
@@ -83,9 +86,9 @@ impl Birth<'_> {
     fn converse(
         &self,
         socket: &OwnedFd,
+        due: &mut Due,
         mut warnings: Vec<String>,
     ) -> Result<(Option<OwnedFd>, Vec<String>)> {
-        let mut due = Due::new(self.terminal);
         loop {
             self.wait(socket)?;
             let (message, fds) = match wire::receive(socket)? {

@@ -279,6 +279,7 @@ mod tests {
                 upper: "/u".into(),
                 work: "/w".into(),
                 readonly: false,
+                volatile: false,
             },
             mounts: Vec::new(),
             namespaces: Namespaces::default(),

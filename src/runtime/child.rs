@@ -51,6 +51,9 @@ impl Child<'_> {
             channel: self.channel,
         };
         let built = build(&rootfs::plan(spec)?, &site)?;
+        if !spec.rootfs.volatile {
+            self.channel.hand_root(built.root.as_fd())?;
+        }
         if let Some(score) = spec.oom_score_adj {
             self.warn(confine::oom_score(&built.proc, score)?)?;
         }

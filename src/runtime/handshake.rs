@@ -2,15 +2,15 @@
 //! executes its program.
 //!
 //! ```text
-//! child   : [Terminal] Warning* Executing                      end  (the program runs)
-//!           [Terminal] Warning* [Executing] Failed             end  (the whole error)
+//! child   : [Terminal] [Root] Warning* Executing                      end  (the program runs)
+//!           [Terminal] [Root] Warning* [Executing] Failed             end  (the whole error)
 //! monitor : Created
 //! ```
 //!
 //! The end is the closing of the child's socket, which `execve` does. What is still due is data: a
 //! message that is not due, or an end while something is due, is an error with a name.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 
 use orc_base::{Error, Result};
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,8 @@ const MAX_WARNINGS: usize = 64;
 pub(crate) enum Tidings {
     /// The master side of the terminal is beside this message.
     Terminal,
+    /// The root directory is beside this message.
+    Root,
     /// Something that was asked for could not be had, and the start goes on.
     Warning(String),
     /// The next thing is `execve`.
@@ -47,6 +49,7 @@ pub(crate) struct Due {
     executing: bool,
     warnings: Vec<String>,
     handed: Option<OwnedFd>,
+    pub(crate) root: Option<OwnedFd>,
 }
 
 /// Where the conversation stands after a message.
@@ -69,6 +72,7 @@ impl Due {
             executing: true,
             warnings: Vec::new(),
             handed: None,
+            root: None,
         }
     }
 
@@ -77,7 +81,7 @@ impl Due {
         let Some(message) = message else {
             return self.end();
         };
-        let wanted = usize::from(message == Tidings::Terminal);
+        let wanted = usize::from(matches!(message, Tidings::Terminal | Tidings::Root));
         if fds.len() != wanted {
             return Err(out_of_turn("descriptors that nobody asked for, or none"));
         }
@@ -90,6 +94,10 @@ impl Due {
                 Ok(Stand::Open)
             }
             Tidings::Terminal => Err(out_of_turn("a terminal that is not due")),
+            Tidings::Root => {
+                self.root = fds.into_iter().next();
+                Ok(Stand::Open)
+            }
             Tidings::Warning(_) if self.warnings.len() == MAX_WARNINGS => {
                 Err(out_of_turn("too many warnings"))
             }
@@ -150,6 +158,11 @@ impl Channel {
     pub(crate) fn hand_terminal(&self, terminal: &OwnedFd) -> Result<()> {
         use std::os::fd::AsFd;
         wire::send(&self.socket, &Tidings::Terminal, &[terminal.as_fd()])
+    }
+
+    /// Hands over the root directory.
+    pub(crate) fn hand_root(&self, root: BorrowedFd<'_>) -> Result<()> {
+        wire::send(&self.socket, &Tidings::Root, &[root])
     }
 
     /// Waits for the monitor to say `word`, which must be the next.

@@ -5,6 +5,7 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ pub struct Monitor {
     stdin: Mutex<Option<OwnedFd>>,
     control: Arc<Control>,
     exit: watch::Receiver<Option<Exit>>,
+    lost: Arc<AtomicBool>,
     watcher: tokio::task::AbortHandle,
 }
 
@@ -58,11 +60,13 @@ impl Monitor {
         }
         let control = Arc::new(control);
         let (sender, exit) = watch::channel(None);
+        let lost = Arc::default();
         let watcher = tokio::spawn(watch(
             Arc::clone(&control),
             Arc::clone(&pidfd),
             state,
             sender,
+            Arc::clone(&lost),
         ));
         Ok(Self {
             pid,
@@ -71,6 +75,7 @@ impl Monitor {
             stdin: Mutex::new(stdin),
             control,
             exit,
+            lost,
             watcher: watcher.abort_handle(),
         })
     }
@@ -95,6 +100,11 @@ impl Monitor {
     /// How it ended, when it has.
     pub fn exited(&self) -> Option<Exit> {
         *self.exit.borrow()
+    }
+
+    /// Whether the container was killed because its shim had died.
+    pub fn was_lost(&self) -> bool {
+        self.lost.load(Ordering::Relaxed)
     }
 
     /// Sends a signal to the first process. [`Kind::NotFound`](orc_base::Kind) when it has ended.
@@ -161,6 +171,7 @@ async fn watch(
     pidfd: Arc<OwnedFd>,
     state: StateDir,
     exit: watch::Sender<Option<Exit>>,
+    was_lost: Arc<AtomicBool>,
 ) {
     let ended = loop {
         match control.receive().await {
@@ -171,7 +182,10 @@ async fn watch(
     };
     let ended = match ended.or_else(|| state.exit().ok().flatten()) {
         Some(ended) => ended,
-        None => lost(&pidfd, state).await,
+        None => {
+            was_lost.store(true, Ordering::Relaxed);
+            lost(&pidfd, state).await
+        }
     };
     exit.send_replace(Some(ended));
 }

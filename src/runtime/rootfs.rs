@@ -17,7 +17,7 @@ use crate::spec::{
 
 pub(crate) mod build;
 pub(crate) mod mount;
-mod overlay;
+pub(crate) mod overlay;
 mod source;
 mod target;
 
@@ -499,6 +499,7 @@ mod tests {
                 upper: "/u".into(),
                 work: "/w".into(),
                 readonly: true,
+                volatile: false,
             },
             mounts: vec![
                 Mount::Bind {

@@ -24,8 +24,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often it is looked whether the launcher has died, and how long between.
 const DEATH_LOOKS: u32 = 50;
 const DEATH_PAUSE: Duration = Duration::from_millis(10);
-/// How long a monitor may take to greet a daemon that connects to it.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a shim may take to answer, or the processes of a lost one to die.
+const ADOPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where the runtime keeps things.
 #[derive(Debug, Clone)]
@@ -111,8 +111,19 @@ impl Runtime {
         Exec::new(started.control, started.pid, started.stdio, started.fds)
     }
 
-    /// Finds a container again by its state directory.
+    /// Finds a container again by its state directory. `Timeout` if its shim is stalled.
     pub async fn adopt(&self, state_dir: &Path) -> Result<Adopted> {
+        let adopted = tokio::time::timeout(ADOPT_TIMEOUT, self.adopt_when_ready(state_dir)).await;
+        adopted.map_err(|_| {
+            Error::timeout(format!(
+                "the shim of {} is not responding",
+                state_dir.display()
+            ))
+        })?
+    }
+
+    /// [`Runtime::adopt`] without a timeout.
+    pub async fn adopt_when_ready(&self, state_dir: &Path) -> Result<Adopted> {
         let state = StateDir::new(state_dir);
         let shims = self.launcher().cgroup.clone();
         if let Some(monitor) = greet(&state, shims).await? {
@@ -232,14 +243,7 @@ async fn greet(state: &StateDir, cgroup: Option<Cgroup>) -> Result<Option<Monito
         tracing::warn!(%error, "cannot move a shim to orc's cgroup");
     }
     let control = Control::new(socket)?;
-    let report = tokio::time::timeout(GREETING_TIMEOUT, control.receive()).await;
-    let report = report.map_err(|_| {
-        Error::timeout(format!(
-            "the monitor of {} does not answer (is it stopped?)",
-            state.path().display()
-        ))
-    })?;
-    match report {
+    match control.receive().await {
         Ok(Some((Report::Running { pid, stdio, .. }, fds))) => {
             Monitor::new(control, pid, stdio, fds, state.clone()).map(Some)
         }

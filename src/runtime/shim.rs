@@ -16,6 +16,7 @@ use crate::child::Child;
 use crate::handshake::Word;
 use crate::log::LogWriter;
 use crate::namespaces;
+use crate::rootfs::overlay::KeptMount;
 use crate::shim::watch::Watch;
 use crate::spec::{ContainerSpec, ExecSpec};
 use crate::state::{Run, StateDir};
@@ -137,13 +138,15 @@ impl Start<'_> {
             pid,
             pidfd,
             terminal,
+            root,
             warnings,
         } = born;
         sides.terminal = terminal;
         for fd in sides.outputs() {
             stdio::set_nonblocking(fd)?;
         }
-        let watch = Watch::container(pid, pidfd, children, sides, log, listener, state, cgroup);
+        let mut watch = Watch::container(pid, pidfd, children, sides, log, listener, state, cgroup);
+        watch.root = root.map(|root| KeptMount::new(&spec.rootfs, root));
         watch
             .greet(self.control, &warnings)
             .inspect_err(|_| watch.abandon())?;

@@ -74,6 +74,9 @@ pub struct Rootfs {
     pub work: PathBuf,
     /// Whether the container may change its root.
     pub readonly: bool,
+    /// Makes `fsync` do nothing: for a layer that is discarded after a power cut, or that no program
+    /// writes to.
+    pub volatile: bool,
 }
 
 /// Something mounted into the root.

@@ -318,6 +318,7 @@ fn spec(blueprint: &Blueprint<'_>) -> ContainerSpec {
             upper: home.join("root"),
             work: home.join("work"),
             readonly: false,
+            volatile: true,
         },
         mounts: mounts(blueprint, &home),
         namespaces: Namespaces {

@@ -115,6 +115,7 @@ pub(crate) fn from_wire(info: wire::Info) -> Result<Info> {
         stopped: info.containers_stopped,
         images: info.images,
         warnings: info.warnings,
+        pressure: Default::default(),
     })
 }
 
@@ -198,6 +199,7 @@ mod tests {
             paused: 1,
             stopped: 2,
             images: 7,
+            pressure: Default::default(),
             warnings: vec!["no AppArmor".into()],
         };
         let wire = to_wire(&info, Time::EPOCH);

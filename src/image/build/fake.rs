@@ -61,6 +61,7 @@ async fn script(step: &RunStep, output: &StepOutput<'_>) -> Result<i32> {
     let writable = Writable {
         upper: &step.rootfs.upper,
         work: &step.rootfs.work,
+        volatile: true,
     };
     let root = Root::from_fd(stack(&step.rootfs.lowers, Some(writable), &empty)?);
     let program = Program {

@@ -404,6 +404,7 @@ fn part_of_files(shared: &Shared, files: &Files, source: &str, writable: bool) -
         let writable = Writable {
             upper: &upper,
             work: &work,
+            volatile: true,
         };
         let mount = stack(&lowers, Some(writable), &shared.empty)?;
         return Ok(shared.place.mount(&mount, "image")?.join(found.at));

@@ -45,6 +45,7 @@ mod tests {
         let writable = Writable {
             upper: &upper,
             work: &work,
+            volatile: true,
         };
         let lowers = [at("top"), at("bottom")];
         let root = Root::from_fd(stack(&lowers, Some(writable), &at("empty")).unwrap());

@@ -156,6 +156,7 @@ fn open(shared: &Shared, parent: &Files, changes: &Changes) -> Result<Root> {
     let writable = Writable {
         upper: &changes.upper,
         work: &changes.work,
+        volatile: true,
     };
     let lowers = parent.lowers(shared.layers());
     Ok(Root::from_fd(stack(

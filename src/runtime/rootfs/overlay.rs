@@ -1,8 +1,9 @@
 //! Stacks the layers with overlayfs.
 //!
-//! What a container changes is as durable as any file it did not sync itself: taking the root down does
-//! not sync the disk, and changes are lost with the machine at worst.
+//! Unmounting a root that is not volatile syncs the file system of its upper directory, which can take
+//! seconds. So the shim keeps the mount alive until it has reported the exit ([`KeptMount`]).
 
+use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
@@ -14,12 +15,38 @@ use rustix::mount::{MountAttrFlags, MoveMountFlags, move_mount};
 
 use crate::spec::Rootfs;
 
+/// A reference to a container's root mount. The last one to be dropped unmounts it.
+pub(crate) struct KeptMount {
+    // Fields drop in this order, so the lock outlasts the mount.
+    _root: OwnedFd,
+    _lock: Option<File>,
+}
+
+impl KeptMount {
+    pub(crate) fn new(rootfs: &Rootfs, root: OwnedFd) -> Self {
+        let work = File::open(&rootfs.work).ok();
+        Self {
+            _root: root,
+            _lock: work.filter(|work| work.try_lock().is_ok()),
+        }
+    }
+}
+
+/// overlayfs does not allow two mounts of one upper directory.
+fn wait_for_unmount(rootfs: &Rootfs) -> Result<()> {
+    File::open(&rootfs.work)
+        .and_then(|work| work.lock_shared())
+        .context(|| format!("lock {}", rootfs.work.display()))
+}
+
 /// Mounts the layers on the directory `at` and returns the mount's root.
 pub(super) fn mount(rootfs: &Rootfs, at: &Path) -> Result<OwnedFd> {
+    wait_for_unmount(rootfs)?;
     forget_crash(&rootfs.work)?;
     let writable = Writable {
         upper: &rootfs.upper,
         work: &rootfs.work,
+        volatile: rootfs.volatile,
     };
     let mount = stack(&rootfs.lowers, Some(writable), MountAttrFlags::empty())?;
     attach(&mount, at)?;
@@ -34,8 +61,7 @@ pub(super) fn mount_readonly(lowers: &[PathBuf], at: &Path) -> Result<OwnedFd> {
     Ok(mount)
 }
 
-/// A volatile mount that was not taken down (the machine crashed) leaves a mark that forbids the
-/// next one. What was lost then was never promised.
+/// Every volatile mount leaves a mark that forbids the next mount.
 fn forget_crash(work: &Path) -> Result<()> {
     Root::open(work)?.remove_all("work/incompat")
 }
@@ -83,6 +109,7 @@ mod tests {
             upper: place("upper"),
             work: place("work"),
             readonly: false,
+            volatile: true,
         };
         let at = place("at");
         apart(|| {

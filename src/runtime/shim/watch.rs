@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! running ──the first process ends──▶ look for the memory killer ▶ remove the groups ▶ drain the
-//! output ▶ write the exit status ▶ tell the daemons ▶ end
+//! output ▶ write the exit status ▶ tell the daemons ▶ unmount the root ▶ end
 //! ```
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -17,6 +17,7 @@ use rustix::process::{Pid, Signal, WaitOptions};
 use crate::cgroup::Cgroup;
 use crate::init::exit_code;
 use crate::log::LogWriter;
+use crate::rootfs::overlay::KeptMount;
 use crate::shim::output::Output;
 use crate::spec::Exit;
 use crate::state::StateDir;
@@ -35,6 +36,8 @@ pub(super) struct Watch {
     daemons: Vec<OwnedFd>,
     /// None for an exec.
     container: Option<Container>,
+    /// Dropped last, after the exit was reported and all sockets were closed.
+    pub(super) root: Option<KeptMount>,
 }
 
 /// What only the monitor of a container holds.
@@ -74,6 +77,7 @@ impl Watch {
             pidfd,
             children,
             daemons: Vec::with_capacity(MAX_DAEMONS),
+            root: None,
             container: Some(Container {
                 stdin: sides.stdin,
                 output: Output::new(sides.terminal, sides.stdout, sides.stderr, log),
@@ -91,6 +95,7 @@ impl Watch {
             children,
             daemons: Vec::with_capacity(1),
             container: None,
+            root: None,
         }
     }
 

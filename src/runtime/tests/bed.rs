@@ -101,6 +101,7 @@ impl Bed {
                 upper,
                 work,
                 readonly: false,
+                volatile: false,
             },
             mounts: Vec::new(),
             namespaces: Namespaces::default(),

@@ -1,0 +1,49 @@
+//! Operations on a Compose project that are still running.
+//!
+//! The engine completes an operation even if its client dies. The next command on the project has to
+//! wait for it, or would plan from a state that is about to change.
+
+use orc_host::container::ContainerSpec;
+use tokio::sync::watch;
+
+use crate::core::Core;
+
+/// The Compose project that a container belongs to.
+pub(crate) fn project_of(spec: &ContainerSpec) -> Option<&String> {
+    spec.labels.get("com.docker.compose.project")
+}
+
+/// Lists a creation until it is dropped.
+pub(crate) struct Creation<'a>(&'a watch::Sender<Vec<String>>, String);
+
+impl<'a> Creation<'a> {
+    pub(crate) fn begin(core: &'a Core, spec: &ContainerSpec) -> Option<Self> {
+        let project = project_of(spec)?;
+        core.creations.send_modify(|all| all.push(project.clone()));
+        Some(Self(&core.creations, project.clone()))
+    }
+}
+
+impl Drop for Creation<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|all| {
+            if let Some(index) = all.iter().position(|project| *project == self.1) {
+                all.swap_remove(index);
+            }
+        });
+    }
+}
+
+/// Waits for the operations that have begun on the project's containers.
+pub(crate) async fn wait(core: &Core, project: &str) {
+    let mut creations = core.creations.subscribe();
+    // The sender lives in `core`.
+    let _ = creations
+        .wait_for(|all| all.iter().all(|name| name != project))
+        .await;
+    for cell in core.containers.all() {
+        if project_of(&cell.record().spec).is_some_and(|name| name == project) {
+            drop(cell.turn.lock().await);
+        }
+    }
+}
