@@ -36,8 +36,14 @@ pub const SLOT: &str = "orc.dev/slot";
 pub const ENDS: &str = "orc.dev/ends";
 /// Of a pod: which services have to be how far before it gets a node, `shop_db:service_healthy`.
 pub const AFTER: &str = "orc.dev/after";
+/// Of a pod, or as a label of a service: `true` if it may be replaced only once it is known to have stopped.
+pub(crate) const AT_MOST_ONE: &str = "orc.dev/at-most-one";
+/// Of a pod: the node that its predecessor was evicted from, and why: `n2 stopped responding`.
+pub(crate) const MOVED_FROM: &str = "orc.dev/moved-from";
 /// Of a pod: what it is asked beyond a pod's own words.
 pub const EXTRAS: &str = "orc.dev/extras";
+/// The taint of a node with the availability `drain`.
+pub const DRAINED: &str = "orc.dev/drained";
 /// Of a namespace: it was made for a stack, and goes with the last thing in it.
 pub(crate) const MADE: &str = "orc.dev/made-for";
 /// Of such a namespace: since when nothing is in it.

@@ -1,6 +1,7 @@
 //! Nodes as Swarm's users know them, over the cluster's Nodes.
 
 use orc_base::{Error, Kind, Result};
+use orc_cluster::marks::DRAINED;
 use orc_host::swarm::{self, Availability, ManagerStatus, Node, NodeSpec, NodeState};
 use orc_kube::joining::new_member;
 use orc_kube::kinds::NODE;
@@ -14,8 +15,6 @@ use serde_json::{Map, Value, json};
 
 use crate::member::manager::Manager;
 
-/// Keeps all tasks away and ends those that are there.
-const DRAINED: &str = "orc.dev/drained";
 /// Labels below these domains are not the user's.
 const SYSTEM: [&str; 2] = ["kubernetes.io", "orc.dev"];
 

@@ -58,7 +58,7 @@ impl Default for Settings {
             network: POD_NETWORK.to_owned(),
             domain: "cluster.local".to_owned(),
             max_pods: 110,
-            status: Duration::from_secs(60),
+            status: Duration::from_secs(10),
             refresh: Duration::from_secs(30),
             parallel: 16,
         }

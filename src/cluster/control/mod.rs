@@ -6,6 +6,7 @@
 pub mod conditions;
 pub mod daemon_set;
 pub mod deployment;
+pub(crate) mod failover;
 pub mod job;
 pub mod namespace;
 pub mod node;

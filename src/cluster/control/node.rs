@@ -3,7 +3,8 @@
 //! A node is alive while its lease moves; when it moved last is told by the clock of whoever looks, never
 //! by the node's own. Silence becomes `Ready=Unknown`, conditions become taints, pods of a silent node stop
 //! being ready at once, and taints that say `NoExecute` end pods when their tolerations have run out.
-//! When every node is silent, the silence is ours: then nobody has to move.
+//! When every node is silent, the silence is ours: then nobody has to move. `failover.rs` says which
+//! pods stay on a silent node.
 
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use orc_base::Time;
 use serde_json::{Value, json};
 
 use crate::control::conditions::{Conditions, Says};
+use crate::control::failover::{NOT_READY, UNREACHABLE, movable};
 use crate::control::{Rule, pods};
 use crate::object::{Facts, from_kube, to_kube};
 use crate::operation::{Decision, Deed, Note};
@@ -25,8 +27,6 @@ pub const MISSED: u32 = 4;
 /// Where leases of nodes are.
 pub const LEASES: &str = "kube-node-lease";
 
-const NOT_READY: &str = "node.kubernetes.io/not-ready";
-const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// Conditions that keep new pods away while they are `True`.
 const PRESSURES: [(&str, &str); 4] = [
@@ -40,6 +40,8 @@ const PRESSURES: [(&str, &str); 4] = [
 ];
 /// Pods moved off a node in one decision, at most.
 const BURST: usize = 500;
+/// How long a pod that nothing would replace stays on a silent node: Kubernetes' default toleration.
+const BARE_POD_TOLERATION: Duration = Duration::from_secs(300);
 
 /// The rule, and its times.
 #[derive(Debug, Clone)]
@@ -157,7 +159,7 @@ impl Nodes {
             return;
         }
         let all_silent = world.nodes.all().all(|node| !is_ready(node));
-        let mut left = BURST;
+        let mut due = Vec::new();
         for pod in world.pods_on(&me.name) {
             if pod.is_leaving() || pods::has_ended(pod) {
                 continue;
@@ -176,6 +178,16 @@ impl Nodes {
             };
             if now < end {
                 decision.look_again(end);
+            } else {
+                due.push((&**pod, taint, is_failover(pod, &driving)));
+            }
+        }
+        let failing_over = due.iter().filter(|(.., is_failover)| *is_failover);
+        let movable = movable(world, &Vec::from_iter(failing_over.map(|(pod, ..)| *pod)));
+        let mut left = BURST;
+        for (pod, taint, is_failover) in due {
+            if is_failover && !movable.contains(pod.uid()) {
+                decision.look_again(now.plus(self.grace));
             } else if left > 0 {
                 left -= 1;
                 let target = Ref::to::<Pod>(pod.namespace(), pod.name());
@@ -192,7 +204,7 @@ impl Nodes {
                     message: text,
                 };
                 let cause = format!("{} has taint {}", me.name, taint.key);
-                decision.push_noted(Deed::delete(target, &**pod), cause, note);
+                decision.push_noted(Deed::delete(target, pod), cause, note);
             }
         }
         if left == 0 {
@@ -211,10 +223,10 @@ impl Nodes {
             .filter(|own| tolerated(own, taint))
             .collect();
         if fitting.is_empty() {
-            let wait = if of_state {
-                self.evict_after
-            } else {
-                Duration::ZERO
+            let wait = match (of_state, pod.controller()) {
+                (true, Some(_)) => self.evict_after,
+                (true, None) => BARE_POD_TOLERATION,
+                (false, _) => Duration::ZERO,
             };
             return Some(since.plus(wait));
         }
@@ -224,6 +236,23 @@ impl Nodes {
             .min()?;
         Some(since.plus(Duration::from_secs(u64::try_from(seconds).unwrap_or(0))))
     }
+}
+
+/// Whether a pod would be evicted only in order to be replaced: neither an operator's taint nor a
+/// toleration of its own asks for it.
+fn is_failover(pod: &Pod, taints: &[&Taint]) -> bool {
+    let tolerations = || {
+        pod.spec
+            .iter()
+            .flat_map(|spec| spec.tolerations.iter().flatten())
+    };
+    pod.controller().is_some()
+        && taints.iter().all(
+            |taint| match tolerations().find(|own| tolerated(own, taint)) {
+                Some(own) => own.toleration_seconds.is_none(),
+                None => matches!(taint.key.as_str(), NOT_READY | UNREACHABLE),
+            },
+        )
 }
 
 fn condition<'n>(node: &'n Node, kind: &str) -> Option<&'n str> {

@@ -15,9 +15,9 @@ use serde_json::json;
 use crate::control::Rule;
 use crate::control::claim::{claim, reference};
 use crate::control::conditions::difference;
-use crate::control::{names, pods, slots};
+use crate::control::{failover, names, pods, slots};
 use crate::labels;
-use crate::marks::SLOT;
+use crate::marks::{MOVED_FROM, SLOT};
 use crate::object::Facts;
 use crate::operation::{Decision, Deed, Note};
 use crate::reference::{Kind, Ref};
@@ -85,7 +85,7 @@ impl Rule for ReplicaSets {
             .into_iter()
             .partition(|pod| pods::is_active(pod) || pods::rests(pod));
         if !set.is_leaving() {
-            scale(world, me, set, &active, &mut decision);
+            scale(world, me, set, &active, &ended, &mut decision);
         }
         let leaving = ended.iter().filter(|pod| pod.is_leaving()).count();
         report(me, set, &active, leaving, now, &mut decision);
@@ -123,7 +123,14 @@ pub(crate) fn wanted(set: &ReplicaSet) -> i32 {
         .unwrap_or(1)
 }
 
-fn scale(world: &World, me: &Ref, set: &ReplicaSet, active: &[&Arc<Pod>], decision: &mut Decision) {
+fn scale(
+    world: &World,
+    me: &Ref,
+    set: &ReplicaSet,
+    active: &[&Arc<Pod>],
+    ended: &[&Arc<Pod>],
+    decision: &mut Decision,
+) {
     let wanted = usize::try_from(wanted(set)).unwrap_or(0);
     let there = active.len();
     if there < wanted {
@@ -132,6 +139,7 @@ fn scale(world: &World, me: &Ref, set: &ReplicaSet, active: &[&Arc<Pod>], decisi
             me,
             set,
             active,
+            ended,
             (wanted - there).min(BURST),
             decision,
         );
@@ -160,6 +168,7 @@ fn create(
     me: &Ref,
     set: &ReplicaSet,
     active: &[&Arc<Pod>],
+    ended: &[&Arc<Pod>],
     count: usize,
     decision: &mut Decision,
 ) {
@@ -178,6 +187,9 @@ fn create(
         let mut object = pods::from_template(template, &target, &prefix, &owner);
         if let Some(number) = numbers.next() {
             object["metadata"]["annotations"][SLOT] = json!(number.to_string());
+            if let Some(reason) = failover::moved_from(world, ended, number) {
+                object["metadata"]["annotations"][MOVED_FROM] = json!(reason);
+            }
         }
         let note = note(me, set, "SuccessfulCreate", format!("Created pod: {name}"));
         let cause = format!("{count} of {wanted} missing");

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use crate::after;
 use crate::control::conditions::{Conditions, Says, difference};
+use crate::control::failover::running_predecessor;
 use crate::object::Facts;
 use crate::operation::{Deed, Note, Operation};
 use crate::reference::{Kind, Ref};
@@ -234,7 +235,9 @@ impl Placing {
         for demand in batch {
             let target = Ref::to::<Pod>(&demand.namespace, &demand.name);
             let pod = world.pods.get(&demand.namespace, &demand.name);
-            let Some(why) = pod.and_then(|pod| after::missing(world, pod)) else {
+            let Some(why) = pod.and_then(|pod| {
+                after::missing(world, pod).or_else(|| running_predecessor(world, pod))
+            }) else {
                 self.held.remove(&target);
                 free.push(demand);
                 continue;

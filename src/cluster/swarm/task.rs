@@ -20,7 +20,7 @@ use serde_json::Value;
 
 use crate::control::daemon_set;
 use crate::id;
-use crate::marks::SLOT;
+use crate::marks::{MOVED_FROM, SLOT};
 use crate::swarm::find::Named;
 use crate::swarm::lift;
 use crate::swarm::view::Group;
@@ -59,11 +59,12 @@ pub(crate) struct Whose<'a> {
 pub(crate) fn tasks(pod: &Object, whose: Whose<'_>, nodes: &BTreeMap<String, String>) -> Vec<Task> {
     let mut now = task(pod, whose, nodes);
     let before = before(pod, whose, &now);
+    let moved = moved(pod, &now, nodes);
     if let Some(before) = &before {
         // Clients tell by this which of the two is history; pods know whole seconds only.
         now.created = before.since.plus(Duration::from_nanos(1));
     }
-    std::iter::once(now).chain(before).collect()
+    std::iter::once(now).chain(before).chain(moved).collect()
 }
 
 fn task(pod: &Object, whose: Whose<'_>, nodes: &BTreeMap<String, String>) -> Task {
@@ -168,6 +169,29 @@ fn before(pod: &Object, whose: Whose<'_>, now: &Task) -> Option<Task> {
     })
 }
 
+/// The task that this one replaces after an eviction. Its pod is deleted once its node is back.
+fn moved(pod: &Object, now: &Task, nodes: &BTreeMap<String, String>) -> Option<Task> {
+    let reason = pod.annotation(MOVED_FROM)?;
+    let (node, _) = reason.split_once(' ')?;
+    Some(Task {
+        name: format!("{}/moved", now.name),
+        id: id::of(&format!("{}/moved", now.id)),
+        node: nodes.get(node).cloned().unwrap_or_default(),
+        created: Time::from_nanos(now.created.nanos() - 1),
+        updated: now.created,
+        state: TaskState::Shutdown,
+        desired: TaskState::Shutdown,
+        since: now.created,
+        message: message(TaskState::Shutdown).to_owned(),
+        error: format!("node {reason}"),
+        container: String::new(),
+        exit_code: None,
+        address: None,
+        ports: Vec::new(),
+        ..now.clone()
+    })
+}
+
 fn slot(pod: &Object, whose: Whose<'_>) -> u64 {
     let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok());
     match whose.group.service.spec.mode {
@@ -244,6 +268,15 @@ impl<'p> Seen<'p> {
         }
         if pod.text(&["spec", "nodeName"]).is_empty() {
             return seen(TaskState::Pending, None, refusal(pod));
+        }
+        let mut conditions = pod.list(&["status", "conditions"]).iter();
+        if conditions.any(|one| one["status"] == "False" && one["reason"] == "NodeNotReady") {
+            let node = pod.text(&["spec", "nodeName"]);
+            return seen(
+                TaskState::Pending,
+                None,
+                format!("node {node} is not responding"),
+            );
         }
         let started = time(&running["startedAt"]);
         let reason = waiting["reason"].as_str().unwrap_or_default();

@@ -4,7 +4,7 @@ use super::{check, decide};
 use crate::control::node::Nodes;
 
 const NODE: &str = "node n1";
-const OTHER: &str = "node n2 condition:Ready=True";
+const OTHER: &str = "node n2 condition:Ready=True status:allocatable.pods=\"2\"";
 const SILENT: &str = "taint:node.kubernetes.io/unreachable:NoSchedule";
 
 fn rule() -> Nodes {
@@ -35,7 +35,7 @@ fn moves_pods_when_their_time_is_over() {
     let silent = format!("{SILENT}@5 taint:node.kubernetes.io/unreachable:NoExecute@5");
     let state = format!(
         "node n1 condition:Ready=Unknown {silent}\n{OTHER}
-        pod default/a node=n1 phase=Running ready
+        pod default/a node=n1 phase=Running ready owner=rs/web
         pod default/b node=n1 phase=Running tolerate:node.kubernetes.io/unreachable=300
         pod default/c node=n1 phase=Running tolerate:node.kubernetes.io/unreachable
         pod default/d node=n1 phase=Succeeded
@@ -59,4 +59,29 @@ fn moves_pods_when_their_time_is_over() {
         "node n1 condition:Ready=True taint:gpu:NoExecute\n pod default/a node=n1 phase=Running",
     );
     assert_eq!(other, "delete Pod default/a  (n1 has taint gpu)");
+}
+
+#[test]
+fn keeps_pods_that_cannot_be_replaced() {
+    let evicted = |taint: &str, pods: &[&str]| {
+        let mut state = format!(
+            "{OTHER}\nnode n1 label:disk=big condition:Ready=Unknown {SILENT}@100 \
+             taint:node.kubernetes.io/unreachable:NoExecute@100 {taint}"
+        );
+        for (number, pod) in pods.iter().enumerate() {
+            state += &format!("\npod default/p{number} node=n1 phase=Running {pod}");
+        }
+        decide(&rule(), NODE, &state).matches("delete Pod").count()
+    };
+    // The other node has room for two.
+    assert_eq!(evicted("", &["owner=rs/web"; 3]), 2);
+    let kept = [
+        "",
+        "owner=rs/db select:disk=big",
+        "owner=rs/writer annotation:orc.dev/at-most-one=true",
+    ];
+    assert_eq!(evicted("", &kept), 0);
+    assert_eq!(evicted("taint:orc.dev/drained:NoExecute", &kept), 3);
+    let asked = "owner=rs/db select:disk=big tolerate:node.kubernetes.io/unreachable=60";
+    assert_eq!(evicted("", &[asked]), 1);
 }

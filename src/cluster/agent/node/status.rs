@@ -93,20 +93,50 @@ fn conditions(seen: &Seen, old: &Value, now: Time) -> Vec<Value> {
             "the network of the pods is not there yet",
         ),
     };
-    let calm = |reason, message| ("False", reason, message);
+    let pressure = seen.info.pressure;
+    let memory = if pressure.memory {
+        (
+            "True",
+            "KubeletHasInsufficientMemory",
+            "the node is low on memory",
+        )
+    } else {
+        (
+            "False",
+            "KubeletHasSufficientMemory",
+            "the node has sufficient memory",
+        )
+    };
+    let disk = if pressure.disk {
+        (
+            "True",
+            "KubeletHasDiskPressure",
+            "the data root is low on space or inodes",
+        )
+    } else {
+        (
+            "False",
+            "KubeletHasNoDiskPressure",
+            "the node has no disk pressure",
+        )
+    };
+    let pids = if pressure.pids {
+        (
+            "True",
+            "KubeletHasInsufficientPID",
+            "the node is low on process IDs",
+        )
+    } else {
+        (
+            "False",
+            "KubeletHasSufficientPID",
+            "the node has sufficient process IDs",
+        )
+    };
     let all = [
-        (
-            "MemoryPressure",
-            calm("KubeletHasSufficientMemory", "there is memory"),
-        ),
-        (
-            "DiskPressure",
-            calm("KubeletHasNoDiskPressure", "there is room on disk"),
-        ),
-        (
-            "PIDPressure",
-            calm("KubeletHasSufficientPID", "there is room for processes"),
-        ),
+        ("MemoryPressure", memory),
+        ("DiskPressure", disk),
+        ("PIDPressure", pids),
         ("Ready", ready),
     ];
     let says = |(kind, (status, reason, message))| {

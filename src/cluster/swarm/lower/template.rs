@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use crate::after;
 use crate::extras::Extras;
 use crate::extras::facts::{Facts, of_service};
-use crate::marks::{AFTER, ENDS, EXTRAS, FORCED, ITERATION, OF_TASKS};
+use crate::marks::{AFTER, AT_MOST_ONE, ENDS, EXTRAS, FORCED, ITERATION, OF_TASKS};
 use crate::swarm::identity::Identity;
 use crate::swarm::known::Known;
 use crate::swarm::lower::container::{self, Left, put};
@@ -244,6 +244,20 @@ fn labels(me: &Identity) -> impl Iterator<Item = (String, String)> {
     labels.into_iter()
 }
 
+fn is_at_most_one(spec: &ServiceSpec) -> Result<bool> {
+    let mut policies = spec.update.iter().chain(&spec.rollback);
+    match spec.labels.get(AT_MOST_ONE).map(String::as_str) {
+        None | Some("false") => Ok(false),
+        Some("true") if policies.any(|policy| policy.start_first) => Err(Error::invalid(format!(
+            "the label {AT_MOST_ONE} conflicts with the order start-first: use stop-first"
+        ))),
+        Some("true") => Ok(true),
+        Some(other) => Err(Error::invalid(format!(
+            "the label {AT_MOST_ONE} must be true or false, not {other:?}"
+        ))),
+    }
+}
+
 /// The annotations of the pods: what they have no words for, and how they end.
 fn annotations(spec: &ServiceSpec, me: &Identity, extras: &Extras) -> Result<Map<String, Value>> {
     let mut all = Map::new();
@@ -257,6 +271,9 @@ fn annotations(spec: &ServiceSpec, me: &Identity, extras: &Extras) -> Result<Map
         if number > 0 {
             all.insert(key.into(), number.to_string().into());
         }
+    }
+    if is_at_most_one(spec)? {
+        all.insert(AT_MOST_ONE.into(), "true".into());
     }
     if may_end(spec) {
         all.insert(ENDS.into(), "true".into());

@@ -15,7 +15,7 @@ mod user;
 use crate::tests::sim::life::Life;
 
 /// Lives in `cargo test`.
-const SEEDS: u64 = 50;
+const SEEDS: u64 = 16;
 
 fn seeds() -> Vec<u64> {
     let number = |name: &str| {

@@ -1,0 +1,109 @@
+//! Whether the pods of a silent node may be replaced.
+//!
+//! A silent node usually still runs its containers, and evicting a pod ends them when it returns. So a
+//! pod is evicted only if another node can run its replacement, and if two copies may run meanwhile.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::control::{pods, slots};
+use crate::marks::{AT_MOST_ONE, DRAINED};
+use crate::object::Facts;
+use crate::sched::{Book, Demand, decide};
+use crate::world::World;
+
+pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
+pub(super) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+
+fn is_at_most_one(pod: &Pod) -> bool {
+    pod.annotations()
+        .get(AT_MOST_ONE)
+        .is_some_and(|value| value == "true")
+}
+
+/// The uids of those of `candidates` whose replacements the scheduler could place together.
+pub(super) fn movable(world: &World, candidates: &[&Pod]) -> BTreeSet<String> {
+    let candidates = candidates
+        .iter()
+        .filter(|pod| !is_at_most_one(pod) && !names_node(world, pod));
+    let demands: Vec<Demand> = candidates.map(|pod| Demand::of(pod)).collect();
+    if demands.is_empty() {
+        return BTreeSet::new();
+    }
+    let mut book = Book::new();
+    for namespace in world.namespaces.all() {
+        book.set_namespace(namespace.name(), Some(namespace.labels()));
+    }
+    world.nodes.all().for_each(|node| book.set_node(node));
+    let (bound, waiting): (Vec<_>, Vec<_>) =
+        world.pods.all().partition(|pod| pods::node(pod).is_some());
+    bound.into_iter().for_each(|pod| book.set_pod(pod));
+    demands
+        .iter()
+        .for_each(|demand| book.remove_pod(&demand.uid));
+    // The replacements of pods that were evicted a moment ago come first.
+    let waiting = waiting.into_iter().filter(|pod| pods::is_active(pod));
+    decide(&mut book, waiting.map(|pod| Demand::of(pod)).collect(), 0);
+    let placed = decide(&mut book, demands, 0).into_iter();
+    let placed = placed.filter(|placement| placement.outcome.is_ok());
+    placed
+        .map(|placement| placement.demand.uid.clone())
+        .collect()
+}
+
+/// Whether the pod's template has a `nodeName`, which bypasses the scheduler.
+fn names_node(world: &World, pod: &Pod) -> bool {
+    let node = || {
+        let set = world
+            .replica_sets
+            .get(pod.namespace(), &pod.controller()?.name)?;
+        set.spec
+            .as_ref()?
+            .template
+            .as_ref()?
+            .spec
+            .as_ref()?
+            .node_name
+            .as_ref()
+    };
+    node().is_some_and(|name| !name.is_empty())
+}
+
+/// The uid of the Deployment, or else of the controller, that a pod belongs to.
+fn workload<'w>(world: &'w World, pod: &'w Pod) -> Option<&'w str> {
+    let owner = &pod.controller()?.uid;
+    let above = || world.seen(world.of_uid(owner)?)?.controller();
+    Some(above().map_or(owner, |above| &above.uid))
+}
+
+/// Why an at-most-one pod cannot be scheduled yet: an earlier copy may still be running.
+pub(crate) fn running_predecessor(world: &World, pod: &Pod) -> Option<String> {
+    let own = workload(world, pod).filter(|_| is_at_most_one(pod))?;
+    let node = world
+        .pods
+        .inside(pod.namespace())
+        .filter(|other| other.is_leaving() && !pods::has_ended(other))
+        .filter(|other| slots::of(other) == slots::of(pod) && workload(world, other) == Some(own))
+        .find_map(|other| pods::node(other))?;
+    Some(format!(
+        "waiting for the previous copy to stop on node {node}"
+    ))
+}
+
+/// The value of [`crate::marks::MOVED_FROM`] for the next pod in a slot, if its predecessor was evicted.
+pub(super) fn moved_from(world: &World, ended: &[&Arc<Pod>], slot: u64) -> Option<String> {
+    let earlier = ended
+        .iter()
+        .filter(|pod| pod.is_leaving() && slots::of(pod) == slot);
+    let name = pods::node(earlier.max_by_key(|pod| pod.created())?)?;
+    let taints = world.nodes.get("", name)?.spec.as_ref()?.taints.as_ref()?;
+    let taint = taints.iter().find(|taint| taint.effect == "NoExecute")?;
+    Some(match taint.key.as_str() {
+        UNREACHABLE => format!("{name} stopped responding"),
+        NOT_READY => format!("{name} was not ready"),
+        DRAINED => format!("{name} was drained"),
+        key => format!("{name} was tainted with {key}"),
+    })
+}
