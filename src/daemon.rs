@@ -55,6 +55,7 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     log::init(config.log_level);
     dirs.create()?;
+    orc_base::failpoint::init(|| Some(dirs.run().to_owned()));
     match mode {
         Mode::Supervise(flags) => return supervisor::run(&config, flags),
         Mode::Serve if !(is_service() && systemd::is_available() && is_auto_started(&dirs)?) => {}
@@ -93,7 +94,7 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
     if let Some(parent) = config.cgroup_parent.or(unit_cgroup) {
         config.engine.cgroup_parent = parent;
     }
-    block_on(serve(config.engine, &socket))?;
+    block_on(serve(config.engine, config.raft, &socket))?;
     drop(socket);
     if let Some(Err(error)) = unit.map(|unit| unit.stop_if_empty()) {
         tracing::warn!("{error}");
@@ -125,12 +126,16 @@ fn block_on(work: impl Future<Output = Result<()>>) -> Result<()> {
     result
 }
 
-async fn serve(options: orc_engine::Options, socket: &Socket) -> Result<()> {
+async fn serve(
+    options: orc_engine::Options,
+    raft: orc_store::Timing,
+    socket: &Socket,
+) -> Result<()> {
     let (dirs, path) = (options.dirs.clone(), options.socket.clone());
     let mut terminate = signal(SignalKind::terminate()).context(|| "listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context(|| "listen for SIGINT")?;
     let engine = Engine::open(options).await?;
-    let member = Member::open(&dirs, &path, engine.clone()).await?;
+    let member = Member::open(&dirs, &path, engine.clone(), raft).await?;
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
     // Only systemd listens, and it reports a missing notification itself.
     let _ = sd_notify::notify(&[NotifyState::Ready]);
@@ -152,7 +157,10 @@ async fn serve(options: orc_engine::Options, socket: &Socket) -> Result<()> {
     };
     let docker = orc_docker::Options {
         version: env!("CARGO_PKG_VERSION").into(),
-        storage: Some(Arc::new(crate::storage::DiskStorage::open(&dirs))),
+        storage: Some(Arc::new(crate::storage::DiskStorage::open(
+            &dirs,
+            engine.clone(),
+        ))),
         ..orc_docker::Options::default()
     };
     let served = orc_docker::serve(listener, engine.clone(), member, docker, asked).await;

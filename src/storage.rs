@@ -1,8 +1,11 @@
-//! The daemon's side of [`Storage`]: Compose history and staging directories in the data root.
+//! The daemon's side of [`Storage`]: Compose history and locks, and staging directories.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -11,26 +14,35 @@ use orc_base::fs::{self, Durability};
 use orc_base::root::Root;
 use orc_base::{Context, Error, Id, Kind, Name, Result};
 use orc_docker::storage::{MAX_HISTORY_BYTES, StagingDirectory, Storage};
+use orc_engine::Engine;
 use orc_host::stream::{Bytes, Stream};
 use orc_image::archive::files::{self, Files};
 use serde_json::Value;
+use tokio::sync::Mutex;
 use tokio_util::io::StreamReader;
 
 use crate::tar_stream::tar_stream;
 
+/// How long a lock waits for operations that a dead client began. A stuck one must not block the project.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(30);
+
 pub(crate) struct DiskStorage {
+    engine: Arc<Engine>,
     history: PathBuf,
     staging: PathBuf,
+    locks: Mutex<BTreeMap<Name, Arc<Mutex<()>>>>,
 }
 
 impl DiskStorage {
     /// Removes the staging directories that a crashed daemon left.
-    pub(crate) fn open(dirs: &Dirs) -> Self {
+    pub(crate) fn open(dirs: &Dirs, engine: Arc<Engine>) -> Self {
         let staging = dirs.data().join("staging");
         remove(&staging);
         Self {
             history: dirs.data().join("compose/history"),
             staging,
+            engine,
+            locks: Mutex::default(),
         }
     }
 
@@ -58,6 +70,21 @@ impl Storage for DiskStorage {
         blocking(move || fs::write_json(&file, &history, Durability::Process)).await
     }
 
+    async fn lock_project(&self, project: &Name) -> Result<Stream<bool>> {
+        let mut locks = self.locks.lock().await;
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        let lock = Arc::clone(locks.entry(project.clone()).or_default());
+        let busy = lock.try_lock().is_err().then_some(Ok(false));
+        let (engine, project) = (Arc::clone(&self.engine), project.clone());
+        let held = stream::once(async move {
+            let guard = lock.lock_owned().await;
+            let finished = engine.wait_for_project(project.as_str());
+            let _ = tokio::time::timeout(IN_FLIGHT_TIMEOUT, finished).await;
+            lease(true, guard)
+        });
+        Ok(Box::pin(stream::iter(busy).chain(held.flatten())))
+    }
+
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
         // Root may be able to stat what it cannot list, as on NFS with root_squash.
         let readable = tokio::fs::read_dir(path).await.is_ok();
@@ -72,12 +99,7 @@ impl Storage for DiskStorage {
         let guard = RemoveOnDrop(path.clone());
         let tar = StreamReader::new(tar.map_err(std::io::Error::other));
         files::receive(Root::open(&path)?, Files::default(), tar).await?;
-        let lease = stream::once(async move {
-            let _guard = guard;
-            std::future::pending().await
-        });
-        let directory = StagingDirectory { name, path };
-        Ok(Box::pin(stream::iter([Ok(directory)]).chain(lease)))
+        Ok(lease(StagingDirectory { name, path }, guard))
     }
 
     async fn download(&self, name: &Name) -> Result<Stream<Bytes>> {
@@ -85,6 +107,15 @@ impl Storage for DiskStorage {
             .context(|| format!("open staging directory {name}"))?;
         Ok(tar_stream(|out| files::send_all(directory.into(), out)))
     }
+}
+
+/// A stream that yields `item`, and then holds `guard` until it is dropped.
+fn lease<T: Send + 'static>(item: T, guard: impl Send + 'static) -> Stream<T> {
+    let hold = stream::once(async move {
+        let _guard = guard;
+        std::future::pending().await
+    });
+    Box::pin(stream::iter([Ok(item)]).chain(hold))
 }
 
 struct RemoveOnDrop(PathBuf);

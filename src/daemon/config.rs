@@ -8,6 +8,7 @@ use orc_base::dirs::Dirs;
 use orc_base::{Context, Error, Kind, Result, spelling, units};
 use orc_image::unpack::limits::Limits;
 use orc_net::firewall;
+use orc_store::Timing;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -51,6 +52,10 @@ const EXAMPLES: &[(&str, &str)] = &[
         "proxies",
         r#"{"https-proxy": "http://proxy.example:3128", "no-proxy": ".corp.example"}"#,
     ),
+    (
+        "raft",
+        r#"{"heartbeat-interval": "1s", "election-timeout": "10s"}"#,
+    ),
     ("registry-mirrors", r#"["https://mirror.example"]"#),
     ("unpack-limits", r#"{"ratio": 1000}"#),
 ];
@@ -80,6 +85,7 @@ pub(crate) struct Config {
     pub(crate) engine: orc_engine::Options,
     /// Unset, it depends on whether the host runs systemd.
     pub(crate) cgroup_parent: Option<String>,
+    pub(crate) raft: Timing,
     pub(crate) log_level: &'static str,
     /// One for each ignored key.
     pub(crate) warnings: Vec<String>,
@@ -103,6 +109,7 @@ impl Config {
         let mut config = Self {
             engine: orc_engine::Options::new(dirs),
             cgroup_parent: None,
+            raft: Timing::default(),
             log_level: "info",
             warnings: Vec::new(),
             text,
@@ -164,6 +171,7 @@ impl Config {
                 engine.registries.proxies = typed(value)?;
                 engine.registries.proxies.check()?;
             }
+            "raft" => self.raft = raft_timing(value)?,
             "registry-mirrors" => typed::<Vec<String>>(value)?
                 .iter()
                 .try_for_each(|url| engine.registries.add_hub_mirror(url))?,
@@ -175,6 +183,23 @@ impl Config {
         }
         Ok(())
     }
+}
+
+fn raft_timing(value: &Value) -> Result<Timing> {
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "kebab-case", deny_unknown_fields)]
+    struct Timers {
+        heartbeat_interval: Option<String>,
+        election_timeout: Option<String>,
+    }
+    let (timers, default) = (typed::<Timers>(value)?, Timing::default());
+    let parse = |text: Option<String>, default| {
+        text.map_or(Ok(default), |text| orc_base::units::parse_duration(&text))
+    };
+    Timing::new(
+        parse(timers.heartbeat_interval, default.heartbeat)?,
+        parse(timers.election_timeout, default.lease)?,
+    )
 }
 
 /// A copy of the file that the last daemon started with.

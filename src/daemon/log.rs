@@ -32,7 +32,8 @@ impl Write for Lossy {
     }
 }
 
-const LAYERS: [&str; 11] = [
+const LAYERS: [&str; 12] = [
+    "audit",
     "orc",
     "orc_base",
     "orc_image",

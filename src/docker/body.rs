@@ -23,12 +23,14 @@ pub(crate) fn flowing(bytes: Stream<Bytes>) -> Body {
     StreamBody::new(bytes.map(|bytes| bytes.map(Frame::data))).boxed_unsync()
 }
 
-/// A body that was received, as it comes.
-pub(crate) fn stream(body: Incoming) -> Stream<Bytes> {
-    Box::pin(BodyStream::new(body).filter_map(|frame| async move {
+/// A body that was received from `peer`, as it comes.
+pub(crate) fn stream(body: Incoming, peer: &'static str) -> Stream<Bytes> {
+    Box::pin(BodyStream::new(body).filter_map(move |frame| async move {
         match frame {
             Ok(frame) => frame.into_data().ok().map(Ok),
-            Err(error) => Some(Err(Error::unavailable(format!("read the body: {error}")))),
+            Err(error) => Some(Err(Error::unavailable(format!(
+                "lost the connection to the {peer}: {error}"
+            )))),
         }
     }))
 }

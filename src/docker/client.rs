@@ -384,7 +384,7 @@ impl Host for Client {
         let answer = Ask::get(address).open(&self.connections).await?;
         Ok(PathArchive {
             stat: path_stat(answer.headers())?,
-            tar: body::stream(answer.into_body()),
+            tar: body::stream(answer.into_body(), "daemon"),
         })
     }
 

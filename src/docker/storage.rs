@@ -29,6 +29,10 @@ pub trait Storage: Send + Sync {
     /// Replaces the history atomically; `null` deletes it.
     async fn set_history(&self, project: &Name, history: Value) -> Result<()>;
 
+    /// Locks a Compose project until the stream is dropped. It yields `false` if it has to wait for
+    /// another client, and `true` once the lock is held.
+    async fn lock_project(&self, project: &Name) -> Result<Stream<bool>>;
+
     /// The device and inode of a directory, if the daemon can read it.
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>>;
 

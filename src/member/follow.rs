@@ -45,6 +45,8 @@ pub(crate) enum Turn {
     Removed,
     /// It could not go on.
     Again,
+    /// Its store has stopped, as it does when the disk is full.
+    StoreFailed,
 }
 
 /// What this node knows of the others, and how it keeps that.

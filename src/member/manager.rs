@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Kind, Result};
 use orc_kube::auth::authenticator::Authenticator;
 use orc_kube::auth::jwt::Keys;
 use orc_kube::calls::Calls;
@@ -18,13 +18,16 @@ use orc_kube::server::service::Service;
 use orc_kube::server::state::Parts;
 use orc_kube::server::{audit, listen};
 use orc_kube::{LocalObjects, Settings};
-use orc_store::{ClusterId, Options, RaftStore, Store};
+use orc_store::{ClusterId, Options, RaftStore, Store, Timing};
+use rustix::fs::FallocateFlags;
 
 use crate::member::figures;
 use crate::member::record::Identity;
 
 /// Watches of the API at once, at most.
 const MAX_WATCHES: usize = 10_000;
+/// The free space that the store needs to open.
+const MIN_FREE_MIB: u64 = 8;
 
 /// A manager's part.
 #[derive(Clone)]
@@ -41,7 +44,11 @@ pub(crate) struct Manager {
 
 impl Manager {
     /// Opens the store below `directory`.
-    pub(crate) async fn open(directory: &Path, identity: &Identity) -> Result<Self> {
+    pub(crate) async fn open(
+        directory: &Path,
+        identity: &Identity,
+        timing: Timing,
+    ) -> Result<Self> {
         let record = identity.record();
         let number = record.number()?;
         let directory = store_directory(directory);
@@ -51,6 +58,7 @@ impl Manager {
             None => record.welcome.store.parse()?,
         };
         let mut options = Options::new(number, store, directory);
+        options.timing = timing;
         options.address = address(&record.node, record.welcome.address);
         let link = Link::new(number, record.cluster(), identity.client()?);
         let store = RaftStore::open(options, Arc::new(link))
@@ -123,6 +131,28 @@ impl Manager {
                 Arc::new(porter),
             )?,
         ])
+    }
+}
+
+/// Fails while the disk is so full that the store would stop again as soon as it was opened.
+pub(crate) fn check_space(directory: &Path) -> Result<()> {
+    // statvfs(2) knows neither quotas nor how many of the reserved blocks root may use.
+    let probe = directory.join("space-probe");
+    let allocated = std::fs::File::create(&probe).and_then(|file| {
+        std::fs::remove_file(&probe)?;
+        Ok(rustix::fs::fallocate(
+            file,
+            FallocateFlags::empty(),
+            0,
+            MIN_FREE_MIB << 20,
+        )?)
+    });
+    match allocated.map_err(Error::from) {
+        Err(error) if error.kind() == Kind::Exhausted => Err(Error::exhausted(format!(
+            "the disk of {} is full; the manager resumes when {MIN_FREE_MIB} MiB are free",
+            directory.display()
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -32,6 +32,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::FutureExt as _;
 use orc_base::clock::SystemClock;
 use orc_base::dirs::Dirs;
 use orc_base::task::Tasks;
@@ -53,10 +54,11 @@ use orc_kube::pki::identity::Role;
 use orc_kube::pki::token::JoinToken;
 use orc_kube::server::kubeconfig;
 use orc_net::probe::check_node;
+use orc_store::Timing;
 use tokio::sync::{Mutex, mpsc};
 
 use crate::member::follow::Turn;
-use crate::member::manager::{Manager, store_directory};
+use crate::member::manager::{Manager, check_space, store_directory};
 use crate::member::node::OtherDaemon;
 use crate::member::places::Wanted;
 use crate::member::record::{Identity, Record};
@@ -79,6 +81,7 @@ pub(crate) struct Member {
     clock: Arc<dyn Clock>,
     part: Mutex<Part>,
     tokens: Tokens,
+    timing: Timing,
     turns: mpsc::Sender<Turn>,
     tasks: Tasks,
 }
@@ -91,7 +94,12 @@ enum Part {
 
 impl Member {
     /// Takes up what this machine was before. What keeps it from that is tried again, and told meanwhile.
-    pub(crate) async fn open(dirs: &Dirs, socket: &Path, engine: Arc<Engine>) -> Result<Arc<Self>> {
+    pub(crate) async fn open(
+        dirs: &Dirs,
+        socket: &Path,
+        engine: Arc<Engine>,
+        timing: Timing,
+    ) -> Result<Arc<Self>> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let directory = dirs.cluster();
         let known = Identity::load(&directory, clock.clone())?;
@@ -108,6 +116,7 @@ impl Member {
             clock,
             part: Mutex::new(part),
             tokens: Tokens::default(),
+            timing,
             turns,
             tasks: Tasks::default(),
         });
@@ -127,9 +136,20 @@ impl Member {
     }
 
     async fn start(&self, identity: Arc<Identity>, beginning: Beginning<'_>) -> Result<Running> {
+        if identity.record().role() == Role::Manager {
+            check_space(&self.directory)?;
+        }
         let (directory, socket, turns) = (&self.directory, &self.socket, self.turns.clone());
-        let started =
-            Running::start(directory, socket, &self.engine, identity, beginning, turns).await;
+        let started = Running::start(
+            directory,
+            socket,
+            &self.engine,
+            identity,
+            beginning,
+            turns,
+            self.timing,
+        )
+        .await;
         if started.is_err() {
             self.engine.set_cluster_port(None).await;
         }
@@ -139,14 +159,16 @@ impl Member {
     /// Begins again after a halt that may pass; whether there is nothing more to try.
     async fn resume(&self) -> bool {
         let mut part = self.part.lock().await;
-        let Part::Halted(identity, _) = &*part else {
+        let Part::Halted(identity, why) = &*part else {
             return true;
         };
-        let identity = identity.clone();
+        let (identity, logged) = (identity.clone(), why.to_string());
         match self.start(identity.clone(), Beginning::Again).await {
             Ok(running) => *part = Part::AtWork(running),
             Err(error) => {
-                tracing::warn!(%error, "take part in the cluster");
+                if error.to_string() != logged {
+                    tracing::warn!(%error, "take part in the cluster");
+                }
                 *part = Part::Halted(identity, error);
                 return false;
             }
@@ -158,6 +180,19 @@ impl Member {
     async fn take(&self, turn: Turn) -> bool {
         match turn {
             Turn::Again => self.resume().await,
+            Turn::StoreFailed => {
+                // A store that was stopped on purpose reports that too.
+                let manager = self.manager().await.ok();
+                let Some(error) = manager.and_then(|manager| manager.store.failed().now_or_never())
+                else {
+                    return true;
+                };
+                let why = check_space(&self.directory).err().unwrap_or(error);
+                tracing::error!(error = %why, "the cluster's store has stopped");
+                self.halt(why).await;
+                tokio::time::sleep(AGAIN).await;
+                false
+            }
             Turn::Removed => {
                 let why = Error::denied(
                     "this node was removed from its cluster: `orc swarm leave` lets it join another",

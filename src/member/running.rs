@@ -65,6 +65,7 @@ impl Running {
         identity: Arc<Identity>,
         beginning: Beginning<'_>,
         turns: mpsc::Sender<Turn>,
+        timing: orc_store::Timing,
     ) -> Result<Self> {
         let record = identity.record();
         let listener = TcpListener::bind(record.listen).await;
@@ -74,7 +75,7 @@ impl Running {
             .set_cluster_port(exposed.then_some(record.listen.port()))
             .await;
         let manager = match record.role() {
-            Role::Manager => Some(Manager::open(directory, &identity).await?),
+            Role::Manager => Some(Manager::open(directory, &identity, timing).await?),
             Role::Worker => None,
         };
         if let (Some(manager), Beginning::Founding(founding)) = (&manager, &beginning) {
@@ -136,6 +137,11 @@ impl Running {
                     .await
                     .context(|| "take a seat in the cluster's store")?;
             }
+            let (store, turns) = (manager.store.clone(), turns.clone());
+            tasks.spawn("store failure", async move {
+                store.failed().await;
+                let _ = turns.send(Turn::StoreFailed).await;
+            });
             tasks.spawn("keys of tokens", learn_keys(manager.clone(), keys));
             let node = record.node.clone();
             tasks.spawn(

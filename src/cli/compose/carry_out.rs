@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orc_base::Result;
+use futures_util::TryStreamExt;
+use orc_base::{Kind, Result};
 use orc_compose::converge::{Outcome, Quiet, carry_out};
 use orc_compose::model::Project;
 use orc_compose::model::provider::Provided;
@@ -13,11 +14,13 @@ use orc_compose::model::service::Service;
 use orc_compose::observe::{Observed, observe};
 use orc_compose::plan::{Goal, Plan, Up, changed_volumes, plan};
 use orc_host::Host;
+use orc_host::stream::Stream;
 
 use crate::cli::compose::dry_run;
 use crate::cli::compose::programs::{self, OfThisMachine};
 use crate::cli::project::ProjectFlags;
 use crate::cli::prompt;
+use crate::cli::session::Session;
 use crate::ui::progress::{Progress, TICK};
 use crate::ui::{out, terminal};
 
@@ -31,7 +34,32 @@ pub(crate) struct Work<'a> {
     pub(crate) host: Arc<dyn Host>,
 }
 
+/// Keeps other commands from changing a project until it is dropped.
+#[must_use]
+pub(crate) struct ProjectLock {
+    _connection: Option<Stream<bool>>,
+}
+
 impl Work<'_> {
+    /// Waits until no other command changes the project. A dry run does not wait.
+    pub(crate) async fn lock(&self, session: &Session) -> Result<ProjectLock> {
+        let none = ProjectLock { _connection: None };
+        let (false, Ok(name)) = (self.flags.dry_run, self.project.name.parse()) else {
+            return Ok(none);
+        };
+        let mut lock = match session.storage().await?.lock_project(&name).await {
+            // The daemon of an earlier release has no locks.
+            Err(error) if error.kind() == Kind::Unsupported => return Ok(none),
+            lock => lock?,
+        };
+        while lock.try_next().await? == Some(false) {
+            out::note(&format!("Waiting for another command on project {name}"));
+        }
+        Ok(ProjectLock {
+            _connection: Some(lock),
+        })
+    }
+
     /// Looks at the machine.
     pub(crate) async fn look(&self) -> Result<Observed> {
         let mut seen = observe(&*self.host, &self.project.name).await?;

@@ -79,6 +79,7 @@ impl Down {
             remove_orphans: flags.removes_orphans(self.remove_orphans),
             timeout: time::timeout(self.timeout),
         };
+        let _lock = work.lock(session).await?;
         work.reach(&Goal::Down(wanted), "down").await?;
         Ok(OK)
     }

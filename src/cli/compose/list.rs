@@ -217,7 +217,9 @@ impl Ls {
         }
         projects.retain(|name, _| wanted.field_matches("name", |pattern| name.contains(pattern)));
         if self.quiet {
-            projects.keys().for_each(|name| out::line(name));
+            projects
+                .keys()
+                .for_each(|name| out::line(&crate::ui::escape::line(name)));
             return Ok(OK);
         }
         let rows: Vec<Row> = projects

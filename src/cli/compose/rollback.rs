@@ -66,6 +66,7 @@ impl Rollback {
             project: &project,
             host,
         };
+        let _lock = work.lock(session).await?;
         work.reach(&Goal::Up(wanted), "rollback").await?;
         if !flags.dry_run {
             let by = format!("rollback to {}", revision.number);

@@ -195,14 +195,20 @@ impl Run {
             project: &project,
             host: session.host().await?,
         };
-        let observed = work.look().await?;
-        let one_off = one_off(&project, &observed, service, &options, &slug()?)?;
+        let plan = async || one_off(&project, &work.look().await?, service, &options, &slug()?);
+        let (mut one_off, mut lock) = (plan().await?, None);
+        // An `up` may be waiting for what this container does, so lock only to change something.
+        if !one_off.plan.is_empty() {
+            lock = Some(work.lock(session).await?);
+            one_off = plan().await?;
+        }
         one_off
             .plan
             .warnings
             .iter()
             .for_each(|warning| out::warning(warning));
         work.carry_out(&one_off.plan, "run").await?;
+        drop(lock);
         if flags.dry_run {
             out::line(&format!("create and start {}", one_off.name));
             return Ok(OK);

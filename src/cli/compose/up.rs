@@ -20,7 +20,7 @@ use orc_host::container::{Container, ContainerFilter};
 use orc_host::stream::LogOptions;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::carry_out::{ProjectLock, Work};
 use crate::cli::compose::follow::{Exited, Follower, Services};
 use crate::cli::compose::menu::{self, Key, Menu};
 use crate::cli::compose::names;
@@ -173,6 +173,7 @@ impl Create {
             project: &project,
             host: session.host().await?,
         };
+        let _lock = work.lock(session).await?;
         let (wanted, seen) = work.renewing(wanted, self.make.yes).await?;
         let (wanted, seen) = work.refresh(wanted, seen, "create").await?;
         let plan = work.decide(&Goal::Up(wanted), &seen)?;
@@ -366,12 +367,13 @@ impl Up {
             project: &project,
             host: session.host().await?,
         };
+        let lock = work.lock(session).await?;
         let (wanted, seen) = work.renewing(wanted, self.make.yes).await?;
         if self.detach || self.wait || self.no_start || flags.dry_run {
             return or_interrupted(in_background(&work, session, wanted, seen)).await;
         }
         let services = self.follows(&project)?;
-        let stage = OnMachine::new(&work, wanted.clone(), self.rebuilds());
+        let stage = OnMachine::new(session, &work, wanted.clone(), self.rebuilds());
         let mut switch = Switch::new(&work, &self.services, stage);
         if let Some(watch) = watch {
             switch.turn_on_with(watch);
@@ -383,7 +385,7 @@ impl Up {
             signals: Signals::listen()?,
             switch,
         }
-        .run(wanted, seen, services)
+        .run(wanted, seen, services, lock)
         .await
     }
 
@@ -574,7 +576,13 @@ struct Foreground<'a> {
 }
 
 impl Foreground<'_> {
-    async fn run(mut self, wanted: Wanted, seen: Observed, services: Services) -> Outcome {
+    async fn run(
+        mut self,
+        wanted: Wanted,
+        seen: Observed,
+        services: Services,
+        lock: ProjectLock,
+    ) -> Outcome {
         let (wanted, seen) = tokio::select! {
             refreshed = self.work.refresh(wanted, seen, "up") => refreshed?,
             () = self.signals.next() => return Err(Failure::silent(INTERRUPTED)),
@@ -601,6 +609,7 @@ impl Foreground<'_> {
             ..wanted
         };
         let plan = self.work.plan(&Goal::Up(start)).await?;
+        drop(lock);
         let about: Vec<String> = match self.up.services.is_empty() {
             true => Vec::new(),
             false => services.followed.iter().flatten().cloned().collect(),

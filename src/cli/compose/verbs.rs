@@ -28,6 +28,11 @@ async fn reach(
         project: &project,
         host: session.host().await?,
     };
+    // `stop` and `kill` do not wait: they are how a command that hangs is ended.
+    let _lock = match goal {
+        Goal::Stop(_) | Goal::Kill(_) => None,
+        _ => Some(work.lock(session).await?),
+    };
     work.reach(&goal, verb).await?;
     Ok(OK)
 }
@@ -163,6 +168,7 @@ impl Rm {
             stop: self.stop,
             volumes: self.volumes,
         });
+        let _lock = work.lock(session).await?;
         let plan = work.plan(&goal).await?;
         if plan.is_empty() {
             crate::ui::out::note("No stopped containers");
@@ -208,6 +214,7 @@ impl Scale {
             project: &project,
             host: session.host().await?,
         };
+        let _lock = work.lock(session).await?;
         work.reach(&goal, "scale").await?;
         Ok(OK)
     }

@@ -71,20 +71,27 @@ impl Watch {
         };
         let ended = match self.cluster {
             true => or_interrupted(self.on_cluster(session, &work, watch)).await,
-            false => or_interrupted(self.on_machine(&work, watch, up)).await,
+            false => or_interrupted(self.on_machine(session, &work, watch, up)).await,
         };
         say("Watch disabled");
         ended
     }
 
-    async fn on_machine(&self, work: &Work<'_>, watch: Watched, up: Wanted) -> Outcome {
+    async fn on_machine(
+        &self,
+        session: &Session,
+        work: &Work<'_>,
+        watch: Watched,
+        up: Wanted,
+    ) -> Outcome {
         if !self.no_up {
+            let _lock = work.lock(session).await?;
             let seen = work.look().await?;
             let (up, seen) = work.refresh(up.clone(), seen, "up").await?;
             let plan = work.decide(&Goal::Up(up), &seen)?;
             work.carry_out(&plan, "up").await?;
         }
-        let stage = OnMachine::new(work, up, self.rebuilds());
+        let stage = OnMachine::new(session, work, up, self.rebuilds());
         match Runner::new(work, stage, watch).run().await? {}
     }
 

@@ -161,7 +161,10 @@ impl Ask {
 
     /// The answer's bytes.
     pub(crate) async fn bytes(self, connections: &Connections) -> Result<Stream<Bytes>> {
-        Ok(body::stream(self.open(connections).await?.into_body()))
+        Ok(body::stream(
+            self.open(connections).await?.into_body(),
+            "daemon",
+        ))
     }
 
     /// The answer taken apart by `decoder`.
@@ -182,7 +185,7 @@ impl Ask {
 fn reader(
     answer: Incoming,
 ) -> StreamReader<impl futures_util::Stream<Item = std::io::Result<Bytes>>, Bytes> {
-    StreamReader::new(body::stream(answer).map_err(std::io::Error::other))
+    StreamReader::new(body::stream(answer, "daemon").map_err(std::io::Error::other))
 }
 
 /// Our own error out of the one that `StreamReader` needs.

@@ -35,6 +35,11 @@ impl Storage for Client {
         ask.done(&self.connections).await.map_err(outdated)
     }
 
+    async fn lock_project(&self, project: &Name) -> Result<Stream<bool>> {
+        let ask = Ask::post(Address::of("/orc/v1/compose/{}/lock", project.as_str()));
+        ask.lines(&self.connections).await.map_err(outdated)
+    }
+
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
         let ask = Ask::post(Address::new("/orc/v1/staging/probe")).json(&path)?;
         ask.read(&self.connections).await.map_err(outdated)

@@ -158,7 +158,7 @@ impl Call {
     pub(crate) fn into_stream(self) -> Stream<Bytes> {
         let (sender, receiver) = mpsc::channel(1);
         tokio::spawn(async move {
-            let mut pieces = body::stream(self.body);
+            let mut pieces = body::stream(self.body, "client");
             while let Some(item) = pieces.next().await {
                 if sender.send(item).await.is_err() {
                     let rest = async { while let Some(Ok(_)) = pieces.next().await {} };

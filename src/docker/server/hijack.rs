@@ -95,7 +95,7 @@ fn plain(body: Incoming, stdio: Stdio) -> Reply {
         let ends = stdio.input_ends;
         tokio::spawn(async move {
             let mut input = input;
-            let mut pieces = body::stream(body);
+            let mut pieces = body::stream(body, "client");
             while let Some(Ok(bytes)) = pieces.next().await {
                 if input.write_all(&bytes).await.is_err() {
                     return;

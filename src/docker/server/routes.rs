@@ -20,7 +20,7 @@ macro_rules! table {
 }
 
 /// All rows.
-pub(crate) static ROUTES: [Route; 118] = table! {
+pub(crate) static ROUTES: [Route; 119] = table! {
     GET "/_ping" system::ping;
     GET "/version" system::version;
     GET "/info" system::info;
@@ -37,6 +37,7 @@ pub(crate) static ROUTES: [Route; 118] = table! {
     POST "/orc/registry" registries::serve;
     GET "/orc/v1/compose/{}/history" storage::history;
     PUT "/orc/v1/compose/{}/history" storage::set_history;
+    POST "/orc/v1/compose/{}/lock" storage::lock;
     POST "/orc/v1/staging" storage::upload;
     POST "/orc/v1/staging/probe" storage::probe;
     GET "/orc/v1/staging/{}" storage::download;

@@ -31,6 +31,13 @@ pub(crate) async fn set_history(mut call: Call) -> Result<Reply> {
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
+/// `POST /orc/v1/compose/{project}/lock`
+pub(crate) async fn lock(call: Call) -> Result<Reply> {
+    let lock = storage(&call)?.lock_project(&call.name.parse()?).await?;
+    let lines = lock.map(|held| line(&held?, b"\n"));
+    Ok(reply::stream("application/json", Box::pin(lines)))
+}
+
 /// `POST /orc/v1/staging/probe`
 pub(crate) async fn probe(mut call: Call) -> Result<Reply> {
     let path: PathBuf = call.json().await?;

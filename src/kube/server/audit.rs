@@ -41,7 +41,14 @@ impl fmt::Display for Line {
 /// Takes the lines.
 pub type Sink = Box<dyn Fn(&Line) + Send + Sync>;
 
-/// Into the daemon's log.
+/// Into the daemon's log. Heartbeats and status reports would flood it, so what nodes were allowed to
+/// do is logged at debug level.
 pub fn to_log() -> Sink {
-    Box::new(|line| tracing::info!(target: "audit", "{line}"))
+    Box::new(|line| {
+        if line.user.starts_with("system:node:") && line.code != 403 {
+            tracing::debug!(target: "audit", "{line}");
+        } else {
+            tracing::info!(target: "audit", "{line}");
+        }
+    })
 }

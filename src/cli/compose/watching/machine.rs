@@ -20,10 +20,12 @@ use crate::cli::compose::carry_out::Work;
 use crate::cli::compose::names;
 use crate::cli::compose::watching::stage::{Rebuilds, Replica, Stage, with_followers};
 use crate::cli::project::ProjectFlags;
+use crate::cli::session::Session;
 
 /// A project on this machine.
 #[derive(Clone)]
 pub(crate) struct OnMachine<'a> {
+    session: &'a Session,
     project: &'a Project,
     host: Arc<dyn Host>,
     flags: ProjectFlags,
@@ -33,8 +35,14 @@ pub(crate) struct OnMachine<'a> {
 
 impl<'a> OnMachine<'a> {
     /// `up` says how containers are made.
-    pub(crate) fn new(work: &Work<'a>, up: Wanted, rebuilds: Rebuilds) -> Self {
+    pub(crate) fn new(
+        session: &'a Session,
+        work: &Work<'a>,
+        up: Wanted,
+        rebuilds: Rebuilds,
+    ) -> Self {
         Self {
+            session,
             project: work.project,
             host: Arc::clone(&work.host),
             flags: rebuilds.flags(work.flags),
@@ -77,6 +85,7 @@ impl<'a> OnMachine<'a> {
             project: self.project,
             host: Arc::clone(&self.host),
         };
+        let _lock = work.lock(self.session).await?;
         // Its warnings were said when the project came up.
         let observed = observe(&*self.host, &self.project.name).await?;
         let plan = plan::plan(self.project, &observed, goal)?;
