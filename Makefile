@@ -2,6 +2,8 @@
 # `make demo` shows it, `make test` proves it. Both want root and a Debian with Rust.
 
 CARGO ?= cargo
+# Selected end-to-end tests, with the features of `make test` so that nothing is compiled twice.
+E2E = $(CARGO) test --workspace --all-features --locked --test orc --
 # What building and testing need beyond Rust; `deps` installs only what is missing.
 BUILD_PACKAGES = gcc libc6-dev
 DEMO_PACKAGES = $(BUILD_PACKAGES) busybox-static mmdebstrap curl
@@ -48,7 +50,7 @@ deps-test:
 firewalld: deps-test images
 	@command -v firewalld >/dev/null || [ ! -d /run/systemd/system ] || { echo "install firewalld first; it will filter this machine's traffic"; exit 1; }
 	$(call install,dbus-daemon firewalld)
-	$(CARGO) test --locked -p orc --test orc -- --ignored e2e::firewall::firewalld
+	$(E2E) --ignored e2e::firewall::firewalld
 
 # The tests want Docker's command line only: in runlevel 1 no package starts its daemon.
 docker-client:
@@ -71,9 +73,10 @@ target/debug/orc:
 	$(CARGO) build --locked --bin orc
 
 # One call of cargo for all tests: asked for in two, it builds most crates twice, since their features differ.
+# Many tests wait, so more of them run at once than there are cores.
 test: deps-test ## All that `.ci/run` runs
 	$(MAKE) --no-print-directory --jobs=2 images check
-	$(CARGO) test --workspace --all-features --locked --no-fail-fast
+	RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($$(nproc) + 2))} $(CARGO) test --workspace --all-features --locked --no-fail-fast
 
 SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find benches images packaging tests -name '*.sh')
 
@@ -100,10 +103,11 @@ SIM_FIRST ?= 1
 # How often the example goes up and down.
 CYCLES ?= 300
 
-soak: deps-test images ## Hundreds of cycles of compose-examples/counter leave nothing behind
-	CYCLES=$(CYCLES) $(CARGO) test -p orc --locked cycles_of_counter_leak_nothing
+soak: deps-test images ## Every failpoint, 500 random kills, hundreds of cycles of one example, and all examples on a cluster
+	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing e2e::failpoints
 
-sim: ## The cluster's store under faults, in simulated time, from a thousand seeds
+sim: ## The cluster's store and controllers under faults, in simulated time, from more seeds than `test` tries
+	SIM_SEEDS=50 $(CARGO) test -p orc-cluster --lib --profile ci --locked tests::sim::converges
 	SIM_SEEDS=$(SIM_SEEDS) SIM_FIRST=$(SIM_FIRST) $(CARGO) test -p orc-store --lib --profile ci --locked sim::seeds -- --nocapture
 
 # How long each target runs, and which. Wants the nightly toolchain and `cargo install cargo-fuzz --locked`.
@@ -129,8 +133,8 @@ fuzz: ## Each reader of foreign text and bytes under libFuzzer; docs/fuzzing.md 
 	done
 
 # Each stage is a script in tests/vm; tests/vm/README.md describes them.
-VM_STAGES ?= runtime engine systemd package app
-VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils
+VM_STAGES ?= runtime engine systemd package power app
+VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client postgresql-client qemu-utils xz-utils
 
 vm: deps-test images dist ## Tests the packages on Debian 12 in QEMU, with systemd, cgroup v2, ufw and dockerd
 	$(call install,$(VM_PACKAGES))

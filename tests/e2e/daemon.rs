@@ -267,7 +267,7 @@ fn two_live_side_by_side() {
 /// `CYCLES` says how many; `make soak` asks for many.
 #[test]
 fn cycles_of_counter_leak_nothing() {
-    let cycles = std::env::var("CYCLES").map_or(20, |text| text.parse().expect("a number"));
+    let cycles = std::env::var("CYCLES").map_or(5, |text| text.parse().expect("a number"));
     let lab = Lab::new("cycles");
     lab.import("python", "example/python:bookworm");
     lab.import("redis", "example/redis:7");

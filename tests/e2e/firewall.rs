@@ -3,10 +3,7 @@
 mod site;
 
 use crate::support::lab::Lab;
-use site::{
-    Background, HOST, IMAGE, NEIGHBOUR, Site, assert_unreachable, eventually, fetch, link, sh,
-    with_ufw,
-};
+use site::{Background, HOST, IMAGE, NEIGHBOUR, Site, assert_unreachable, fetch, link, with_ufw};
 
 /// A default-deny `nftables.conf`.
 const NFTABLES: &str = "nft -f - <<END
@@ -32,10 +29,9 @@ fn default_deny_policies(backend: &str) {
     let site = Site::new("iptables");
     let host = &site.host;
     let each = |script: &str| {
-        sh(
-            host,
-            &format!("for t in iptables-{backend} ip6tables-{backend}; do {script}; done"),
-        )
+        host.script(&format!(
+            "for t in iptables-{backend} ip6tables-{backend}; do {script}; done"
+        ))
     };
     let load = "$t -w -F; $t -w -P INPUT DROP; $t -w -P FORWARD DROP; $t -w -P OUTPUT DROP
         $t -w -A INPUT -i lo -j ACCEPT; $t -w -A INPUT -i lan77 -p 58 -j ACCEPT
@@ -48,15 +44,17 @@ fn default_deny_policies(backend: &str) {
     );
     site.assert_containers_work();
     site.assert_open_to_lan();
-    sh(
-        host,
-        &format!("printf 'FROM {IMAGE}\\nRUN timeout 20 wget -q {NEIGHBOUR}:8000' | orc build -"),
-    );
+    host.script(&format!(
+        "printf 'FROM {IMAGE}\\nRUN timeout 20 wget -q {NEIGHBOUR}:8000' | orc build -"
+    ));
     each(load);
     site.assert_containers_work();
     site.assert_open_to_lan();
     assert_eq!(each("$t -w -S | grep -v ORC"), before);
-    assert!(sh(host, "orc doctor").contains(&format!("iptables-{backend}")));
+    assert!(
+        host.script("orc doctor")
+            .contains(&format!("iptables-{backend}"))
+    );
     site.stop_orc();
     assert_eq!(each("$t -w -S"), before);
 }
@@ -74,15 +72,15 @@ fn default_deny_policies_of_iptables_legacy() {
 #[test]
 fn default_deny_chains_of_nftables() {
     let site = Site::new("nftables");
-    sh(&site.host, NFTABLES);
-    let before = sh(&site.host, "nft list ruleset");
+    site.host.script(NFTABLES);
+    let before = site.host.script("nft list ruleset");
     site.start_containers("");
     site.assert_containers_work();
-    sh(&site.host, NFTABLES);
+    site.host.script(NFTABLES);
     site.assert_containers_work();
     site.assert_open_to_lan();
     site.stop_orc();
-    assert_eq!(sh(&site.host, "nft list ruleset"), before);
+    assert_eq!(site.host.script("nft list ruleset"), before);
 }
 
 #[test]
@@ -101,7 +99,7 @@ fn the_printed_ufw_command_opens_the_port() {
     site.assert_containers_work();
     assert_unreachable(lan, HOST, 8080);
     assert_unreachable(lan, "[fd00:77::1]", 8080);
-    assert_eq!(command(&sh(host, "orc doctor")).unwrap(), open);
+    assert_eq!(command(&host.script("orc doctor")).unwrap(), open);
     ufw(&open);
     site.assert_open_to_lan();
 
@@ -124,23 +122,23 @@ fn the_printed_ufw_command_opens_the_port() {
         command(&host.sh(&project, "orc up -d --force-recreate 2>&1").ok()),
         None
     );
-    eventually(lan, &fetch(HOST, 8083));
+    lan.eventually(&fetch(HOST, 8083));
     site.assert_containers_work();
     ufw(&format!(
         "ufw insert 1 deny from {NEIGHBOUR} to {HOST} port 8083"
     ));
-    eventually(lan, &format!("! {}", fetch(HOST, 8083)));
-    eventually(lan, &fetch(HOST, 8081));
+    lan.eventually(&format!("! {}", fetch(HOST, 8083)));
+    lan.eventually(&fetch(HOST, 8081));
 
-    sh(lan, NFTABLES);
+    lan.script(NFTABLES);
     site.assert_overlay_works();
     assert_unreachable(lan, HOST, 8090);
     ufw("ufw limit 8090/tcp");
-    eventually(lan, &fetch(HOST, 8090));
+    lan.eventually(&fetch(HOST, 8090));
 
     // What `orc system uninstall` runs removes the rules of a cluster node too.
-    sh(host, "orc rm -f web client; orc daemon run --shutdown");
-    let rules = sh(host, "nft list ruleset; ip -o link show type vxlan");
+    host.script("orc rm -f web client; orc daemon run --shutdown");
+    let rules = host.script("nft list ruleset; ip -o link show type vxlan");
     assert!(!rules.to_lowercase().contains("orc"), "{rules}");
 }
 
@@ -157,15 +155,13 @@ fn ufw_on_iptables_legacy_starts_later_and_modes_apply() {
     site.assert_containers_work();
     assert_unreachable(&site.lan, HOST, 8080);
     host.configure(r#"{"firewall": "bypass-ufw"}"#);
-    sh(host, "orc daemon restart");
+    host.script("orc daemon restart");
     site.assert_open_to_lan();
     host.configure(r#"{"firewall": "off"}"#);
     assert!(
-        !sh(
-            host,
-            "orc daemon restart; iptables-legacy-save; ip6tables-legacy-save"
-        )
-        .contains("ORC")
+        !host
+            .script("orc daemon restart; iptables-legacy-save; ip6tables-legacy-save")
+            .contains("ORC")
     );
     assert_doctor_fails(host, "outbound traffic", r#""firewall": "auto""#);
 }
@@ -182,28 +178,22 @@ fn firewalld_starts_later_and_reloads() {
         &format!("dbus-daemon --session --nofork --address={bus}"),
     );
     let _orc = Background::start(host, &format!("{env} orc daemon run"));
-    eventually(host, "test -S bus && test -S run/orc.sock");
+    host.eventually("test -S bus && test -S run/orc.sock");
     site.start_containers("");
-    sh(
-        host,
-        "mkdir etc; echo DefaultZone=public >etc/firewalld.conf",
-    );
+    host.script("mkdir etc; echo DefaultZone=public >etc/firewalld.conf");
     let _firewalld = Background::start(
         host,
         &format!("{env} firewalld --nofork --nopid --system-config $PWD/etc --log-target console"),
     );
-    eventually(
-        host,
-        "nft list table inet firewalld | grep -q filter_FWD_public",
-    );
+    host.eventually("nft list table inet firewalld | grep -q filter_FWD_public");
     site.assert_containers_work();
-    sh(host, &format!("{env} firewall-cmd --reload"));
+    host.script(&format!("{env} firewall-cmd --reload"));
     site.assert_containers_work();
     site.assert_open_to_lan();
     site.assert_overlay_works();
-    sh(host, "orc swarm leave --force");
+    host.script("orc swarm leave --force");
     site.stop_orc();
-    let rules = sh(host, "nft list ruleset");
+    let rules = host.script("nft list ruleset");
     assert!(
         !["orc", "2377", "4789"]
             .iter()
@@ -220,34 +210,33 @@ fn the_host_does_not_become_a_router() {
     site.start_containers("");
     assert_unreachable(&other, "[fd00:77::2]", 8000);
     for step in ["true", "orc daemon stop", "nft flush ruleset; orc ps"] {
-        sh(host, step);
+        host.script(step);
         assert_unreachable(&other, NEIGHBOUR, 8000);
     }
     site.stop_orc();
     assert_eq!(
-        sh(host, "nft list tables; cat /proc/sys/net/ipv4/ip_forward"),
+        host.script("nft list tables; cat /proc/sys/net/ipv4/ip_forward"),
         "0\n"
     );
 
     // A host that was a router stays one.
-    sh(host, "echo 1 >/proc/sys/net/ipv4/ip_forward; orc ps");
-    eventually(&other, &fetch(NEIGHBOUR, 8000));
+    host.script("echo 1 >/proc/sys/net/ipv4/ip_forward; orc ps");
+    other.eventually(&fetch(NEIGHBOUR, 8000));
 
     // An engine that starts later relies on the forwarding that orc enabled.
-    sh(
-        host,
+    host.script(
         "orc daemon stop; echo 0 >/proc/sys/net/ipv4/ip_forward; orc ps
          ip link add docker0 up type bridge; ip link set lan78 master docker0
          ip addr flush lan78; ip addr add 10.78.0.1/24 dev docker0
          orc daemon stop",
     );
-    eventually(&other, &fetch(NEIGHBOUR, 8000));
+    other.eventually(&fetch(NEIGHBOUR, 8000));
 }
 
 #[test]
 fn dockers_keys_limit_what_is_changed_on_the_host() {
     let lab = Lab::new("firewall-keys");
-    sh(&lab, "iptables -P FORWARD DROP");
+    lab.script("iptables -P FORWARD DROP");
     // Whether forwarding is on, whether it is restricted, and whether iptables has orc's rules.
     for (config, expected) in [
         ("{}", [true, true, true]),
@@ -256,14 +245,14 @@ fn dockers_keys_limit_what_is_changed_on_the_host() {
         (r#"{"iptables": false}"#, [true, true, false]),
     ] {
         lab.configure(config);
-        sh(&lab, "echo 0 >/proc/sys/net/ipv4/ip_forward; orc ps");
+        lab.script("echo 0 >/proc/sys/net/ipv4/ip_forward; orc ps");
         let found = [
-            sh(&lab, "cat /proc/sys/net/ipv4/ip_forward") == "1\n",
-            sh(&lab, "nft list tables").contains("orc_forwarding"),
-            sh(&lab, "iptables -S").contains("ORC"),
+            lab.script("cat /proc/sys/net/ipv4/ip_forward") == "1\n",
+            lab.script("nft list tables").contains("orc_forwarding"),
+            lab.script("iptables -S").contains("ORC"),
         ];
         assert_eq!(found, expected, "{config}");
-        sh(&lab, "orc daemon stop");
+        lab.script("orc daemon stop");
     }
 }
 
@@ -282,28 +271,22 @@ fn assert_doctor_fails(lab: &Lab, check: &str, fix: &str) {
 fn doctor_fails_exactly_when_containers_would() {
     let lab = Lab::new("doctor");
     let state = "ip -o link; nft list ruleset; orc network ls";
-    sh(&lab, "orc network create --subnet 10.99.0.0/24 n");
-    let before = sh(&lab, state);
+    lab.script("orc network create --subnet 10.99.0.0/24 n");
+    let before = lab.script(state);
     // Access to the socket is enough.
-    sh(&lab, "chmod o+x . run; chgrp 4242 run/orc.sock");
-    sh(
-        &lab,
-        "setpriv --reuid=65534 --regid=4242 --clear-groups orc doctor",
-    );
-    assert_eq!(sh(&lab, state), before);
+    lab.script("chmod o+x . run; chgrp 4242 run/orc.sock");
+    lab.script("setpriv --reuid=65534 --regid=4242 --clear-groups orc doctor");
+    assert_eq!(lab.script(state), before);
 
-    sh(
-        &lab,
-        "iptables -P FORWARD DROP; iptables -A FORWARD -s 172.16.0.0/12 -j REJECT",
-    );
+    lab.script("iptables -P FORWARD DROP; iptables -A FORWARD -s 172.16.0.0/12 -j REJECT");
     assert_doctor_fails(&lab, "outbound traffic", "iptables -vnL");
-    sh(&lab, "iptables -F FORWARD; orc doctor");
-    sh(&lab, "ip rule add to 10.0.0.0/8 prohibit");
+    lab.script("iptables -F FORWARD; orc doctor");
+    lab.script("ip rule add to 10.0.0.0/8 prohibit");
     assert_doctor_fails(&lab, "routes", "ip rule add to 10.99.0.1/24 lookup main");
-    sh(&lab, "ip rule add to 10.99.0.1/24 lookup main; orc doctor");
-    sh(&lab, "echo 0 >/proc/sys/net/ipv4/ip_forward");
+    lab.script("ip rule add to 10.99.0.1/24 lookup main; orc doctor");
+    lab.script("echo 0 >/proc/sys/net/ipv4/ip_forward");
     assert_doctor_fails(&lab, "IP forwarding", "sysctl -w net.ipv4.ip_forward=1");
-    sh(&lab, "orc daemon stop");
+    lab.script("orc daemon stop");
     lab.configure(r#"{"firewall": "ufw"}"#);
     assert_doctor_fails(&lab, "daemon", "bypass-ufw");
 }

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
+use crate::support::disk::Disk;
 use crate::support::lab::{Lab, run, until};
 use crate::support::registry::Registry;
 
@@ -328,76 +329,6 @@ fn a_program_is_found_again_whose_state_is_damaged() {
     lab.orc_line("restart -t 0 c").ok();
     lab.orc_line("exec c true").ok();
     assert!(lab.orc_line("system check").ok().contains("all is well"));
-}
-
-/// A file system of its own for the data of a lab, which has not been used yet.
-struct Disk {
-    root: PathBuf,
-    image: PathBuf,
-}
-
-impl Disk {
-    fn new(lab: &Lab, mebibytes: u64, options: &[&str]) -> Self {
-        let (root, image) = (lab.data_root(), lab.path().join("disk.img"));
-        std::fs::create_dir_all(&root).expect("a directory");
-        let file = std::fs::File::create(&image).expect("a file");
-        file.set_len(mebibytes << 20).expect("a size");
-        run(Command::new("mkfs.ext4")
-            .args(["-q", "-F", "-m", "0"])
-            .args(options)
-            .arg(&image))
-        .ok();
-        let disk = Self { root, image };
-        disk.mount();
-        disk
-    }
-
-    fn mount(&self) {
-        run(Command::new("mount")
-            .args(["-o", "loop"])
-            .arg(&self.image)
-            .arg(&self.root))
-        .ok();
-    }
-
-    fn unmount(&self) {
-        // The daemon's process ends a moment after it has given up its lock.
-        until("nobody uses the disk", || {
-            let ran = run(Command::new("umount").arg(&self.root));
-            (ran.code == 0).then_some(())
-        });
-    }
-
-    fn filler(&self) -> PathBuf {
-        self.root.join("filler")
-    }
-
-    /// Takes all space that is left.
-    fn fill(&self) {
-        let mut file = std::fs::File::create(self.filler()).expect("a file");
-        for size in [1 << 20, 1 << 12, 1] {
-            let bytes = vec![b'x'; size];
-            while file.write_all(&bytes).is_ok() {}
-        }
-        // On the disk, and not only in memory.
-        let _ = file.sync_all();
-    }
-
-    /// Takes all files that are left.
-    fn fill_inodes(&self) {
-        std::fs::create_dir_all(self.filler()).expect("a directory");
-        for number in 0..1_000_000 {
-            if std::fs::File::create(self.filler().join(number.to_string())).is_err() {
-                return;
-            }
-        }
-        panic!("there are more than a million files");
-    }
-
-    fn free(&self) {
-        let _ = std::fs::remove_file(self.filler());
-        let _ = std::fs::remove_dir_all(self.filler());
-    }
 }
 
 /// What must hold on a disk that is full, of bytes or of files.

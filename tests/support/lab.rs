@@ -162,6 +162,20 @@ impl Lab {
         ran
     }
 
+    /// Runs a script in this host's directory, in which every command must succeed. Returns its output.
+    #[track_caller]
+    pub(crate) fn script(&self, script: &str) -> String {
+        self.sh(self.path(), &format!("set -e\n{script}")).ok()
+    }
+
+    /// Waits until a script succeeds.
+    #[track_caller]
+    pub(crate) fn eventually(&self, script: &str) {
+        until(script, || {
+            (self.sh(self.path(), script).code == 0).then_some(())
+        });
+    }
+
     /// Starts a program on this host and lets it run, its output in pipes. Kill it by
     /// [`Child::kill`]; what is left dies with the lab.
     pub(crate) fn spawn<S: AsRef<str>>(&self, args: impl IntoIterator<Item = S>) -> Child {

@@ -46,7 +46,8 @@ impl Snapshot {
         ]))
     }
 
-    /// Panics unless the host soon is as it was: what ends in the background gets five seconds.
+    /// Panics unless the host soon is as it was: what ends in the background gets a minute, since
+    /// an unmount waits for the whole disk.
     #[track_caller]
     pub(crate) fn is_back(&self, lab: &Lab) {
         let start = Instant::now();
@@ -56,7 +57,7 @@ impl Snapshot {
                 return;
             }
             assert!(
-                start.elapsed() < Duration::from_secs(5),
+                start.elapsed() < Duration::from_secs(60),
                 "something leaked:\n{}",
                 self.difference(&now)
             );

@@ -6,6 +6,7 @@
 //! Everything cleans up after itself when a test fails.
 
 pub(crate) mod cluster;
+pub(crate) mod disk;
 pub(crate) mod lab;
 pub(crate) mod leaks;
 pub(crate) mod registry;

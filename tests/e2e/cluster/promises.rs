@@ -4,6 +4,7 @@
 mod again;
 mod failures;
 mod members;
+mod silence;
 mod updates;
 mod watches;
 

@@ -67,7 +67,7 @@ fn keeps_its_promise(cluster: &Cluster, name: &str) {
     }
 }
 
-/// They have the same ports, so one follows the other.
+/// They have the same ports, so one follows the other. `make soak` runs all of them.
 #[test]
 fn examples_do_the_same_on_a_cluster() {
     let cluster = CLUSTER.get();
@@ -75,33 +75,15 @@ fn examples_do_the_same_on_a_cluster() {
     std::fs::create_dir(&words).expect("a directory");
     cluster.file("on-cluster/orc", ON_CLUSTER);
     cluster.sh("chmod +x on-cluster/orc").ok();
-    cluster.import_as("n1", "redis", "example/redis:7");
-    cluster.import_as("n1", "python", "example/python:bookworm");
-    for name in [
-        "networks",
-        "hooks",
-        "overrides",
-        "sidecar",
-        "provider",
-        "ipv6",
-        "profiles",
-        "hello",
-        "health",
-        "secrets",
-        "scale",
-        "rolling",
-        "monitoring",
-        "contexts",
-        "counter",
-        "volumes",
-        "visits",
-        "limits",
-        "migrate",
-        "reuse",
-        "workers",
-        "watch",
-        "flask-dev",
-    ] {
+    let mut names =
+        "networks hooks overrides sidecar provider health secrets scale rolling contexts"
+            .to_owned();
+    if std::env::var_os("EXAMPLES").is_some_and(|value| value == "all") {
+        cluster.import_as("n1", "redis", "example/redis:7");
+        cluster.import_as("n1", "python", "example/python:bookworm");
+        names += " ipv6 profiles hello monitoring counter volumes visits limits migrate reuse workers watch flask-dev";
+    }
+    for name in names.split(' ') {
         keeps_its_promise(&cluster, name);
     }
 }

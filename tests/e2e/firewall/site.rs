@@ -2,7 +2,7 @@
 
 use std::process::Child;
 
-use crate::support::lab::{Lab, until};
+use crate::support::lab::Lab;
 
 pub(super) const IMAGE: &str = "example/busybox:1";
 pub(super) const HOST: &str = "10.77.0.1";
@@ -30,18 +30,6 @@ impl Drop for Background {
     }
 }
 
-#[track_caller]
-pub(super) fn sh(lab: &Lab, script: &str) -> String {
-    lab.sh(lab.path(), &format!("set -e\n{script}")).ok()
-}
-
-#[track_caller]
-pub(super) fn eventually(lab: &Lab, script: &str) {
-    until(script, || {
-        (lab.sh(lab.path(), script).code == 0).then_some(())
-    });
-}
-
 /// A command that succeeds if an HTTP server answers.
 pub(super) fn fetch(address: &str, port: u16) -> String {
     format!("curl -gs -o /dev/null --connect-timeout 0.3 --max-time 10 http://{address}:{port}")
@@ -49,33 +37,26 @@ pub(super) fn fetch(address: &str, port: u16) -> String {
 
 #[track_caller]
 pub(super) fn assert_unreachable(lab: &Lab, address: &str, port: u16) {
-    sh(lab, &format!("! {}", fetch(address, port)));
+    lab.script(&format!("! {}", fetch(address, port)));
 }
 
 /// Links the labs as 10.N.0.1 and 10.N.0.2, and fd00:N::1 and fd00:N::2. `other` routes through `host`.
 pub(super) fn link(host: &Lab, other: &Lab, n: u8) {
-    sh(
-        host,
-        &format!(
-            "ip link add lan{n} type veth peer name lan{n} netns {}",
-            other.namespace()
-        ),
-    );
+    host.script(&format!(
+        "ip link add lan{n} type veth peer name lan{n} netns {}",
+        other.namespace()
+    ));
     for (lab, end) in [(host, 1), (other, 2)] {
-        sh(
-            lab,
-            &format!(
-                "echo 0 >/proc/sys/net/ipv6/conf/lan{n}/accept_dad
+        lab.script(&format!(
+            "echo 0 >/proc/sys/net/ipv6/conf/lan{n}/accept_dad
              ip addr add 10.{n}.0.{end}/24 dev lan{n}
              ip addr add fd00:{n}::{end}/64 dev lan{n}
              ip link set lan{n} up"
-            ),
-        );
+        ));
     }
-    sh(
-        other,
-        &format!("ip route add default via 10.{n}.0.1; ip route add default via fd00:{n}::1"),
-    );
+    other.script(&format!(
+        "ip route add default via 10.{n}.0.1; ip route add default via fd00:{n}::1"
+    ));
 }
 
 /// Runs a script in which `ufw` has a private configuration and uses `backend`: `nft` or `legacy`.
@@ -104,11 +85,11 @@ impl Site {
     /// No daemon runs yet, and forwarding is off, as on a stock host.
     pub(super) fn new(test: &str) -> Self {
         let (host, lan) = (Lab::new(test), Lab::new("lan"));
-        sh(&host, "echo 0 >/proc/sys/net/ipv4/ip_forward");
+        host.script("echo 0 >/proc/sys/net/ipv4/ip_forward");
         link(&host, &lan, 77);
-        sh(&lan, "mkdir www; echo lan >www/index.html");
+        lan.script("mkdir www; echo lan >www/index.html");
         let server = Background::start(&lan, "busybox httpd -f -p 8000 -h www");
-        eventually(&host, &fetch(NEIGHBOUR, 8000));
+        host.eventually(&fetch(NEIGHBOUR, 8000));
         Self {
             _server: server,
             host,
@@ -119,7 +100,7 @@ impl Site {
     /// Starts `client`, and `web` on port 8080, on a dual-stack network. Returns the warnings.
     pub(super) fn start_containers(&self, network_options: &str) -> String {
         self.host.import("busybox", IMAGE);
-        sh(&self.host, &format!(
+        self.host.script(&format!(
             "orc network create --ipv6 {network_options} n >/dev/null
              orc run -d --name client --network n {IMAGE} sleep 999 >/dev/null
              orc run -d --name web --network n -p 8080:80 {IMAGE} httpd -f -h /var/www 2>&1 >/dev/null"))
@@ -129,43 +110,36 @@ impl Site {
     #[track_caller]
     pub(super) fn assert_containers_work(&self) {
         for target in ["web", "10.77.0.2:8000", "[fd00:77::2]:8000"] {
-            eventually(
-                &self.host,
-                &format!("orc exec client timeout 5 wget -qO- 'http://{target}'"),
-            );
+            self.host.eventually(&format!(
+                "orc exec client timeout 5 wget -qO- 'http://{target}'"
+            ));
         }
-        eventually(&self.host, &fetch("127.0.0.1", 8080));
+        self.host.eventually(&fetch("127.0.0.1", 8080));
     }
 
     #[track_caller]
     pub(super) fn assert_open_to_lan(&self) {
         for address in [HOST, "[fd00:77::1]"] {
-            eventually(&self.lan, &fetch(address, 8080));
+            self.lan.eventually(&fetch(address, 8080));
         }
     }
 
     /// The neighbour joins the host's cluster, and reaches a task on the host through the overlay.
     pub(super) fn assert_overlay_works(&self) {
-        sh(
-            &self.host,
-            &format!(
-                "orc swarm init --advertise-addr {HOST}
+        self.host.script(&format!(
+            "orc swarm init --advertise-addr {HOST}
              orc service create -d --name s --stop-grace-period 0s --constraint node.role==manager \
                  -p 8090:80 {IMAGE} httpd -f -h /var/www"
-            ),
-        );
-        let token = sh(&self.host, "orc swarm join-token -q worker");
-        sh(
-            &self.lan,
-            &format!(
-                "orc swarm join --name lan --token {} {HOST}:2377",
-                token.trim()
-            ),
-        );
-        eventually(&self.lan, &fetch("127.0.0.1", 8090));
+        ));
+        let token = self.host.script("orc swarm join-token -q worker");
+        self.lan.script(&format!(
+            "orc swarm join --name lan --token {} {HOST}:2377",
+            token.trim()
+        ));
+        self.lan.eventually(&fetch("127.0.0.1", 8090));
     }
 
     pub(super) fn stop_orc(&self) {
-        sh(&self.host, "orc rm -f web client; orc daemon stop");
+        self.host.script("orc rm -f web client; orc daemon stop");
     }
 }

@@ -1,0 +1,52 @@
+//! A node that falls silent and returns loses only the tasks that were replaced meanwhile.
+
+use crate::support::cluster::{BUSYBOX, Cluster};
+use crate::support::lab::until;
+
+#[test]
+fn ends_only_tasks_that_moved() {
+    let cluster = Cluster::new("silence", 1, 1);
+    let shows = |service: &str, expected: &str| {
+        let format = "{{.Node}} {{.DesiredState}} {{.CurrentState}}: {{.Error}}";
+        let script = format!(
+            "docker service ps --no-trunc --format '{format}' {service} | grep '{expected}'"
+        );
+        until(&script, || (cluster.sh(&script).code == 0).then_some(()));
+    };
+    let create = "orc service create -d --init --name";
+    cluster
+        .sh(&format!(
+            "set -e; orc node update --availability pause n1
+         {create} free {BUSYBOX} sleep 1d
+         {create} pinned --constraint node.role==worker {BUSYBOX} sleep 1d
+         {create} single --label orc.dev/at-most-one=true {BUSYBOX} sleep 1d"
+        ))
+        .ok();
+    for service in ["free", "pinned", "single"] {
+        shows(service, "^n2 Running Running");
+    }
+    let kept = cluster
+        .line_on("n2", "orc ps -q -f name=pinned -f name=single")
+        .ok();
+    assert_eq!(kept.lines().count(), 2);
+    cluster
+        .line("orc node update --availability active n1")
+        .ok();
+
+    cluster.host().orc_line("lab pause n2").ok();
+    shows("free", "^n1 Running Running");
+    shows("single", "^n2 Running .*node n2 is not responding");
+    cluster.host().orc_line("lab unpause n2").ok();
+    until("only the moved task has ended", || {
+        (cluster.line_on("n2", "orc ps -q").ok() == kept).then_some(())
+    });
+    shows("pinned", "^n2 Running Running");
+    shows("free", "^n2 Shutdown .*node n2 stopped responding");
+
+    // Not even a drain starts a second copy while the first may be running.
+    cluster.host().orc_line("lab pause n2").ok();
+    cluster.line("orc node update --availability drain n2").ok();
+    shows("single", "Pending.*previous copy to stop on node n2");
+    cluster.host().orc_line("lab unpause n2").ok();
+    shows("single", "^n1 Running Running");
+}

@@ -1,0 +1,86 @@
+//! A small ext4 disk that can fill up or lose its power.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::support::lab::{Lab, run, until};
+
+/// A file system of its own for the data of a lab, which has not been used yet.
+pub(crate) struct Disk {
+    pub(crate) root: PathBuf,
+    pub(crate) image: PathBuf,
+}
+
+impl Disk {
+    pub(crate) fn new(lab: &Lab, mebibytes: u64, options: &[&str]) -> Self {
+        let (root, image) = (lab.data_root(), lab.path().join("disk.img"));
+        std::fs::create_dir_all(&root).expect("a directory");
+        let file = std::fs::File::create(&image).expect("a file");
+        file.set_len(mebibytes << 20).expect("a size");
+        run(Command::new("mkfs.ext4")
+            .args(["-q", "-F", "-m", "0"])
+            .args(options)
+            .arg(&image))
+        .ok();
+        let disk = Self { root, image };
+        disk.mount();
+        disk
+    }
+
+    /// Gives another lab what has reached this disk so far, as after a power cut and a new boot.
+    pub(crate) fn after_power_cut(&self, lab: &Lab) {
+        let script = r#"cp "$0" disk.img; mkdir data; mount -o loop disk.img data
+            sed -i '/^#crc32/d; s/"boot":"[^"]*"/"boot":"earlier"/' data/containers/*/state.json"#;
+        lab.host(["sh", "-ec", script, &self.image.to_string_lossy()])
+            .ok();
+    }
+
+    pub(crate) fn mount(&self) {
+        run(Command::new("mount")
+            // Without periodic commits, only what was synced reaches the image.
+            .args(["-o", "loop,commit=600"])
+            .arg(&self.image)
+            .arg(&self.root))
+        .ok();
+    }
+
+    pub(crate) fn unmount(&self) {
+        // The daemon's process ends a moment after it has given up its lock.
+        until("nobody uses the disk", || {
+            let ran = run(Command::new("umount").arg(&self.root));
+            (ran.code == 0).then_some(())
+        });
+    }
+
+    pub(crate) fn filler(&self) -> PathBuf {
+        self.root.join("filler")
+    }
+
+    /// Takes all space that is left.
+    pub(crate) fn fill(&self) {
+        let mut file = std::fs::File::create(self.filler()).expect("a file");
+        for size in [1 << 20, 1 << 12, 1] {
+            let bytes = vec![b'x'; size];
+            while file.write_all(&bytes).is_ok() {}
+        }
+        // On the disk, and not only in memory.
+        let _ = file.sync_all();
+    }
+
+    /// Takes all files that are left.
+    pub(crate) fn fill_inodes(&self) {
+        std::fs::create_dir_all(self.filler()).expect("a directory");
+        for number in 0..1_000_000 {
+            if std::fs::File::create(self.filler().join(number.to_string())).is_err() {
+                return;
+            }
+        }
+        panic!("there are more than a million files");
+    }
+
+    pub(crate) fn free(&self) {
+        let _ = std::fs::remove_file(self.filler());
+        let _ = std::fs::remove_dir_all(self.filler());
+    }
+}
