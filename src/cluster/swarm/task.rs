@@ -179,6 +179,7 @@ fn moved(pod: &Object, now: &Task, nodes: &BTreeMap<String, String>) -> Option<T
         node: nodes.get(node).cloned().unwrap_or_default(),
         created: Time::from_nanos(now.created.nanos() - 1),
         updated: now.created,
+        is_current: false,
         state: TaskState::Shutdown,
         desired: TaskState::Shutdown,
         since: now.created,
