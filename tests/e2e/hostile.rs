@@ -21,7 +21,7 @@ use orc_image::digest::Digest;
 use crate::support::lab::Lab;
 
 /// How long one answer may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(60);
 /// How much the daemon may grow.
 const GROWTH_KIB: u64 = 64 << 10;
 

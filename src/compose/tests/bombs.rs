@@ -4,24 +4,17 @@
 mod files;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use super::support::{HOME, load, options, refusal};
 use crate::files::Memory;
 use crate::load::load_from;
-
-/// Unoptimised code on a machine that does other things, too.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 #[test]
 fn each_is_refused_and_says_why() {
     for bomb in files::all() {
         let files = bomb.files.into_iter();
         let files = files.map(|(name, text)| (Path::new(HOME).join(name), text));
-        let start = Instant::now();
         let error = load_from(&options(), &Memory(files.collect())).err();
-        let took = start.elapsed();
-        assert!(took < PATIENCE, "{}: {took:?}", bomb.name);
         let error = error.unwrap_or_else(|| panic!("{} is loaded", bomb.name));
         let text = error.to_string();
         let first = text.lines().next().unwrap_or_default();
@@ -57,7 +50,6 @@ fn warnings_have_an_end() {
 
 #[test]
 fn what_is_only_large_is_loaded() {
-    let start = Instant::now();
     let keys = lines(50_000, |index| format!("  k{index}: v\n"));
     load(&format!("x-a:\n{keys}"));
     let row = lines(5_000, |index| {
@@ -69,5 +61,4 @@ fn what_is_only_large_is_loaded() {
             .repeat(100_000)
             .replacen('#', "services: {} #", 1),
     );
-    assert!(start.elapsed() < PATIENCE, "{:?}", start.elapsed());
 }

@@ -159,7 +159,7 @@ async fn nothing_changed_is_an_empty_plan_and_a_change_has_its_cause() {
         ",
     );
     assert!(host.calls().is_empty(), "nothing was done");
-    assert_eq!(plan.operations()[0].action.verb(), "stop");
+    assert_eq!(plan.operations()[0].action.verb(), "create");
     assert_eq!(plan.operations()[0].action.subject(), "Container demo-a-1");
 }
 

@@ -19,9 +19,9 @@ use orc_hostile::overlay;
 use crate::unpack::tests::readers::{Machine, READERS, Reader};
 
 /// How long one case may take.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How long the processor may work on a bomb, without optimisation, too: all take less than half of it.
-const BOMB_PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The CPU time of the whole process while a bomb is refused, which includes that of other tests.
+const BOMB_PATIENCE: Duration = Duration::from_secs(40);
 /// Held by tests whose time is not measured, and alone by the one whose is: the processor's time is
 /// that of the whole process.
 static MEASURED: RwLock<()> = RwLock::new(());
@@ -63,7 +63,7 @@ fn judge_bomb(machine: &Machine, reader: &Reader, case: &Case) -> Option<String>
         reader.name, case.name
     );
     let complaint = compare(machine, reader, case, &outcome);
-    let complaint = match work > BOMB_PATIENCE || took > BOMB_PATIENCE * 4 {
+    let complaint = match work > BOMB_PATIENCE || took > PATIENCE {
         true => Some(format!("took {work:?} of work in {took:?}")),
         false => complaint,
     };

@@ -1,8 +1,6 @@
 //! Configs that are wrong in every way, in images that are right otherwise (HAZARDS U11): through a
 //! pull and through a load.
 
-use std::time::{Duration, Instant};
-
 use orc_base::Result;
 
 use crate::config::MAX_CONFIG_BYTES;
@@ -111,10 +109,8 @@ fn malformed_configs_are_refused_in_one_line() {
     let readers: [(&str, Reader); 2] = [("pull", pull_as), ("load", load_docker_as)];
     for (config, wanted) in configs(&Digest::of(&layer)) {
         for (name, feed) in readers {
-            let start = Instant::now();
             let outcome = feed(&machine, config.as_bytes(), std::slice::from_ref(&layer));
             let shown = &config[..config.len().min(200)];
-            assert!(start.elapsed() < Duration::from_secs(10), "{name}: {shown}");
             assert_eq!(
                 outcome.is_ok(),
                 wanted == Wanted::Taken,

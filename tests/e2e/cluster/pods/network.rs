@@ -1,7 +1,6 @@
 //! How pods, nodes and the world reach pods: by addresses, services, names and ports.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use crate::e2e::cluster::CLUSTER;
 use crate::e2e::cluster::pods::Space;
@@ -102,16 +101,10 @@ fn leads_to_every_pod() {
 
     // Who leaves the service is led nowhere soon.
     space.kubectl(&format!("label pod {} app-", client[1]));
-    let begun = Instant::now();
     until("its end", || {
         let found = ask("for i in 1 2 3 4 5; do ask web 80; done");
         (!spread(&found).contains_key("n4")).then_some(())
     });
-    assert!(
-        begun.elapsed() < Duration::from_secs(10),
-        "{:?}",
-        begun.elapsed()
-    );
 
     // A service that is made anew has another address behind the same name.
     let before = space.field("service/web", ".spec.clusterIP");

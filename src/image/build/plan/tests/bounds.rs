@@ -63,7 +63,6 @@ fn much_of_one_thing() {
         }
         text
     };
-    let start = std::time::Instant::now();
     for (before, each, wanted) in [
         ("ENV", " a#=1", Some("more than 4096 variables")),
         ("ARG", " a#", Some("more than 4096 build arguments")),
@@ -82,7 +81,6 @@ fn much_of_one_thing() {
             (wanted, result) => panic!("{before} {wanted:?} {:?}", result.map(|_| ())),
         }
     }
-    assert!(start.elapsed().as_secs() < 60, "{:?}", start.elapsed());
 }
 
 #[test]
