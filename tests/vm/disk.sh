@@ -8,7 +8,7 @@ mkdir -p "$1"
 cd "$1"
 
 system=systemd-sysv,dbus,libpam-systemd,kmod,sudo,openssh-server,procps,iproute2,apparmor,ufw,docker.io
-tools=busybox-static,curl,docker-registry,e2fsprogs,nftables,openssl,strace
+tools=binutils,busybox-static,curl,docker-registry,e2fsprogs,nftables,openssl,strace
 
 # QEMU is unpacked rather than installed: Debian 12's package conflicts with the backported qemu-utils.
 unpack_qemu() {
