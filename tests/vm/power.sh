@@ -20,7 +20,7 @@ read_layer() { get rows; }
 writer() { # volume|layer CUT
     for number in {1..100000}; do
         [ ! -e "$work/stop" ] || return 0
-        if "write_$1" "$2-$number" &>/dev/null; then echo "$2-$number" >>"$work/$1"; fi
+        if "write_$1" "$2-$number" &>/dev/null; then echo "$2-$number" >>"$work/$1"; else sleep 1; fi
     done
 }
 acknowledged() { [ "$(grep -c "^$2-" "$work/$1")" -ge 3 ]; }
@@ -37,7 +37,8 @@ vm root 'systemctl --quiet mask docker.{service,socket} containerd && ufw disabl
     orc tag "$(orc load -q -i /var/tmp/postgres.tar | grep -o "sha256:.*")" postgres:1 &&
     orc compose -f /var/tmp/power.yaml up -d db'
 eventually sql 'CREATE TABLE IF NOT EXISTS rows (id text)'
-vm root 'orc compose -f /var/tmp/power.yaml up -d'
+# The image's entry point does not sync the configuration that it has written.
+vm root 'sync && orc compose -f /var/tmp/power.yaml up -d'
 step "cut the power as soon as up has returned"
 vm power-cut
 

@@ -11,10 +11,9 @@ services:
   layer:
     image: example/busybox:1
     restart: always
-    command: httpd -f -h /var/www
+    command: sh -c 'mkdir -p /var/www/cgi-bin; cp /append /var/www/cgi-bin; chmod +x /var/www/cgi-bin/*; exec httpd -f -h /var/www'
     ports: ["8080:80"]
-    configs:
-      - {source: append, target: /var/www/cgi-bin/append, mode: 0755}
+    configs: [append]
 
 configs:
   append:
