@@ -6,7 +6,7 @@
 cuts=${VM_POWER_CUTS:-10}
 images=target/vm/images
 work=$(mktemp -d)
-trap 'jobs -p | xargs --no-run-if-empty kill; rm -rf "$work"' EXIT
+trap 'jobs -p | xargs --no-run-if-empty kill 2>/dev/null || true; rm -rf "$work"' EXIT
 
 sql() {
     vm neighbour env PGPASSWORD=example timeout 5 psql -h 10.77.0.1 -U postgres -Atq -c "$1" </dev/null
