@@ -1,4 +1,4 @@
-//! A failed `up` loses nothing. The expected states are those that Docker Compose 2.40 leaves.
+//! A failed `up` loses nothing, and leaves a project that can be started.
 
 use crate::support::lab::Lab;
 
