@@ -37,6 +37,8 @@ pub use crate::cgroup::stats::Stats;
 
 /// Controllers of the second version that limit something here.
 const LIMITING: [&str; 5] = ["cpu", "cpuset", "io", "memory", "pids"];
+/// How often creating a group is retried when its parent disappears.
+const CREATE_RETRIES: usize = 8;
 /// How often a removal is tried while processes are dying, and how long between.
 const REMOVE_TRIES: u32 = 400;
 const REMOVE_PAUSE: Duration = Duration::from_millis(10);
@@ -300,16 +302,19 @@ impl Cgroup {
     /// The group itself must be new. Its parents are there after the first container.
     fn create_in(&self, tree: &Tree) -> Result<()> {
         let path = tree.mount.join(&self.path);
-        if tree.is_unified() || !path.parent().is_some_and(Path::exists) {
-            self.create_parents(tree)?;
-        }
-        match make_new_directory(&path) {
-            // The last container below a parent has just taken it away.
-            Err(error) if error.kind() == Kind::NotFound => {
+        let create = || {
+            if tree.is_unified() || !path.parent().is_some_and(Path::exists) {
                 self.create_parents(tree)?;
-                make_new_directory(&path)?;
             }
-            other => other?,
+            make_new_directory(&path)
+        };
+        // The last container below a parent removes it at any moment: ENOENT, or ENODEV from an open file.
+        let mut retries = 0..CREATE_RETRIES;
+        while let Err(error) = create() {
+            if !matches!(error.kind(), Kind::NotFound | Kind::Internal) || retries.next().is_none()
+            {
+                return Err(error);
+            }
         }
         match tree.has("cpuset") && !tree.is_unified() {
             true => inherit_cpuset(&path),
