@@ -8,6 +8,7 @@ pub mod dirs;
 pub mod error;
 pub mod failpoint;
 pub mod figures;
+pub mod format;
 pub mod fs;
 pub mod id;
 pub mod name;

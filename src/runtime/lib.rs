@@ -54,3 +54,4 @@ pub use crate::exec::Exec;
 pub use crate::launcher::process::run_launcher;
 pub use crate::monitor::Monitor;
 pub use crate::runtime::{Adopted, Config, Runtime};
+pub use crate::wire::SHIM_FORMAT;

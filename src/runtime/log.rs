@@ -8,7 +8,7 @@ mod json;
 mod reader;
 mod writer;
 
-pub use crate::log::format::{MAX_FILES, Record, Stream};
+pub use crate::log::format::{FORMAT, MAX_FILES, Record, Stream};
 pub use crate::log::reader::LogReader;
 pub use crate::log::writer::LogWriter;
 

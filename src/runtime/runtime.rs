@@ -199,6 +199,7 @@ impl Runtime {
                 pid,
                 stdio,
                 warnings,
+                ..
             } => {
                 for warning in warnings {
                     tracing::warn!("{warning}");
@@ -244,7 +245,16 @@ async fn greet(state: &StateDir, cgroup: Option<Cgroup>) -> Result<Option<Monito
     }
     let control = Control::new(socket)?;
     match control.receive().await {
-        Ok(Some((Report::Running { pid, stdio, .. }, fds))) => {
+        Ok(Some((
+            Report::Running {
+                version,
+                pid,
+                stdio,
+                ..
+            },
+            fds,
+        ))) => {
+            crate::wire::SHIM_FORMAT.check(version.unwrap_or(1))?;
             Monitor::new(control, pid, stdio, fds, state.clone()).map(Some)
         }
         // It was about to end: its exit status is there.

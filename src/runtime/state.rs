@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cgroup::{Cgroup, Layout};
 use crate::spec::Exit;
+use crate::wire::SHIM_FORMAT;
 
 const EXIT: &str = "exit.json";
 const RUN: &str = "run.json";
@@ -49,7 +50,7 @@ impl StateDir {
     }
 
     pub(crate) fn save_exit(&self, exit: &Exit) -> Result<()> {
-        orc_base::fs::write_json(&self.0.join(EXIT), exit, Durability::Process)
+        SHIM_FORMAT.write(&self.0.join(EXIT), exit, Durability::Process)
     }
 
     pub(crate) fn run(&self) -> Result<Option<Run>> {
@@ -57,7 +58,7 @@ impl StateDir {
     }
 
     pub(crate) fn save_run(&self, run: &Run) -> Result<()> {
-        orc_base::fs::write_json(&self.0.join(RUN), run, Durability::Process)
+        SHIM_FORMAT.write(&self.0.join(RUN), run, Durability::Process)
     }
 
     /// Removes what an earlier run of the container has left here.
@@ -118,10 +119,7 @@ impl StateDir {
     }
 
     fn read<T: serde::de::DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
-        match orc_base::fs::read_json(&self.0.join(name), MAX_FILE) {
-            Err(error) if error.kind() == Kind::NotFound => Ok(None),
-            other => other.map(Some),
-        }
+        SHIM_FORMAT.read(&self.0.join(name), MAX_FILE)
     }
 }
 

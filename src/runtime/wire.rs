@@ -8,6 +8,7 @@ use std::io::{IoSlice, IoSliceMut, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use orc_base::format::Format;
 use orc_base::{Context, Error, Kind, Result};
 use rustix::fs::{MemfdFlags, SealFlags};
 use rustix::io::Errno;
@@ -20,6 +21,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::spec::{ContainerSpec, ExecSpec, Exit};
 
+/// The version of these messages and of a shim's files. Shims outlive an upgrade of the daemon.
+pub const SHIM_FORMAT: Format = Format {
+    name: "shim protocol",
+    version: 1,
+};
 /// The most bytes of one packet.
 pub(crate) const MAX_PACKET: usize = 32 << 10;
 /// The most descriptors beside one packet.
@@ -51,6 +57,9 @@ pub(crate) enum OrderRef<'a> {
 pub(crate) enum Report {
     /// The program has been executed. Beside it: the pidfd, then as many descriptors as `stdio` says.
     Running {
+        /// The shim's version of the protocol; absent means 1.
+        #[serde(default)]
+        version: Option<u32>,
         pid: i32,
         stdio: Handed,
         warnings: Vec<String>,

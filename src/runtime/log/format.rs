@@ -9,9 +9,15 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use orc_base::format::Format;
 use orc_base::{Context, Error, Result, Time};
 use rustix::fs::{Mode, OFlags};
 
+/// The version of this framing. The data root records it.
+pub const FORMAT: Format = Format {
+    name: "container log",
+    version: 1,
+};
 /// Bytes before a record's data.
 const HEADER: usize = 13;
 /// Bytes around a record's data.

@@ -123,6 +123,7 @@ impl Watch {
         let mut all = vec![self.pidfd.as_fd()];
         all.extend(fds.iter().map(|fd| fd.as_fd()));
         let report = Report::Running {
+            version: Some(wire::SHIM_FORMAT.version),
             pid: self.pid.as_raw_nonzero().get(),
             stdio,
             warnings: wire::clip_warnings(warnings),
