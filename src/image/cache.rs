@@ -10,11 +10,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use orc_base::format::Format;
 use orc_base::{Error, Result, Time};
 
 use crate::digest::Digest;
 
 const VERSION: u32 = 1;
+/// The format of `cache.json`.
+pub const FORMAT: Format = Format {
+    name: "build cache",
+    version: VERSION,
+};
 /// With more than that the least recently used go.
 const MAX_RECORDS: usize = 20_000;
 

@@ -18,6 +18,7 @@ use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+use orc_base::format::Format;
 use orc_base::{Context, Error, Kind, Result, Time, fs, id};
 
 use crate::catalog::Layer;
@@ -31,6 +32,11 @@ use crate::unpack::limits::Limits;
 use crate::unpack::stream::Watch;
 use crate::unpack::tree::OPAQUE_XATTR;
 
+/// The format of a layer's `facts.json`.
+pub const FORMAT: Format = Format {
+    name: "layer",
+    version: 1,
+};
 const NEW: &str = ".new-";
 const GONE: &str = ".gone-";
 const MAX_FACTS_BYTES: u64 = 4096;
@@ -235,7 +241,7 @@ impl Layers {
             has_root: packed.has_root,
         };
         let path = stage.0.join("facts.json");
-        fs::write_json(&path, &facts, fs::Durability::Process)?;
+        FORMAT.write(&path, &facts, fs::Durability::Process)?;
         self.keep(&stage, diff_id)
     }
 
@@ -266,7 +272,7 @@ impl Layers {
             has_root: unpacked.written.has_root,
         };
         let path = stage.0.join("facts.json");
-        fs::write_json(&path, &facts, fs::Durability::Process)?;
+        FORMAT.write(&path, &facts, fs::Durability::Process)?;
         Ok((stage, unpacked))
     }
 

@@ -79,24 +79,28 @@ pub async fn receive_within(
     limits: Limits,
     tar: impl AsyncRead + Unpin,
 ) -> Result<()> {
-    pipe::feed(tar, &Silent, move |tar, _| {
-        let watch = Watch::default();
-        let write = |stream: &mut stream::Uncompressed| {
-            let mut tree = Tree::of_files(root, files, limits).reporting_holes(&watch);
-            let mut reader = Reader::new(stream);
-            while let Some(entry) = reader.next_entry()? {
-                tree.arrived(watch.taken.load(Ordering::Relaxed));
-                tree.put(&entry, &mut |sink| reader.data(sink))?;
-            }
-            if !reader.has_end_marker() {
-                return Err(Error::invalid(
-                    "the archive has no end: it is truncated, or no tar archive at all",
-                ));
-            }
-            tree.finish()
-        };
-        stream::with_uncompressed(tar, &limits, &watch, write).map(drop)
-    })
-    .await
-    .context(|| "unpack the archive")
+    let tree = Tree::of_files(root, files, limits);
+    pipe::feed(tar, &Silent, move |tar, _| extract(tree, &limits, tar))
+        .await
+        .context(|| "unpack the archive")
+}
+
+/// Writes a whole archive, compressed or not, into `tree`. Blocks.
+pub(super) fn extract(tree: Tree, limits: &Limits, tar: impl std::io::Read + Send) -> Result<()> {
+    let watch = Watch::default();
+    let write = |stream: &mut stream::Uncompressed| {
+        let mut tree = tree.reporting_holes(&watch);
+        let mut reader = Reader::new(stream);
+        while let Some(entry) = reader.next_entry()? {
+            tree.arrived(watch.taken.load(Ordering::Relaxed));
+            tree.put(&entry, &mut |sink| reader.data(sink))?;
+        }
+        if !reader.has_end_marker() {
+            return Err(Error::invalid(
+                "the archive has no end: it is truncated, or no tar archive at all",
+            ));
+        }
+        tree.finish()
+    };
+    stream::with_uncompressed(tar, limits, &watch, write).map(drop)
 }

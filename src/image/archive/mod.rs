@@ -12,6 +12,7 @@ pub(crate) mod layout;
 pub mod load;
 pub(crate) mod pipe;
 pub mod save;
+pub mod volume;
 
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::Write;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -46,6 +46,10 @@ pub(super) struct Entries<'o> {
     packed: Packed,
     /// Who owns everything, whoever owns it here.
     owner: Option<(u32, u32)>,
+    /// Keeps all extended attributes, every hole, and nanoseconds.
+    exact: bool,
+    /// Pads a file that shrinks, for a copy that a later pass corrects.
+    pads: bool,
 }
 
 impl<'o> Entries<'o> {
@@ -57,6 +61,8 @@ impl<'o> Entries<'o> {
             buffer: vec![0; CHUNK_BYTES],
             packed: Packed::default(),
             owner: None,
+            exact: false,
+            pads: false,
         }
     }
 
@@ -64,6 +70,28 @@ impl<'o> Entries<'o> {
     pub(super) fn owned_by(mut self, owner: (u32, u32)) -> Self {
         self.owner = Some(owner);
         self
+    }
+
+    /// Packs as a backup does. With `pads`, a file that shrinks is filled up with zeros.
+    pub(super) fn exact(mut self, pads: bool) -> Self {
+        (self.exact, self.pads) = (true, pads);
+        self
+    }
+
+    fn header(&self, name: Vec<u8>, kind: Kind, stat: &Stat) -> Header {
+        let mut header = look::header(name, kind, stat, self.clamp);
+        if self.exact {
+            header.nanos = u32::try_from(stat.st_mtime_nsec).unwrap_or(0);
+        }
+        header
+    }
+
+    fn xattrs(&self, file: BorrowedFd<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        if self.exact {
+            look::all_xattrs(file)
+        } else {
+            look::xattrs(file)
+        }
     }
 
     /// Adds what was met under the name `path`.
@@ -99,8 +127,8 @@ impl<'o> Entries<'o> {
         if !name.ends_with(b"/") {
             name.push(b'/');
         }
-        let xattrs = look::xattrs(directory.as_fd())?;
-        let header = look::header(name, Kind::Directory, stat, self.clamp);
+        let xattrs = self.xattrs(directory.as_fd())?;
+        let header = self.header(name, Kind::Directory, stat);
         self.put(&Header { xattrs, ..header })
     }
 
@@ -113,6 +141,7 @@ impl<'o> Entries<'o> {
             uid: 0,
             gid: 0,
             mtime: 0,
+            nanos: 0,
             xattrs: Vec::new(),
         })
     }
@@ -138,7 +167,7 @@ impl<'o> Entries<'o> {
             Some(first) => Kind::HardLink(first),
             None => kind,
         };
-        let header = look::header(name, kind, stat, self.clamp);
+        let header = self.header(name, kind, stat);
         self.put(&header)
     }
 
@@ -147,24 +176,29 @@ impl<'o> Entries<'o> {
             return Ok(());
         };
         if let Some(first) = self.first_name(&stat, &name) {
-            let header = look::header(name, Kind::HardLink(first), &stat, self.clamp);
+            let header = self.header(name, Kind::HardLink(first), &stat);
             return self.put(&header);
         }
-        let xattrs = look::xattrs(file.as_fd())?;
+        let xattrs = self.xattrs(file.as_fd())?;
         let size = u64::try_from(stat.st_size).unwrap_or(0);
         self.packed.file_bytes = self.packed.file_bytes.saturating_add(size);
         // Files in /proc and the like have bytes that their size does not tell; blocks do.
         let has_holes = u64::try_from(stat.st_blocks).unwrap_or(0) * 512 < size;
-        let map = match has_holes {
+        let mut map = match has_holes || self.exact {
             true => look::map(&file, size)?,
             false => whole(size),
         };
-        let sparse = has_holes && look::is_worth_a_map(&map);
+        let sparse = if self.exact {
+            look::coalesce(&mut map);
+            map != whole(size)
+        } else {
+            has_holes && look::is_worth_a_map(&map)
+        };
         let kind = match sparse {
             true => Kind::Sparse(map.clone()),
             false => Kind::File(size),
         };
-        let header = look::header(name, kind, &stat, self.clamp);
+        let header = self.header(name, kind, &stat);
         self.put(&Header { xattrs, ..header })?;
         self.contents(&file, &map, sparse)
     }
@@ -196,6 +230,9 @@ impl<'o> Entries<'o> {
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
                 other => other?,
             };
+            if count == 0 && self.pads {
+                return self.zeros(left);
+            }
             if count == 0 {
                 return Err(Error::conflict("became shorter while it was read"));
             }
@@ -217,7 +254,7 @@ impl<'o> Entries<'o> {
     }
 
     /// The name under which this file is in the archive already. Remembers the first one.
-    fn first_name(&mut self, stat: &Stat, name: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn first_name(&mut self, stat: &Stat, name: &[u8]) -> Option<Vec<u8>> {
         if stat.st_nlink < 2 {
             return None;
         }

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use orc_base::{Context, Error, Result, Time};
 
 use crate::pack::tape::{Header, Kind};
-use crate::unpack::attributes::is_kept;
+use crate::unpack::attributes::{is_kept, is_portable};
 use crate::unpack::entry::Device;
 use crate::unpack::limits::{MAX_SPARSE_PIECES, MAX_XATTRS};
 use crate::unpack::sparse::{Map, Piece};
@@ -45,6 +45,7 @@ pub(super) fn header(name: Vec<u8>, kind: Kind, stat: &Stat, clamp: Option<Time>
         uid: stat.st_uid,
         gid: stat.st_gid,
         mtime: mtime(stat, clamp),
+        nanos: 0,
         xattrs: Vec::new(),
     }
 }
@@ -85,6 +86,17 @@ pub(crate) fn xattrs(file: BorrowedFd<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         )));
     }
     names.retain(|one| is_kept(one));
+    values(file, names)
+}
+
+/// The extended attributes that a backup keeps, ACLs included, in the order of their names.
+pub(crate) fn all_xattrs(file: BorrowedFd<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    let mut names = names(file)?;
+    names.retain(|one| is_portable(one));
+    values(file, names)
+}
+
+fn values(file: BorrowedFd<'_>, mut names: Vec<Vec<u8>>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
     names.sort_unstable();
     if names.len() > MAX_XATTRS {
         return Err(Error::exhausted(format!(
@@ -171,4 +183,19 @@ pub(crate) fn map(file: &File, size: u64) -> Result<Map> {
 pub(super) fn is_worth_a_map(map: &Map) -> bool {
     let data: u64 = map.pieces.iter().map(|piece| piece.length).sum();
     map.size.saturating_sub(data) >= WORTH_A_MAP && map.pieces.len() < MAX_SPARSE_PIECES
+}
+
+/// Fills the smallest holes of a map until an archive can hold it.
+pub(super) fn coalesce(map: &mut Map) {
+    let mut smallest_kept: u64 = 4096;
+    while map.pieces.len() >= MAX_SPARSE_PIECES {
+        smallest_kept *= 2;
+        map.pieces.dedup_by(|next, last| {
+            let joins = next.offset - (last.offset + last.length) < smallest_kept;
+            if joins {
+                last.length = next.offset + next.length - last.offset;
+            }
+            joins
+        });
+    }
 }

@@ -48,6 +48,8 @@ pub(super) struct Header {
     pub(super) gid: u32,
     /// Seconds since 1970.
     pub(super) mtime: i64,
+    /// Nanoseconds after `mtime`. Only backups have them.
+    pub(super) nanos: u32,
     pub(super) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -150,8 +152,17 @@ fn sparse_table(kind: &Kind) -> Vec<u8> {
     let Kind::Sparse(map) = kind else {
         return Vec::new();
     };
-    let mut text = format!("{}\n", map.pieces.len());
-    for Piece { offset, length } in &map.pieces {
+    // GNU tar takes the file's size from the last piece, so a final hole needs an empty one.
+    let end = map
+        .pieces
+        .last()
+        .map_or(0, |last| last.offset + last.length);
+    let last = (end < map.size).then_some(Piece {
+        offset: map.size,
+        length: 0,
+    });
+    let mut text = format!("{}\n", map.pieces.len() + usize::from(last.is_some()));
+    for Piece { offset, length } in map.pieces.iter().chain(&last) {
         text.push_str(&format!("{offset}\n{length}\n"));
     }
     let mut table = text.into_bytes();
@@ -184,7 +195,13 @@ fn records(header: &Header, size: u64) -> Vec<u8> {
             add(key, id.to_string().as_bytes());
         }
     }
-    if !(0..=MAX_LARGE as i64).contains(&header.mtime) {
+    if header.nanos > 0 {
+        let time = match header.mtime {
+            0.. => format!("{}.{:09}", header.mtime, header.nanos),
+            _ => format!("-{}.{:09}", -header.mtime - 1, 1_000_000_000 - header.nanos),
+        };
+        add(b"mtime", time.as_bytes());
+    } else if !(0..=MAX_LARGE as i64).contains(&header.mtime) {
         add(b"mtime", header.mtime.to_string().as_bytes());
     }
     for (name, value) in &header.xattrs {
@@ -310,6 +327,7 @@ mod tests {
 
     fn header(name: &str, kind: Kind) -> Header {
         Header {
+            nanos: 0,
             name: name.into(),
             kind,
             mode: 0o644,
@@ -407,6 +425,10 @@ mod tests {
             Piece {
                 offset: 1 << 30,
                 length: 2,
+            },
+            Piece {
+                offset: 1 << 40,
+                length: 0,
             },
         ];
         let map = Map::new(1 << 40, pieces, 5).unwrap();

@@ -99,6 +99,30 @@ pub(crate) fn is_kept(name: &[u8]) -> bool {
     user || name == b"security.capability"
 }
 
+/// Whether an attribute means the same on another host. Security labels and signatures do not.
+pub(crate) fn is_portable(name: &[u8]) -> bool {
+    !name.starts_with(b"security.") || name == b"security.capability" || name == b"security.NTACL"
+}
+
+/// Makes the portable attributes of a file exactly `xattrs`. It has `present`, such as an inherited ACL.
+pub(crate) fn restore_xattrs(
+    file: BorrowedFd<'_>,
+    present: &[Vec<u8>],
+    xattrs: &[(Vec<u8>, Vec<u8>)],
+) -> Result<()> {
+    let failed = |name: &[u8]| format!("restore its extended attribute `{}`", name.escape_ascii());
+    for name in present.iter().filter(|name| is_portable(name)) {
+        if xattrs.iter().all(|(kept, _)| kept != name) {
+            rustix::fs::fremovexattr(file, OsStr::from_bytes(name)).context(|| failed(name))?;
+        }
+    }
+    for (name, value) in xattrs.iter().filter(|(name, _)| is_portable(name)) {
+        rustix::fs::fsetxattr(file, OsStr::from_bytes(name), value, XattrFlags::empty())
+            .context(|| failed(name))?;
+    }
+    Ok(())
+}
+
 /// Sets the extended attributes that are kept, and the access ACL. ACLs are unpacked but never packed:
 /// those of a build context or of the data root name users of the host.
 pub(crate) fn set_xattrs(file: BorrowedFd<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) -> Result<()> {

@@ -9,6 +9,7 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
+use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,7 @@ use rustix::io::Errno;
 use orc_base::root::Root;
 use orc_base::{Context, Error, Result, Time};
 
+use crate::pack::look;
 use crate::removal;
 use crate::unpack::attributes;
 use crate::unpack::born::{Born, Needs};
@@ -100,6 +102,8 @@ pub struct Tree {
     deferred_bytes: usize,
     holes: Arc<AtomicU64>,
     has_aufs_links: bool,
+    /// Restores a backup: see [`Tree::exact`].
+    exact: bool,
     entries: u64,
     /// Bytes of the archive, compressed as it is, that have arrived.
     taken: u64,
@@ -145,11 +149,19 @@ impl Tree {
             deferred_bytes: 0,
             holes: Arc::default(),
             has_aufs_links: false,
+            exact: false,
             entries: 0,
             taken: 0,
             file_bytes: 0,
             has_root: false,
         }
+    }
+
+    /// Also restores the root directory and all extended attributes, and makes no holes of zeros.
+    #[must_use]
+    pub(crate) fn exact(mut self) -> Self {
+        self.exact = true;
+        self
     }
 
     /// Tells the decompressor behind `watch` about zeros that took no space.
@@ -232,7 +244,7 @@ impl Tree {
         if entry.kind != EntryKind::Directory {
             return Err(Error::invalid("would replace the root directory"));
         }
-        if self.files.is_some() {
+        if self.files.is_some() && !self.exact {
             // The directory was there before, and stays what it is.
             return Ok(());
         }
@@ -250,14 +262,18 @@ impl Tree {
             EntryKind::File(size) => {
                 self.count(*size)?;
                 let file = self.create_file(path, parent, name, mode)?;
-                contents::write(&file, data, &self.holes)?;
-                attributes::finish(&file, entry, needs)
+                if self.exact {
+                    data(&mut |bytes| Ok((&file).write_all(bytes)?))?;
+                } else {
+                    contents::write(&file, data, &self.holes)?;
+                }
+                self.finish_file(&file, entry, needs)
             }
             EntryKind::Sparse(map) => {
                 self.count(map.size)?;
                 let file = self.create_file(path, parent, name, mode)?;
                 contents::write_sparse(&file, map, data)?;
-                attributes::finish(&file, entry, needs)
+                self.finish_file(&file, entry, needs)
             }
             EntryKind::Symlink(target) => {
                 let target = OsStr::from_bytes(target);
@@ -275,6 +291,14 @@ impl Tree {
                 self.node(path, parent, name, entry, kind, Some(*device))
             }
         }
+    }
+
+    fn finish_file(&self, file: &File, entry: &Entry, needs: Needs) -> Result<()> {
+        attributes::finish(file, entry, needs)?;
+        if self.exact {
+            attributes::restore_xattrs(file.as_fd(), &look::names(file.as_fd())?, &entry.xattrs)?;
+        }
+        Ok(())
     }
 
     /// The mode to make a file with in `parent`, and what is left to set.
@@ -455,7 +479,15 @@ impl Tree {
                 rustix::fs::fchmod(&directory, mode | Mode::RWXU)?;
                 self.modes.push((path.to_owned(), mode));
             }
-            attributes::set_xattrs(directory.as_fd(), &entry.xattrs)?;
+            if self.exact {
+                attributes::restore_xattrs(
+                    directory.as_fd(),
+                    &look::names(directory.as_fd())?,
+                    &entry.xattrs,
+                )?;
+            } else {
+                attributes::set_xattrs(directory.as_fd(), &entry.xattrs)?;
+            }
         }
         self.deferred_bytes += path.as_os_str().len() + size_of::<(PathBuf, Time)>();
         for (name, acl) in &entry.xattrs {
@@ -494,8 +526,11 @@ impl Tree {
             None => target_path,
         };
         let target = self.root.parent_of(&target_path).map_err(|_| missing())?;
-        if existing(&target.0, target.1)? != Some(Existing::Other) {
-            return Err(missing());
+        match existing(&target.0, target.1)? {
+            Some(Existing::Other) => {}
+            // A volume may hold the layers of a nested engine, whose whiteouts share one inode.
+            Some(Existing::Whiteout) if self.exact => {}
+            _ => return Err(missing()),
         }
         if inode(&target.0, target.1)? == inode(parent, name)? {
             return Ok(());

@@ -1,0 +1,49 @@
+//! Packs a tree as a backup: with its root directory, all extended attributes, holes and nanoseconds.
+
+use std::io::Write;
+use std::os::fd::BorrowedFd;
+use std::os::unix::ffi::OsStrExt;
+
+use orc_base::{Kind, Result};
+use rustix::fs::FileType;
+
+use crate::pack::entries::Entries;
+use crate::pack::walk::{self, Met, Next, Visitor};
+
+/// Whether the receiver already has the regular file at a path.
+pub(crate) type Unchanged<'a> = &'a dyn Fn(&[u8]) -> bool;
+
+/// Writes `root` as a tar archive. With `unchanged`, it is one pass of a copy that is verified later:
+/// those files are left out, and one that shrinks or disappears is no error. Blocks.
+pub(crate) fn pack(
+    root: BorrowedFd<'_>,
+    out: &mut dyn Write,
+    unchanged: Option<Unchanged<'_>>,
+) -> Result<()> {
+    let mut entries = Entries::new(out, None).exact(unchanged.is_some());
+    entries.directory(root, b".".to_vec(), &rustix::fs::fstat(root)?)?;
+    let mut packer = Packer { entries, unchanged };
+    walk::walk(root, &mut packer)?;
+    packer.entries.finish().map(drop)
+}
+
+struct Packer<'o, 'u> {
+    entries: Entries<'o>,
+    unchanged: Option<Unchanged<'u>>,
+}
+
+impl Visitor for Packer<'_, '_> {
+    fn meet(&mut self, met: &Met<'_>) -> Result<Next> {
+        let path = met.path.as_os_str().as_bytes();
+        let is_unchanged = met.kind() == FileType::RegularFile
+            && self.unchanged.is_some_and(|unchanged| unchanged(path));
+        // A further hard link is always sent: the file behind it may have been replaced.
+        if is_unchanged && self.entries.first_name(met.stat, path).is_none() {
+            return Ok(Next::Enter);
+        }
+        match self.entries.add(met, met.path) {
+            Err(error) if error.kind() != Kind::NotFound => Err(error),
+            _ => Ok(Next::Enter),
+        }
+    }
+}

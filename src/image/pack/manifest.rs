@@ -1,0 +1,210 @@
+//! A checksum for every path of a tree, to compare two copies of a volume.
+//!
+//! A checksum covers the type, mode, owner, modification time in seconds, extended attributes and
+//! content. It does not depend on the file system: holes count as zeros, and a further hard link is
+//! described by the file's first path.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::io::{Read, Write};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
+
+use orc_base::{Context, Error, Result};
+use rustix::fs::{FileType, Stat};
+use sha2::{Digest, Sha256};
+
+use crate::pack::look;
+use crate::pack::walk::{self, Met, Next, Visitor};
+
+const MAGIC: &[u8; 16] = b"orc-manifest-v1\n";
+/// The limit of a manifest's encoding: about ten million paths.
+const MAX_BYTES: u64 = 1 << 30;
+const BLOCK: u64 = 64 << 10;
+
+type Checksum = [u8; 32];
+
+/// The checksums of a tree, by path. The root directory is `.`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Manifest(pub(crate) BTreeMap<Vec<u8>, Checksum>);
+
+impl Manifest {
+    /// Reads a tree. Regular files that are in `known` are not read again. Blocks.
+    pub(crate) fn of(root: BorrowedFd<'_>, known: &Self) -> Result<Self> {
+        let mut hasher = Hasher {
+            known,
+            manifest: Self::default(),
+            links: HashMap::new(),
+        };
+        let mut hash = metadata(&rustix::fs::fstat(root)?);
+        xattrs(&mut hash, root)?;
+        hasher
+            .manifest
+            .0
+            .insert(b".".to_vec(), hash.finalize().into());
+        walk::walk(root, &mut hasher)?;
+        Ok(hasher.manifest)
+    }
+
+    /// Whether both have this path with the same checksum.
+    pub(crate) fn agrees(&self, other: &Self, path: &[u8]) -> bool {
+        self.0
+            .get(path)
+            .is_some_and(|own| other.0.get(path) == Some(own))
+    }
+
+    /// The first path at which the two differ.
+    pub fn difference(&self, other: &Self) -> Option<String> {
+        let mut paths = self.0.keys().chain(other.0.keys());
+        let path = paths.find(|path| !self.agrees(other, path))?;
+        Some(crate::unpack::path::shown(path))
+    }
+
+    pub(crate) fn write(&self, out: &mut dyn Write) -> Result<()> {
+        out.write_all(MAGIC)?;
+        for (path, checksum) in &self.0 {
+            out.write_all(&(path.len() as u32).to_be_bytes())?;
+            out.write_all(path)?;
+            out.write_all(checksum)?;
+        }
+        Ok(out.write_all(&[0; 4])?)
+    }
+
+    /// Reads exactly what [`Self::write`] wrote.
+    pub(crate) fn read(input: impl Read) -> Result<Self> {
+        let mut input = input.take(MAX_BYTES);
+        let manifest = Self::decode(&mut input);
+        if input.limit() == 0 {
+            return Err(Error::exhausted(format!(
+                "the volume's list of files exceeds {MAX_BYTES} bytes"
+            )));
+        }
+        manifest.context(|| "read the list of files")
+    }
+
+    fn decode(input: &mut impl Read) -> Result<Self> {
+        if take(input)? != *MAGIC {
+            return Err(Error::unsupported(
+                "its format is unknown: run the same version of orc on both nodes",
+            ));
+        }
+        let mut manifest = Self::default();
+        loop {
+            let length = u32::from_be_bytes(take(input)?);
+            if length == 0 {
+                return Ok(manifest);
+            }
+            let mut path = Vec::new();
+            input.take(length.into()).read_to_end(&mut path)?;
+            manifest.0.insert(path, take(input)?);
+        }
+    }
+}
+
+fn take<const N: usize>(input: &mut impl Read) -> Result<[u8; N]> {
+    let mut bytes = [0; N];
+    input.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
+struct Hasher<'a> {
+    known: &'a Manifest,
+    manifest: Manifest,
+    /// The first path of each inode that has several.
+    links: HashMap<(u64, u64), Vec<u8>>,
+}
+
+impl Visitor for Hasher<'_> {
+    fn meet(&mut self, met: &Met<'_>) -> Result<Next> {
+        let path = met.path.as_os_str().as_bytes();
+        if let Some(checksum) = self.checksum(met, path)? {
+            self.manifest.0.insert(path.to_vec(), checksum);
+        }
+        Ok(Next::Enter)
+    }
+}
+
+impl Hasher<'_> {
+    /// `None` for what is not copied: a socket, or a file that has just disappeared.
+    fn checksum(&mut self, met: &Met<'_>, path: &[u8]) -> Result<Option<Checksum>> {
+        let stat = met.stat;
+        let mut hash = metadata(stat);
+        if let Some(directory) = met.directory {
+            xattrs(&mut hash, directory)?;
+            return Ok(Some(hash.finalize().into()));
+        }
+        if met.kind() == FileType::Socket {
+            return Ok(None);
+        }
+        if stat.st_nlink > 1 {
+            let inode = (stat.st_dev, stat.st_ino);
+            let first = self.links.entry(inode).or_insert_with(|| path.to_vec());
+            if first != path {
+                return Ok(Some(Sha256::digest([b"link ", &first[..]].concat()).into()));
+            }
+        }
+        match met.kind() {
+            FileType::RegularFile => {
+                if let Some(known) = self.known.0.get(path) {
+                    return Ok(Some(*known));
+                }
+                let Some((file, stat)) = look::open_file(met.parent, met.name)? else {
+                    return Ok(None);
+                };
+                xattrs(&mut hash, file.as_fd())?;
+                content(&mut hash, &file, stat.st_size.cast_unsigned())?;
+            }
+            FileType::Symlink => match rustix::fs::readlinkat(met.parent, met.name, Vec::new()) {
+                Err(rustix::io::Errno::NOENT) => return Ok(None),
+                target => hash.update(target?.as_bytes()),
+            },
+            _ => hash.update(stat.st_rdev.to_be_bytes()),
+        }
+        Ok(Some(hash.finalize().into()))
+    }
+}
+
+fn metadata(stat: &Stat) -> Sha256 {
+    let mut hash = Sha256::new();
+    for number in [stat.st_mode, stat.st_uid, stat.st_gid] {
+        hash.update(number.to_be_bytes());
+    }
+    hash.update(look::mtime(stat, None).to_be_bytes());
+    hash
+}
+
+fn xattrs(hash: &mut Sha256, file: BorrowedFd<'_>) -> Result<()> {
+    let xattrs = look::all_xattrs(file)?;
+    hash.update((xattrs.len() as u64).to_be_bytes());
+    for part in xattrs.iter().flat_map(|(name, value)| [name, value]) {
+        hash.update((part.len() as u64).to_be_bytes());
+        hash.update(part);
+    }
+    Ok(())
+}
+
+/// Hashes the size and every aligned block that is not all zeros, without reading the holes.
+fn content(hash: &mut Sha256, file: &File, size: u64) -> Result<()> {
+    static ZEROS: [u8; BLOCK as usize] = [0; BLOCK as usize];
+    hash.update(size.to_be_bytes());
+    let mut buffer = vec![0; size.min(BLOCK) as usize];
+    let mut at = 0;
+    for piece in look::map(file, size)?.pieces {
+        at = at.max(piece.offset - piece.offset % BLOCK);
+        while at < piece.offset + piece.length {
+            let block = &mut buffer[..(size - at).min(BLOCK) as usize];
+            match file.read_exact_at(block, at) {
+                // It is in use and has shrunk. The next pass sees another size.
+                Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => return Ok(()),
+                read => read?,
+            }
+            if !ZEROS.starts_with(block) {
+                hash.update(at.to_be_bytes());
+                hash.update(block);
+            }
+            at += BLOCK;
+        }
+    }
+    Ok(())
+}
