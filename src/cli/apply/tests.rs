@@ -211,7 +211,7 @@ services: {web: {image: nginx}}
     assert_eq!(
         mistakes(text),
         [
-            "a.yaml:11:18: kind: the cluster has no kind Confg of v1; it has ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, Event, Job, Lease, Namespace, Node, Pod, ReplicaSet, ReplicationController, Secret, Service, ServiceAccount",
+            "a.yaml:11:18: kind: the cluster has no kind Confg of v1; it has ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, Event, Job, Lease, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicaSet, ReplicationController, Secret, Service, ServiceAccount",
             "a.yaml:13:34: kind: Deployment is of `apiVersion: apps/v1` here, not extensions/v1beta1",
             "a.yaml:17:35: metadata.name: it has to have a name: what the cluster names itself cannot be applied twice",
             "a.yaml:21:1: services: this is a Compose file: `orc stack deploy -c FILE NAME` runs it on the cluster",

@@ -19,6 +19,7 @@ mod replication_controller;
 mod revision;
 mod service;
 mod service_account;
+mod storage;
 mod workload;
 
 use crate::kind::ObjectKind;
@@ -39,6 +40,7 @@ pub use replication_controller::REPLICATION_CONTROLLER;
 pub use revision::CONTROLLER_REVISION;
 pub use service::SERVICE;
 pub use service_account::SERVICE_ACCOUNT;
+pub use storage::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 
 /// All kinds, in the order in which discovery names them.
 pub static KINDS: &[&ObjectKind] = &[
@@ -47,6 +49,8 @@ pub static KINDS: &[&ObjectKind] = &[
     &CORE_EVENT,
     &NAMESPACE,
     &NODE,
+    &PERSISTENT_VOLUME_CLAIM,
+    &PERSISTENT_VOLUME,
     &POD,
     &REPLICATION_CONTROLLER,
     &SECRET,

@@ -76,6 +76,14 @@ fn examples() -> Vec<Value> {
         ("Secret", json!({ "stringData": { "a": "b" } })),
         ("ServiceAccount", json!({})),
         (
+            "PersistentVolumeClaim",
+            json!({ "spec": { "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } } }),
+        ),
+        (
+            "PersistentVolume",
+            json!({ "spec": { "accessModes": ["ReadWriteOnce"], "capacity": { "storage": "1Gi" }, "hostPath": { "path": "/x" } } }),
+        ),
+        (
             "Endpoints",
             json!({ "subsets": [{ "addresses": [{ "ip": "10.0.0.1" }], "ports": [{ "port": 80 }] }] }),
         ),
@@ -140,6 +148,8 @@ endpoints: x | 10.0.0.1:80 | 10s
 events: 10s |  |  | pod/p |  |  |  | 10s | 1 | x
 namespaces: a | Active | 10s
 nodes: x | Unknown | <none> | 10s |  | <none> | <none> | <unknown> | <unknown> | <unknown>
+persistentvolumeclaims: x | Pending |  |  |  |  | 10s | Filesystem
+persistentvolumes: x | 1Gi | RWO | Retain | Pending |  |  |  | 10s | Filesystem
 pods: x | 0/1 | Pending | 0 | 10s | <none> | <none> | <none> | <none>
 replicationcontrollers: x | 1 | 0 | 0 | 10s | c | x:1 | app=x
 secrets: x | Opaque | 1 | 10s

@@ -1,0 +1,172 @@
+//! Persistent volumes and their claims.
+
+use k8s_openapi::api::core::v1 as api;
+use serde_json::json;
+
+use crate::field::{Causes, Path};
+use crate::kind::{ObjectKind, Subresource};
+use crate::kinds::cells::{AGE, NAME, text, wide};
+use crate::kinds::checks::{immutable, one_of};
+use crate::object::Object;
+
+const ACCESS_MODES: [(&str, &str); 4] = [
+    ("ReadOnlyMany", "ROX"),
+    ("ReadWriteMany", "RWX"),
+    ("ReadWriteOnce", "RWO"),
+    ("ReadWriteOncePod", "RWOP"),
+];
+const RECLAIM_POLICY: [&str; 2] = ["spec", "persistentVolumeReclaimPolicy"];
+
+/// `persistentvolumes`.
+pub static PERSISTENT_VOLUME: ObjectKind = ObjectKind {
+    kind: "PersistentVolume",
+    plural: "persistentvolumes",
+    singular: "persistentvolume",
+    short_names: &["pv"],
+    namespaced: false,
+    subresources: &[Subresource::Status],
+    place: "core/persistentvolumes",
+    columns: &[
+        NAME,
+        text("Capacity", |volume, _| {
+            volume.text(&["spec", "capacity", "storage"]).into()
+        }),
+        text("Access Modes", |volume, _| {
+            access_modes(volume, "spec").into()
+        }),
+        text("Reclaim Policy", |volume, _| {
+            volume.text(&RECLAIM_POLICY).into()
+        }),
+        text("Status", |volume, _| phase(volume).into()),
+        text("Claim", |volume, _| {
+            let part = |field| volume.text(&["spec", "claimRef", field]);
+            match part("name") {
+                "" => "".into(),
+                name => format!("{}/{name}", part("namespace")).into(),
+            }
+        }),
+        text("StorageClass", |volume, _| {
+            volume.text(&["spec", "storageClassName"]).into()
+        }),
+        text("Reason", |volume, _| {
+            volume.text(&["status", "reason"]).into()
+        }),
+        AGE,
+        wide("VolumeMode", |volume, _| {
+            volume.text(&["spec", "volumeMode"]).into()
+        }),
+    ],
+    schema: |generator| generator.subschema_for::<api::PersistentVolume>(),
+    default: |volume| {
+        volume.set_default(&RECLAIM_POLICY, "Retain");
+        volume.set_default(&["spec", "volumeMode"], "Filesystem");
+    },
+    prepare_create: |volume| volume.set(&["status"], json!({ "phase": "Pending" })),
+    validate: |volume, causes| {
+        validate(volume, &["spec", "capacity", "storage"], causes);
+        let policy = volume.text(&RECLAIM_POLICY).into();
+        let path = Path::new(&RECLAIM_POLICY.join("."));
+        one_of(&policy, &["Delete", "Recycle", "Retain"], &path, causes);
+    },
+    validate_update: |new, old, causes| {
+        for field in [
+            "csi",
+            "hostPath",
+            "local",
+            "nfs",
+            "nodeAffinity",
+            "volumeMode",
+        ] {
+            if old.at(&["spec", field]).is_some() {
+                immutable(new, old, &["spec", field], causes);
+            }
+        }
+    },
+    ..ObjectKind::BASE
+};
+
+/// `persistentvolumeclaims`.
+pub static PERSISTENT_VOLUME_CLAIM: ObjectKind = ObjectKind {
+    kind: "PersistentVolumeClaim",
+    plural: "persistentvolumeclaims",
+    singular: "persistentvolumeclaim",
+    short_names: &["pvc"],
+    subresources: &[Subresource::Status],
+    place: "core/persistentvolumeclaims",
+    columns: &[
+        NAME,
+        text("Status", |claim, _| phase(claim).into()),
+        text("Volume", |claim, _| {
+            claim.text(&["spec", "volumeName"]).into()
+        }),
+        text("Capacity", |claim, _| {
+            claim.text(&["status", "capacity", "storage"]).into()
+        }),
+        text("Access Modes", |claim, _| {
+            access_modes(claim, "status").into()
+        }),
+        text("StorageClass", |claim, _| {
+            claim.text(&["spec", "storageClassName"]).into()
+        }),
+        AGE,
+        wide("VolumeMode", |claim, _| {
+            claim.text(&["spec", "volumeMode"]).into()
+        }),
+    ],
+    schema: |generator| generator.subschema_for::<api::PersistentVolumeClaim>(),
+    default: |claim| claim.set_default(&["spec", "volumeMode"], "Filesystem"),
+    prepare_create: |claim| claim.set(&["status"], json!({ "phase": "Pending" })),
+    validate: |claim, causes| {
+        validate(claim, &["spec", "resources", "requests", "storage"], causes);
+    },
+    validate_update: |new, old, causes| {
+        for field in [
+            "accessModes",
+            "storageClassName",
+            "volumeMode",
+            "volumeName",
+        ] {
+            if old.at(&["spec", field]).is_some() {
+                immutable(new, old, &["spec", field], causes);
+            }
+        }
+    },
+    ..ObjectKind::BASE
+};
+
+fn phase(object: &Object) -> &str {
+    if object.is_being_deleted() {
+        "Terminating"
+    } else {
+        object.text(&["status", "phase"])
+    }
+}
+
+fn access_modes(object: &Object, part: &str) -> String {
+    let modes = object.list(&[part, "accessModes"]);
+    let present = ACCESS_MODES
+        .iter()
+        .filter(|(name, _)| modes.iter().any(|mode| mode == name));
+    Vec::from_iter(present.map(|(_, short)| *short)).join(",")
+}
+
+fn validate(object: &Object, size: &[&str], causes: &mut Causes) {
+    let path = Path::new("spec").child("accessModes");
+    let modes = object.list(&["spec", "accessModes"]);
+    if modes.is_empty() {
+        causes.required(&path, "at least 1 access mode is required");
+    }
+    for mode in modes {
+        one_of(mode, &ACCESS_MODES.map(|(name, _)| name), &path, causes);
+    }
+    if object.at(size).is_none() {
+        causes.required(&Path::new(&size.join(".")), "");
+    }
+    let mode = object.text(&["spec", "volumeMode"]).into();
+    one_of(
+        &mode,
+        &["Block", "Filesystem"],
+        &Path::new("spec.volumeMode"),
+        causes,
+    );
+}
