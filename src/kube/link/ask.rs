@@ -158,11 +158,11 @@ async fn carry(
     });
     loop {
         let silence = async {
-            // Only a member that was asked must say something.
+            // Only a member that was asked must say something. Who asked may have given up long before.
             loop {
-                let before = waiting.oldest();
+                let is_expected = waiting.oldest().is_some();
                 tokio::time::sleep(SILENCE).await;
-                if before.is_some() && before == waiting.oldest() {
+                if is_expected {
                     return;
                 }
             }

@@ -120,7 +120,15 @@ async fn change_once(raft: &Raft, change: MemberChange) -> Result<Answer> {
     }
     let changed = match change {
         MemberChange::AddLearner { node, address } => {
-            raft.add_learner(node, Address(address), false).await
+            let address = Address(address);
+            match known.membership_config.membership().get_node(&node) {
+                // Safe, because members authenticate each other: no other one answers under its number.
+                Some(old) if *old != address => {
+                    let moved = ChangeMembers::SetNodes([(node, address)].into());
+                    raft.change_membership(moved, true).await
+                }
+                _ => raft.add_learner(node, address, false).await,
+            }
         }
         MemberChange::Promote(node) => {
             if let Some(answer) = caught_up(raft, node).await? {

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -31,7 +32,10 @@ const PIECE: Duration = Duration::from_secs(2);
 const SLOWEST: u64 = 10 << 20;
 
 /// Makes the way to each member.
-pub(crate) struct Network(pub(crate) Calls);
+pub(crate) struct Network(pub(crate) Calls, pub(crate) Addresses);
+
+/// Looks up a member's current address, once raft runs. openraft keeps a client when the address changes.
+pub(crate) type Addresses = Arc<OnceLock<Box<dyn Fn(NodeId) -> Option<String> + Send + Sync>>>;
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Way;
@@ -39,6 +43,7 @@ impl RaftNetworkFactory<Types> for Network {
     async fn new_client(&mut self, target: NodeId, node: &Address) -> Way {
         Way {
             calls: self.0.clone(),
+            addresses: self.1.clone(),
             to: Peer {
                 node: target,
                 address: node.0.clone(),
@@ -50,6 +55,7 @@ impl RaftNetworkFactory<Types> for Network {
 /// The way to one member.
 pub(crate) struct Way {
     calls: Calls,
+    addresses: Addresses,
     to: Peer,
 }
 
@@ -57,7 +63,10 @@ type Rpc<T> = std::result::Result<T, RPCError<Types>>;
 
 impl Way {
     async fn ask(&self, request: Request, time: Duration) -> Rpc<Answer> {
-        let answer = self.calls.ask(&self.to, request, time).await;
+        let node = self.to.node;
+        let current = self.addresses.get().and_then(|find| find(node));
+        let address = current.unwrap_or_else(|| self.to.address.clone());
+        let answer = self.calls.ask(&Peer { node, address }, request, time).await;
         answer.map_err(|error| failed(&error))
     }
 }

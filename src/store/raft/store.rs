@@ -30,7 +30,7 @@ use crate::raft::log::{Kept, LogStore};
 use crate::raft::machine::Machine;
 use crate::raft::members::Status;
 use crate::raft::message::{Answer, MemberChange, Request};
-use crate::raft::network::Network;
+use crate::raft::network::{Addresses, Network};
 use crate::raft::options::{ClusterId, Options};
 use crate::raft::pending::Progress;
 use crate::raft::reads::Reads;
@@ -111,16 +111,22 @@ impl RaftStore {
         let config = options.config().validate();
         let config = config.map_err(|error| Error::invalid(error.to_string()))?;
         let log = LogStore::new(kept, writer);
+        let addresses = Addresses::default();
         let raft = Raft::new(
             options.node,
             Arc::new(config),
-            Network(calls.clone()),
+            Network(calls.clone(), addresses.clone()),
             log.clone(),
             machine.clone(),
         );
         let raft = raft.await.map_err(|error| {
             Error::invalid(format!("this member of the store does not start: {error}"))
         })?;
+        let metrics = raft.server_metrics();
+        let _ = addresses.set(Box::new(move |node| {
+            let metrics = metrics.borrow_watched();
+            Some(metrics.membership_config.get_node(&node)?.0.clone())
+        }));
         let who = (options.node, options.cluster);
         let receiver = Receiver::new(raft.clone(), machine.clone(), who, options.limits);
         let leader = Leader {
