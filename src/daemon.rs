@@ -161,6 +161,7 @@ async fn serve(
             &dirs,
             engine.clone(),
         ))),
+        volume_data: Some(engine.clone()),
         ..orc_docker::Options::default()
     };
     let served = orc_docker::serve(listener, engine.clone(), member, docker, asked).await;

@@ -18,7 +18,6 @@ mod member;
 #[cfg(target_env = "gnu")]
 mod nss;
 mod storage;
-mod tar_stream;
 mod ui;
 
 fn main() {

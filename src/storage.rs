@@ -10,19 +10,24 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use orc_base::dirs::Dirs;
+use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::root::Root;
-use orc_base::{Context, Error, Id, Kind, Name, Result};
+use orc_base::{Context, Error, Id, Name, Result};
 use orc_docker::storage::{MAX_HISTORY_BYTES, StagingDirectory, Storage};
 use orc_engine::Engine;
-use orc_host::stream::{Bytes, Stream};
+use orc_host::stream::{Bytes, Stream, lease};
 use orc_image::archive::files::{self, Files};
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio_util::io::StreamReader;
 
-use crate::tar_stream::tar_stream;
+use orc_engine::tar_stream::tar_stream;
 
+const HISTORY: Format = Format {
+    name: "Compose history",
+    version: 1,
+};
 /// How long a lock waits for operations that a dead client began. A stuck one must not block the project.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -55,19 +60,22 @@ impl DiskStorage {
 impl Storage for DiskStorage {
     async fn history(&self, project: &Name) -> Result<Value> {
         let file = self.history_file(project);
-        match blocking(move || fs::read_json(&file, MAX_HISTORY_BYTES as u64)).await {
-            Err(error) if error.kind() == Kind::NotFound => Ok(Value::Null),
-            read => read,
-        }
+        let read = blocking(move || HISTORY.read::<Value>(&file, MAX_HISTORY_BYTES as u64));
+        Ok(without_version(read.await?.unwrap_or_default()))
     }
 
     async fn set_history(&self, project: &Name, history: Value) -> Result<()> {
         let file = self.history_file(project);
-        if history.is_null() {
-            return fs::remove_file(&file);
-        }
         fs::create_dir_all(&self.history, 0o700)?;
-        blocking(move || fs::write_json(&file, &history, Durability::Process)).await
+        blocking(move || {
+            HISTORY.check_file(&file, MAX_HISTORY_BYTES as u64)?;
+            match without_version(history) {
+                Value::Null => fs::remove_file(&file),
+                Value::Object(history) => HISTORY.write(&file, &history, Durability::Process),
+                _ => Err(Error::invalid("a history is a JSON object or null")),
+            }
+        })
+        .await
     }
 
     async fn lock_project(&self, project: &Name) -> Result<Stream<bool>> {
@@ -109,13 +117,11 @@ impl Storage for DiskStorage {
     }
 }
 
-/// A stream that yields `item`, and then holds `guard` until it is dropped.
-fn lease<T: Send + 'static>(item: T, guard: impl Send + 'static) -> Stream<T> {
-    let hold = stream::once(async move {
-        let _guard = guard;
-        std::future::pending().await
-    });
-    Box::pin(stream::iter([Ok(item)]).chain(hold))
+fn without_version(mut history: Value) -> Value {
+    if let Some(members) = history.as_object_mut() {
+        members.remove("format");
+    }
+    history
 }
 
 struct RemoveOnDrop(PathBuf);

@@ -21,7 +21,7 @@ use orc_image::build::contexts;
 use orc_image::dockerfile::ignore::{self, Ignore};
 
 use crate::cli::build_output::unpack;
-use crate::tar_stream::tar_stream;
+use orc_engine::tar_stream::tar_stream;
 
 /// Runs a build. Installed with [`Client::with_build_hook`], so it covers Compose and stacks too.
 pub(crate) fn build(

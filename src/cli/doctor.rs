@@ -63,7 +63,13 @@ async fn ask_daemon(session: &Session) -> Result<Vec<Check>> {
             detail,
         }),
     );
-    if session.membership().await?.state().await? == LocalState::Inactive {
+    let state = session.membership().await?.state().await?;
+    checks.extend(crate::cli::swarm::lost_address(&state).map(|detail| Check {
+        name: "cluster address".into(),
+        status: Status::Warning,
+        detail,
+    }));
+    if state == LocalState::Inactive {
         checks.extend(cluster_ports());
     }
     Ok(checks)

@@ -77,5 +77,6 @@ mod ufw;
 mod update;
 pub(crate) mod usage;
 mod user_settings;
-pub(crate) mod volumes;
+pub(crate) mod volume_data;
+mod volumes;
 pub(crate) mod why;

@@ -150,7 +150,6 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
         ],
         CLUSTER_VOLUMES,
     ),
-    (&["volume ls"], &["--cluster"], CLUSTER_VOLUMES),
     (&["swarm init", "swarm update"], &["--autolock"], UNLOCK),
     (
         &["swarm init", "swarm update", "swarm ca"],
@@ -213,7 +212,8 @@ const UNLOCK: &str = "managers start again without being unlocked: there is no k
 const ROOT: &str =
     "the cluster makes its root certificate itself; `orc swarm ca --rotate` begins with a new one";
 const GENERIC: &str = "nodes have no resources of people's own: label them, and use `--constraint`";
-const CLUSTER_VOLUMES: &str = "volumes are those of their machine: a cluster has none of its own";
+const CLUSTER_VOLUMES: &str =
+    "CSI volumes are not supported: see `orc volume ls --cluster` and `orc volume move`";
 
 /// The same command under the name that Docker gave it first.
 const OTHER_NAMES: &[(&str, &str)] = &[

@@ -8,6 +8,7 @@ use orc_docker::Client;
 use orc_docker::storage::Storage;
 use orc_host::Host;
 use orc_host::swarm::Membership;
+use orc_host::volume::VolumeData;
 use tokio::sync::OnceCell;
 
 use crate::cli::place::Place;
@@ -44,6 +45,11 @@ impl Session {
 
     /// What the daemon stores for the CLI; the daemon is started when none answers.
     pub(crate) async fn storage(&self) -> Result<Arc<dyn Storage>> {
+        Ok(self.client().await?)
+    }
+
+    /// The data of the machine's volumes; the daemon is started when none answers.
+    pub(crate) async fn volume_data(&self) -> Result<Arc<dyn VolumeData>> {
         Ok(self.client().await?)
     }
 

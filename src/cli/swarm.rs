@@ -33,7 +33,7 @@ pub(crate) enum Swarm {
     Leave(Leave),
     /// Show the cluster's root certificate, or begin with a new one
     Ca(Ca),
-    /// Change the cluster's settings
+    /// Change the cluster's settings, or this node's address
     Update(Update),
     /// Save all that the cluster remembers
     Backup(recovery::Backup),
@@ -97,18 +97,16 @@ struct NodeFlags {
     name: Option<String>,
 }
 
-impl NodeFlags {
-    fn listen(&self) -> Result<Option<std::net::SocketAddr>> {
-        let Some(text) = &self.listen_addr else {
-            return Ok(None);
-        };
-        match address(text) {
-            Some(address) if address.port() == 0 => Ok(Some((address.ip(), PORT).into())),
-            Some(address) => Ok(Some(address)),
-            None => Err(Error::invalid(format!(
-                "`--listen-addr {text}`: use an address such as 0.0.0.0:{PORT}"
-            ))),
-        }
+fn listen(flag: Option<&str>) -> Result<Option<std::net::SocketAddr>> {
+    let Some(text) = flag else {
+        return Ok(None);
+    };
+    match address(text) {
+        Some(address) if address.port() == 0 => Ok(Some((address.ip(), PORT).into())),
+        Some(address) => Ok(Some(address)),
+        None => Err(Error::invalid(format!(
+            "`--listen-addr {text}`: use an address such as 0.0.0.0:{PORT}"
+        ))),
     }
 }
 
@@ -137,7 +135,7 @@ impl Init {
         let advertise = advertised.and_then(address);
         let spec = InitSpec {
             name: self.node.name.clone(),
-            listen: self.node.listen()?,
+            listen: listen(self.node.listen_addr.as_deref())?,
             advertise,
             interface: advertised
                 .filter(|_| advertise.is_none())
@@ -181,7 +179,9 @@ impl Role {
 
 /// The line that another machine is to run, with what stands around it.
 async fn how_to_join(membership: &dyn Membership, role: Role, token: &str) -> Result<String> {
-    let LocalState::Active(own) = membership.state().await? else {
+    let state = membership.state().await?;
+    lost_address(&state).inspect(|text| out::warning(text));
+    let LocalState::Active(own) = state else {
         return Err(Error::unavailable("this machine is in no cluster any more"));
     };
     let at = own
@@ -232,7 +232,7 @@ impl Join {
             token,
             remote: self.managers,
             name: self.node.name.clone(),
-            listen: self.node.listen()?,
+            listen: listen(self.node.listen_addr.as_deref())?,
             advertise,
             interface: advertised
                 .filter(|_| advertise.is_none())
@@ -372,21 +372,52 @@ impl Ca {
     }
 }
 
-/// Change the cluster's settings
+/// Change the cluster's settings, or this node's address
 #[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
 pub(crate) struct Update {
     /// How often nodes say that they live: 1s notices the death of one sooner
-    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration, required = true)]
-    dispatcher_heartbeat: Duration,
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
+    dispatcher_heartbeat: Option<Duration>,
+    /// Change the address at which other nodes reach this node: ADDRESS or INTERFACE, with an optional :PORT
+    #[arg(long, value_name = "ADDRESS")]
+    advertise_addr: Option<String>,
+    /// Also change the address that this node listens on
+    #[arg(long, value_name = "ADDRESS", requires = "advertise_addr")]
+    listen_addr: Option<String>,
 }
 
 impl Update {
     async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
-        membership.set_heartbeat(self.dispatcher_heartbeat).await?;
-        out::line("Swarm updated.");
+        if let Some(advertised) = self.advertise_addr {
+            let advertise = address(&advertised);
+            let spec = InitSpec {
+                listen: listen(self.listen_addr.as_deref())?,
+                advertise,
+                interface: advertise.is_none().then_some(advertised),
+                ..InitSpec::default()
+            };
+            let address = membership.set_address(&spec).await?;
+            out::line(&format!("This node's address is now {address}."));
+        }
+        if let Some(every) = self.dispatcher_heartbeat {
+            membership.set_heartbeat(every).await?;
+            out::line("Swarm updated.");
+        }
         Ok(OK)
     }
+}
+
+/// What to tell the user if this node's advertised address is gone.
+pub(crate) fn lost_address(state: &LocalState) -> Option<String> {
+    let (LocalState::Active(node) | LocalState::Error { node, .. }) = state else {
+        return None;
+    };
+    let address = node.address.filter(|_| node.has_lost_address)?.ip();
+    Some(format!(
+        "this machine no longer has its cluster address {address}, so no other host reaches it: run `orc swarm update --advertise-addr ADDRESS`"
+    ))
 }
 
 #[cfg(test)]

@@ -343,7 +343,7 @@ fn is_address(name: &str) -> bool {
 }
 
 /// A file, or standard input, in pieces.
-async fn read(path: &Path) -> Result<Stream<Bytes>> {
+pub(crate) async fn read(path: &Path) -> Result<Stream<Bytes>> {
     if path == Path::new("-") {
         return Ok(pieces(tokio::io::stdin(), "standard input".into()));
     }

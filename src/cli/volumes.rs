@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use orc_base::{Error, Kind, Result};
+use orc_compose::labels::PROJECT;
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::volume::VolumeSpec;
@@ -14,6 +15,8 @@ use crate::cli::inspect;
 use crate::cli::parse::{env, filter};
 use crate::cli::prune;
 use crate::cli::session::Session;
+use crate::cli::volume_data;
+use crate::ui::format::{Column, Row};
 use crate::ui::out;
 
 /// Data that outlives containers
@@ -31,6 +34,12 @@ pub(crate) enum Volumes {
     Inspect(inspect::Of),
     /// Remove all anonymous volumes that no container uses
     Prune(prune::Volumes),
+    /// Write a volume's contents to a tar archive
+    Export(volume_data::Export),
+    /// Restore a volume from a tar archive, creating it if needed
+    Import(volume_data::Import),
+    /// Move a volume and its services to another cluster node
+    Move(volume_data::Move),
 }
 
 impl Volumes {
@@ -42,6 +51,9 @@ impl Volumes {
             Self::Rm(verb) => verb.run(session).await,
             Self::Inspect(verb) => verb.run(session, inspect::Kind::Volume).await,
             Self::Prune(verb) => verb.run(session).await,
+            Self::Export(verb) => verb.run(session).await,
+            Self::Import(verb) => verb.run(session).await,
+            Self::Move(verb) => verb.run(session).await,
         }
     }
 }
@@ -56,10 +68,52 @@ pub(crate) struct List {
     /// Only names
     #[arg(short, long)]
     quiet: bool,
+    /// List the volumes of all cluster nodes, with the node and state of each
+    #[arg(long)]
+    cluster: bool,
 }
 
+const CLUSTER_COLUMNS: &[Column] = &[
+    ("VOLUME NAME", "Name"),
+    ("NODE", "Node"),
+    ("STATE", "State"),
+    ("NODE STATUS", "NodeStatus"),
+    ("SERVICES", "Services"),
+];
+
 impl List {
+    async fn on_cluster(self, session: &Session) -> Outcome {
+        let (wanted, format) = (filter::named(&self.filter, &["name"])?, self.format.read()?);
+        let cluster = session.membership().await?.volumes().await?;
+        let mut copies = cluster.cluster_volumes().await?;
+        copies.retain(|copy| {
+            let project =
+                (!copy.project.is_empty()).then(|| (PROJECT.to_owned(), copy.project.clone()));
+            wanted.labels_match(&project.into_iter().collect())
+                && wanted.field_matches("name", |name| copy.name.contains(name))
+        });
+        if self.quiet {
+            copies.dedup_by(|a, b| a.name == b.name);
+            copies.iter().for_each(|copy| out::line(&copy.name));
+            return Ok(OK);
+        }
+        let rows = copies.into_iter().map(|copy| {
+            Row::default()
+                .with("Name", copy.name)
+                .with("Node", copy.node)
+                .with("NodeStatus", copy.node_status)
+                .with("Project", copy.project)
+                .with("Services", copy.services.join(","))
+                .with("State", copy.state.as_str())
+        });
+        format.print(CLUSTER_COLUMNS, &Vec::from_iter(rows))?;
+        Ok(OK)
+    }
+
     async fn run(self, session: &Session) -> Outcome {
+        if self.cluster {
+            return self.on_cluster(session).await;
+        }
         let wanted = filter::named(&self.filter, &["name", "driver", "dangling"])?;
         let format = self.format.read()?;
         let host = session.host().await?;
@@ -132,9 +186,12 @@ impl Create {
 
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// One that is not there is fine
+    /// Ignore missing volumes; with --cluster, also stop using copies on nodes that are down
     #[arg(short, long)]
     force: bool,
+    /// Remove the volumes from all cluster nodes
+    #[arg(long)]
+    cluster: bool,
     /// The volumes
     #[arg(required = true, value_name = "VOLUME")]
     names: Vec<String>,
@@ -143,8 +200,21 @@ pub(crate) struct Remove {
 impl Remove {
     async fn run(self, session: &Session) -> Outcome {
         let (host, force) = (&session.host().await?, self.force);
+        let cluster = if self.cluster {
+            Some(session.membership().await?.volumes().await?)
+        } else {
+            None
+        };
+        let cluster = cluster.as_ref();
         each(&self.names, |name| async move {
-            match host.remove_volume(&name, force).await {
+            let removed = match cluster {
+                Some(cluster) => {
+                    let warnings = cluster.remove_cluster_volume(&name, force).await;
+                    warnings.map(|all| all.iter().for_each(|text| out::warning(text)))
+                }
+                None => host.remove_volume(&name, force).await,
+            };
+            match removed {
                 Err(error) if force && error.kind() == Kind::NotFound => Ok(String::new()),
                 other => other.map(|()| name),
             }

@@ -22,6 +22,7 @@ pub mod operation;
 pub mod reference;
 pub mod sched;
 pub mod swarm;
+pub mod volume;
 pub mod why;
 pub mod world;
 mod write;

@@ -12,7 +12,8 @@ use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, Repl
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Endpoints, Namespace, Node, Pod, ReplicationController, Service,
+    ConfigMap, Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod,
+    ReplicationController, Service,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -111,6 +112,10 @@ pub struct World {
     pub config_maps: Table<ConfigMap>,
     /// `Lease`s.
     pub leases: Table<Lease>,
+    /// `PersistentVolume`s.
+    pub volumes: Table<PersistentVolume>,
+    /// `PersistentVolumeClaim`s.
+    pub claims: Table<PersistentVolumeClaim>,
     /// When each node was last seen alive, by the clock of whoever looks.
     pub heartbeats: HashMap<String, Time>,
     kinds: BTreeMap<(String, String), (Kind, bool)>,
@@ -293,6 +298,10 @@ impl World {
             put(&mut self.config_maps, target, object)
         } else if kind == Kind::of::<Lease>() {
             put(&mut self.leases, target, object)
+        } else if kind == Kind::of::<PersistentVolume>() {
+            put(&mut self.volumes, target, object)
+        } else if kind == Kind::of::<PersistentVolumeClaim>() {
+            put(&mut self.claims, target, object)
         } else {
             Ok(())
         }

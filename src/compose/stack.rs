@@ -10,10 +10,10 @@
 pub mod company;
 pub mod contents;
 pub mod deploy;
-pub mod home;
 pub mod job;
 pub mod lower;
 pub mod model;
+pub mod pins;
 pub mod plan;
 mod ports;
 mod service;

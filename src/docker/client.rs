@@ -11,6 +11,7 @@ mod request;
 mod services;
 mod settings;
 mod storage;
+mod volumes;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::TryStreamExt;
 use orc_base::root::Root;
 use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::archive::{PathArchive, PathStat, WriteOptions};
@@ -22,13 +22,14 @@ use orc_runtime::spec::{Mount, Rootfs};
 use orc_runtime::view::View;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, StatVfsMountFlags, StatxFlags};
 use tokio::sync::OwnedMutexGuard;
-use tokio_util::io::{ReaderStream, StreamReader};
+use tokio_util::io::StreamReader;
 
 use crate::cell::Cell;
 use crate::core::{Core, blocking};
 use crate::files::FILES;
 use crate::records::ContainerRecord;
 use crate::start::order;
+use crate::tar_stream::tar_stream;
 use crate::{mounts, translate};
 
 /// Where the kernel's own file systems are.
@@ -78,7 +79,7 @@ pub(crate) async fn read(core: &Arc<Core>, cell: &Arc<Cell>, path: &str) -> Resu
     })
     .await?;
     core.say(cell, "archive-path", &[]);
-    let tar = archive(move |out| async move {
+    let tar = tar_stream(move |out| async move {
         let sent = files::send(source, out).await;
         drop(files);
         sent
@@ -171,30 +172,11 @@ pub(crate) async fn export(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Stream<
     let files = open(core, cell, Mounts::None).await?;
     core.say(cell, "export", &[]);
     let root = files.view.root().as_fd().try_clone_to_owned()?;
-    Ok(archive(move |out| async move {
+    Ok(tar_stream(move |out| async move {
         let sent = files::send_all(root, out).await;
         drop(files);
         sent
     }))
-}
-
-/// The stream of what `send` writes. An error is its last item.
-fn archive<F>(send: impl FnOnce(tokio::io::DuplexStream) -> F) -> Stream<Bytes>
-where
-    F: Future<Output = Result<()>> + Send + 'static,
-{
-    let (theirs, ours) = tokio::io::duplex(256 << 10);
-    let (failure, failed) = tokio::sync::oneshot::channel();
-    let sending = send(ours);
-    tokio::spawn(async move {
-        if let Err(error) = sending.await {
-            let _ = failure.send(error);
-        }
-    });
-    // The archive ends when its writer is gone; why it went is asked then.
-    let bytes = ReaderStream::with_capacity(theirs, 64 << 10).map_err(Error::from);
-    let end = stream::once(failed).filter_map(|failed| std::future::ready(failed.ok().map(Err)));
-    Box::pin(bytes.chain(end))
 }
 
 async fn open(core: &Arc<Core>, cell: &Arc<Cell>, wanted: Mounts) -> Result<Files> {

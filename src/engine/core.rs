@@ -52,6 +52,8 @@ pub(crate) struct Core {
     pub sandboxes: Sandboxes,
     /// Held while the first process of a sandbox is looked for, so that none has two.
     pub pauses: tokio::sync::Mutex<()>,
+    /// The volumes that are arriving from other nodes, by ID.
+    pub replicas: Mutex<BTreeMap<String, std::sync::Weak<crate::replica::Replica>>>,
     /// The cluster that this machine is a node of, as far as its network is like that.
     pub cluster: tokio::sync::Mutex<Option<ClusterNetwork>>,
     /// All networks.

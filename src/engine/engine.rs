@@ -127,6 +127,7 @@ impl Engine {
             exe: options.exe.clone(),
         })
         .context(|| "start the launcher")?;
+        crate::formats::check(dirs)?;
         if let Some(cgroup) = &options.shim_cgroup {
             runtime.place_shims(cgroup)?;
         }
@@ -149,6 +150,7 @@ impl Engine {
             containers: Registry::default(),
             sandboxes: Sandboxes::default(),
             pauses: Default::default(),
+            replicas: Mutex::default(),
             cluster: Default::default(),
             execs: Execs::default(),
             boot: system::boot_id(),
@@ -158,7 +160,7 @@ impl Engine {
             closing: closing.into(),
             socket: options.socket,
             machine: system::machine(),
-            pulls: Pulls::open(&store.dirs().data().join("pulled.json")),
+            pulls: Pulls::open(&store.dirs().data().join(crate::pulls::FILE)),
             cgroup_parent: options.cgroup_parent,
             log_defaults: options.log,
             clock: options.clock,

@@ -509,6 +509,6 @@ fn say_network(core: &Core, action: &str, id: &str, name: &str) {
     core.say_of(Subject::Network, action, id, &more);
 }
 
-fn say_volume(core: &Core, action: &str, name: &str) {
+pub(crate) fn say_volume(core: &Core, action: &str, name: &str) {
     core.say_of(Subject::Volume, action, name, &[("driver", "local")]);
 }

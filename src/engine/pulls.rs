@@ -7,8 +7,25 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Kind, Result, Time};
+use serde::Deserialize;
+
+/// Its name in the data root.
+pub(crate) const FILE: &str = "pulled.json";
+pub(crate) const FORMAT: Format = Format {
+    name: "pull times",
+    version: 1,
+};
+
+#[derive(Deserialize)]
+struct Stored {
+    #[serde(rename = "format")]
+    _format: Option<u32>,
+    #[serde(flatten)]
+    times: BTreeMap<String, Time>,
+}
 
 /// The most bytes of the file.
 const MAX_FILE: u64 = 4 << 20;
@@ -25,7 +42,8 @@ pub(crate) struct Pulls {
 impl Pulls {
     /// Reads what an earlier daemon remembered.
     pub(crate) fn open(file: &Path) -> Self {
-        let times = fs::read_json(file, MAX_FILE).unwrap_or_else(|error| {
+        let stored = fs::read_json::<Stored>(file, MAX_FILE);
+        let times = stored.map(|stored| stored.times).unwrap_or_else(|error| {
             if error.kind() != Kind::NotFound {
                 tracing::warn!("{}", error.within("forget when images were pulled"));
             }
@@ -48,7 +66,7 @@ impl Pulls {
             };
             times.remove(&oldest);
         }
-        fs::write_json(&self.file, &*times, Durability::Process)
+        FORMAT.write(&self.file, &*times, Durability::Process)
     }
 
     /// The last fetch of any of these references.

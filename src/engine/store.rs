@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use orc_base::dirs::Dirs;
+use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Id, Kind, Result};
 use orc_host::cluster::ClusterNetwork;
@@ -21,7 +22,11 @@ const SANDBOX: &str = "sandbox.json";
 /// The most bytes of a record.
 const MAX_RECORD: u64 = 16 << 20;
 /// The most bytes of what is told of a cluster.
-const MAX_CLUSTER: u64 = 256 << 20;
+pub(crate) const MAX_CLUSTER: u64 = 256 << 20;
+pub(crate) const CLUSTER_FORMAT: Format = Format {
+    name: "cluster network",
+    version: 1,
+};
 
 /// The records below one daemon's roots.
 #[derive(Debug, Clone)]
@@ -247,15 +252,12 @@ impl Store {
 
     /// What the last daemon was told of the cluster, if anything.
     pub(crate) fn load_cluster(&self) -> Result<Option<ClusterNetwork>> {
-        match fs::read_json(&self.cluster_file(), MAX_CLUSTER) {
-            Err(error) if error.kind() == Kind::NotFound => Ok(None),
-            other => other.map(Some),
-        }
+        CLUSTER_FORMAT.read(&self.cluster_file(), MAX_CLUSTER)
     }
 
     /// Keeps what this machine was told of its cluster for the next daemon.
     pub(crate) fn save_cluster(&self, network: &ClusterNetwork) -> Result<()> {
-        fs::write_json(&self.cluster_file(), network, Durability::Process)
+        CLUSTER_FORMAT.write(&self.cluster_file(), network, Durability::Process)
     }
 
     /// Forgets the cluster.

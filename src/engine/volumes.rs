@@ -17,7 +17,7 @@ use orc_base::fs;
 use orc_base::root::Root;
 use orc_base::{Context, Error, Id, Kind, Name, Result, Time};
 use orc_host::volume::{STAYS, Volume, VolumeContent, VolumeSpec};
-use rustix::fs::{FileType, Mode, OFlags};
+use rustix::fs::{CWD, FileType, Mode, OFlags, RenameFlags};
 
 use crate::backing::{self, Backing, backing};
 use crate::copy;
@@ -122,8 +122,10 @@ impl Volumes {
             },
         };
         let directory = self.store.volume_dir(&name);
+        // One whose record is damaged still has its data.
+        let is_new = !directory.exists();
         let made = self.make(&directory, &record);
-        if made.is_err() {
+        if made.is_err() && is_new {
             let _ = fs::remove_dir_all(&directory);
         }
         made.context(|| format!("create volume {name}"))?;
@@ -150,6 +152,55 @@ impl Volumes {
         // As Docker: whoever the container runs as may write only what the image or root allows.
         fs::create_dir_all(&directory.join("_data"), 0o755)?;
         self.store.save_volume(record)
+    }
+
+    /// Makes `staged/_data` the data of the volume of `spec`, atomically and durably. `replace` decides
+    /// whether an existing volume's data may go; it ends up in `staged`. Returns whether the volume is new.
+    pub(crate) fn install(
+        &self,
+        staged: &Path,
+        spec: &VolumeSpec,
+        now: Time,
+        replace: impl FnOnce(&Volume) -> Result<()>,
+    ) -> Result<bool> {
+        let name = spec.name.parse::<Name>()?.to_string();
+        let (directory, data) = (self.store.volume_dir(&name), self.store.volume_data(&name));
+        rustix::fs::syncfs(open_dir(staged)?)?;
+        let mut records = self.lock();
+        if let Some(record) = records.get(&name) {
+            replace(&record.volume)?;
+            rustix::fs::renameat_with(
+                CWD,
+                staged.join("_data"),
+                CWD,
+                &data,
+                RenameFlags::EXCHANGE,
+            )?;
+            failpoint("install", "renamed");
+            return fs::sync_directory(&directory).map(|()| false);
+        }
+        rustix::fs::renameat_with(CWD, staged, CWD, &directory, RenameFlags::NOREPLACE)?;
+        failpoint("install", "renamed");
+        let record = VolumeRecord {
+            format: FORMAT,
+            volume: Volume {
+                mountpoint: data.display().to_string(),
+                name: name.clone(),
+                driver: "local".into(),
+                options: BTreeMap::new(),
+                labels: spec.labels.clone(),
+                created: now,
+                anonymous: false,
+            },
+        };
+        let saved = fs::sync_directory(&self.store.dirs().volumes())
+            .and_then(|()| self.store.save_volume(&record));
+        if saved.is_err() {
+            let _ = std::fs::rename(&directory, staged);
+        }
+        saved?;
+        records.insert(name, record);
+        Ok(true)
     }
 
     /// One volume.

@@ -88,3 +88,14 @@ pub struct TerminalSize {
 
 /// How long a container may take to stop when neither it nor the caller says.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A stream that yields `item`, and then holds `guard` until it is dropped.
+pub fn lease<T: Send + 'static>(item: T, guard: impl Send + 'static) -> Stream<T> {
+    use futures_util::{StreamExt, stream};
+
+    let hold = stream::once(async move {
+        let _guard = guard;
+        std::future::pending().await
+    });
+    Box::pin(stream::iter([Ok(item)]).chain(hold))
+}

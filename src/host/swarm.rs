@@ -21,6 +21,7 @@ use crate::network::{Network, NetworkSpec, Protocol};
 use crate::stream::{Bytes, LogLine, LogOptions, Stream};
 
 mod machines;
+pub mod volumes;
 
 pub use machines::{
     Availability, Cluster, InitSpec, JoinSpec, LocalNode, LocalState, ManagerStatus, Node,
@@ -79,6 +80,17 @@ pub trait Membership: Send + Sync {
 
     /// What the cluster runs.
     async fn services(&self) -> Result<Arc<dyn Services>>;
+
+    /// Where the data of the cluster's volumes is.
+    async fn volumes(&self) -> Result<Arc<dyn volumes::ClusterVolumes>> {
+        no_store()
+    }
+
+    /// Gives this node another address, and returns it. Only the addresses of `spec` count.
+    async fn set_address(&self, spec: &InitSpec) -> Result<std::net::SocketAddr> {
+        let _ = spec;
+        no_store()
+    }
 
     /// The other node that has a container of the cluster, found by the beginning of the container's id. Nothing when
     /// none has it, or this machine is no manager.

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use orc_base::Time;
+use async_trait::async_trait;
+use orc_base::{Result, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::container::Content;
+use crate::stream::{Bytes, Stream};
 
 /// A volume to make.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -75,4 +77,38 @@ pub struct VolumeFile {
     pub content: Content,
     /// Whose it is.
     pub access: Access,
+}
+
+/// Copies the data of a machine's volumes in and out. Implemented by the engine and by the API client.
+///
+/// A replica is a directory that is brought up to date with another machine's volume, pass by pass:
+/// its manifest goes to [`Self::volume_changes`] there, and the result to [`Self::update_replica`].
+#[async_trait]
+pub trait VolumeData: Send + Sync {
+    /// The volume as a tar archive.
+    async fn export_volume(&self, name: &str) -> Result<Stream<Bytes>>;
+
+    /// Restores a volume from a tar archive, whole or not at all, and creates it if needed. `Conflict`
+    /// while a running container uses it, or if it has data and `replace` is not set.
+    async fn import_volume(&self, name: &str, tar: Stream<Bytes>, replace: bool) -> Result<()>;
+
+    /// Creates an empty replica. The stream yields its ID; dropping the stream removes it.
+    async fn create_replica(&self) -> Result<Stream<String>>;
+
+    /// The paths and checksums of a replica.
+    async fn replica_manifest(&self, replica: &str) -> Result<Stream<Bytes>>;
+
+    /// What a replica with this manifest lacks of a volume.
+    async fn volume_changes(&self, name: &str, manifest: Stream<Bytes>) -> Result<Stream<Bytes>>;
+
+    /// Applies changes. With `verify`, fails unless the replica then equals the source.
+    async fn update_replica(
+        &self,
+        replica: &str,
+        changes: Stream<Bytes>,
+        verify: bool,
+    ) -> Result<()>;
+
+    /// Turns a replica into a new volume, durably. `Conflict` if the name is taken.
+    async fn commit_replica(&self, replica: &str, spec: &VolumeSpec) -> Result<()>;
 }

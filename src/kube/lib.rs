@@ -4,6 +4,7 @@
 //! watches, writes under admission, patches, server-side apply. Every kind is a row of [`kinds::KINDS`].
 //! Knows nothing of HTTP, of who asks, of machines, or of what controllers make of the objects.
 
+pub mod announce;
 pub mod auth;
 pub mod calls;
 mod claim;

@@ -73,7 +73,17 @@ pub struct Door {
 }
 
 /// Serves until `stop` says so; then lets connections end, for a while.
-pub async fn serve(listener: TcpListener, doors: Vec<Door>, mut stop: Stop) -> Result<()> {
+pub async fn serve(listener: TcpListener, doors: Vec<Door>, stop: Stop) -> Result<()> {
+    serve_only(listener, doors, stop, |_| true).await
+}
+
+/// Like [`serve`], and closes connections from addresses that `allows` refuses.
+pub async fn serve_only(
+    listener: TcpListener,
+    doors: Vec<Door>,
+    mut stop: Stop,
+    allows: impl Fn(std::net::IpAddr) -> bool,
+) -> Result<()> {
     let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let doors: Arc<[Door]> = doors.into();
     let mut connections = JoinSet::new();
@@ -82,7 +92,8 @@ pub async fn serve(listener: TcpListener, doors: Vec<Door>, mut stop: Stop) -> R
         let permit = permit.expect("the semaphore is never closed");
         let stream = tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => stream,
+                Ok((stream, peer)) if allows(peer.ip()) => stream,
+                Ok(_) => continue,
                 // Out of descriptors, or gone again: neither ends the server.
                 Err(error) => {
                     tracing::warn!("accept a connection: {error}");

@@ -13,12 +13,13 @@ use futures_util::future::join_all;
 use orc_base::{Clock, Context as _, Error, Result, fs};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::Survivors;
+use orc_kube::LocalObjects;
 use orc_kube::joining::{self, Manager as Place, Welcome, new_member};
 use orc_kube::membership::Members;
 use orc_store::{ClusterId, Extent, Lost, Options, Peer, RaftStore, Survivor, Transport};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-use crate::member::manager::{Manager, address, store_directory};
+use crate::member::manager::{Manager, address, settings, store_directory};
 use crate::member::pipe;
 use crate::member::record::{Identity, Record};
 
@@ -107,7 +108,7 @@ pub(crate) async fn begin_again(directory: &Path, identity: &Identity) -> Result
     let survivor = Survivor::look(&old, &options.key_file).await?;
     orc_store::recover(&[survivor], &options).await?;
     let place = (record.node.as_str(), record.welcome.address);
-    settle(options, place, identity.clock()).await?;
+    settle(options, place, identity.clock(), false).await?;
     renameat_with(CWD, &old, CWD, &new, RenameFlags::EXCHANGE)
         .context(|| "put the new store in the place of the old one")?;
     fs::remove_dir_all(&new)
@@ -143,12 +144,13 @@ pub(crate) async fn restore(
         .await
         .map_err(|error| Error::internal(error.to_string()))??;
     let place = (wanted.node.as_str(), wanted.address);
-    let (welcome, key) = settle(options, place, clock).await?;
+    let (welcome, key) = settle(options, place, clock, true).await?;
     Ok(Record {
         node: wanted.node,
         listen: wanted.listen,
         welcome,
         key,
+        owns_address: false,
     })
 }
 
@@ -157,12 +159,18 @@ async fn settle(
     options: Options,
     (node, address): (&str, SocketAddr),
     clock: Arc<dyn Clock>,
+    is_backup: bool,
 ) -> Result<(Welcome, String)> {
     let (number, id) = (options.node, options.cluster);
     let store = RaftStore::open(options, Arc::new(Nobody)).await?;
-    let members = Members::new(Arc::new(store.clone()), clock);
+    let members = Members::new(Arc::new(store.clone()), clock.clone());
     let settled = async {
         let (answer, key) = members.begin_again(node, number, address).await?;
+        let networks = members.cluster().await?.networks;
+        if is_backup {
+            let objects = LocalObjects::new(Arc::new(store.clone()), clock, settings(&networks));
+            orc_cluster::volume::distrust_node(&objects, node).await?;
+        }
         let manager = Place {
             node: node.to_owned(),
             address,
@@ -172,7 +180,7 @@ async fn settle(
             address,
             member: Some(number),
             store: id.to_string(),
-            networks: members.cluster().await?.networks,
+            networks,
             managers: vec![manager],
         };
         Ok((welcome, key))

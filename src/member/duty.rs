@@ -5,8 +5,6 @@
 
 use std::time::Duration;
 
-use std::sync::Arc;
-
 use orc_base::{Clock, Result};
 use orc_cluster::control::node::Nodes;
 use orc_cluster::driver::{Driver, Settings};
@@ -15,6 +13,8 @@ use orc_kube::membership::keep_up;
 use orc_kube::system;
 
 use crate::member::manager::{Manager, settings};
+use crate::member::outreach::Outreach;
+use crate::member::record::Identity;
 
 /// A pause after a failure.
 const AGAIN: Duration = Duration::from_millis(200);
@@ -24,7 +24,8 @@ const UPKEEP: Duration = Duration::from_secs(5);
 const FORGETTING: Duration = Duration::from_secs(300);
 
 /// Leads whenever this manager is the leader, for good.
-pub(crate) async fn lead(manager: Manager, node: String, clock: Arc<dyn Clock>) {
+pub(crate) async fn lead(outreach: Outreach) {
+    let manager = &outreach.manager;
     let leads = |status: &orc_store::Status| status.leader == Some(status.node);
     loop {
         if manager.store.wait(leads).await.is_err() {
@@ -40,7 +41,7 @@ pub(crate) async fn lead(manager: Manager, node: String, clock: Arc<dyn Clock>) 
                 }
                 tracing::info!("another manager leads");
             }
-            ended = govern(&manager, &node, clock.clone()) => {
+            ended = govern(&outreach) => {
                 // It ends well for other times.
                 if let Err(error) = ended {
                     tracing::warn!(%error, "lead the cluster");
@@ -52,7 +53,11 @@ pub(crate) async fn lead(manager: Manager, node: String, clock: Arc<dyn Clock>) 
 }
 
 /// Returns when something fails, or has to begin anew with other times.
-async fn govern(manager: &Manager, node: &str, clock: Arc<dyn Clock>) -> Result<()> {
+async fn govern(outreach: &Outreach) -> Result<()> {
+    let Outreach {
+        manager, identity, ..
+    } = outreach;
+    let (node, clock) = (&identity.record().node, identity.clock());
     let cluster = manager.members.cluster().await?;
     begin(manager).await?;
     system::lead(&*manager.objects, node, clock.now()).await?;
@@ -64,7 +69,8 @@ async fn govern(manager: &Manager, node: &str, clock: Arc<dyn Clock>) -> Result<
     let driver = Driver::start(manager.objects.clone(), clock.clone(), wanted).await?;
     tokio::select! {
         ended = driver.run() => ended,
-        ended = keep(manager, heartbeat) => ended,
+        ended = keep(manager, identity, heartbeat) => ended,
+        ended = outreach.run() => ended,
         never = forget(manager, &*clock) => never,
     }
 }
@@ -88,11 +94,21 @@ async fn forget(manager: &Manager, clock: &dyn Clock) -> Result<()> {
 }
 
 /// Keeps up what follows from the records, and tries again what fails, until there is another heartbeat.
-async fn keep(manager: &Manager, heartbeat: Duration) -> Result<()> {
+async fn keep(manager: &Manager, identity: &Identity, heartbeat: Duration) -> Result<()> {
     let mut revision = manager.known.revision();
     loop {
         revision.mark_unchanged();
-        if let Err(error) = keep_up(&*manager.objects, &manager.store, &manager.members).await {
+        let record = identity.record();
+        let is_local_only = record.welcome.address.ip().is_loopback() || record.has_lost_address();
+        let local_port = is_local_only.then_some(record.listen.port());
+        if let Err(error) = keep_up(
+            &*manager.objects,
+            &manager.store,
+            &manager.members,
+            local_port,
+        )
+        .await
+        {
             tracing::warn!(%error, "keep the nodes up to date");
         }
         // `kubectl delete service --all` takes the API's, too.

@@ -38,7 +38,7 @@ async fn assert_stored<T: Serialize + DeserializeOwned>(store: &RaftStore, prefi
 }
 
 /// Opens a store and checks what both the snapshot and the backup hold.
-async fn open(options: Options, identity: &Identity) -> (RaftStore, Swarm) {
+async fn open(options: Options, identity: &Arc<Identity>) -> (RaftStore, Swarm) {
     let record = identity.record();
     let transport = Loopback::default().of(options.node);
     let store = RaftStore::open(options, transport).await.unwrap();
@@ -54,7 +54,7 @@ async fn open(options: Options, identity: &Identity) -> (RaftStore, Swarm) {
         clock.clone(),
         settings,
     ));
-    let nodes = Arc::new(Nodes(objects.clone()));
+    let nodes = Arc::new(Nodes(objects.clone(), identity.clone()));
     let calls = Calls::new(record.cluster(), identity.client().unwrap(), nodes);
     let swarm = Swarm::new(objects, Arc::new(calls), clock);
     let secrets = swarm.list_sources(SourceKind::Secret).await.unwrap();

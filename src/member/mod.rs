@@ -10,6 +10,7 @@
 //! What it is stands in one file (`record`); everything else follows from that and from the cluster's objects,
 //! so the daemon may end at any point. Only [`Member`] moves it, one step at a time.
 
+mod address;
 mod again;
 mod duty;
 mod figures;
@@ -17,9 +18,11 @@ mod follow;
 #[cfg(test)]
 mod format_tests;
 mod leaving;
+mod listeners;
 mod manager;
 mod node;
 mod nodes;
+mod outreach;
 mod pipe;
 mod places;
 mod record;
@@ -27,6 +30,7 @@ mod running;
 mod tokens;
 mod wiring;
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -39,10 +43,12 @@ use orc_base::task::Tasks;
 use orc_base::{Clock, Context as _, Error, Kind, Result, fs};
 use orc_cluster::id;
 use orc_cluster::swarm::{self, Swarm};
+use orc_cluster::volume::{NodeDaemon, Volumes};
 use orc_docker::Client;
 use orc_engine::Engine;
 use orc_host::Host;
 use orc_host::stream::{Bytes, Stream};
+use orc_host::swarm::volumes::ClusterVolumes;
 use orc_host::swarm::{
     Cluster, InitSpec, Invitation, JoinSpec, LocalNode, LocalState, Membership, Node, NodeSpec,
     PORT, Rotate, Services, Survivors,
@@ -60,6 +66,7 @@ use tokio::sync::{Mutex, mpsc};
 use crate::member::follow::Turn;
 use crate::member::manager::{Manager, check_space, store_directory};
 use crate::member::node::OtherDaemon;
+use crate::member::outreach::Outreach;
 use crate::member::places::Wanted;
 use crate::member::record::{Identity, Record};
 use crate::member::running::{Beginning, Running};
@@ -256,6 +263,19 @@ impl Member {
         }
     }
 
+    /// The manager's part, with its way to other nodes.
+    async fn outreach(&self) -> Result<Outreach> {
+        let manager = self.manager().await?;
+        let Part::AtWork(running) = &*self.part.lock().await else {
+            return Err(Error::unavailable("this node is just leaving its cluster"));
+        };
+        Ok(Outreach {
+            manager,
+            identity: running.identity.clone(),
+            calls: running.calls.clone(),
+        })
+    }
+
     async fn name(&self, wanted: Option<&str>) -> Result<String> {
         let name = match wanted {
             Some(name) => name.to_owned(),
@@ -314,6 +334,7 @@ impl Membership for Member {
             id: id::of(&record.node),
             cluster: record.cluster().to_owned(),
             address: Some(record.welcome.address),
+            has_lost_address: record.has_lost_address(),
             is_manager: record.role() == Role::Manager,
             managers: managers
                 .map(|manager| (id::of(&manager.node), manager.address))
@@ -350,6 +371,7 @@ impl Membership for Member {
             node: name.clone(),
             listen,
             key: founding.key.clone(),
+            owns_address: false,
             welcome: Welcome {
                 answer: founding.answer.clone(),
                 address,
@@ -418,6 +440,7 @@ impl Membership for Member {
             listen,
             welcome,
             key,
+            owns_address: false,
         };
         let begun = async {
             let identity = Identity::begin(&self.directory, record.clone(), self.clock.clone())?;
@@ -541,26 +564,83 @@ impl Membership for Member {
             .administrator("orc-admin", ADMINISTRATOR)
             .await?;
         let roots = manager.members.known_roots().await?.trusted().concat();
-        let part = self.part.lock().await;
-        let Part::AtWork(running) = &*part else {
-            return Err(Error::unavailable("this node is just leaving its cluster"));
+        let identity = self.outreach().await?.identity;
+        let record = identity.record();
+        let server = if record.has_lost_address() {
+            identity.local()
+        } else {
+            record.welcome.address
         };
-        let server = format!("https://{}", running.identity.record().welcome.address);
+        let server = format!("https://{server}");
         Ok(kubeconfig::render("orc", &server, &roots, &issued).to_string())
     }
 
     async fn services(&self) -> Result<Arc<dyn Services>> {
-        let manager = self.manager().await?;
-        let part = self.part.lock().await;
-        let Part::AtWork(running) = &*part else {
-            return Err(Error::unavailable("this node is just leaving its cluster"));
-        };
-        let streams = Arc::new(running.calls.clone());
+        let Outreach { manager, calls, .. } = self.outreach().await?;
+        let streams = Arc::new(calls);
         Ok(Arc::new(Swarm::new(
             manager.objects,
             streams,
             self.clock.clone(),
         )))
+    }
+
+    async fn volumes(&self) -> Result<Arc<dyn ClusterVolumes>> {
+        let Outreach {
+            manager,
+            identity,
+            calls,
+        } = self.outreach().await?;
+        let (own, engine) = (identity.record().node, self.engine.clone());
+        let name = own.clone();
+        let connect = move |node: &str| -> Arc<dyn NodeDaemon> {
+            if node == name {
+                return engine.clone();
+            }
+            let (calls, node) = (calls.clone(), node.to_owned());
+            Arc::new(Client::through(OtherDaemon { calls, node }))
+        };
+        Ok(Arc::new(Volumes::new(
+            manager.objects,
+            self.clock.clone(),
+            Arc::new(connect),
+            own,
+        )))
+    }
+
+    async fn set_address(&self, spec: &InitSpec) -> Result<SocketAddr> {
+        let (identity, manager) = match &*self.part.lock().await {
+            Part::None => return Err(Error::unavailable("This node is not part of a swarm")),
+            Part::AtWork(running) => (running.identity.clone(), running.manager.clone()),
+            Part::Halted(identity, _) => (identity.clone(), None),
+        };
+        let (listen, address) = address::choose(&identity.record(), spec)?;
+        let is_alone = match &manager {
+            Some(manager) => nodes::count(&*manager.objects).await == 1,
+            None => false,
+        };
+        if address.ip().is_loopback() && !is_alone {
+            return Err(Error::invalid(format!(
+                "other nodes cannot reach {address}"
+            )));
+        }
+        let status = manager.map(|manager| manager.store.status());
+        let leads = status.is_some_and(|status| status.leader == Some(status.node));
+        address::register(&identity, listen, address, leads).await?;
+        self.halt(Error::unavailable("its address is being changed"))
+            .await;
+        if !self.resume().await {
+            let _ = self.turns.send(Turn::Again).await;
+            if let Part::Halted(_, why) = &*self.part.lock().await {
+                return Err(why
+                    .clone()
+                    .within("the address is changed, and the node keeps trying to rejoin"));
+            }
+        }
+        if let Ok(outreach) = self.outreach().await {
+            outreach.visit_all(true).await?;
+        }
+        Ok(address)
     }
 
     async fn host_of(&self, container: &str) -> Result<Option<Arc<dyn Host>>> {
@@ -587,11 +667,9 @@ impl Membership for Member {
     }
 
     async fn recover(&self, meant: bool) -> Result<Survivors> {
-        let manager = self.manager().await?;
-        let identity = match &*self.part.lock().await {
-            Part::AtWork(running) => running.identity.clone(),
-            _ => return Err(Error::unavailable("this node is just leaving its cluster")),
-        };
+        let Outreach {
+            manager, identity, ..
+        } = self.outreach().await?;
         let found = again::look(&manager, &identity).await?;
         drop(manager);
         if !meant {

@@ -24,11 +24,14 @@ use rustls::pki_types::ServerName;
 use crate::member::record::{Identity, server_name};
 
 /// Finds nodes by what their Nodes say.
-pub(crate) struct Nodes(pub(crate) Arc<dyn Objects>);
+pub(crate) struct Nodes(pub(crate) Arc<dyn Objects>, pub(crate) Arc<Identity>);
 
 #[async_trait]
 impl Find for Nodes {
     async fn find(&self, node: &str) -> Result<SocketAddr> {
+        if node == self.1.record().node {
+            return Ok(self.1.local());
+        }
         let found = self.0.get(&Target::new(&NODE, "", node), "0").await?;
         let address = found.annotations().get(marks::ADDRESS).copied();
         let address = address.and_then(|address| address.parse().ok());
@@ -88,7 +91,7 @@ impl Peers for Others {
 /// all nodes ask the same one.
 pub(crate) fn members(identity: &Identity) -> Result<Vec<Member>> {
     let record = identity.record();
-    let mut managers: Vec<_> = record.welcome.managers.iter().collect();
+    let mut managers = identity.managers();
     managers.sort_by_cached_key(|manager| {
         let place = orc_cluster::id::of(&format!("{} {}", record.node, manager.node));
         (manager.node != record.node, place)

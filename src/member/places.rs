@@ -24,6 +24,12 @@ pub(crate) fn choose(wanted: &Wanted<'_>) -> Result<(SocketAddr, SocketAddr)> {
     decide(wanted, &interfaces::addresses()?, interfaces::outward())
 }
 
+/// Whether this machine has the address. If that cannot be found out, it is assumed.
+pub(crate) fn is_local(address: IpAddr) -> bool {
+    address.is_loopback()
+        || interfaces::addresses().map_or(true, |all| all.iter().any(|own| own.address == address))
+}
+
 /// `Conflict` when the cluster would give an address to others that this machine has itself: neither would be found.
 pub(crate) fn check(networks: &Networks) -> Result<()> {
     apart(networks, &interfaces::addresses()?)

@@ -8,8 +8,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
-use orc_base::{Clock, Error, Kind, Result};
+use orc_base::{Clock, Error, Result};
 use orc_kube::joining::{self, Manager, Place, Welcome};
 use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::pki::live::Live;
@@ -18,6 +19,11 @@ use orc_kube::pki::trust::{Gate, Trust, open_gate};
 use orc_store::NodeId;
 use serde::{Deserialize, Serialize};
 
+/// It also stands for the membership records in the cluster's store, which is opened after this file.
+const FORMAT: Format = Format {
+    name: "cluster member",
+    version: 1,
+};
 /// More of the file is not read.
 const MAX_BYTES: u64 = 1 << 20;
 
@@ -32,6 +38,9 @@ pub(crate) struct Record {
     pub(crate) welcome: Welcome,
     /// The private key of its certificate, PEM.
     pub(crate) key: String,
+    /// The advertised address was seen on an interface, so it is not that of a NAT gateway.
+    #[serde(default)]
+    pub(crate) owns_address: bool,
 }
 
 impl Record {
@@ -41,6 +50,10 @@ impl Record {
 
     pub(crate) fn cluster(&self) -> &str {
         &self.welcome.answer.cluster
+    }
+
+    pub(crate) fn has_lost_address(&self) -> bool {
+        self.owns_address && !crate::member::places::is_local(self.welcome.address.ip())
     }
 
     /// A manager's number in the store.
@@ -77,6 +90,8 @@ pub(crate) struct Identity {
     record: RwLock<Record>,
     /// All nodes, as the cluster says; nothing until that was heard.
     nodes: Arc<RwLock<Option<Fellows>>>,
+    /// Where this node reaches itself, once it listens.
+    local: RwLock<Option<SocketAddr>>,
     live: Arc<Live>,
     trust: Arc<Trust>,
     clock: Arc<dyn Clock>,
@@ -99,11 +114,10 @@ impl Identity {
     /// What is kept, if anything is.
     pub(crate) fn load(directory: &Path, clock: Arc<dyn Clock>) -> Result<Option<Arc<Self>>> {
         let path = path(directory);
-        match fs::read_json(&path, MAX_BYTES) {
-            Ok(record) => Self::of(path, record, clock).map(Some),
-            Err(error) if error.kind() == Kind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        let record = FORMAT.read(&path, MAX_BYTES)?;
+        record
+            .map(|record| Self::of(path, record, clock))
+            .transpose()
     }
 
     fn of(path: PathBuf, record: Record, clock: Arc<dyn Clock>) -> Result<Arc<Self>> {
@@ -114,12 +128,13 @@ impl Identity {
             trust: Arc::new(Trust::new([answer.roots.as_str()])?),
             record: RwLock::new(record),
             nodes: Arc::default(),
+            local: RwLock::default(),
             clock,
         }))
     }
 
     fn write(&self, record: &Record) -> Result<()> {
-        fs::write_json(&self.path, record, Durability::Synced)
+        FORMAT.write(&self.path, record, Durability::Synced)
     }
 
     pub(crate) fn record(&self) -> Record {
@@ -135,30 +150,48 @@ impl Identity {
 
     /// Takes over what the cluster says now; connections that begin from now on show it.
     pub(crate) fn take(&self, welcome: Welcome, key: String) -> Result<()> {
-        let next = Record {
-            welcome,
-            key,
-            ..self.record()
-        };
-        let answer = &next.welcome.answer;
         // The trust first: whoever shows the new certificate is believed already.
-        self.trust.replace([answer.roots.as_str()])?;
-        self.live.replace(&answer.chain, &next.key)?;
+        self.trust.replace([welcome.answer.roots.as_str()])?;
+        self.live.replace(&welcome.answer.chain, &key)?;
+        self.update(|record| (record.welcome, record.key) = (welcome, key))
+    }
+
+    /// Changes the record, on disk first.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Record)) -> Result<()> {
+        let mut record = self.record.write().unwrap_or_else(PoisonError::into_inner);
+        let mut next = record.clone();
+        change(&mut next);
         self.write(&next)?;
-        *self.record.write().unwrap_or_else(PoisonError::into_inner) = next;
+        *record = next;
         Ok(())
     }
 
     /// Remembers where managers are.
     pub(crate) fn set_managers(&self, managers: Vec<Manager>) -> Result<()> {
-        let mut next = self.record();
-        if managers.is_empty() || next.welcome.managers == managers {
+        if managers.is_empty() || self.record().welcome.managers == managers {
             return Ok(());
         }
-        next.welcome.managers = managers;
-        self.write(&next)?;
-        *self.record.write().unwrap_or_else(PoisonError::into_inner) = next;
-        Ok(())
+        self.update(|record| record.welcome.managers = managers)
+    }
+
+    pub(crate) fn set_local(&self, address: SocketAddr) {
+        *self.local.write().unwrap_or_else(PoisonError::into_inner) = Some(address);
+    }
+
+    /// Where this node reaches itself, whatever has become of its advertised address.
+    pub(crate) fn local(&self) -> SocketAddr {
+        let local = *self.local.read().unwrap_or_else(PoisonError::into_inner);
+        local.unwrap_or_else(|| self.record().welcome.address)
+    }
+
+    /// The managers, as this node reaches them.
+    pub(crate) fn managers(&self) -> Vec<Manager> {
+        let Record { node, welcome, .. } = self.record();
+        let mut managers = welcome.managers;
+        for own in managers.iter_mut().filter(|manager| manager.node == node) {
+            own.address = self.local();
+        }
+        managers
     }
 
     /// Remembers who belongs to the cluster.
@@ -209,7 +242,7 @@ impl Identity {
     /// The way to the managers; this machine itself is asked last.
     pub(crate) fn door(&self) -> Result<joining::Door> {
         let record = self.record();
-        let mut managers = record.welcome.managers.clone();
+        let mut managers = self.managers();
         managers.sort_by_key(|manager| manager.node == record.node);
         Ok(joining::Door {
             cluster: record.cluster().to_owned(),

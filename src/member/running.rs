@@ -1,32 +1,34 @@
 //! A node of a cluster at work: its port, its agent and, on a manager, the store and the API.
 
-use std::io::ErrorKind;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use orc_base::task::Tasks;
-use orc_base::{Context as _, Error, Result};
+use orc_base::{Context as _, Result};
 use orc_cluster::agent::{self, Agent};
 use orc_cluster::network::Place;
 use orc_engine::Engine;
 use orc_kube::Objects;
 use orc_kube::auth::jwt::Keys;
 use orc_kube::calls::{self, Calls};
-use orc_kube::joining;
 use orc_kube::membership::{Founding, HEARTBEAT, furnish};
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::tls::ClientCertificates;
+use orc_kube::pki::trust::open_gate;
 use orc_kube::port::{self, Door};
 use orc_kube::remote::RemoteObjects;
-use tokio::net::TcpListener;
+use orc_kube::{announce, joining};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::member::follow::{Follower, Turn};
+use crate::member::listeners::{self, Listeners};
 use crate::member::manager::Manager;
 use crate::member::node::{Nodes, Others, OwnImages, members, silence};
+use crate::member::outreach::Outreach;
+use crate::member::places::is_local;
 use crate::member::record::Identity;
 use crate::member::{duty, figures, wiring};
 
@@ -68,8 +70,13 @@ impl Running {
         timing: orc_store::Timing,
     ) -> Result<Self> {
         let record = identity.record();
-        let listener = TcpListener::bind(record.listen).await;
-        let listener = listener.map_err(|error| deaf(error, record.listen))?;
+        let listeners =
+            Listeners::bind(record.listen, matches!(beginning, Beginning::Again)).await?;
+        identity.set_local(listeners.local);
+        if !record.owns_address && is_local(record.welcome.address.ip()) {
+            // It only improves a diagnosis, so a full disk must not keep the node from starting.
+            let _ = identity.update(|record| record.owns_address = true);
+        }
         let exposed = !record.listen.ip().is_loopback();
         engine
             .set_cluster_port(exposed.then_some(record.listen.port()))
@@ -88,7 +95,7 @@ impl Running {
             Some(manager) => manager.objects.clone(),
             None => api.clone(),
         };
-        let find = Arc::new(Nodes(objects.clone()));
+        let find = Arc::new(Nodes(objects.clone(), identity.clone()));
         let calls = Calls::new(record.cluster(), identity.client()?, find);
         let settings = agent::Settings::default();
         let place = Place {
@@ -123,9 +130,28 @@ impl Running {
             engine,
             socket,
         )?);
+        if manager.is_none() {
+            doors.push(announcements(&identity, &api)?);
+        }
         let stop = watch::Sender::new(false);
         let tasks = Tasks::default();
-        let serving = port::serve(listener, doors, stop.subscribe().into());
+        if let Some(manager) = manager
+            .as_ref()
+            .filter(|_| !record.listen.ip().is_unspecified())
+        {
+            let (members, node, port) = (
+                manager.members.clone(),
+                record.node.clone(),
+                record.listen.port(),
+            );
+            let serving =
+                listeners::serve_pods(members, node, port, doors.clone(), stop.subscribe().into());
+            tasks.spawn("API for pods", serving);
+        }
+        let sockets = listeners.sockets.into_iter();
+        let serving = try_join_all(
+            sockets.map(|socket| port::serve(socket, doors.clone(), stop.subscribe().into())),
+        );
         let port = tokio::spawn(async move {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "serve the cluster's port");
@@ -143,11 +169,12 @@ impl Running {
                 let _ = turns.send(Turn::StoreFailed).await;
             });
             tasks.spawn("keys of tokens", learn_keys(manager.clone(), keys));
-            let node = record.node.clone();
-            tasks.spawn(
-                "leader",
-                duty::lead(manager.clone(), node, identity.clock()),
-            );
+            let outreach = Outreach {
+                manager: manager.clone(),
+                identity: identity.clone(),
+                calls: calls.clone(),
+            };
+            tasks.spawn("leader", duty::lead(outreach));
         }
         if let (Some(manager), Beginning::Founding(_)) = (&manager, &beginning) {
             for (name, record) in manager.members.nodes().await? {
@@ -198,14 +225,21 @@ impl Running {
     }
 }
 
-/// Why a node cannot listen, and what helps.
-fn deaf(error: std::io::Error, place: SocketAddr) -> Error {
-    let why = match error.kind() {
-        ErrorKind::AddrInUse => "another program listens there: end it, or name another port",
-        ErrorKind::AddrNotAvailable => "this machine has no such address: name one that it has",
-        _ => return Error::from(error).within(format!("listen on {place}")),
+/// Where a worker hears that its managers have moved.
+fn announcements(identity: &Arc<Identity>, api: &Arc<RemoteObjects>) -> Result<Door> {
+    let protocols = &[announce::PROTOCOL];
+    let tls = identity.server(open_gate(), ClientCertificates::Required, protocols)?;
+    let (identity, api) = (identity.clone(), api.clone());
+    let learn = move |managers| {
+        identity.set_managers(managers)?;
+        api.set_members(members(&identity)?);
+        Ok(())
     };
-    Error::conflict(format!("listen on {place}: {why} with `--listen-addr`"))
+    Ok(Door {
+        protocols,
+        tls,
+        answer: Arc::new(announce::Receiver(learn)),
+    })
 }
 
 /// What other nodes may ask of this one.

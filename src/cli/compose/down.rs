@@ -10,6 +10,7 @@ use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::cli::stacks::images::forget;
 use crate::cli::stacks::remove::{down, until_gone};
+use crate::cli::stacks::volumes;
 use crate::ui::progress::Progress;
 
 /// Which images go.
@@ -39,7 +40,7 @@ pub(crate) struct Down {
     /// Remove containers of services that the files do not know
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
-    /// What runs on the cluster; volumes of other nodes stay
+    /// Remove the project from the cluster; with -v also its volumes on all nodes
     #[arg(long)]
     cluster: bool,
     /// Only these services; networks and volumes stay
@@ -51,8 +52,10 @@ impl Down {
     /// Works by name alone when the files are gone.
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
         let project = flags.load_or_name(&self.services)?;
+        let mut removed = Ok(());
         if self.cluster && !flags.dry_run {
-            let services = session.membership().await?.services().await?;
+            let membership = session.membership().await?;
+            let services = membership.services().await?;
             let display = Progress::new(flags.progress, flags.ansi, "down");
             let ended = down(&project.name, &self.services, &*services, &display).await;
             display.finish();
@@ -62,6 +65,9 @@ impl Down {
             }
             if self.rmi.is_some() {
                 forget(&*session.host().await?, &project, &[]).await?;
+            }
+            if self.volumes && self.services.is_empty() {
+                removed = volumes::remove(&*membership, &project).await;
             }
         }
         let work = Work {
@@ -81,6 +87,7 @@ impl Down {
         };
         let _lock = work.lock(session).await?;
         work.reach(&Goal::Down(wanted), "down").await?;
+        removed?;
         Ok(OK)
     }
 }

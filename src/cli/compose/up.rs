@@ -297,6 +297,9 @@ pub(crate) struct Up {
     /// Run it on the cluster; on a machine without one it begins one
     #[arg(long)]
     cluster: bool,
+    /// With --cluster: start services without their volumes' data if its node is down, drained, removed or excluded by a constraint
+    #[arg(long, requires = "cluster")]
+    allow_empty_volumes: bool,
     #[command(flatten)]
     make: MakeFlags,
     /// Only these services and what they need
@@ -436,6 +439,9 @@ impl Up {
             options: DeployOptions {
                 prune: wanted.remove_orphans,
                 anew: self.make.force_recreate,
+            },
+            volumes: stacks::volumes::EmptyVolumes {
+                allow_empty_volumes: self.allow_empty_volumes,
             },
             until: Some(until),
             limit: self.wait_timeout.map(Duration::from_secs),

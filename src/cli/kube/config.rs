@@ -44,6 +44,10 @@ impl Config {
 
     pub(super) async fn run(&self, session: &Session, flags: &ClusterFlags) -> Outcome {
         let found = flags.find(session).await?.ok_or_else(nowhere)?;
+        if found.is_own {
+            let state = session.membership().await?.state().await?;
+            crate::cli::swarm::lost_address(&state).inspect(|text| out::warning(text));
+        }
         let mut own = found.config;
         if let Some(context) = &flags.context {
             own["current-context"] = context.as_str().into();

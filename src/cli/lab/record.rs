@@ -18,12 +18,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use orc_base::dirs::Dirs;
+use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
-use orc_base::{Context, Error, Id, Kind, Name, Result, Time};
+use orc_base::{Context, Error, Id, Name, Result, Time};
 use orc_net::model::{Network, PortSpec, Sandbox};
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
 
+const FORMAT: Format = Format {
+    name: "lab",
+    version: 1,
+};
 /// More of a record is not read.
 const MAX_RECORD_BYTES: u64 = 4 << 20;
 
@@ -213,16 +218,12 @@ impl Places {
 
     /// The record; `None` when there is no such lab.
     pub(crate) fn load(&self) -> Result<Option<Record>> {
-        match fs::read_json(&self.record(), MAX_RECORD_BYTES) {
-            Ok(record) => Ok(Some(record)),
-            Err(error) if error.kind() == Kind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        FORMAT.read(&self.record(), MAX_RECORD_BYTES)
     }
 
     /// Keeps the record, also over a reboot.
     pub(crate) fn save(&self, record: &Record) -> Result<()> {
-        fs::write_json(&self.record(), record, Durability::Synced)
+        FORMAT.write(&self.record(), record, Durability::Synced)
     }
 
     /// Removes all files of a lab, the record last.

@@ -13,6 +13,7 @@ use crate::cli::service::lists::{Lists, Removals, as_added};
 use crate::cli::service::{converge, edit, spec};
 use crate::cli::session::Session;
 use crate::cli::spec::Around;
+use crate::cli::stacks::volumes::EmptyVolumes;
 use crate::ui::out;
 
 /// Whether the command waits for the service.
@@ -44,6 +45,8 @@ pub(crate) struct Create {
     #[command(flatten)]
     wait: WaitFlags,
     #[command(flatten)]
+    volumes: EmptyVolumes,
+    #[command(flatten)]
     lists: Lists,
     #[command(flatten)]
     flags: ServiceFlags,
@@ -72,7 +75,11 @@ impl Create {
         let mut spec = self.spec(&around()?)?;
         let (host, image) = (session.host().await?, &spec.task.container.image);
         spec.task.credentials = self.flags.registry_auth.credentials(&*host, image).await;
-        let services = session.membership().await?.services().await?;
+        let membership = session.membership().await?;
+        let services = membership.services().await?;
+        self.volumes
+            .prepare(&*membership, std::slice::from_ref(&spec))
+            .await?;
         let made = services.create_service(&spec).await?;
         made.warnings.iter().for_each(|text| out::warning(text));
         out::line(&made.id);
@@ -170,6 +177,8 @@ pub(crate) struct Update {
     #[command(flatten)]
     wait: WaitFlags,
     #[command(flatten)]
+    volumes: EmptyVolumes,
+    #[command(flatten)]
     lists: Lists,
     #[command(flatten)]
     removals: Removals,
@@ -182,7 +191,8 @@ pub(crate) struct Update {
 impl Update {
     /// Prints the name.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let services = session.membership().await?.services().await?;
+        let membership = session.membership().await?;
+        let services = membership.services().await?;
         let found = services.inspect_service(&self.service).await?;
         let warnings = if self.rollback {
             let service = &found.id;
@@ -200,6 +210,9 @@ impl Update {
             if auth.is_explicit() || *image != old_image {
                 spec.task.credentials = auth.credentials(&*session.host().await?, image).await;
             }
+            self.volumes
+                .prepare(&*membership, std::slice::from_ref(&spec))
+                .await?;
             services
                 .update_service(&found.id, found.version, &spec)
                 .await?

@@ -11,13 +11,12 @@ use orc_compose::plan::{Build, BuildPolicy, Goal};
 use orc_compose::stack::company::with_company;
 use orc_compose::stack::contents::contents;
 use orc_compose::stack::deploy::{Options, deploy};
-use orc_compose::stack::home::home;
 use orc_compose::stack::job::Job;
 use orc_compose::stack::lower::{Given, lower};
 use orc_compose::stack::model::Stack;
-use orc_compose::stack::plan;
 use orc_compose::stack::settle::{Until, settle};
-use orc_host::swarm::{LocalState, Membership, Service, ServiceSpec, Services};
+use orc_compose::stack::{pins, plan};
+use orc_host::swarm::{LocalState, Node, Service, ServiceSpec, Services};
 
 use crate::cli::cluster::reach;
 use crate::cli::compose::carry_out::Work;
@@ -26,6 +25,7 @@ use crate::cli::registry_auth::RegistryAuth;
 use crate::cli::session::Session;
 use crate::cli::stacks::images::{self, Resolve};
 use crate::cli::stacks::inside;
+use crate::cli::stacks::volumes::EmptyVolumes;
 use crate::ui::out;
 use crate::ui::progress::{Progress, TICK};
 
@@ -40,6 +40,8 @@ pub(crate) struct Wish {
     pub(crate) resolve: Resolve,
     /// Whether nodes may use this user's accounts at registries.
     pub(crate) registry_auth: RegistryAuth,
+    /// Whether services may start without their data.
+    pub(crate) volumes: EmptyVolumes,
     /// How it is deployed.
     pub(crate) options: Options,
     /// What is waited for; nothing when absent.
@@ -58,6 +60,7 @@ impl Wish {
             build,
             resolve: Resolve::Never,
             registry_auth: RegistryAuth::default(),
+            volumes: EmptyVolumes::default(),
             options: Options::default(),
             until: None,
             limit: None,
@@ -97,10 +100,17 @@ pub(crate) async fn bring(
     reach::ensure(&*membership).await?;
     let services = membership.services().await?;
     build(session, flags, project, wish).await?;
-    let mut stack = lowered(session, project, wish, &*services).await?;
+    let (running, nodes) = (services.list_services().await?, membership.nodes().await?);
+    let mut stack = lowered(session, project, wish, &running).await?;
+    keep_pins(&mut stack, wish, &running, &nodes);
     stack.warnings.iter().for_each(|text| out::warning(text));
-    if membership.nodes().await?.len() > 1 {
+    if nodes.len() > 1 {
         stack.apart.iter().for_each(|text| out::warning(text));
+    }
+    if wish.volumes.prepare(&*membership, &stack.services).await?
+        && let LocalState::Active(own) = membership.state().await?
+    {
+        pins::add(&mut stack.services, &running, &nodes, &own.name);
     }
     give_accounts(session, wish.registry_auth, &mut stack.services).await?;
     let display = Progress::new(flags.progress, flags.ansi, wish.verb);
@@ -130,17 +140,20 @@ pub(crate) async fn bring(
 /// Says what would be done; a cluster that does not exist has nothing yet.
 pub(crate) async fn rehearse(session: &Session, project: &Project, wish: &Wish) -> Result<()> {
     let membership = session.membership().await?;
-    let running = match membership.state().await? {
-        LocalState::Inactive => Vec::new(),
-        _ => membership.services().await?.list_services().await?,
+    let (running, nodes) = match membership.state().await? {
+        LocalState::Inactive => Default::default(),
+        _ => (
+            membership.services().await?.list_services().await?,
+            membership.nodes().await?,
+        ),
     };
     let images = BTreeMap::new();
     let given = Given {
         contents: &contents(project)?,
         images: &images,
-        home: &kept_on(&*membership, project, &running).await?,
     };
-    let stack = lower(project, given)?;
+    let mut stack = lower(project, given)?;
+    keep_pins(&mut stack, wish, &running, &nodes);
     stack.warnings.iter().for_each(|text| out::warning(text));
     for step in plan::services(&stack.services, &running, wish.options.anew) {
         out::line(&step.to_string());
@@ -170,39 +183,32 @@ async fn lowered(
     session: &Session,
     project: &Project,
     wish: &Wish,
-    services: &dyn Services,
+    running: &[Service],
 ) -> Result<Stack> {
-    let running = services.list_services().await?;
-    let (host, membership) = (session.host().await?, session.membership().await?);
-    let images = images::names(&*host, project, wish.resolve, &running).await?;
+    let host = session.host().await?;
+    let images = images::names(&*host, project, wish.resolve, running).await?;
     let given = Given {
         contents: &contents(project)?,
         images: &images,
-        home: &kept_on(&*membership, project, &running).await?,
     };
     let mut stack = lower(project, given)?;
     for spec in &mut stack.services {
         spec.heed_image(&*host).await;
     }
     if let Some(job) = &wish.job {
-        job.put(&mut stack, project, &running)?;
+        job.put(&mut stack, project, running)?;
     }
     Ok(stack)
 }
 
-/// The node that keeps the volumes of the project: this one, unless they are on another already.
-async fn kept_on(
-    membership: &dyn Membership,
-    project: &Project,
-    running: &[Service],
-) -> Result<String> {
-    match membership.state().await? {
-        LocalState::Inactive => Ok(String::new()),
-        LocalState::Active(own) | LocalState::Error { node: own, .. } => {
-            let nodes = membership.nodes().await?;
-            Ok(home(&project.name, running, &nodes, &own.name))
-        }
-    }
+/// A pin is dropped when the user asks for new tasks, or for a start elsewhere.
+fn keep_pins(stack: &mut Stack, wish: &Wish, running: &[Service], nodes: &[Node]) {
+    let drops = wish.options.anew || wish.volumes.allow_empty_volumes;
+    pins::keep(
+        &mut stack.services,
+        if drops { &[] } else { running },
+        nodes,
+    );
 }
 
 async fn build(

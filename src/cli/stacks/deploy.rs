@@ -15,6 +15,7 @@ use crate::cli::registry_auth::RegistryAuth;
 use crate::cli::session::Session;
 use crate::cli::stacks::bring::{Wish, bring};
 use crate::cli::stacks::images::Resolve;
+use crate::cli::stacks::volumes::EmptyVolumes;
 use crate::ui::out;
 use crate::ui::progress::Mode;
 
@@ -41,6 +42,8 @@ pub(crate) struct Deploy {
     resolve_image: Resolve,
     #[command(flatten)]
     registry_auth: RegistryAuth,
+    #[command(flatten)]
+    volumes: EmptyVolumes,
     /// What the stack is called
     #[arg(value_name = "STACK")]
     name: String,
@@ -68,6 +71,7 @@ impl Deploy {
             build: BuildPolicy::Always,
             resolve: self.resolve_image,
             registry_auth: self.registry_auth,
+            volumes: self.volumes,
             options: Options {
                 prune: self.prune,
                 ..Options::default()

@@ -11,3 +11,4 @@ pub(crate) mod inside;
 pub(crate) mod job;
 mod list;
 pub(crate) mod remove;
+pub(crate) mod volumes;

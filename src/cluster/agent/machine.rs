@@ -54,13 +54,18 @@ async fn containers(host: &dyn Host) -> Result<Vec<orc_host::container::Containe
 /// Everything that happens on the machine.
 pub(crate) async fn events(host: &dyn Host) -> Result<Stream<Event>> {
     let filter = EventFilter {
-        subjects: vec![Subject::Container, Subject::Image, Subject::Network],
+        subjects: vec![
+            Subject::Container,
+            Subject::Image,
+            Subject::Network,
+            Subject::Volume,
+        ],
         ..EventFilter::default()
     };
     host.events(filter).await
 }
 
-/// Tells pods what happens to their containers, and the node what happens to its images and networks.
+/// Tells pods what happens to their containers, and the node what happens to its images, networks and volumes.
 pub(crate) async fn follow(
     host: Arc<dyn Host>,
     mut events: Stream<Event>,
@@ -94,6 +99,13 @@ fn told(event: &Event, pods: &Pods, node: &Notify) {
             if let Some(uid) = event.attributes.get(marks::UID) {
                 pods.hint(uid, |mail| mail.change(&event.id));
             }
+        }
+        // Every pod has volumes of its own, which are not reported.
+        Subject::Volume
+            if matches!(event.action.as_str(), "create" | "destroy")
+                && !event.id.starts_with("k8s_") =>
+        {
+            node.notify_one();
         }
         Subject::Container | Subject::Volume => {}
         Subject::Image | Subject::Network => node.notify_one(),

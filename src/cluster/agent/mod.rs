@@ -22,7 +22,7 @@ mod life;
 mod lower;
 mod machine;
 mod mailbox;
-mod marks;
+pub(crate) mod marks;
 mod node;
 mod parts;
 mod pods;

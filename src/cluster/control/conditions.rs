@@ -2,11 +2,26 @@
 //!
 //! `lastTransitionTime` moves only when `status` changes. Times are whole seconds, as Kubernetes' are.
 
+use k8s_openapi::api::core::v1::Node;
 use orc_base::Time;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use crate::object::to_kube;
+
+/// The status of a node's condition.
+pub(crate) fn of_node<'n>(node: &'n Node, kind: &str) -> Option<&'n str> {
+    let conditions = node.status.as_ref()?.conditions.as_ref()?;
+    let found = conditions
+        .iter()
+        .find(|condition| condition.type_ == kind)?;
+    Some(&found.status)
+}
+
+/// Whether a node says that it is ready, and has not fallen silent.
+pub(crate) fn is_node_ready(node: &Node) -> bool {
+    of_node(node, "Ready") == Some("True")
+}
 
 /// What a condition says.
 #[derive(Debug, Clone, Copy)]

@@ -12,6 +12,7 @@ use crate::control::{pods, slots};
 use crate::marks::{AT_MOST_ONE, DRAINED};
 use crate::object::Facts;
 use crate::sched::{Book, Demand, decide};
+use crate::volume::placement::demand;
 use crate::world::World;
 
 pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
@@ -28,24 +29,26 @@ pub(super) fn movable(world: &World, candidates: &[&Pod]) -> BTreeSet<String> {
     let candidates = candidates
         .iter()
         .filter(|pod| !is_at_most_one(pod) && !names_node(world, pod));
-    let demands: Vec<Demand> = candidates.map(|pod| Demand::of(pod)).collect();
+    let demands: Vec<Demand> = candidates
+        .filter_map(|pod| demand(world, pod).ok())
+        .collect();
     if demands.is_empty() {
         return BTreeSet::new();
     }
-    let mut book = Book::new();
-    for namespace in world.namespaces.all() {
-        book.set_namespace(namespace.name(), Some(namespace.labels()));
-    }
-    world.nodes.all().for_each(|node| book.set_node(node));
-    let (bound, waiting): (Vec<_>, Vec<_>) =
-        world.pods.all().partition(|pod| pods::node(pod).is_some());
-    bound.into_iter().for_each(|pod| book.set_pod(pod));
+    let mut book = Book::of(world);
     demands
         .iter()
         .for_each(|demand| book.remove_pod(&demand.uid));
     // The replacements of pods that were evicted a moment ago come first.
-    let waiting = waiting.into_iter().filter(|pod| pods::is_active(pod));
-    decide(&mut book, waiting.map(|pod| Demand::of(pod)).collect(), 0);
+    let waiting = world
+        .pods
+        .all()
+        .filter(|pod| pods::node(pod).is_none() && pods::is_active(pod));
+    decide(
+        &mut book,
+        waiting.filter_map(|pod| demand(world, pod).ok()).collect(),
+        0,
+    );
     let placed = decide(&mut book, demands, 0).into_iter();
     let placed = placed.filter(|placement| placement.outcome.is_ok());
     placed

@@ -16,6 +16,7 @@ pub mod replica_set;
 pub mod service;
 pub mod stack;
 pub mod update;
+pub mod volume;
 
 mod claim;
 mod names;

@@ -13,7 +13,9 @@ use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use orc_base::Time;
 use serde_json::{Value, json};
 
-use crate::control::conditions::{Conditions, Says};
+use crate::control::conditions::{
+    Conditions, Says, is_node_ready as is_ready, of_node as condition,
+};
 use crate::control::failover::{NOT_READY, UNREACHABLE, movable};
 use crate::control::{Rule, pods};
 use crate::object::{Facts, from_kube, to_kube};
@@ -253,19 +255,6 @@ fn is_failover(pod: &Pod, taints: &[&Taint]) -> bool {
                 None => matches!(taint.key.as_str(), NOT_READY | UNREACHABLE),
             },
         )
-}
-
-fn condition<'n>(node: &'n Node, kind: &str) -> Option<&'n str> {
-    let conditions = node.status.as_ref()?.conditions.as_ref()?;
-    let found = conditions
-        .iter()
-        .find(|condition| condition.type_ == kind)?;
-    Some(&found.status)
-}
-
-/// Whether a node says that it is ready, and has not fallen silent.
-pub(crate) fn is_ready(node: &Node) -> bool {
-    condition(node, "Ready") == Some("True")
 }
 
 fn taints(node: &Node) -> impl Iterator<Item = &Taint> {

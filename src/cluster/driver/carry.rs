@@ -69,6 +69,7 @@ impl<'o> Carrier<'o> {
     }
 
     /// Gives pods their nodes, all in one transaction; those that cannot have theirs are left out.
+    /// The first deed of each operation is the binding.
     pub(crate) async fn bind(&self, mut bindings: Vec<Operation>) -> Outcome {
         let mut outcome = Outcome::default();
         while !bindings.is_empty() {
@@ -90,14 +91,16 @@ impl<'o> Carrier<'o> {
                     }
                     Err(refused) => {
                         tracing::debug!(status = %refused.status.message(), "a pod is not bound");
-                        let out: Vec<Operation> = match refused.index {
-                            Some(index) if index < lot.len() => vec![lot.remove(index)],
-                            _ => std::mem::take(&mut lot),
-                        };
-                        let targets = out.iter().flat_map(|operation| &operation.deeds);
-                        outcome
-                            .refused
-                            .extend(targets.map(|deed| deed.target().clone()));
+                        let mut owners = lot.iter().enumerate().flat_map(|(at, operation)| {
+                            std::iter::repeat_n(at, operation.deeds.len())
+                        });
+                        let out: Vec<Operation> =
+                            match refused.index.and_then(|index| owners.nth(index)) {
+                                Some(at) => vec![lot.remove(at)],
+                                None => std::mem::take(&mut lot),
+                            };
+                        let pods = out.iter().map(|operation| operation.deeds[0].target());
+                        outcome.refused.extend(pods.cloned());
                     }
                 }
             }

@@ -33,6 +33,7 @@ use crate::control::replica_set::ReplicaSets;
 use crate::control::service::Services;
 use crate::control::stack::Stacks;
 use crate::control::update::Updates;
+use crate::control::volume::Volumes;
 use crate::driver::carry::Carrier;
 use crate::driver::placing::Placing;
 use crate::driver::queue::Queue;
@@ -294,6 +295,8 @@ fn enter(world: &mut World, kind: Kind, object: &Value, now: Time) -> Option<Cha
 
 fn rules(settings: &Settings) -> Vec<Box<dyn Rule>> {
     vec![
+        // First, so that a failover sees the volumes that it adopts.
+        Box::new(Volumes),
         Box::new(settings.nodes.clone()),
         Box::new(Services),
         Box::new(Deployments),

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use orc_base::Time;
 use serde_json::json;
 
@@ -19,6 +19,7 @@ use crate::object::Facts;
 use crate::operation::{Deed, Note, Operation};
 use crate::reference::{Kind, Ref};
 use crate::sched::{Book, Demand, decide};
+use crate::volume::placement;
 use crate::world::{Change, World};
 
 /// The scheduler's name.
@@ -76,6 +77,8 @@ impl Placing {
                 Some(node) => self.book.set_node(node),
                 None => self.book.remove_node(&target.name),
             }
+            self.wake(now);
+        } else if target.kind == Kind::of::<PersistentVolume>() {
             self.wake(now);
         } else if target.kind == Kind::of::<Namespace>() {
             let labels = change.after.as_ref().map(|seen| seen.labels());
@@ -182,6 +185,7 @@ impl Placing {
     pub(crate) fn decide(&mut self, world: &World, batch: Vec<Demand>, now: Time) -> Placed {
         let mut placed = Placed::default();
         let batch = self.hold(world, batch, now, &mut placed);
+        let batch = self.with_volumes(world, batch, now, &mut placed);
         for placement in decide(&mut self.book, batch, self.seed) {
             let demand = &placement.demand;
             let target = Ref::to::<Pod>(&demand.namespace, &demand.name);
@@ -197,30 +201,80 @@ impl Placing {
                     self.waiting.remove(&target);
                     let text =
                         format!("Successfully assigned {} to {}", demand.path(), chosen.node);
+                    let pod = world.pods.get(&demand.namespace, &demand.name);
+                    let volumes = pod.map(|pod| placement::bind(world, pod, &chosen.node));
+                    let note = Some(note(false, "Scheduled", text));
+                    let mut deeds = vec![Deed::Bind {
+                        target,
+                        uid: demand.uid.clone(),
+                        node: chosen.node,
+                    }];
+                    deeds.extend(volumes.into_iter().flatten());
                     placed.bindings.push(Operation {
                         cause: format!("best of {} that fit", chosen.fitting),
-                        note: Some(note(false, "Scheduled", text)),
-                        deeds: vec![Deed::Bind {
-                            target,
-                            uid: demand.uid.clone(),
-                            node: chosen.node,
-                        }],
+                        note,
+                        deeds,
                     });
                 }
-                Err(refusal) => {
-                    self.waiting
-                        .insert(target.clone(), (now.plus(RARELY), true));
-                    if let Some(deed) = unplaced(world, &target, "Unschedulable", &refusal, now) {
-                        placed.tellings.push(Operation {
-                            deeds: vec![deed],
-                            note: Some(note(true, "FailedScheduling", refusal.clone())),
-                            cause: refusal,
-                        });
-                    }
-                }
+                Err(refusal) => self.postpone(world, demand, refusal, now, &mut placed),
             }
         }
         placed
+    }
+
+    /// Notes that a pod fits nowhere, and why.
+    fn postpone(
+        &mut self,
+        world: &World,
+        demand: &Demand,
+        why: String,
+        now: Time,
+        placed: &mut Placed,
+    ) {
+        let target = Ref::to::<Pod>(&demand.namespace, &demand.name);
+        self.waiting
+            .insert(target.clone(), (now.plus(RARELY), true));
+        if let Some(deed) = unplaced(world, &target, "Unschedulable", &why, now) {
+            let note = Note {
+                about: target,
+                uid: demand.uid.clone(),
+                warning: true,
+                reason: "FailedScheduling".to_owned(),
+                message: why.clone(),
+            };
+            placed.tellings.push(Operation {
+                deeds: vec![deed],
+                note: Some(note),
+                cause: why,
+            });
+        }
+    }
+
+    /// Ties pods to the nodes of their volumes. Of those that share a volume without a node, one is
+    /// placed now, and the others stay due until that binding is known.
+    fn with_volumes(
+        &mut self,
+        world: &World,
+        batch: Vec<Demand>,
+        now: Time,
+        placed: &mut Placed,
+    ) -> Vec<Demand> {
+        let (mut ready, mut taken) = (Vec::new(), HashSet::new());
+        for mut demand in batch {
+            let Some(pod) = world.pods.get(&demand.namespace, &demand.name) else {
+                continue;
+            };
+            let unsettled = placement::unsettled(world, pod);
+            match placement::constrain(world, pod, &mut demand) {
+                Err(why) => self.postpone(world, &demand, why, now, placed),
+                Ok(()) if unsettled.iter().any(|volume| taken.contains(volume)) => {}
+                Ok(()) => {
+                    taken.extend(unsettled);
+                    ready.push(demand);
+                }
+            }
+        }
+        ready
     }
 
     /// Keeps those back that wait for others, and says so. The answer is the rest.

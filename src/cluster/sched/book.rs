@@ -81,6 +81,17 @@ struct Placed {
 const MAX_PODS: i64 = 110;
 
 impl Book {
+    /// The accounts of all nodes and bound pods of a world.
+    pub(crate) fn of(world: &crate::world::World) -> Self {
+        let mut book = Self::new();
+        for namespace in world.namespaces.all() {
+            book.set_namespace(namespace.name(), Some(namespace.labels()));
+        }
+        world.nodes.all().for_each(|node| book.set_node(node));
+        world.pods.all().for_each(|pod| book.set_pod(pod));
+        book
+    }
+
     /// An empty book.
     pub fn new() -> Self {
         Self::default()

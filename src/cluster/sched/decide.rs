@@ -57,7 +57,9 @@ fn place(
     refused: &mut HashMap<String, (Resources, String)>,
 ) -> Placement {
     let known = demand.owner.as_ref().and_then(|owner| refused.get(owner));
-    if let Some((_, text)) = known.filter(|(asked, _)| *asked == demand.resources) {
+    if let Some((_, text)) =
+        known.filter(|(asked, _)| *asked == demand.resources && demand.volumes.is_empty())
+    {
         let outcome = Err(text.clone());
         return Placement { demand, outcome };
     }
@@ -80,7 +82,10 @@ fn place(
 
 /// Whether its siblings would be refused for the same reasons, whatever is placed in between.
 fn has_twins(demand: &Demand) -> bool {
-    demand.together.is_empty() && demand.spread.is_empty() && demand.only_node.is_none()
+    demand.together.is_empty()
+        && demand.spread.is_empty()
+        && demand.only_node.is_none()
+        && demand.volumes.is_empty()
 }
 
 fn best(book: &Book, demand: &Demand, seed: u64) -> Option<Chosen> {

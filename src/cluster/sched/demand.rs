@@ -47,6 +47,8 @@ pub struct Demand {
     pub(crate) spread: Vec<Spread>,
     /// The one node that `metadata.name` allows, as daemons' pods say.
     pub(crate) only_node: Option<String>,
+    /// Its volumes, each with the nodes that have the data.
+    pub(crate) volumes: Vec<(String, Vec<String>)>,
     /// On its way out: holds its place, but is no peer to others any more.
     pub(crate) leaving: bool,
 }
@@ -128,6 +130,7 @@ impl Demand {
                 .flatten()
                 .map(|constraint| spread(pod, constraint))
                 .collect(),
+            volumes: Vec::new(),
             leaving: pod.is_leaving(),
         }
     }

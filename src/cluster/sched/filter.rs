@@ -157,11 +157,23 @@ impl<'b> Query<'b> {
         let hot = &self.book.hot[slot];
         let seat = &self.book.seats[slot];
         hot.present
-            && !(self.refused_by_state(hot, seat, sink)
+            && !(self.refused_by_volumes(seat, sink)
+                || self.refused_by_state(hot, seat, sink)
                 || self.lacks(hot, seat, sink)
                 || self.refused_by_labels(seat, sink)
                 || self.refused_by_ports(seat, sink)
                 || self.refused_by_pods(slot, sink))
+    }
+
+    fn refused_by_volumes(&self, seat: &Seat, sink: &mut impl Sink) -> bool {
+        let volumes = self.demand.volumes.iter();
+        let mut missing = volumes.filter(|(_, nodes)| !nodes.contains(&seat.name));
+        missing.any(|(volume, nodes)| {
+            sink.refuse(|| Refusal::Volume {
+                volume: volume.clone(),
+                nodes: nodes.join(", "),
+            })
+        })
     }
 
     fn refused_by_state(&self, hot: &Hot, seat: &Seat, sink: &mut impl Sink) -> bool {

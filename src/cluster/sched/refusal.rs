@@ -8,6 +8,13 @@ use orc_base::units::format_bytes_binary;
 /// One reason.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
+    /// The data of a volume is on other nodes.
+    Volume {
+        /// The volume's name.
+        volume: String,
+        /// The nodes that have it.
+        nodes: String,
+    },
     /// Someone marked the node unschedulable.
     Drained,
     /// A taint that the pod does not tolerate, as `key=value:Effect`.
@@ -61,6 +68,7 @@ impl Refusal {
         let verb = |one: &str, many: &str| if count == 1 { one } else { many }.to_owned();
         let lack = verb("lacks", "lack");
         let text = match self {
+            Self::Volume { volume, nodes } => format!("{lack} volume {volume} (it is on {nodes})"),
             Self::Drained => format!("{} drained", verb("is", "are")),
             Self::Taint(taint) => format!("{} taint {taint}", verb("has", "have")),
             Self::Label(label) => format!("{lack} label {label}"),
@@ -110,6 +118,7 @@ impl Refusal {
     /// The smallest change on `node` or of the pod that would lift it.
     pub fn remedy(&self, node: &str) -> String {
         match self {
+            Self::Volume { volume, .. } => format!("`orc volume move {volume} {node}`"),
             Self::Drained => format!("`orc node update --availability active {node}`"),
             Self::Taint(taint) => format!("a toleration of {taint}"),
             Self::Label(label) | Self::NoTopology(label) => format!("label {label} on {node}"),

@@ -5,7 +5,7 @@
 //! transaction; nothing is remembered.
 
 pub(crate) mod applied;
-mod commit;
+pub(crate) mod commit;
 mod find;
 pub(crate) mod identity;
 pub(crate) mod known;

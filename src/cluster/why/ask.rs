@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Event;
 use orc_base::{Error, Result};
 use orc_kube::kinds::{
-    CORE_EVENT, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, POD, REPLICA_SET,
+    CORE_EVENT, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, POD, REPLICA_SET,
     REPLICATION_CONTROLLER,
 };
 use orc_kube::{ListOptions, ObjectKind, Objects, Scope};
@@ -16,7 +16,8 @@ use crate::why::explain::{answer, without_pods};
 use crate::why::find::{Wanted, find, workload};
 
 /// What decides about pods. Objects with secrets in them are not among it.
-const READ: [&ObjectKind; 8] = [
+const READ: [&ObjectKind; 9] = [
+    &PERSISTENT_VOLUME,
     &NAMESPACE,
     &NODE,
     &POD,

@@ -11,6 +11,7 @@ use crate::driver::placing;
 use crate::object::Facts;
 use crate::reference::Ref;
 use crate::sched::{Book, Demand, why};
+use crate::volume::placement::demand;
 use crate::why::trace::trace;
 use crate::world::World;
 
@@ -63,16 +64,7 @@ pub(crate) fn answer(
     pods: &[&Arc<Pod>],
     events: &BTreeMap<String, Vec<Event>>,
 ) -> Vec<String> {
-    let mut book = Book::new();
-    for node in world.nodes.all() {
-        book.set_node(node);
-    }
-    for namespace in world.namespaces.all() {
-        book.set_namespace(namespace.name(), Some(namespace.labels()));
-    }
-    for pod in world.pods.all() {
-        book.set_pod(pod);
-    }
+    let mut book = Book::of(world);
     let of = |pod: &Pod| events.get(pod.namespace()).map_or(&[][..], Vec::as_slice);
     let answers = pods
         .iter()
@@ -89,7 +81,7 @@ fn explain(world: &World, book: &mut Book, pod: &Pod, events: &[Event]) -> Answe
             String::new(),
             false,
         ),
-        Some(node) => placed(book, pod, node, &events),
+        Some(node) => placed(world, book, pod, node, &events),
     };
     Answer {
         pod: format!("{}/{}", pod.namespace(), pod.name()),
@@ -129,11 +121,20 @@ fn waits(world: &World, book: &mut Book, pod: &Pod) -> String {
     }
     match after::missing(world, pod) {
         Some(missing) => missing.trim_start_matches("waits").to_owned(),
-        None => format!(": {}", why::explain(book, &Demand::of(pod))),
+        None => match demand(world, pod) {
+            Ok(demand) => format!(": {}", why::explain(book, &demand)),
+            Err(why) => format!(": {why}"),
+        },
     }
 }
 
-fn placed(book: &mut Book, pod: &Pod, node: &str, events: &[&Event]) -> (String, String, bool) {
+fn placed(
+    world: &World,
+    book: &mut Book,
+    pod: &Pod,
+    node: &str,
+    events: &[&Event],
+) -> (String, String, bool) {
     let trace = trace(pod, events);
     if has_ended(pod) {
         let ends = troubles(pod, events);
@@ -149,7 +150,8 @@ fn placed(book: &mut Book, pod: &Pod, node: &str, events: &[&Event]) -> (String,
         return (format!("is not ready on {node}"), trace + &troubles, false);
     }
     book.remove_pod(pod.uid());
-    let why = why::explain(book, &Demand::of(pod));
+    let demand = demand(world, pod).unwrap_or_else(|_| Demand::of(pod));
+    let why = why::explain(book, &demand);
     book.set_pod(pod);
     let choice = format!("\nwithout it, {}", why.to_string().trim_end());
     (format!("runs on {node}"), trace + &choice, true)

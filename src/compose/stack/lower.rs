@@ -25,15 +25,12 @@ pub struct Given<'a> {
     pub contents: &'a Contents,
     /// By which names nodes find the images of services, where that is not the file's.
     pub images: &'a BTreeMap<String, String>,
-    /// The node on which volumes are kept.
-    pub home: &'a str,
 }
 
 /// What the services that are on ask of a cluster. `Unsupported` and `Invalid` tell all that cannot be.
 pub fn lower(project: &Project, given: Given<'_>) -> Result<Stack> {
     let mut stack = Stack {
         name: project.name.clone(),
-        home: given.home.to_owned(),
         ..Stack::default()
     };
     let mut refusals = findings(project, &mut stack);

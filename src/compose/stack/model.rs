@@ -8,8 +8,6 @@ use orc_host::swarm::{ServiceSpec, SourceKind, SourceSpec};
 pub struct Stack {
     /// Its name.
     pub name: String,
-    /// The node on which it keeps what is written to volumes.
-    pub home: String,
     /// The networks that are made for it.
     pub networks: Vec<NetworkSpec>,
     /// The secrets and configs that are made for it.

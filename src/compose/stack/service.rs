@@ -25,9 +25,6 @@ use crate::stack::contents::File;
 use crate::stack::model::Stack;
 use crate::stack::ports;
 
-/// The constraint that keeps a service on one node, without the node's name.
-pub(super) const ON_NODE: &str = "node.hostname==";
-
 /// What secrets, configs and files are called in the cluster.
 #[derive(Debug, Default)]
 pub(super) struct Sources {
@@ -124,17 +121,7 @@ fn task(
     );
     let deploy = service.deploy.as_ref();
     let placement = deploy.and_then(|deploy| deploy.placement.clone());
-    let mut placement = placement.unwrap_or_default();
-    let may_move = service.mode() != "global" && placement.constraints.is_empty();
-    if may_move && container.mounts.iter().any(keeps_data) {
-        let constraint = format!("{ON_NODE}{}", stack.home);
-        placement.constraints.push(constraint);
-        let text = format!(
-            "it is kept on node {}, where their data is: choose by `deploy.placement.constraints`",
-            stack.home
-        );
-        stack.warn_apart(&service.name, "volumes", &text);
-    }
+    let placement = placement.unwrap_or_default();
     let spread = placement.preferences.into_iter();
     Ok(TaskSpec {
         container,
@@ -367,17 +354,6 @@ fn mounts(
         kept.push(mount);
     }
     kept
-}
-
-/// Whether what is written there stays on one node.
-fn keeps_data(mount: &Mount) -> bool {
-    match mount {
-        Mount::Volume { name, options, .. } => {
-            let is_remote = |kind: &String| matches!(kind.as_str(), "nfs" | "nfs4" | "cifs");
-            !name.is_empty() && !options.get("type").is_some_and(is_remote)
-        }
-        _ => false,
-    }
 }
 
 /// What is kept for each task.

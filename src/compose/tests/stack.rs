@@ -54,7 +54,6 @@ fn stack(text: &str) -> orc_base::Result<Stack> {
     let given = Given {
         contents: &contents(text),
         images: &images,
-        home: "n1",
     };
     let files = [("app.py", "print()")];
     let project = load_with(text, &files, &options()).unwrap().project;

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use crate::client::Client;
 use crate::client::address::Address;
 use crate::client::request::Ask;
+use crate::client::storage::outdated;
 use crate::convert::{cluster, time};
 use crate::wire::cluster as wire;
 
@@ -134,6 +135,15 @@ impl Membership for Client {
         let answer = ask.answer(&self.connections).await?;
         String::from_utf8(answer.body().to_vec())
             .map_err(|_| Error::internal("the daemon's kubeconfig is not text"))
+    }
+
+    async fn volumes(&self) -> Result<Arc<dyn swarm::volumes::ClusterVolumes>> {
+        Ok(Arc::new(self.clone()))
+    }
+
+    async fn set_address(&self, spec: &InitSpec) -> Result<std::net::SocketAddr> {
+        let ask = Ask::post(Address::new("/orc/v1/cluster/address")).json(spec)?;
+        ask.read(&self.connections).await.map_err(outdated)
     }
 
     async fn services(&self) -> Result<Arc<dyn Services>> {

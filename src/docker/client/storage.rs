@@ -15,7 +15,7 @@ use crate::storage::{StagingDirectory, Storage};
 const HISTORY: &str = "/orc/v1/compose/{}/history";
 
 /// For routes that never answer 404 themselves: the daemon was started before an upgrade.
-fn outdated(error: Error) -> Error {
+pub(super) fn outdated(error: Error) -> Error {
     if error.kind() == Kind::NotFound {
         Error::unsupported("the running daemon is older than this client: run `orc daemon restart`")
     } else {

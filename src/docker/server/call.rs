@@ -14,6 +14,7 @@ use orc_base::{Clock, Error, Kind, Result, Time};
 use orc_host::Host;
 use orc_host::stream::Stream;
 use orc_host::swarm::Membership;
+use orc_host::volume::VolumeData;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
@@ -41,6 +42,8 @@ pub(crate) struct Call {
     pub(crate) elsewhere: Arc<Elsewhere>,
     /// What the daemon stores for the CLI.
     pub(crate) storage: Option<Arc<dyn Storage>>,
+    /// The data of this machine's volumes.
+    pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
     /// The time.
     pub(crate) clock: Arc<dyn Clock>,
     /// The part of the address that names something; empty when the row has none.

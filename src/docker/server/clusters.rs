@@ -92,6 +92,12 @@ pub(crate) async fn invite(mut call: Call) -> Result<Reply> {
     reply::ok(&call.membership.invite(&invitation).await?)
 }
 
+/// `POST /orc/v1/cluster/address`
+pub(crate) async fn set_address(mut call: Call) -> Result<Reply> {
+    let spec: InitSpec = call.json().await?;
+    reply::ok(&call.membership.set_address(&spec).await?)
+}
+
 /// `POST /orc/cluster/backup`
 pub(crate) async fn back_up(mut call: Call) -> Result<Reply> {
     let body: Value = call.json().await?;

@@ -10,6 +10,7 @@ use hyper::header::{HeaderValue, SERVER, UPGRADE};
 use hyper::{HeaderMap, Request, StatusCode};
 use orc_base::{Clock, Error, Result};
 use orc_host::swarm::Membership;
+use orc_host::volume::VolumeData;
 use tokio::task::JoinHandle;
 
 use crate::body;
@@ -28,6 +29,7 @@ pub(crate) struct Shared {
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) elsewhere: Arc<Elsewhere>,
     pub(crate) storage: Option<Arc<dyn Storage>>,
+    pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
     pub(crate) clock: Arc<dyn Clock>,
     /// The header `Server`.
     pub(crate) server: HeaderValue,
@@ -82,6 +84,7 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
         membership: shared.membership.clone(),
         elsewhere: shared.elsewhere.clone(),
         storage: shared.storage.clone(),
+        volume_data: shared.volume_data.clone(),
         clock: shared.clock.clone(),
         name,
         query,

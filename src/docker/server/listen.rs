@@ -14,6 +14,7 @@ use orc_base::clock::SystemClock;
 use orc_base::{Clock, Result};
 use orc_host::Host;
 use orc_host::swarm::Membership;
+use orc_host::volume::VolumeData;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
@@ -41,6 +42,8 @@ pub struct Options {
     pub clock: Arc<dyn Clock>,
     /// Without it, the routes of [`Storage`] answer 501.
     pub storage: Option<Arc<dyn Storage>>,
+    /// Without it, the routes of [`VolumeData`] answer 501.
+    pub volume_data: Option<Arc<dyn VolumeData>>,
 }
 
 impl Default for Options {
@@ -50,6 +53,7 @@ impl Default for Options {
             grace: Duration::from_secs(2),
             clock: Arc::new(SystemClock),
             storage: None,
+            volume_data: None,
         }
     }
 }
@@ -71,6 +75,7 @@ pub async fn serve(
         membership,
         clock: options.clock,
         storage: options.storage,
+        volume_data: options.volume_data,
         server,
     });
     let (phase, _) = watch::channel(Phase::Open);

@@ -5,8 +5,9 @@
 use crate::server::route::Route;
 use crate::server::sources::{Configs, Secrets};
 use crate::server::{
-    archive, builds, clusters, containers, disk, execs, images, networks, nodes, output,
-    registries, services, sources, stats, storage, system, tasks, transfers, volumes,
+    archive, builds, cluster_volumes, clusters, containers, disk, execs, images, networks, nodes,
+    output, registries, services, sources, stats, storage, system, tasks, transfers, volume_data,
+    volumes,
 };
 
 macro_rules! table {
@@ -20,7 +21,7 @@ macro_rules! table {
 }
 
 /// All rows.
-pub(crate) static ROUTES: [Route; 119] = table! {
+pub(crate) static ROUTES: [Route; 133] = table! {
     GET "/_ping" system::ping;
     GET "/version" system::version;
     GET "/info" system::info;
@@ -108,6 +109,19 @@ pub(crate) static ROUTES: [Route; 119] = table! {
     PUT "/volumes/{}" system::unsupported;
     GET "/volumes/{}" volumes::inspect;
     DELETE "/volumes/{}" volumes::remove;
+    GET "/orc/v1/volumes/{}/archive" volume_data::export;
+    PUT "/orc/v1/volumes/{}/archive" volume_data::import;
+    POST "/orc/v1/volumes/{}/changes" volume_data::changes;
+    POST "/orc/v1/replicas" volume_data::create_replica;
+    GET "/orc/v1/replicas/{}" volume_data::manifest;
+    PUT "/orc/v1/replicas/{}" volume_data::update_replica;
+    POST "/orc/v1/replicas/{}/commit" volume_data::commit_replica;
+    GET "/orc/v1/cluster/volumes" cluster_volumes::list;
+    POST "/orc/v1/cluster/volumes/prepare" cluster_volumes::prepare;
+    DELETE "/orc/v1/cluster/volumes/{}" cluster_volumes::remove;
+    POST "/orc/v1/cluster/volumes/{}/move" cluster_volumes::relocate;
+    GET "/orc/v1/cluster/volumes/{}/archive" cluster_volumes::export;
+    PUT "/orc/v1/cluster/volumes/{}/archive" cluster_volumes::import;
 
     GET "/swarm" clusters::inspect;
     POST "/swarm/init" clusters::init;
@@ -118,6 +132,7 @@ pub(crate) static ROUTES: [Route; 119] = table! {
     GET "/swarm/unlockkey" clusters::unlock;
     GET "/orc/cluster" clusters::state;
     GET "/orc/cluster/kubeconfig" clusters::kubeconfig;
+    POST "/orc/v1/cluster/address" clusters::set_address;
     POST "/orc/cluster/invite" clusters::invite;
     POST "/orc/cluster/backup" clusters::back_up;
     POST "/orc/cluster/recover" clusters::recover;

@@ -317,6 +317,7 @@ impl Membership for FakeCluster {
             Some((node.id.clone(), manager.address))
         });
         Ok(LocalState::Active(LocalNode {
+            has_lost_address: false,
             id: node.id.clone(),
             name: node.name.clone(),
             cluster: world.id.clone(),

@@ -36,6 +36,9 @@ pub struct LocalNode {
     pub cluster: String,
     /// Where the others reach it.
     pub address: Option<SocketAddr>,
+    /// The machine no longer has that address.
+    #[serde(default)]
+    pub has_lost_address: bool,
     /// Whether it is a manager.
     pub is_manager: bool,
     /// Where managers are, by the node's id.

@@ -118,10 +118,21 @@ impl Door {
 pub(super) async fn ask<T: for<'de> Deserialize<'de>>(
     to: SocketAddr,
     name: ServerName<'static>,
+    tls: ClientConfig,
+    question: &impl Serialize,
+) -> Result<T> {
+    exchange(PROTOCOL, to, name, tls, question).await
+}
+
+/// One question and its answer, on a connection of their own.
+pub(crate) async fn exchange<T: for<'de> Deserialize<'de>>(
+    protocol: &str,
+    to: SocketAddr,
+    name: ServerName<'static>,
     mut tls: ClientConfig,
     question: &impl Serialize,
 ) -> Result<T> {
-    tls.alpn_protocols = vec![PROTOCOL.into()];
+    tls.alpn_protocols = vec![protocol.into()];
     let connect = async {
         let stream = TcpStream::connect(to).await?;
         let connector = TlsConnector::from(Arc::new(tls));

@@ -23,6 +23,7 @@ use crate::membership::Networks;
 use crate::pki::join::{JoinAnswer, JoinRequest};
 use crate::status::Status;
 
+pub(crate) use ask::exchange;
 pub use ask::{Door, beginnings, extent, join, leave, renew, take_seat};
 pub use porter::{Porter, new_member};
 
@@ -77,7 +78,7 @@ enum Question {
     Beginnings,
 }
 
-fn answer(result: Result<impl Serialize>) -> Frame {
+pub(crate) fn answer(result: Result<impl Serialize>) -> Frame {
     let (number, bytes) = match result.and_then(|good| Ok(serde_json::to_vec(&good)?)) {
         Ok(bytes) => (GOOD, bytes),
         Err(error) => (REFUSED, Status::from(error).to_json().to_string().into()),

@@ -77,10 +77,22 @@ impl Networks {
 
     /// The addresses of the pods of one node, such as `10.244.3.0/24`.
     pub fn pods_of(&self, share: u32) -> String {
+        format!(
+            "{}/{}",
+            Ipv4Addr::from_bits(self.start_of(share)),
+            self.share
+        )
+    }
+
+    /// The address that the node with this share has on the network of its pods.
+    pub fn gateway_of(&self, share: u32) -> Ipv4Addr {
+        Ipv4Addr::from_bits(self.start_of(share) + 1)
+    }
+
+    fn start_of(&self, share: u32) -> u32 {
         let (pods, length) = self.pods;
         let network = pods.to_bits() & (u32::MAX << (32 - length));
-        let own = network | share << (32 - self.share);
-        format!("{}/{}", Ipv4Addr::from_bits(own), self.share)
+        network | share << (32 - self.share)
     }
 
     /// The address of the API itself: the first one of the services.

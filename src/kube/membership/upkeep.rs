@@ -41,8 +41,14 @@ pub mod marks {
 
 const WRITER: &str = "orc-members";
 
-/// Makes everything follow the records.
-pub async fn keep_up(objects: &dyn Objects, store: &RaftStore, members: &Members) -> Result<()> {
+/// Makes everything follow the records. `local_port` is where this manager listens, if its own pods
+/// cannot reach it at its advertised address.
+pub async fn keep_up(
+    objects: &dyn Objects,
+    store: &RaftStore,
+    members: &Members,
+    local_port: Option<u16>,
+) -> Result<()> {
     let cluster = members.cluster().await?;
     let roots = members.roots().await?;
     let wanted = Certified::wanted(&roots)?.to_string();
@@ -79,7 +85,12 @@ pub async fn keep_up(objects: &dyn Objects, store: &RaftStore, members: &Members
     });
     let stepped = members.step_root(&progress.collect::<Vec<_>>()).await;
     failures.extend(stepped.err());
-    failures.extend(lead_to_api(objects, &nodes).await.err());
+    let managers = nodes.iter().filter(|(_, node)| node.role == Role::Manager);
+    let api = managers.map(|(_, node)| match local_port {
+        Some(port) if nodes.len() == 1 => (cluster.networks.gateway_of(node.share), port).into(),
+        _ => node.address,
+    });
+    failures.extend(lead_to_api(objects, api.collect()).await.err());
     failures.extend(introduce(objects, &roots, &nodes).await.err());
     Error::all(failures)
 }
@@ -179,13 +190,17 @@ async fn introduce(
 }
 
 /// The endpoints of the service `kubernetes`: every manager, by the port it listens on.
-async fn lead_to_api(objects: &dyn Objects, nodes: &[(String, NodeRecord)]) -> Result<()> {
+async fn lead_to_api(objects: &dyn Objects, managers: Vec<std::net::SocketAddr>) -> Result<()> {
     let mut places: BTreeMap<u16, Vec<String>> = BTreeMap::new();
-    let managers = nodes.iter().filter(|(_, node)| node.role == Role::Manager);
     // What leads to the one who asks leads nowhere.
-    for (_, node) in managers.filter(|(_, node)| !node.address.ip().is_loopback()) {
-        let address = node.address.ip().to_string();
-        places.entry(node.address.port()).or_default().push(address);
+    for address in managers
+        .iter()
+        .filter(|address| !address.ip().is_loopback())
+    {
+        places
+            .entry(address.port())
+            .or_default()
+            .push(address.ip().to_string());
     }
     let options = WriteOptions {
         force: true,

@@ -13,7 +13,7 @@ use orc_host::archive::WriteOptions;
 use orc_host::stream::{Bytes, Stream};
 use orc_image::archive::files::{self, Named};
 
-use crate::tar_stream::tar_stream;
+use orc_engine::tar_stream::tar_stream;
 
 /// How many paths are removed by one request.
 const REMOVED_AT_ONCE: usize = 1000;

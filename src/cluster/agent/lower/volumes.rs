@@ -102,7 +102,7 @@ pub(crate) fn backing(wish: &Wish, volume: &Volume) -> Result<Backing> {
     let name = &volume.name;
     Err(Error::unsupported(match &volume.persistent_volume_claim {
         Some(claim) => format!(
-            "volume {name}: persistentVolumeClaim {:?} cannot be had: this cluster has no persistent volumes yet; use hostPath with a nodeSelector, or nfs",
+            "volume {name}: persistentVolumeClaim {:?} cannot be mounted: pods do not support claims; use hostPath with a nodeSelector, or nfs",
             claim.claim_name
         ),
         None => format!(
@@ -364,6 +364,8 @@ mod tests {
             assert_eq!(lowered(volume.clone(), mount), expected, "{volume}");
         }
         let claim = json!({ "persistentVolumeClaim": { "claimName": "data" } });
-        assert!(lowered(claim, json!({})).contains("persistentVolumeClaim \"data\" cannot be had"));
+        assert!(
+            lowered(claim, json!({})).contains("persistentVolumeClaim \"data\" cannot be mounted")
+        );
     }
 }

@@ -14,6 +14,7 @@ use crate::agent::node::status::{self, Seen};
 use crate::agent::shared::Shared;
 use crate::feed::{Feeds, Followed, News, plain, version_of};
 use crate::reference::Kind;
+use crate::volume::inventory::{self, Inventory};
 
 /// How long to wait before the cluster is asked again that did not answer.
 const AGAIN: Duration = Duration::from_millis(500);
@@ -90,8 +91,14 @@ pub(crate) async fn observe(shared: &Shared) -> Result<Seen> {
 async fn tell(shared: &Shared, seen: &Seen, node: &mut Value) -> Result<()> {
     let parts = &shared.parts;
     let target = Target::new(&NODE, "", &parts.node);
-    if let Some(labels) = labels(shared, seen, node) {
-        let patch = Patch::Merge(json!({ "metadata": { "labels": labels } }));
+    // Before the status: a node that is ready has reported its volumes.
+    let volumes = Inventory::of(&parts.host.list_volumes().await?).to_text();
+    let labels = labels(shared, seen, node);
+    if labels.is_some() || node["metadata"]["annotations"][inventory::ANNOTATION] != volumes {
+        let patch = Patch::Merge(json!({ "metadata": {
+            "labels": labels.unwrap_or_else(|| json!({})),
+            "annotations": { inventory::ANNOTATION: volumes },
+        } }));
         *node = write(shared, &target, &patch).await?;
     }
     let wanted = status::status(seen, parts, &node["status"], shared.now());

@@ -11,7 +11,7 @@
 mod container;
 mod mounts;
 mod notes;
-mod place;
+pub(crate) mod place;
 pub(crate) mod policy;
 mod ports;
 mod template;

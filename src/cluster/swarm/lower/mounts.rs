@@ -1,7 +1,7 @@
 //! What is mounted into a task: directories of the node, memory, secrets and configs.
 //!
-//! Volumes by name stay in the extras: they are those of the node where the task runs, as in Swarm, and
-//! `docker volume ls` shows them there.
+//! Volumes by name stay in the extras: they are those of the node where the task runs, and `docker volume ls`
+//! shows them there. `crate::volume` keeps the task on that node.
 
 use std::collections::BTreeMap;
 use std::path::Path;

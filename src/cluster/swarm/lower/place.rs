@@ -12,7 +12,7 @@ const ARCH: &str = "kubernetes.io/arch";
 const MANAGER: &str = "node-role.kubernetes.io/control-plane";
 
 /// The pod's affinity; `None` when it may run anywhere. `nodes` are names by ids.
-pub(super) fn affinity(task: &TaskSpec, nodes: &BTreeMap<String, String>) -> Result<Option<Value>> {
+pub(crate) fn affinity(task: &TaskSpec, nodes: &BTreeMap<String, String>) -> Result<Option<Value>> {
     let (mut labels, mut fields) = (Vec::new(), Vec::new());
     for text in &task.constraints {
         match constraint(text, nodes)? {

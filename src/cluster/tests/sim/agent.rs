@@ -111,7 +111,7 @@ impl Agent {
             write(objects, &target, patch).await;
         }
         let node = world.nodes.get("", &self.name);
-        if node.is_some_and(|node| !crate::control::node::is_ready(node)) {
+        if node.is_some_and(|node| !crate::control::conditions::is_node_ready(node)) {
             self.say_ready(objects, now).await;
         }
         let pods: Vec<Arc<Pod>> = world.pods_on(&self.name).cloned().collect();

@@ -7,7 +7,7 @@ use tokio::io::DuplexStream;
 use tokio_util::io::ReaderStream;
 
 /// Runs `write` in a task and yields what it writes, followed by its error if it fails.
-pub(crate) fn tar_stream<F>(write: impl FnOnce(DuplexStream) -> F) -> Stream<Bytes>
+pub fn tar_stream<F>(write: impl FnOnce(DuplexStream) -> F) -> Stream<Bytes>
 where
     F: Future<Output = Result<()>> + Send + 'static,
 {

@@ -1,0 +1,198 @@
+//! `volume export`, `import` and `move`.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use futures_util::StreamExt;
+use orc_base::{Context, Error, Name, Result};
+use orc_host::container::ContainerFilter;
+use orc_host::swarm::LocalState;
+use orc_host::swarm::volumes::{ClusterVolume, MoveEvent, VolumeState};
+
+use crate::cli::failure::{OK, Outcome};
+use crate::cli::session::Session;
+use crate::cli::transfer;
+use crate::ui::{escape, out, terminal};
+
+/// Write a volume's contents to a tar archive
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    orc volume export -o db.tar shop_db\n  \
+    orc volume export shop_db | zstd >db.tar.zst")]
+pub(crate) struct Export {
+    /// Write to this file instead of standard output
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    #[command(flatten)]
+    volume: Located,
+}
+
+/// A volume, here or on another node.
+#[derive(Debug, Args)]
+struct Located {
+    /// Use the volume on this cluster node [default on a manager: the node that has its data]
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// The volume
+    #[arg(value_name = "VOLUME")]
+    name: Name,
+}
+
+impl Located {
+    /// The node to ask through the cluster, and the cluster's record there. `None` means the local daemon.
+    async fn find(&self, session: &Session) -> Result<Option<(String, Option<ClusterVolume>)>> {
+        let membership = session.membership().await?;
+        let own = match (membership.state().await?, &self.node) {
+            (LocalState::Active(own), _) if own.is_manager => own.name,
+            (_, None) => return Ok(None),
+            // Fails below, with the reason.
+            (_, Some(node)) => node.clone(),
+        };
+        let mut copies = match membership.volumes().await?.cluster_volumes().await {
+            // A backup of the local volume must work without a quorum.
+            Err(error) if self.node.is_none() => {
+                out::warning(&format!(
+                    "using this node's volume: the cluster cannot be asked: {error}"
+                ));
+                return Ok(None);
+            }
+            copies => copies?,
+        };
+        copies.retain(|copy| copy.name == self.name.as_str() && copy.node_status != "removed");
+        let best = copies
+            .iter()
+            .filter(|copy| copy.state <= VolumeState::Available);
+        let best = best.min_by_key(|copy| (copy.state, copy.node != own));
+        let node = self.node.clone().or(best.map(|copy| copy.node.clone()));
+        let node = node.unwrap_or_else(|| own.clone());
+        if node != own {
+            out::note(&format!("Using volume {} on node {node}", self.name));
+        }
+        let copy = copies.into_iter().find(|copy| copy.node == node);
+        Ok(Some((node, copy)))
+    }
+}
+
+impl Export {
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        if self.output.is_none() && terminal::stdout_is_terminal() {
+            return Err(Error::invalid(
+                "refusing to write an archive to a terminal: use -o FILE, or redirect the output",
+            )
+            .into());
+        }
+        let name = self.volume.name.as_str();
+        let filter = ContainerFilter {
+            volumes: vec![name.to_owned()],
+            ..ContainerFilter::default()
+        };
+        let mut is_in_use = !session
+            .host()
+            .await?
+            .list_containers(&filter)
+            .await?
+            .is_empty();
+        let tar = match self.volume.find(session).await? {
+            Some((node, copy)) => {
+                is_in_use |= copy.is_some_and(|copy| !copy.services.is_empty());
+                session
+                    .membership()
+                    .await?
+                    .volumes()
+                    .await?
+                    .export_from(&node, name)
+                    .await?
+            }
+            None => session.volume_data().await?.export_volume(name).await?,
+        };
+        if is_in_use {
+            out::warning(&format!(
+                "volume {name} is in use: stop its containers for a consistent backup"
+            ));
+        }
+        let saved = transfer::save(tar, self.output.as_deref()).await;
+        saved.context(|| format!("export volume {name}"))?;
+        Ok(OK)
+    }
+}
+
+/// Restore a volume from a tar archive, creating it if needed
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    orc volume import shop_db db.tar\n  \
+    orc volume import --force shop_db - <db.tar.zst")]
+pub(crate) struct Import {
+    /// Replace the contents of a volume that is not empty
+    #[arg(short, long)]
+    force: bool,
+    #[command(flatten)]
+    volume: Located,
+    /// The archive, which may be compressed [default: standard input]
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+}
+
+impl Import {
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        if self.file.is_none() && terminal::stdin_is_terminal() {
+            return Err(Error::invalid("name the archive, or redirect the input").into());
+        }
+        let tar = transfer::read(self.file.as_deref().unwrap_or(Path::new("-"))).await?;
+        let name = self.volume.name.as_str();
+        let imported = match self.volume.find(session).await? {
+            Some((node, _)) => {
+                let cluster = session.membership().await?.volumes().await?;
+                cluster.import_into(&node, name, tar, self.force).await
+            }
+            None => {
+                session
+                    .volume_data()
+                    .await?
+                    .import_volume(name, tar, self.force)
+                    .await
+            }
+        };
+        imported.context(|| format!("import volume {name}"))?;
+        out::line(name);
+        Ok(OK)
+    }
+}
+
+/// Move a volume and its services to another cluster node
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The data is copied while the services run. They are stopped for the last changes, and start on NODE once \
+    the copy is verified. After an interruption they continue on the old node."
+)]
+pub(crate) struct Move {
+    /// The volume
+    #[arg(value_name = "VOLUME")]
+    name: Name,
+    /// The node's name or ID
+    node: String,
+}
+
+impl Move {
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let Self { name, node } = self;
+        let cluster = session.membership().await?.volumes().await?;
+        let mut events = cluster.move_volume(name.as_str(), &node).await?;
+        let error = loop {
+            match events.next().await {
+                Some(Ok(MoveEvent::Progress(text))) => out::note(&escape::line(&text)),
+                Some(Ok(MoveEvent::Warning(text))) => out::warning(&text),
+                Some(Ok(MoveEvent::Failed(text))) => break Error::conflict(text),
+                Some(Ok(MoveEvent::Done)) => {
+                    out::line(name.as_str());
+                    return Ok(OK);
+                }
+                Some(Err(_)) | None => {
+                    break Error::unavailable(
+                        "lost the connection to the daemon: no data is lost, and the same command finishes the move",
+                    );
+                }
+            }
+        };
+        Err(error.within(format!("move volume {name}")).into())
+    }
+}

@@ -1,0 +1,285 @@
+//! Keeps the PersistentVolumes of each node in step with what the node reports and what runs on it.
+//!
+//! It never deletes data. It forgets a volume that its node no longer has, which takes an explicit
+//! `volume rm` there, and it keeps the record of one whose node is gone.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use orc_base::Time;
+use orc_host::swarm::volumes::VolumeState;
+use serde_json::json;
+
+use crate::control::conditions::is_node_ready;
+use crate::control::{Rule, pods};
+use crate::object::Facts;
+use crate::operation::{Decision, Deed};
+use crate::reference::{Kind, Ref};
+use crate::sched::place::meets_affinity;
+use crate::volume::inventory::Inventory;
+use crate::volume::mounts::{self, Sharing, Use};
+use crate::volume::record::{
+    self, CLAIM_NAMESPACE, Move, NODE_UID, NodeStatus, PROJECT, Phase, REPORTED, Record, is_claimed,
+};
+use crate::world::{Change, World};
+
+/// How long a node stays assigned to a volume that no task has created.
+const RESERVATION: Duration = Duration::from_secs(60);
+
+/// The controller. Its subject is a node, which may have been removed.
+#[derive(Debug, Default)]
+pub struct Volumes;
+
+impl Rule for Volumes {
+    fn name(&self) -> &'static str {
+        "volume-controller"
+    }
+
+    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref> {
+        let Ref { kind, name, .. } = &change.target;
+        let node = |name: &str| Ref::to::<Node>("", name);
+        if *kind == Kind::of::<Node>() {
+            vec![change.target.clone()]
+        } else if *kind == Kind::of::<Pod>() {
+            let pods = change.both().filter(|pod| mounts::may_have_volumes(*pod));
+            pods.filter_map(|pod| pod.node.as_deref())
+                .map(node)
+                .collect()
+        } else if *kind == Kind::of::<PersistentVolume>()
+            || *kind == Kind::of::<PersistentVolumeClaim>()
+        {
+            match world.volumes.get("", name) {
+                Some(object) => {
+                    Vec::from_iter(Record::read(object).map(|record| node(record.node)))
+                }
+                // If the volume still exists, its node adopts it again.
+                None if *kind == Kind::of::<PersistentVolume>() => {
+                    world.nodes.all().map(|one| node(one.name())).collect()
+                }
+                None => Vec::new(),
+            }
+        } else {
+            Vec::new()
+        }
+    }
+
+    fn decide(&self, world: &World, me: &Ref, now: Time) -> Decision {
+        let node = world.nodes.get("", &me.name).map(|node| &**node);
+        let mut view = View {
+            world,
+            node,
+            inventory: node.and_then(Inventory::read),
+            users: BTreeMap::new(),
+            now,
+        };
+        for pod in world.pods_on(&me.name).filter(|pod| !pods::has_ended(pod)) {
+            for used in mounts::of_pod(world, pod) {
+                view.users
+                    .entry(used.volume.clone())
+                    .or_default()
+                    .push((used, pod));
+            }
+        }
+        let mut decision = Decision::default();
+        view.adopt(&mut decision);
+        for record in Record::all(world).filter(|record| record.node == me.name) {
+            // One write per object: each is guarded by the version that was seen.
+            let change = view
+                .follow_move(record, &mut decision)
+                .or_else(|| view.update(record))
+                .or_else(|| view.forget(record, &mut decision))
+                .or_else(|| publish(world, record));
+            if let Some((deed, cause)) = change {
+                decision.push(deed, cause);
+            }
+        }
+        decision
+    }
+}
+
+/// A write and its cause.
+type Step = Option<(Deed, &'static str)>;
+
+/// One node.
+struct View<'w> {
+    world: &'w World,
+    node: Option<&'w Node>,
+    inventory: Option<Inventory>,
+    /// The pods on the node, by the volumes that they mount.
+    users: BTreeMap<String, Vec<(Use, &'w Pod)>>,
+    now: Time,
+}
+
+impl View<'_> {
+    fn users(&self, volume: &str) -> &[(Use, &Pod)] {
+        self.users.get(volume).map_or(&[], Vec::as_slice)
+    }
+
+    fn reported_project(&self, volume: &str) -> Option<&str> {
+        self.inventory
+            .as_ref()?
+            .volumes
+            .get(volume)
+            .map(String::as_str)
+    }
+
+    /// The state that follows from the pods on the node.
+    fn state(&self, volume: &str) -> VolumeState {
+        let states = self
+            .users(volume)
+            .iter()
+            .map(|(used, _)| match used.sharing {
+                Sharing::PerNode => VolumeState::PerNode,
+                _ => VolumeState::Bound,
+            });
+        states.min().unwrap_or(VolumeState::Available)
+    }
+
+    fn adopt(&self, decision: &mut Decision) {
+        let Some(node) = self.node else { return };
+        let mounted = self
+            .users
+            .iter()
+            .map(|(volume, users)| (volume, &users[0].0.project));
+        let reported = self
+            .inventory
+            .iter()
+            .flat_map(|inventory| &inventory.volumes);
+        for (volume, project) in BTreeMap::from_iter(mounted.chain(reported)) {
+            if Record::find(self.world, volume, node.name()).is_none() {
+                let deed = record::put(self.world, volume, project, node, self.state(volume));
+                decision.push(deed, "the node has the volume");
+            }
+        }
+    }
+
+    fn follow_move(&self, record: Record<'_>, decision: &mut Decision) -> Step {
+        let lease = record.moving()?;
+        if self.now >= lease.expires {
+            return Some((
+                record.with_move(record.state(), None),
+                "its move was interrupted",
+            ));
+        }
+        decision.look_again(lease.expires);
+        if lease.phase != Phase::Stopping {
+            return None;
+        }
+        let users = self.users(record.volume);
+        for (_, pod) in users.iter().filter(|(_, pod)| !pod.is_leaving()) {
+            let target = Ref::to::<Pod>(pod.namespace(), pod.name());
+            decision.push(Deed::delete(target, *pod), "its volume is being moved");
+        }
+        let stopped = Move {
+            phase: Phase::Stopped,
+            ..lease
+        };
+        let deed = record.with_move(record.state(), Some(&stopped));
+        users.is_empty().then_some((deed, "no task uses it"))
+    }
+
+    fn update(&self, record: Record<'_>) -> Step {
+        let state = match (record.state(), self.state(record.volume)) {
+            (VolumeState::Available, used) | (VolumeState::PerNode, used @ VolumeState::Bound) => {
+                used
+            }
+            // The task of a global service has its own copy, whatever that was before.
+            (VolumeState::Obsolete, used @ VolumeState::PerNode) => used,
+            (state, _) => state,
+        };
+        let mut annotations = Vec::new();
+        if let Some((node, project)) = self.node.zip(self.reported_project(record.volume)) {
+            annotations.extend([
+                (NODE_UID, node.uid()),
+                (REPORTED, "true"),
+                (PROJECT, project),
+            ]);
+        }
+        annotations.retain(|(key, value)| record.annotation(key) != *value);
+        let differs = state != record.state() || !annotations.is_empty();
+        differs.then(|| (record.patch(state, &annotations), "the node has the volume"))
+    }
+
+    fn forget(&self, record: Record<'_>, decision: &mut Decision) -> Step {
+        let state = record.state();
+        if record.node_status(self.world) == NodeStatus::Removed {
+            let is_needed = matches!(state, VolumeState::Bound | VolumeState::Available);
+            return (!is_needed).then(|| (record.delete(), "its node was removed"));
+        }
+        let node = self.node?;
+        if !self.inventory.as_ref()?.lacks(record.volume) || !self.users(record.volume).is_empty() {
+            return None;
+        }
+        if record.is_reported() {
+            return Some((record.delete(), "it was removed on its node"));
+        }
+        // The node may be about to create it, or may have died before it could report it.
+        let end = record.object.created().plus(RESERVATION);
+        let is_moving = Record::named(self.world, record.volume)
+            .iter()
+            .any(|copy| copy.moving().is_some());
+        let is_awaited = || {
+            self.world.pods.all().any(|pod| {
+                pods::node(pod).is_none()
+                    && pod
+                        .spec
+                        .as_ref()
+                        .is_some_and(|spec| meets_affinity(spec, node))
+                    && mounts::is_user(self.world, pod, record.volume)
+            })
+        };
+        if self.now < end || is_moving || !is_node_ready(node) || is_claimed(state) && is_awaited()
+        {
+            decision.look_again(if self.now < end {
+                end
+            } else {
+                self.now.plus(RESERVATION)
+            });
+            return None;
+        }
+        Some((record.delete(), "it was never created"))
+    }
+}
+
+/// Derives the phase and the claim from the state.
+fn publish(world: &World, record: Record<'_>) -> Step {
+    let phase = match record.state() {
+        VolumeState::Bound | VolumeState::PerNode => "Bound",
+        VolumeState::Available => "Available",
+        VolumeState::Released | VolumeState::Obsolete => "Released",
+    };
+    let object = record.object;
+    if object
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref())
+        != Some(phase)
+    {
+        let deed = Deed::status(record.target(), object, json!({ "phase": phase }));
+        return Some((deed, "its state changed"));
+    }
+    let target = Ref::to::<PersistentVolumeClaim>(CLAIM_NAMESPACE, object.name());
+    let is_bound = |claim: &PersistentVolumeClaim| {
+        claim
+            .status
+            .as_ref()
+            .and_then(|status| status.phase.as_deref())
+            == Some("Bound")
+    };
+    let deed = match (
+        world.claims.get(CLAIM_NAMESPACE, object.name()),
+        is_claimed(record.state()),
+    ) {
+        (None, true) => Deed::Create {
+            target,
+            object: json!(record.claim()),
+        },
+        (Some(claim), true) if !is_bound(claim) => {
+            Deed::status(target, &**claim, record::bound_status())
+        }
+        (Some(claim), false) if !claim.is_leaving() => Deed::delete(target, &**claim),
+        _ => return None,
+    };
+    Some((deed, "the claim follows its volume"))
+}

@@ -1,0 +1,238 @@
+//! [`ClusterVolumes`] on a manager.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use k8s_openapi::api::core::v1::Pod;
+use orc_base::{Clock, Context, Error, Result};
+use orc_host::stream::{Bytes, Stream};
+use orc_host::swarm::volumes::{
+    ClusterVolume, ClusterVolumes, MoveEvent, Prepare, Prepared, VolumeState,
+};
+use orc_kube::Objects;
+
+use crate::control::pods;
+use crate::object::Facts;
+use crate::volume::mounts::{self, service};
+use crate::volume::record::{self, NodeStatus, PROJECT, Record};
+use crate::volume::remote::{Cluster, Connect, RECORDS, STOP_TIMEOUT, TASKS};
+use crate::volume::{moving, prepare};
+use crate::world::World;
+
+/// The volumes of a cluster.
+pub struct Volumes {
+    cluster: Cluster,
+    own: String,
+}
+
+impl Volumes {
+    /// As the manager `own` serves them.
+    pub fn new(
+        objects: Arc<dyn Objects>,
+        clock: Arc<dyn Clock>,
+        connect: Connect,
+        own: String,
+    ) -> Self {
+        let cluster = Cluster {
+            objects,
+            clock,
+            connect,
+        };
+        Self { cluster, own }
+    }
+
+    /// Removes one copy. Returns a warning if only its record could go.
+    async fn remove(
+        &self,
+        name: &str,
+        node: &str,
+        status: NodeStatus,
+        force: bool,
+    ) -> Result<Option<String>> {
+        if status.is_reachable() {
+            return self.cluster.remove_copy(name, node).await.map(|()| None);
+        }
+        if status == NodeStatus::Down && !force {
+            return Err(Error::unavailable(format!(
+                "the node is down: run `orc volume rm --cluster {name}` when it is back, or now with --force to stop using that copy"
+            )));
+        }
+        let abandon = |world: &World, _| {
+            let copy = Record::find(world, name, node);
+            Ok((
+                Vec::from_iter(copy.map(|copy| copy.patch(VolumeState::Obsolete, &[]))),
+                (),
+            ))
+        };
+        self.cluster.change(RECORDS, abandon).await?;
+        Ok(Some(format!(
+            "volume {name} is no longer used, but its data is still on node {node} ({})",
+            status.as_str()
+        )))
+    }
+}
+
+#[async_trait]
+impl ClusterVolumes for Volumes {
+    async fn cluster_volumes(&self) -> Result<Vec<ClusterVolume>> {
+        let world = self.cluster.read(TASKS).await?;
+        let mut users: BTreeMap<(String, &str), BTreeSet<String>> = BTreeMap::new();
+        for pod in world.pods.all().filter(|pod| !pods::has_ended(pod)) {
+            for (used, node) in mounts::of_pod(&world, pod)
+                .into_iter()
+                .zip(pods::node(pod).into_iter().cycle())
+            {
+                users
+                    .entry((used.volume, node))
+                    .or_default()
+                    .insert(service(pod).to_owned());
+            }
+        }
+        let copies = Record::all(&world).map(|copy| ClusterVolume {
+            name: copy.volume.to_owned(),
+            node: copy.node.to_owned(),
+            state: copy.state(),
+            node_status: copy.node_status(&world).as_str().to_owned(),
+            project: copy.annotation(PROJECT).to_owned(),
+            services: Vec::from_iter(
+                users
+                    .remove(&(copy.volume.to_owned(), copy.node))
+                    .unwrap_or_default(),
+            ),
+        });
+        let mut copies: Vec<ClusterVolume> = copies.collect();
+        copies.sort_by(|a, b| (&a.name, &a.node).cmp(&(&b.name, &b.node)));
+        Ok(copies)
+    }
+
+    async fn prepare_volumes(&self, request: &Prepare) -> Result<Prepared> {
+        self.cluster
+            .change(TASKS, |world, _| prepare::plan(world, request, &self.own))
+            .await
+    }
+
+    async fn remove_cluster_volume(&self, name: &str, force: bool) -> Result<Vec<String>> {
+        let what = format!("the tasks that use volume {name} to stop");
+        self.cluster
+            .wait(TASKS, STOP_TIMEOUT, &what, |world| is_unused(world, name))
+            .await?;
+        let world = self.cluster.read(RECORDS).await?;
+        let copies = Record::named(&world, name);
+        if copies.is_empty() {
+            return Err(Error::not_found(format!(
+                "the cluster has no volume {name}"
+            )));
+        }
+        let (mut warnings, mut errors) = (Vec::new(), Vec::new());
+        for copy in copies {
+            let removed = self
+                .remove(name, copy.node, copy.node_status(&world), force)
+                .await;
+            match removed.context(|| format!("remove volume {name} on node {}", copy.node)) {
+                Ok(warning) => warnings.extend(warning),
+                Err(error) => errors.push(error),
+            }
+        }
+        Error::all(errors).map(|()| warnings)
+    }
+
+    async fn move_volume(&self, name: &str, node: &str) -> Result<Stream<MoveEvent>> {
+        Ok(moving::start(
+            self.cluster.clone(),
+            name.to_owned(),
+            node.to_owned(),
+        ))
+    }
+
+    async fn export_from(&self, node: &str, name: &str) -> Result<Stream<Bytes>> {
+        let exported = (self.cluster.connect)(node).export_volume(name).await;
+        exported.context(|| format!("node {node}"))
+    }
+
+    async fn import_into(
+        &self,
+        node: &str,
+        name: &str,
+        tar: Stream<Bytes>,
+        replace: bool,
+    ) -> Result<()> {
+        let imported = (self.cluster.connect)(node)
+            .import_volume(name, tar, replace)
+            .await;
+        imported.context(|| format!("node {node}"))?;
+        let adopt = |world: &World, _| {
+            let is_lost = |copy: &Record<'_>| copy.node_status(world) == NodeStatus::Removed;
+            let others = Record::named(world, name)
+                .into_iter()
+                .filter(|copy| copy.node != node);
+            let (lost, present): (Vec<_>, Vec<_>) = others.partition(is_lost);
+            let mut deeds: Vec<_> = lost
+                .iter()
+                .map(|copy| copy.patch(VolumeState::Released, &[]))
+                .collect();
+            let own = Record::find(world, name, node).map(Record::state);
+            let is_taken = present
+                .iter()
+                .any(|copy| copy.state() == VolumeState::Bound);
+            let state = match own {
+                Some(state @ (VolumeState::Bound | VolumeState::PerNode)) => state,
+                _ if is_taken => VolumeState::Available,
+                _ => VolumeState::Bound,
+            };
+            deeds.extend(
+                world
+                    .nodes
+                    .get("", node)
+                    .map(|node| record::put(world, name, "", node, state)),
+            );
+            Ok((deeds, ()))
+        };
+        self.cluster.change(RECORDS, adopt).await
+    }
+}
+
+/// Whether the last task of removed services has gone. `Conflict` while a service or a move needs the volume.
+fn is_unused(world: &World, volume: &str) -> Result<bool> {
+    if Record::named(world, volume)
+        .iter()
+        .any(|copy| copy.moving().is_some())
+    {
+        return Err(Error::conflict(format!("volume {volume} is being moved")));
+    }
+    let mut is_unused = true;
+    for pod in world.pods.all() {
+        if !mounts::of_pod(world, pod)
+            .iter()
+            .any(|used| used.volume == volume)
+        {
+            continue;
+        }
+        if !pod.is_leaving() && has_workload(world, pod) {
+            return Err(Error::conflict(format!(
+                "volume {volume} is in use by service {}",
+                service(pod)
+            )));
+        }
+        let node = pods::node(pod).and_then(|node| world.nodes.get("", node));
+        is_unused &= node.is_none_or(|node| !NodeStatus::of(node).is_reachable());
+    }
+    Ok(is_unused)
+}
+
+/// Whether the chain of a pod's controllers is intact, so that nothing is about to delete it.
+fn has_workload(world: &World, pod: &Pod) -> bool {
+    let mut owner = pod.controller();
+    // A pod, its ReplicaSet, their Deployment.
+    for _ in 0..2 {
+        let Some(reference) = owner else { break };
+        match world
+            .of_uid(&reference.uid)
+            .and_then(|target| world.seen(target))
+        {
+            Some(seen) if !seen.is_leaving() => owner = seen.controller(),
+            _ => return false,
+        }
+    }
+    true
+}

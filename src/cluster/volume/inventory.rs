@@ -1,0 +1,88 @@
+//! The named volumes that a node has, as an annotation of its Node.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Node;
+use orc_host::swarm::STACK;
+use orc_host::swarm::volumes::is_local;
+use orc_host::volume::Volume;
+use serde::{Deserialize, Serialize};
+
+use crate::agent::marks::UID;
+use crate::object::Facts;
+
+/// The annotation.
+pub const ANNOTATION: &str = "orc.dev/volumes";
+/// Kubernetes allows 256 KiB for all annotations of an object.
+const MAX_BYTES: usize = 200 << 10;
+const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+
+/// What a node reports.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inventory {
+    /// The project of each volume, or an empty string.
+    pub(crate) volumes: BTreeMap<String, String>,
+    /// Not all volumes fit into the annotation.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    truncated: bool,
+    /// The leader wrote it, because the node runs a release that reports nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub polled: bool,
+}
+
+impl Inventory {
+    /// Leaves out anonymous volumes, those of pods, and network file systems.
+    pub fn of(volumes: &[Volume]) -> Self {
+        let named = volumes.iter().filter(|volume| {
+            !volume.anonymous && !volume.labels.contains_key(UID) && is_local(&volume.options)
+        });
+        let (mut inventory, mut bytes) = (Self::default(), 0);
+        for volume in named {
+            let project = project(&volume.labels);
+            bytes += volume.name.len() + project.escape_default().count() + 6;
+            if bytes > MAX_BYTES {
+                inventory.truncated = true;
+                break;
+            }
+            inventory.volumes.insert(volume.name.clone(), project);
+        }
+        inventory
+    }
+
+    /// `None` if the node has not reported.
+    pub fn read(node: &Node) -> Option<Self> {
+        Self::parse(node.annotations().get(ANNOTATION)?)
+    }
+
+    /// From the annotation's value.
+    pub fn parse(text: &str) -> Option<Self> {
+        serde_json::from_str(text).ok()
+    }
+
+    /// The annotation's value.
+    pub fn to_text(&self) -> String {
+        serde_json::json!(self).to_string()
+    }
+
+    /// Whether the node certainly has no such volume.
+    pub(crate) fn lacks(&self, volume: &str) -> bool {
+        !self.truncated && !self.volumes.contains_key(volume)
+    }
+}
+
+/// Whether a node runs a release that does not know cluster volumes. A current one reports its
+/// volumes before its first status.
+pub fn is_outdated(node: &Node) -> bool {
+    let has_status = node
+        .status
+        .as_ref()
+        .is_some_and(|status| status.node_info.is_some());
+    Inventory::read(node).map_or(has_status, |inventory| inventory.polled)
+}
+
+/// The Compose project or stack that a volume's labels name.
+pub(crate) fn project(labels: &BTreeMap<String, String>) -> String {
+    let project = labels.get(COMPOSE_PROJECT).or(labels.get(STACK));
+    project.cloned().unwrap_or_default()
+}

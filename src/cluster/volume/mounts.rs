@@ -1,0 +1,186 @@
+//! The node-local volumes that a task mounts, with templates in their names resolved.
+
+use k8s_openapi::api::core::v1::Pod;
+use orc_host::container::Mount;
+use orc_host::swarm::volumes::{PER_NODE, local_volume};
+use orc_host::swarm::{ServiceMode, ServiceSpec};
+
+use crate::control::pods;
+use crate::extras::facts::{self, Facts as Answers};
+use crate::extras::{Extras, asks, fill};
+use crate::marks::{EXTRAS, SERVICE};
+use crate::object::Facts;
+use crate::volume::inventory::project;
+use crate::world::World;
+
+const SLOT: &str = ".Task.Slot";
+/// The slots of a service whose volumes are checked before it is deployed.
+const MAX_SLOTS: u64 = 1000;
+
+/// One volume of a task.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Use {
+    pub(crate) volume: String,
+    pub(crate) project: String,
+    pub(crate) sharing: Sharing,
+}
+
+/// Which tasks of a service see the same data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Sharing {
+    /// All of them, so they run on one node.
+    Service,
+    /// Those of one slot.
+    Slot,
+    /// The replicas cannot all run on one node, and need a volume on so many.
+    Nodes(u64),
+    /// Every node has its own, and the task may run on any.
+    PerNode,
+}
+
+impl Sharing {
+    fn of(replicas: u64, per_node: Option<u64>) -> Self {
+        match per_node.map(|most| replicas.div_ceil(most.max(1))) {
+            Some(nodes @ 2..) => Self::Nodes(nodes),
+            _ => Self::Service,
+        }
+    }
+}
+
+/// What messages call the service of a pod.
+pub(crate) fn service(pod: &Pod) -> &str {
+    pod.labels().get(SERVICE).map_or(pod.name(), String::as_str)
+}
+
+/// A cheap test that spares parsing the extras of most pods.
+pub(crate) fn may_have_volumes(pod: &impl Facts) -> bool {
+    pod.annotations()
+        .get(EXTRAS)
+        .is_some_and(|extras| extras.contains("\"mounts\""))
+}
+
+pub(crate) fn of_pod(world: &World, pod: &Pod) -> Vec<Use> {
+    if !may_have_volumes(pod) {
+        return Vec::new();
+    }
+    let Ok(Some(extras)) = Extras::read(pod.annotations()) else {
+        return Vec::new();
+    };
+    let containers = std::iter::once(&extras).chain(&extras.beside);
+    let lists = containers.filter_map(|extras| extras.container.get("mounts").cloned());
+    let mounts: Vec<Mount> = lists
+        .flat_map(|list| serde_json::from_value::<Vec<Mount>>(list).unwrap_or_default())
+        .collect();
+    let node = pods::node(pod);
+    let mut answers = facts::of_task(pod, node.unwrap_or_default());
+    // A volume that is named after its task is never used again.
+    answers.retain(|key, _| key == SLOT || node.is_some() && key.starts_with(".Node."));
+    resolve(mounts.iter(), &answers, sharing(world, pod))
+}
+
+/// Whether a pod that has not ended mounts a volume.
+pub(crate) fn is_user(world: &World, pod: &Pod, volume: &str) -> bool {
+    !pods::has_ended(pod) && of_pod(world, pod).iter().any(|used| used.volume == volume)
+}
+
+/// Those of all slots of a service that is not deployed yet.
+pub(crate) fn of_service(spec: &ServiceSpec) -> Vec<Use> {
+    let (replicas, slots) = match spec.mode {
+        ServiceMode::Replicated(replicas) => (replicas, 1..replicas.min(MAX_SLOTS) + 1),
+        ServiceMode::ReplicatedJob { concurrent, .. } => (concurrent, 0..1),
+        ServiceMode::Global | ServiceMode::GlobalJob => return Vec::new(),
+    };
+    let has_host_port = spec
+        .ports
+        .iter()
+        .any(|port| port.on_host && port.published.is_some());
+    let limit = Some(spec.task.max_per_node).filter(|most| *most > 0);
+    let sharing = Sharing::of(replicas, has_host_port.then_some(1).or(limit));
+    let mut answers = facts::of_service("", &spec.name, &spec.labels);
+    answers.remove(".Service.ID");
+    let mut uses = Vec::new();
+    for slot in slots {
+        answers.insert(SLOT.into(), slot.to_string());
+        let mounts = spec.containers().flat_map(|task| &task.container.mounts);
+        uses.extend(resolve(mounts, &answers, sharing));
+    }
+    uses.sort();
+    uses.dedup();
+    uses
+}
+
+fn resolve<'m>(
+    mounts: impl Iterator<Item = &'m Mount>,
+    answers: &Answers,
+    sharing: Sharing,
+) -> Vec<Use> {
+    let mut uses: Vec<Use> = Vec::new();
+    for mount in mounts {
+        let (Some(name), Mount::Volume { labels, .. }) = (local_volume(mount), mount) else {
+            continue;
+        };
+        let Some(volume) = fill(name, answers).ok().filter(|name| !asks(name)) else {
+            continue;
+        };
+        let names = |fact: &str| asks(name) && name.contains(fact);
+        let is_per_node = labels.get(PER_NODE).is_some_and(|value| value == "true");
+        let sharing = if sharing == Sharing::PerNode || is_per_node || names(".Node.") {
+            Sharing::PerNode
+        } else if names(SLOT) {
+            Sharing::Slot
+        } else {
+            sharing
+        };
+        if uses.iter().all(|used| used.volume != volume) {
+            let project = project(labels);
+            uses.push(Use {
+                volume,
+                project,
+                sharing,
+            });
+        }
+    }
+    uses
+}
+
+fn sharing(world: &World, pod: &Pod) -> Sharing {
+    let Some((owner, spec)) = pod.controller().zip(pod.spec.as_ref()) else {
+        return Sharing::Service;
+    };
+    if owner.kind == "DaemonSet" {
+        return Sharing::PerNode;
+    }
+    let mut ports = spec
+        .containers
+        .iter()
+        .flat_map(|container| container.ports.iter().flatten());
+    let has_host_port = ports.any(|port| port.host_port.is_some_and(|port| port > 0));
+    // This is how a service's `max_replicas_per_node` is expressed.
+    let mut spreads = spec.topology_spread_constraints.iter().flatten();
+    let limit = spreads.find(|spread| spread.min_domains == Some(i32::MAX));
+    let limit = limit.map(|spread| spread.max_skew.unsigned_abs().into());
+    let replicas = || {
+        let namespace = pod.namespace();
+        if owner.kind == "Job" {
+            return world
+                .jobs
+                .get(namespace, &owner.name)?
+                .spec
+                .as_ref()?
+                .parallelism;
+        }
+        let deployment = &world
+            .replica_sets
+            .get(namespace, &owner.name)?
+            .controller()?
+            .name;
+        world
+            .deployments
+            .get(namespace, deployment)?
+            .spec
+            .as_ref()?
+            .replicas
+    };
+    let replicas = replicas().unwrap_or(1).unsigned_abs().into();
+    Sharing::of(replicas, has_host_port.then_some(1).or(limit))
+}

@@ -1,0 +1,556 @@
+//! Moves volumes to another node.
+//!
+//! ```text
+//! lease ─▶ copy while tasks run ─▶ stop tasks ─▶ copy and verify ─▶ commit ─▶ switch ─▶ remove the source
+//! ```
+//!
+//! The switch is one transaction, which needs the lease. Until then the source stays bound and the
+//! target's record is obsolete, so after any interruption the tasks return to the source.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use k8s_openapi::api::core::v1::Pod;
+use orc_base::failpoint::failpoint;
+use orc_base::{Context, Error, Result, Time};
+use orc_host::container::ContainerFilter;
+use orc_host::stream::Stream;
+use orc_host::swarm::volumes::{MoveEvent, VolumeState};
+use orc_host::volume::{Volume, VolumeSpec};
+use tokio::sync::mpsc;
+
+use crate::agent::marks::UID;
+use crate::control::pods;
+use crate::id;
+use crate::object::Facts;
+use crate::operation::Deed;
+use crate::sched::{Book, Demand, Refusal, why};
+use crate::volume::inventory::is_outdated;
+use crate::volume::mounts::{self, Sharing, service};
+use crate::volume::record::{self, Move, NodeStatus, PROJECT, Phase, Record};
+use crate::volume::remote::{Cluster, RECORDS, REPORT_TIMEOUT, STOP_TIMEOUT, TASKS};
+use crate::world::World;
+
+/// How long tasks stay stopped if the manager that moves their volume dies.
+const LEASE: Duration = Duration::from_secs(15);
+const RENEWAL: Duration = Duration::from_secs(2);
+/// How long a move waits for another one of the same volume, which may be a dead manager's.
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Passes while tasks run. The second one catches up with what changed during the long first one.
+const LIVE_PASSES: usize = 2;
+
+/// Runs a move in a task of its own, so that it can clean up after its client has gone.
+pub(super) fn start(cluster: Cluster, volume: String, to: String) -> Stream<MoveEvent> {
+    let (events, mut received) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        let moved = run(&cluster, &volume, &to, &events).await;
+        let last = moved.map_or_else(
+            |error| MoveEvent::Failed(error.to_string()),
+            |()| MoveEvent::Done,
+        );
+        let _ = events.send(last);
+    });
+    Box::pin(stream::poll_fn(move |context| received.poll_recv(context)).map(Ok))
+}
+
+async fn run(
+    cluster: &Cluster,
+    volume: &str,
+    to: &str,
+    events: &mpsc::UnboundedSender<MoveEvent>,
+) -> Result<()> {
+    let is_idle = |world: &World| {
+        Ok(Record::named(world, volume)
+            .iter()
+            .all(|copy| copy.moving().is_none()))
+    };
+    if !is_idle(&cluster.read(RECORDS).await?)? {
+        let _ = events.send(MoveEvent::Progress(format!(
+            "Waiting for another move of {volume}"
+        )));
+        cluster
+            .wait(RECORDS, TURN_TIMEOUT, "another move of the volume", is_idle)
+            .await?;
+    }
+    let id = id::random();
+    let plan = cluster
+        .change(TASKS, |world, now| begin(world, volume, to, &id, now))
+        .await?;
+    let mover = Mover {
+        cluster,
+        events,
+        id,
+        plan,
+    };
+    failpoint("move", "leased");
+    let moved = tokio::select! {
+        moved = mover.transfer() => moved,
+        Err(error) = mover.renew() => Err(error),
+        () = events.closed() => Err(Error::unavailable("the move was cancelled")),
+    };
+    let from = &mover.plan.from;
+    let moved = match moved {
+        Ok(()) => mover.switch().await,
+        Err(error) => Err(error.within(format!("volume {volume} stays on node {from}"))),
+    };
+    if moved.is_err() {
+        // If this fails too, the lease expires.
+        let _ = mover.release().await;
+    }
+    moved
+}
+
+/// What is moved.
+struct Plan {
+    volumes: Vec<String>,
+    from: String,
+    to: String,
+}
+
+/// Checks that the move can work, and takes the lease.
+fn begin(world: &World, volume: &str, to: &str, id: &str, now: Time) -> Result<(Vec<Deed>, Plan)> {
+    let target = world
+        .nodes
+        .all()
+        .find(|node| node.name() == to || id::of(node.name()) == to);
+    let target = target.ok_or_else(|| Error::not_found(format!("node {to} not found")))?;
+    let (to, from) = (target.name(), source(world, volume)?);
+    if let Some(node) = world.nodes.all().find(|node| {
+        let is_manager = node
+            .labels()
+            .contains_key(orc_kube::membership::marks::MANAGER);
+        (is_manager || [from.node, to].contains(&node.name())) && is_outdated(node)
+    }) {
+        return Err(Error::unsupported(format!(
+            "node {} runs an older orc: upgrade it first",
+            node.name()
+        )));
+    }
+    let (volumes, users) = companions(world, volume, from.node)?;
+    if from.node != to {
+        check_fit(world, &users, to)?;
+    }
+    let lease = Move {
+        id: id.to_owned(),
+        to: to.to_owned(),
+        expires: now.plus(LEASE),
+        phase: Phase::Copying,
+    };
+    let mut deeds = Vec::new();
+    for volume in &volumes {
+        let copy = source(world, volume)?;
+        if copy.moving().is_some() {
+            return Err(Error::conflict(format!(
+                "volume {volume} is already being moved"
+            )));
+        }
+        let other = Record::find(world, volume, to).filter(|other| other.node != copy.node);
+        if other.is_some_and(|other| other.state() != VolumeState::Obsolete) {
+            return Err(Error::conflict(format!(
+                "node {to} has another volume {volume}: remove that with `orc volume rm` on {to}"
+            )));
+        }
+        deeds.push(copy.with_move(VolumeState::Bound, Some(&lease)));
+    }
+    let (from, to) = (from.node.to_owned(), to.to_owned());
+    let plan = Plan { volumes, from, to };
+    check_nodes(world, &plan)?;
+    Ok((deeds, plan))
+}
+
+/// The one copy that services use.
+fn source<'w>(world: &'w World, volume: &str) -> Result<Record<'w>> {
+    let mut copies = Record::named(world, volume);
+    let best = copies.iter().map(|copy| copy.state()).min();
+    copies.retain(|copy| Some(copy.state()) == best && copy.state() != VolumeState::Obsolete);
+    match copies[..] {
+        [] => Err(Error::not_found(format!(
+            "the cluster has no volume {volume}"
+        ))),
+        [copy] => Ok(copy),
+        _ => Err(Error::conflict(format!(
+            "nodes {} each have their own volume {volume}, so there is not one to move",
+            Vec::from_iter(copies.iter().map(|copy| copy.node)).join(", ")
+        ))),
+    }
+}
+
+/// The volumes on a node that tasks mount together with `volume`, and those tasks.
+fn companions<'w>(
+    world: &'w World,
+    volume: &str,
+    node: &str,
+) -> Result<(Vec<String>, Vec<&'w Pod>)> {
+    let pods = world.pods.all().filter(|pod| pods::is_active(pod));
+    let mut others: Vec<_> = pods
+        .map(|pod| (&**pod, mounts::of_pod(world, pod)))
+        .collect();
+    let (mut volumes, mut users) = (BTreeSet::from([volume.to_owned()]), Vec::new());
+    while let Some(at) = others.iter().position(|(pod, uses)| {
+        pods::node(pod).is_none_or(|own| own == node)
+            && uses.iter().any(|used| volumes.contains(&used.volume))
+    }) {
+        let (pod, mut uses) = others.swap_remove(at);
+        if let Some(used) = uses
+            .iter()
+            .find(|used| used.sharing == Sharing::PerNode && volumes.contains(&used.volume))
+        {
+            return Err(Error::conflict(format!(
+                "service {} has its own volume {} on every node, which cannot be moved",
+                service(pod),
+                used.volume
+            )));
+        }
+        uses.retain(|used| {
+            let copy = Record::find(world, &used.volume, node);
+            used.sharing != Sharing::PerNode
+                && copy.is_some_and(|copy| copy.state() <= VolumeState::Available)
+        });
+        volumes.extend(uses.into_iter().map(|used| used.volume));
+        users.push(pod);
+    }
+    Ok((volumes.into_iter().collect(), users))
+}
+
+/// Asks the scheduler whether the target takes all these tasks.
+fn check_fit(world: &World, users: &[&Pod], to: &str) -> Result<()> {
+    let mut book = Book::of(world);
+    users.iter().for_each(|pod| book.remove_pod(pod.uid()));
+    for pod in users {
+        let demand = Demand::of(pod);
+        let places = why::explain(&mut book, &demand).nodes.into_iter();
+        let mut refusals = places
+            .filter(|place| place.node == to)
+            .flat_map(|place| place.refusals);
+        let why = match refusals.next() {
+            None => {
+                book.enter(demand.into(), to);
+                continue;
+            }
+            Some(Refusal::Affinity | Refusal::OtherNode(_)) => format!(
+                "does not meet its placement constraints: change them in the Compose file, or with `orc service update --constraint-rm CONSTRAINT {}`",
+                service(pod)
+            ),
+            Some(refusal) => refusal.to_string(),
+        };
+        return Err(Error::conflict(format!(
+            "service {} cannot run on node {to}, which {why}",
+            service(pod)
+        )));
+    }
+    Ok(())
+}
+
+fn check_nodes(world: &World, plan: &Plan) -> Result<()> {
+    let source =
+        Record::find(world, &plan.volumes[0], &plan.from).map(|copy| copy.node_status(world));
+    let target = world
+        .nodes
+        .get("", &plan.to)
+        .map(|node| NodeStatus::of(node));
+    for (node, status) in [(&plan.from, source), (&plan.to, target)] {
+        let status = status.unwrap_or(NodeStatus::Removed);
+        if !status.is_reachable() {
+            return Err(Error::unavailable(format!(
+                "node {node} is unreachable ({})",
+                status.as_str()
+            )));
+        }
+    }
+    Ok(())
+}
+
+struct Mover<'a> {
+    cluster: &'a Cluster,
+    events: &'a mpsc::UnboundedSender<MoveEvent>,
+    id: String,
+    plan: Plan,
+}
+
+/// A volume on its way. The target keeps the replica for as long as this exists.
+struct Transfer {
+    volume: Volume,
+    replica: String,
+    /// In a mutex because a stream is not `Sync`.
+    _lease: Mutex<Stream<String>>,
+}
+
+impl Mover<'_> {
+    fn progress(&self, text: String) {
+        let _ = self.events.send(MoveEvent::Progress(text));
+    }
+
+    /// The source records with this move's lease.
+    fn leased<'w>(&self, world: &'w World) -> Result<Vec<(Record<'w>, Move)>> {
+        let leased = self.plan.volumes.iter().map(|volume| {
+            let copy = Record::find(world, volume, &self.plan.from)?;
+            let lease = copy.moving().filter(|lease| lease.id == self.id)?;
+            (copy.state() == VolumeState::Bound).then_some((copy, lease))
+        });
+        let leased: Option<_> = leased.collect();
+        leased.ok_or_else(|| {
+            Error::conflict("the move lost its lease: the managers were unreachable for too long")
+        })
+    }
+
+    /// Renews the lease, and advances it to at least `phase`.
+    async fn advance(&self, phase: Phase) -> Result<()> {
+        self.cluster
+            .change(RECORDS, |world, now| {
+                check_nodes(world, &self.plan)?;
+                let deeds = self.leased(world)?.into_iter().map(|(copy, mut lease)| {
+                    (lease.expires, lease.phase) = (now.plus(LEASE), lease.phase.max(phase));
+                    copy.with_move(VolumeState::Bound, Some(&lease))
+                });
+                Ok((deeds.collect(), ()))
+            })
+            .await
+    }
+
+    async fn renew(&self) -> Result<()> {
+        loop {
+            tokio::time::sleep(RENEWAL).await;
+            self.advance(Phase::Copying).await?;
+        }
+    }
+
+    async fn release(&self) -> Result<()> {
+        self.cluster
+            .change(RECORDS, |world, _| {
+                let own = Record::all(world)
+                    .filter(|copy| copy.moving().is_some_and(|lease| lease.id == self.id));
+                Ok((
+                    own.map(|copy| copy.with_move(copy.state(), None)).collect(),
+                    (),
+                ))
+            })
+            .await
+    }
+
+    /// Everything up to the switch.
+    async fn transfer(&self) -> Result<()> {
+        let Plan { volumes, from, to } = &self.plan;
+        if from == to {
+            self.progress(format!(
+                "Volume {} is already on node {to}",
+                volumes.join(", ")
+            ));
+            return Ok(());
+        }
+        let mut transfers = Vec::new();
+        for name in volumes {
+            transfers.push(self.open(name).await?);
+        }
+        for transfer in &transfers {
+            self.progress(format!(
+                "Copying {} from {from} to {to}",
+                transfer.volume.name
+            ));
+            for _ in 0..LIVE_PASSES {
+                self.copy(transfer, false).await?;
+            }
+        }
+        failpoint("move", "copied");
+        self.progress("Stopping tasks".into());
+        self.advance(Phase::Stopping).await?;
+        let is_stopped = |world: &World| {
+            Ok(self
+                .leased(world)?
+                .iter()
+                .all(|(_, lease)| lease.phase == Phase::Stopped))
+        };
+        self.cluster
+            .wait(RECORDS, STOP_TIMEOUT, "the tasks to stop", is_stopped)
+            .await?;
+        failpoint("move", "stopped");
+        for transfer in &transfers {
+            self.progress(format!(
+                "Copying the last changes of {}, and verifying",
+                transfer.volume.name
+            ));
+            self.copy(transfer, true).await?;
+        }
+        for name in volumes {
+            self.check_containers(name, true).await?;
+        }
+        failpoint("move", "verified");
+        self.commit(&transfers).await?;
+        failpoint("move", "committed");
+        Ok(())
+    }
+
+    /// Checks a volume, and makes room for it on the target.
+    async fn open(&self, name: &str) -> Result<Transfer> {
+        let Plan { from, to, .. } = &self.plan;
+        let volume = (self.cluster.connect)(from).inspect_volume(name).await;
+        let volume = volume.context(|| format!("node {from}"))?;
+        if !volume.options.is_empty() {
+            return Err(Error::unsupported(format!(
+                "volume {name} has driver options, so its data is outside orc and cannot be moved"
+            )));
+        }
+        self.check_containers(name, false).await?;
+        self.remove_obsolete(name, to).await?;
+        let mut lease = (self.cluster.connect)(to)
+            .create_replica()
+            .await
+            .context(|| format!("node {to}"))?;
+        let replica = lease.next().await.transpose()?;
+        Ok(Transfer {
+            volume,
+            replica: replica
+                .ok_or_else(|| Error::unavailable(format!("node {to} closed the connection")))?,
+            _lease: Mutex::new(lease),
+        })
+    }
+
+    /// Refuses if a container on the source writes to the volume: one outside the cluster, or `any`.
+    async fn check_containers(&self, name: &str, any: bool) -> Result<()> {
+        let from = &self.plan.from;
+        let filter = ContainerFilter {
+            volumes: vec![name.to_owned()],
+            ..ContainerFilter::default()
+        };
+        let running = (self.cluster.connect)(from)
+            .list_containers(&filter)
+            .await?;
+        match running
+            .iter()
+            .find(|container| any || !container.spec.labels.contains_key(UID))
+        {
+            Some(container) => Err(Error::conflict(format!(
+                "container {} on node {from} uses volume {name}: stop it first",
+                container.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes a node's copy if its record says, while this move has the lease, that it is obsolete.
+    async fn remove_obsolete(&self, name: &str, node: &str) -> Result<()> {
+        let world = self.cluster.read(RECORDS).await?;
+        let mut leases = Record::named(&world, name)
+            .into_iter()
+            .filter_map(Record::moving);
+        let is_obsolete = Record::find(&world, name, node)
+            .is_some_and(|copy| copy.state() == VolumeState::Obsolete);
+        if is_obsolete && leases.any(|lease| lease.id == self.id) {
+            let removed = self.cluster.remove_copy(name, node).await;
+            removed
+                .context(|| format!("remove the obsolete copy of volume {name} on node {node}"))?;
+        }
+        Ok(())
+    }
+
+    async fn copy(&self, transfer: &Transfer, verify: bool) -> Result<()> {
+        let (Plan { from, to, .. }, name) = (&self.plan, &transfer.volume.name);
+        let (source, target) = ((self.cluster.connect)(from), (self.cluster.connect)(to));
+        let pass = async {
+            let manifest = target.replica_manifest(&transfer.replica).await?;
+            let changes = source.volume_changes(name, manifest).await?;
+            target
+                .update_replica(&transfer.replica, changes, verify)
+                .await
+        };
+        pass.await.context(|| format!("copy {name} to node {to}"))
+    }
+
+    /// Creates the volumes on the target. They are recorded as obsolete first, so that a retry may remove them.
+    async fn commit(&self, transfers: &[Transfer]) -> Result<()> {
+        let Plan { volumes, to, .. } = &self.plan;
+        let target = (self.cluster.connect)(to);
+        if let Some(taken) = target
+            .list_volumes()
+            .await?
+            .iter()
+            .find(|volume| volumes.contains(&volume.name))
+        {
+            return Err(Error::conflict(format!(
+                "node {to} has another volume {}",
+                taken.name
+            )));
+        }
+        let announce = |world: &World, _| {
+            let node = world
+                .nodes
+                .get("", to)
+                .ok_or_else(|| Error::not_found(format!("node {to} not found")))?;
+            let deeds = self.leased(world)?.into_iter().map(|(copy, _)| {
+                record::put(
+                    world,
+                    copy.volume,
+                    copy.annotation(PROJECT),
+                    node,
+                    VolumeState::Obsolete,
+                )
+            });
+            Ok((deeds.collect(), ()))
+        };
+        self.cluster.change(RECORDS, announce).await?;
+        for Transfer {
+            volume, replica, ..
+        } in transfers
+        {
+            let spec = VolumeSpec {
+                name: volume.name.clone(),
+                labels: volume.labels.clone(),
+                ..VolumeSpec::default()
+            };
+            let committed = target.commit_replica(replica, &spec).await;
+            committed.context(|| format!("create volume {} on node {to}", volume.name))?;
+        }
+        let is_reported = |world: &World| {
+            Ok(volumes
+                .iter()
+                .all(|name| Record::find(world, name, to).is_some_and(Record::is_reported)))
+        };
+        self.cluster
+            .wait(
+                RECORDS,
+                REPORT_TIMEOUT,
+                "the target to report the volume",
+                is_reported,
+            )
+            .await
+    }
+
+    /// Binds the target. The lease goes along, so that no other move begins before the source is removed.
+    async fn switch(&self) -> Result<()> {
+        let Plan { volumes, from, to } = &self.plan;
+        let switch = |world: &World, now: Time| {
+            let mut deeds = Vec::new();
+            for (copy, mut lease) in self.leased(world)? {
+                let target = Record::find(world, copy.volume, to);
+                let target = target
+                    .ok_or_else(|| Error::conflict(format!("the copy on node {to} was removed")))?;
+                (lease.expires, lease.phase) = (now.plus(LEASE), Phase::Copying);
+                deeds.push(copy.with_move(VolumeState::Obsolete, None));
+                deeds.push(target.with_move(VolumeState::Bound, Some(&lease)));
+            }
+            Ok((deeds, ()))
+        };
+        if from != to {
+            self.progress(format!("Switching to {to}"));
+            let switched = self.cluster.change(RECORDS, switch).await;
+            switched.context(
+                || "switch to the copy (`orc volume ls --cluster` shows which one is bound)",
+            )?;
+            failpoint("move", "switched");
+        }
+        let world = self.cluster.read(RECORDS).await?;
+        for copy in
+            Record::all(&world).filter(|copy| volumes.iter().any(|name| name == copy.volume))
+        {
+            if copy.node_status(&world).is_reachable()
+                && let Err(error) = self.remove_obsolete(copy.volume, copy.node).await
+            {
+                let _ = self.events.send(MoveEvent::Warning(error.to_string()));
+            }
+        }
+        // The move is complete, and the lease expires by itself.
+        let _ = self.release().await;
+        Ok(())
+    }
+}

@@ -1,0 +1,202 @@
+//! Keeps a task with its data. Pure.
+//!
+//! A task runs only on a node that has its volumes. A volume that no node has is created where its
+//! first task is scheduled, and recorded in the transaction that binds the pod.
+
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use orc_host::swarm::volumes::VolumeState;
+
+use crate::marks::SLOT;
+use crate::object::Facts;
+use crate::operation::Deed;
+use crate::sched::Demand;
+use crate::sched::place::meets_affinity;
+use crate::volume::mounts::{self, Sharing, Use};
+use crate::volume::record::{self, NodeStatus, Phase, Record};
+use crate::world::World;
+
+/// What a pod asks of a node, its volumes included; or why it has to wait.
+pub(crate) fn demand(world: &World, pod: &Pod) -> Result<Demand, String> {
+    let mut demand = Demand::of(pod);
+    constrain(world, pod, &mut demand).map(|()| demand)
+}
+
+/// Adds the nodes of a pod's volumes to its demand.
+pub(crate) fn constrain(world: &World, pod: &Pod, demand: &mut Demand) -> Result<(), String> {
+    let Some(spec) = &pod.spec else {
+        return Ok(());
+    };
+    for used in mounts::of_pod(world, pod) {
+        let copies = Record::named(world, &used.volume);
+        let mut moves = copies.iter().filter_map(|copy| copy.moving());
+        let stopped = moves.find(|lease| lease.phase != Phase::Copying);
+        if let Some(lease) = stopped.filter(|_| used.sharing != Sharing::PerNode) {
+            return Err(format!(
+                "volume {} is being moved to node {}",
+                used.volume, lease.to
+            ));
+        }
+        let sources = sources(world, &used, spec)?;
+        if let Some(why) = unreachable(world, &sources, spec) {
+            return Err(why);
+        }
+        if let Some(node) = stopping_predecessor(world, pod, &sources) {
+            return Err(format!(
+                "waiting for the previous task to release volume {} on node {node}",
+                used.volume
+            ));
+        }
+        let present = sources
+            .iter()
+            .filter(|copy| copy.node_status(world) != NodeStatus::Removed);
+        let nodes: Vec<String> = present.map(|copy| copy.node.to_owned()).collect();
+        if !nodes.is_empty() {
+            demand.volumes.push((used.volume, nodes));
+        }
+    }
+    Ok(())
+}
+
+/// The node on which the task that this one replaces is still stopping. A database must not be opened
+/// while its previous process writes its last checkpoint: lock files do not work across PID namespaces.
+fn stopping_predecessor<'w>(world: &World, pod: &Pod, sources: &[Record<'w>]) -> Option<&'w str> {
+    let is_predecessor = |other: &Pod| {
+        other.is_leaving()
+            && other.namespace() == pod.namespace()
+            && mounts::service(other) == mounts::service(pod)
+            && other.annotations().get(SLOT) == pod.annotations().get(SLOT)
+    };
+    let reachable = sources
+        .iter()
+        .filter(|copy| copy.node_status(world).is_reachable());
+    let mut busy = reachable.filter(|copy| {
+        world
+            .pods_on(copy.node)
+            .any(|other| is_predecessor(other) && mounts::is_user(world, other, copy.volume))
+    });
+    busy.next().map(|copy| copy.node)
+}
+
+/// The copies of which a task must get one. None means that it may start anywhere, on an empty volume.
+pub(crate) fn sources<'w>(
+    world: &'w World,
+    used: &Use,
+    spec: &PodSpec,
+) -> Result<Vec<Record<'w>>, String> {
+    use VolumeState::{Available, Bound, PerNode, Released};
+
+    let copies = Record::named(world, &used.volume);
+    let in_state = |states: &[VolumeState]| -> Vec<Record<'w>> {
+        copies
+            .iter()
+            .copied()
+            .filter(|copy| states.contains(&copy.state()))
+            .collect()
+    };
+    match used.sharing {
+        Sharing::PerNode => return Ok(Vec::new()),
+        Sharing::Nodes(needed) => {
+            let sources = in_state(&[Bound, Available, PerNode]);
+            return Ok(if (sources.len() as u64) < needed {
+                Vec::new()
+            } else {
+                sources
+            });
+        }
+        Sharing::Service | Sharing::Slot => {}
+    }
+    let (bound, available) = (in_state(&[Bound]), in_state(&[Available]));
+    if !bound.is_empty() {
+        return Ok(bound);
+    }
+    let allowed = available.iter().filter(|copy| {
+        world
+            .nodes
+            .get("", copy.node)
+            .is_none_or(|node| meets_affinity(spec, node))
+    });
+    let allowed: Vec<Record<'w>> = allowed.copied().collect();
+    if allowed.len() > 1 {
+        return Err(format!(
+            "volume {} exists on nodes {}: remove the outdated ones with `orc volume rm` on their nodes, or choose one with a placement constraint",
+            used.volume,
+            Vec::from_iter(allowed.iter().map(|copy| copy.node)).join(", ")
+        ));
+    }
+    // A released copy is still better than an empty volume.
+    let mut released = in_state(&[Released]);
+    released.retain(|copy| obstacle(world, *copy, spec).is_none());
+    let mut tiers = [allowed, available, in_state(&[PerNode]), released].into_iter();
+    Ok(tiers.find(|tier| !tier.is_empty()).unwrap_or_default())
+}
+
+/// Why a task cannot run with this copy, as a relative clause about its node.
+pub(crate) fn obstacle(world: &World, copy: Record<'_>, spec: &PodSpec) -> Option<&'static str> {
+    let is_in_use = || {
+        world
+            .pods_on(copy.node)
+            .any(|pod| mounts::is_user(world, pod, copy.volume))
+    };
+    let is_excluded = || {
+        world
+            .nodes
+            .get("", copy.node)
+            .is_some_and(|node| !meets_affinity(spec, node))
+    };
+    match copy.node_status(world) {
+        NodeStatus::Removed => Some("was removed from the cluster"),
+        NodeStatus::Down => Some("is down"),
+        NodeStatus::Drained => Some("is drained"),
+        NodeStatus::Paused if !is_in_use() => Some("is paused"),
+        _ if is_excluded() => Some("does not meet the placement constraints"),
+        NodeStatus::Paused | NodeStatus::Ready => None,
+    }
+}
+
+/// `volume db_data is on node n1, which is down`, if a task can run with none of its sources.
+pub(crate) fn unreachable(world: &World, sources: &[Record<'_>], spec: &PodSpec) -> Option<String> {
+    let clause = |copy: &Record<'_>| {
+        Some(format!(
+            "node {}, which {}",
+            copy.node,
+            obstacle(world, *copy, spec)?
+        ))
+    };
+    let clauses: Vec<String> = sources.iter().map(clause).collect::<Option<_>>()?;
+    Some(format!(
+        "volume {} is on {}",
+        sources.first()?.volume,
+        clauses.join(", and on ")
+    ))
+}
+
+/// The volumes whose records may change when this pod is scheduled.
+pub(crate) fn unsettled(world: &World, pod: &Pod) -> Vec<String> {
+    let is_bound = |volume: &str| {
+        Record::named(world, volume)
+            .iter()
+            .any(|copy| copy.state() == VolumeState::Bound)
+    };
+    let uses = mounts::of_pod(world, pod).into_iter();
+    let uses = uses.filter(|used| match used.sharing {
+        Sharing::PerNode => false,
+        Sharing::Nodes(_) => true,
+        Sharing::Service | Sharing::Slot => !is_bound(&used.volume),
+    });
+    uses.map(|used| used.volume).collect()
+}
+
+/// Records that a pod's volumes are on the node that it is being bound to.
+pub(crate) fn bind(world: &World, pod: &Pod, node: &str) -> Vec<Deed> {
+    let Some(node) = world.nodes.get("", node) else {
+        return Vec::new();
+    };
+    let is_new = |used: &Use| {
+        let record = Record::find(world, &used.volume, node.name());
+        used.sharing != Sharing::PerNode
+            && record.is_none_or(|record| record.state() != VolumeState::Bound)
+    };
+    let uses = mounts::of_pod(world, pod).into_iter().filter(is_new);
+    uses.map(|used| record::put(world, &used.volume, &used.project, node, VolumeState::Bound))
+        .collect()
+}

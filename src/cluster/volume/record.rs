@@ -1,0 +1,341 @@
+//! A volume on one node, stored as a PersistentVolume with node affinity.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{
+    CSIPersistentVolumeSource, Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
+    ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec,
+    PersistentVolumeSpec, VolumeNodeAffinity, VolumeResourceRequirements,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use orc_base::Time;
+use orc_host::swarm::volumes::VolumeState;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::control::conditions::is_node_ready;
+use crate::marks::DRAINED;
+use crate::object::Facts;
+use crate::operation::{Deed, Dependents, Guard};
+use crate::reference::Ref;
+use crate::world::World;
+
+/// The driver and the storage class. The volume handle is the volume's name.
+const DRIVER: &str = "volumes.orc.dev";
+/// Volume names are global, and a stack's namespace goes with its last service.
+pub(crate) const CLAIM_NAMESPACE: &str = "default";
+
+const STATE: &str = "orc.dev/state";
+pub(crate) const PROJECT: &str = "orc.dev/project";
+/// A machine that joins under a removed node's name is another node.
+pub(crate) const NODE_UID: &str = "orc.dev/node-uid";
+/// Set once the node has listed the volume.
+pub(crate) const REPORTED: &str = "orc.dev/reported";
+const MOVE: &str = "orc.dev/move";
+
+/// A move in progress. It is a lease: the controller removes it when it expires.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Move {
+    pub(crate) id: String,
+    pub(crate) to: String,
+    pub(crate) expires: Time,
+    pub(crate) phase: Phase,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Phase {
+    /// Tasks keep running.
+    Copying,
+    /// Tasks are stopped, and no new one is scheduled.
+    Stopping,
+    /// The controller confirms that none is left.
+    Stopped,
+}
+
+/// What is known of the node that has a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NodeStatus {
+    Ready,
+    Paused,
+    Drained,
+    Down,
+    Removed,
+}
+
+impl NodeStatus {
+    pub(crate) fn of(node: &Node) -> Self {
+        let spec = node.spec.as_ref();
+        let mut taints = spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        if !is_node_ready(node) {
+            Self::Down
+        } else if taints.any(|taint| taint.key == DRAINED) {
+            Self::Drained
+        } else if spec.is_some_and(|spec| spec.unschedulable == Some(true)) {
+            Self::Paused
+        } else {
+            Self::Ready
+        }
+    }
+
+    pub(crate) fn is_reachable(self) -> bool {
+        !matches!(self, Self::Down | Self::Removed)
+    }
+
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Paused => "paused",
+            Self::Drained => "drained",
+            Self::Down => "down",
+            Self::Removed => "removed",
+        }
+    }
+}
+
+/// One of orc's PersistentVolumes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Record<'w> {
+    pub(crate) object: &'w PersistentVolume,
+    pub(crate) volume: &'w str,
+    pub(crate) node: &'w str,
+}
+
+impl<'w> Record<'w> {
+    /// `None` for a PersistentVolume of a user.
+    pub(crate) fn read(object: &'w PersistentVolume) -> Option<Self> {
+        let spec = object.spec.as_ref()?;
+        let source = spec.csi.as_ref().filter(|csi| csi.driver == DRIVER)?;
+        let term = spec
+            .node_affinity
+            .as_ref()?
+            .required
+            .as_ref()?
+            .node_selector_terms
+            .first()?;
+        Some(Self {
+            object,
+            volume: &source.volume_handle,
+            node: term
+                .match_expressions
+                .as_ref()?
+                .first()?
+                .values
+                .as_ref()?
+                .first()?,
+        })
+    }
+
+    pub(crate) fn all(world: &'w World) -> impl Iterator<Item = Self> {
+        world.volumes.all().filter_map(|object| Self::read(object))
+    }
+
+    /// The copies of a volume.
+    pub(crate) fn named(world: &'w World, volume: &str) -> Vec<Self> {
+        Self::all(world)
+            .filter(|record| record.volume == volume)
+            .collect()
+    }
+
+    pub(crate) fn find(world: &'w World, volume: &str, node: &str) -> Option<Self> {
+        Self::read(world.volumes.get("", &object_name(volume, node))?)
+    }
+
+    pub(crate) fn annotation(self, key: &str) -> &'w str {
+        self.object
+            .annotations()
+            .get(key)
+            .map_or("", String::as_str)
+    }
+
+    /// A state that a newer release wrote counts as bound, which is the safe side.
+    pub(crate) fn state(self) -> VolumeState {
+        let mut states = VolumeState::ALL.into_iter();
+        let state = states.find(|state| state.as_str() == self.annotation(STATE));
+        state.unwrap_or(VolumeState::Bound)
+    }
+
+    pub(crate) fn is_reported(self) -> bool {
+        !self.annotation(REPORTED).is_empty()
+    }
+
+    pub(crate) fn moving(self) -> Option<Move> {
+        serde_json::from_str(self.annotation(MOVE)).ok()
+    }
+
+    pub(crate) fn node_status(self, world: &World) -> NodeStatus {
+        let node = world.nodes.get("", self.node);
+        let node = node.filter(|node| node.uid() == self.annotation(NODE_UID));
+        node.map_or(NodeStatus::Removed, |node| NodeStatus::of(node))
+    }
+
+    pub(crate) fn target(self) -> Ref {
+        Ref::to::<PersistentVolume>("", self.object.name())
+    }
+
+    /// Changes this version of the object. An empty value removes an annotation.
+    pub(crate) fn patch(self, state: VolumeState, annotations: &[(&str, &str)]) -> Deed {
+        let mut patch = json!({
+            "metadata": { "annotations": { STATE: state.as_str() } },
+            "spec": { "claimRef": claim_ref(self.object.name(), state) },
+        });
+        for (key, value) in annotations {
+            patch["metadata"]["annotations"][key] = json!((!value.is_empty()).then_some(value));
+        }
+        Deed::patch(self.target(), self.object, patch)
+    }
+
+    /// Sets the state, and starts, renews or ends a move.
+    pub(crate) fn with_move(self, state: VolumeState, lease: Option<&Move>) -> Deed {
+        let text = lease.map(|lease| json!(lease).to_string());
+        self.patch(state, &[(MOVE, &text.unwrap_or_default())])
+    }
+
+    /// Deletes this version of the object. The data is not touched.
+    pub(crate) fn delete(self) -> Deed {
+        Deed::Delete {
+            target: self.target(),
+            guard: Guard::unchanged(self.object),
+            grace_s: None,
+            dependents: Dependents::Background,
+            gone: Vec::new(),
+        }
+    }
+
+    /// The claim of a volume that is in use. The garbage collector removes it with the volume.
+    pub(crate) fn claim(self) -> PersistentVolumeClaim {
+        let name = self.object.name().to_owned();
+        let owner = OwnerReference {
+            api_version: "v1".into(),
+            kind: "PersistentVolume".into(),
+            name: name.clone(),
+            uid: self.object.uid().into(),
+            ..OwnerReference::default()
+        };
+        PersistentVolumeClaim {
+            metadata: ObjectMeta {
+                name: Some(name.clone()),
+                namespace: Some(CLAIM_NAMESPACE.into()),
+                owner_references: Some(vec![owner]),
+                ..ObjectMeta::default()
+            },
+            spec: Some(PersistentVolumeClaimSpec {
+                access_modes: Some(access_modes()),
+                resources: Some(VolumeResourceRequirements {
+                    requests: Some(capacity()),
+                    limits: None,
+                }),
+                storage_class_name: Some(DRIVER.into()),
+                volume_name: Some(name),
+                ..PersistentVolumeClaimSpec::default()
+            }),
+            status: None,
+        }
+    }
+}
+
+/// Creates the record of a volume on a node, or gives the existing one this state.
+pub(crate) fn put(
+    world: &World,
+    volume: &str,
+    project: &str,
+    node: &Node,
+    state: VolumeState,
+) -> Deed {
+    match Record::find(world, volume, node.name()) {
+        Some(record) if record.annotation(NODE_UID) == node.uid() => record.patch(state, &[]),
+        Some(record) => record.patch(state, &[(NODE_UID, node.uid()), (REPORTED, "")]),
+        None => {
+            let object = object(volume, project, node, state);
+            Deed::Create {
+                target: Ref::to::<PersistentVolume>("", object.name()),
+                object: json!(object),
+            }
+        }
+    }
+}
+
+fn object(volume: &str, project: &str, node: &Node, state: VolumeState) -> PersistentVolume {
+    let name = object_name(volume, node.name());
+    let annotations = [
+        (STATE, state.as_str()),
+        (PROJECT, project),
+        (NODE_UID, node.uid()),
+    ];
+    let on_node = NodeSelectorTerm {
+        match_expressions: Some(vec![NodeSelectorRequirement {
+            key: "kubernetes.io/hostname".into(),
+            operator: "In".into(),
+            values: Some(vec![node.name().into()]),
+        }]),
+        match_fields: None,
+    };
+    PersistentVolume {
+        spec: Some(PersistentVolumeSpec {
+            access_modes: Some(access_modes()),
+            capacity: Some(capacity()),
+            claim_ref: claim_ref(&name, state),
+            csi: Some(CSIPersistentVolumeSource {
+                driver: DRIVER.into(),
+                volume_handle: volume.into(),
+                ..CSIPersistentVolumeSource::default()
+            }),
+            node_affinity: Some(VolumeNodeAffinity {
+                required: Some(NodeSelector {
+                    node_selector_terms: vec![on_node],
+                }),
+            }),
+            storage_class_name: Some(DRIVER.into()),
+            ..PersistentVolumeSpec::default()
+        }),
+        metadata: ObjectMeta {
+            name: Some(name),
+            annotations: Some(
+                annotations
+                    .map(|(key, value)| (key.into(), value.into()))
+                    .into(),
+            ),
+            ..ObjectMeta::default()
+        },
+        status: None,
+    }
+}
+
+/// `shop-data.n1.0k3f9a1c2b`. Volume names allow more than object names, hence the hash.
+fn object_name(volume: &str, node: &str) -> String {
+    let words = volume.split(|c: char| !c.is_ascii_alphanumeric());
+    let mut stem = Vec::from_iter(words.filter(|word| !word.is_empty())).join("-");
+    stem.truncate(63);
+    let stem = stem.trim_end_matches('-').to_ascii_lowercase();
+    let hash = crate::id::of(volume);
+    let name = format!("{stem}.{node}.{}", &hash[hash.len() - 10..]);
+    name.trim_start_matches('.').to_owned()
+}
+
+pub(crate) fn is_claimed(state: VolumeState) -> bool {
+    matches!(state, VolumeState::Bound | VolumeState::PerNode)
+}
+
+fn claim_ref(name: &str, state: VolumeState) -> Option<ObjectReference> {
+    is_claimed(state).then(|| ObjectReference {
+        api_version: Some("v1".into()),
+        kind: Some("PersistentVolumeClaim".into()),
+        namespace: Some(CLAIM_NAMESPACE.into()),
+        name: Some(name.into()),
+        ..ObjectReference::default()
+    })
+}
+
+/// The status of a claim.
+pub(crate) fn bound_status() -> Value {
+    json!({ "phase": "Bound", "accessModes": access_modes(), "capacity": capacity() })
+}
+
+fn access_modes() -> Vec<String> {
+    vec!["ReadWriteOnce".into()]
+}
+
+/// Volumes have no size limit, and Kubernetes requires a positive capacity.
+fn capacity() -> BTreeMap<String, Quantity> {
+    [("storage".into(), Quantity("1".into()))].into()
+}

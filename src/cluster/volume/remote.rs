@@ -1,0 +1,129 @@
+//! What a manager needs for volume commands: the cluster's objects, and the daemons of its nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::{Clock, Error, Kind, Result, Time};
+use orc_host::Host;
+use orc_host::volume::VolumeData;
+use orc_kube::kinds::{
+    DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, POD, REPLICA_SET,
+};
+use orc_kube::{ObjectKind, Objects};
+use tokio::time::Instant;
+
+use crate::feed;
+use crate::operation::Deed;
+use crate::swarm::commit::commit;
+use crate::volume::inventory::Inventory;
+use crate::volume::record::Record;
+use crate::world::World;
+
+/// Records and nodes.
+pub(super) const RECORDS: &[&ObjectKind] = &[&NODE, &PERSISTENT_VOLUME];
+/// Also the tasks and their services.
+pub(super) const TASKS: &[&ObjectKind] = &[
+    &NODE,
+    &PERSISTENT_VOLUME,
+    &POD,
+    &REPLICA_SET,
+    &DEPLOYMENT,
+    &DAEMON_SET,
+    &JOB,
+    &NAMESPACE,
+];
+
+const POLL: Duration = Duration::from_millis(100);
+/// How often a change is planned again after a conflict.
+const TRIES: usize = 20;
+/// How long a node may take to report that a volume was created or removed.
+pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long tasks may take to stop.
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The daemon of a node.
+pub trait NodeDaemon: Host + VolumeData {}
+
+impl<T: Host + VolumeData> NodeDaemon for T {}
+
+/// Returns the daemon of the node with this name, without connecting yet.
+pub type Connect = Arc<dyn Fn(&str) -> Arc<dyn NodeDaemon> + Send + Sync>;
+
+#[derive(Clone)]
+pub(super) struct Cluster {
+    pub(super) objects: Arc<dyn Objects>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) connect: Connect,
+}
+
+impl Cluster {
+    pub(super) async fn read(&self, kinds: &[&'static ObjectKind]) -> Result<World> {
+        feed::read(&*self.objects, kinds).await
+    }
+
+    /// Plans writes and commits them in one transaction, again if another write came first.
+    pub(super) async fn change<T>(
+        &self,
+        kinds: &[&'static ObjectKind],
+        plan: impl Fn(&World, Time) -> Result<(Vec<Deed>, T)> + Send + Sync,
+    ) -> Result<T> {
+        let mut tries = 1..TRIES;
+        loop {
+            let (deeds, result) = plan(&self.read(kinds).await?, self.clock.now())?;
+            if deeds.is_empty() {
+                return Ok(result);
+            }
+            match commit(&*self.objects, &deeds).await {
+                Err(error)
+                    if matches!(error.kind(), Kind::Conflict | Kind::NotFound)
+                        && tries.next().is_some() => {}
+                committed => return committed.map(|_| result),
+            }
+        }
+    }
+
+    /// Waits until `is_done`. `what` completes "timed out waiting for".
+    pub(super) async fn wait(
+        &self,
+        kinds: &[&'static ObjectKind],
+        timeout: Duration,
+        what: &str,
+        is_done: impl Fn(&World) -> Result<bool> + Send + Sync,
+    ) -> Result<()> {
+        let deadline = Instant::now() + timeout;
+        while !is_done(&self.read(kinds).await?)? {
+            if Instant::now() >= deadline {
+                return Err(Error::timeout(format!(
+                    "timed out after {timeout:?} waiting for {what}"
+                )));
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Removes a node's copy of a volume, and then its record.
+    pub(super) async fn remove_copy(&self, volume: &str, node: &str) -> Result<()> {
+        (self.connect)(node).remove_volume(volume, true).await?;
+        // The controller would adopt it again from an outdated report.
+        let is_reported = |world: &World| {
+            let inventory = world
+                .nodes
+                .get("", node)
+                .and_then(|node| Inventory::read(node));
+            inventory.is_some_and(|inventory| inventory.volumes.contains_key(volume))
+        };
+        let what = "the node to report the removal";
+        self.wait(RECORDS, REPORT_TIMEOUT, what, |world| {
+            Ok(!is_reported(world))
+        })
+        .await?;
+        self.change(RECORDS, |world, _| {
+            Ok((
+                Vec::from_iter(Record::find(world, volume, node).map(Record::delete)),
+                (),
+            ))
+        })
+        .await
+    }
+}

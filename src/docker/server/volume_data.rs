@@ -1,0 +1,77 @@
+//! The routes of [`VolumeData`].
+
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use hyper::StatusCode;
+use orc_base::{Error, Result};
+use orc_host::volume::VolumeData;
+
+use crate::server::builds::line;
+use crate::server::call::Call;
+use crate::server::reply::{self, Reply};
+
+const BINARY: &str = "application/octet-stream";
+
+fn parts(call: &Call) -> Result<(Arc<dyn VolumeData>, String)> {
+    let missing = || Error::unsupported("this server cannot copy volumes");
+    Ok((
+        call.volume_data.clone().ok_or_else(missing)?,
+        call.name.clone(),
+    ))
+}
+
+/// `GET /orc/v1/volumes/{name}/archive`
+pub(crate) async fn export(call: Call) -> Result<Reply> {
+    let (data, name) = parts(&call)?;
+    Ok(reply::stream(
+        "application/x-tar",
+        data.export_volume(&name).await?,
+    ))
+}
+
+/// `PUT /orc/v1/volumes/{name}/archive`
+pub(crate) async fn import(call: Call) -> Result<Reply> {
+    let ((data, name), replace) = (parts(&call)?, call.query.flag("replace"));
+    data.import_volume(&name, call.into_stream(), replace)
+        .await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `POST /orc/v1/volumes/{name}/changes`
+pub(crate) async fn changes(call: Call) -> Result<Reply> {
+    let (data, name) = parts(&call)?;
+    Ok(reply::stream(
+        BINARY,
+        data.volume_changes(&name, call.into_stream()).await?,
+    ))
+}
+
+/// `POST /orc/v1/replicas`
+pub(crate) async fn create_replica(call: Call) -> Result<Reply> {
+    let lease = parts(&call)?.0.create_replica().await?;
+    Ok(reply::stream(
+        "application/json",
+        Box::pin(lease.map(|id| line(&id?, b"\n"))),
+    ))
+}
+
+/// `GET /orc/v1/replicas/{id}`
+pub(crate) async fn manifest(call: Call) -> Result<Reply> {
+    let (data, id) = parts(&call)?;
+    Ok(reply::stream(BINARY, data.replica_manifest(&id).await?))
+}
+
+/// `PUT /orc/v1/replicas/{id}`
+pub(crate) async fn update_replica(call: Call) -> Result<Reply> {
+    let ((data, id), verify) = (parts(&call)?, call.query.flag("verify"));
+    data.update_replica(&id, call.into_stream(), verify).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `POST /orc/v1/replicas/{id}/commit`
+pub(crate) async fn commit_replica(mut call: Call) -> Result<Reply> {
+    let (data, id) = parts(&call)?;
+    data.commit_replica(&id, &call.json().await?).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}

@@ -1,0 +1,43 @@
+//! A temporary directory in which a volume's data arrives.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use orc_base::{Context, Id, Result, fs};
+use orc_image::archive::volume::Manifest;
+use tokio::sync::Mutex;
+
+/// It is laid out like a volume's directory, and removed when it is dropped.
+pub(crate) struct Replica {
+    pub(crate) directory: PathBuf,
+    /// Of the data, after the last pass.
+    pub(crate) manifest: Mutex<Manifest>,
+}
+
+impl Replica {
+    pub(crate) fn create(volumes: &Path) -> Result<Arc<Self>> {
+        let replica = Self {
+            directory: volumes.join(format!(".incoming-{}", Id::random().short())),
+            manifest: Mutex::default(),
+        };
+        fs::create_dir_all(&replica.directory, 0o700)
+            .and_then(|()| fs::create_dir_all(&replica.data(), 0o755))
+            .context(|| format!("create {}", replica.directory.display()))?;
+        Ok(Arc::new(replica))
+    }
+
+    pub(crate) fn data(&self) -> PathBuf {
+        self.directory.join("_data")
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        let directory = std::mem::take(&mut self.directory);
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = fs::remove_dir_all(&directory) {
+                tracing::warn!("{error}");
+            }
+        });
+    }
+}

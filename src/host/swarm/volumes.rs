@@ -1,0 +1,148 @@
+//! The named volumes of a cluster: which node has each one's data.
+
+use async_trait::async_trait;
+use orc_base::Result;
+use serde::{Deserialize, Serialize};
+
+use crate::container::Mount;
+use crate::stream::{Bytes, Stream};
+use crate::swarm::ServiceSpec;
+
+/// A volume's label: with `true`, every node has a volume of its own and tasks are not tied to one.
+pub const PER_NODE: &str = "orc.dev/per-node";
+
+/// File systems whose data is not on the node that mounts them.
+const REMOTE_TYPES: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"];
+
+/// Whether a volume with these driver options keeps its data on its node.
+pub fn is_local(options: &std::collections::BTreeMap<String, String>) -> bool {
+    options
+        .get("type")
+        .is_none_or(|kind| !REMOTE_TYPES.contains(&kind.as_str()))
+}
+
+/// The name of the volume that a mount uses, if it has one and keeps its data on one node.
+pub fn local_volume(mount: &Mount) -> Option<&str> {
+    match mount {
+        Mount::Volume { name, options, .. } if !name.is_empty() && is_local(options) => Some(name),
+        _ => None,
+    }
+}
+
+/// What a node's copy of a volume is to the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum VolumeState {
+    /// Services use it, and return to it.
+    Bound,
+    /// Found on the node. The first service that mounts it adopts it, unless another copy is bound.
+    Available,
+    /// It belongs to the node's task of a global service.
+    PerNode,
+    /// Its services were allowed to start without it.
+    Released,
+    /// Left behind by a move or a forced removal. It is never used again.
+    Obsolete,
+}
+
+impl VolumeState {
+    /// All states, the one that services prefer first.
+    pub const ALL: [Self; 5] = [
+        Self::Bound,
+        Self::Available,
+        Self::PerNode,
+        Self::Released,
+        Self::Obsolete,
+    ];
+
+    /// As it is stored and shown.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Bound => "bound",
+            Self::Available => "available",
+            Self::PerNode => "per-node",
+            Self::Released => "released",
+            Self::Obsolete => "obsolete",
+        }
+    }
+}
+
+/// A volume on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterVolume {
+    /// The volume's name.
+    pub name: String,
+    /// The node's name.
+    pub node: String,
+    /// What it is to the cluster.
+    pub state: VolumeState,
+    /// `ready`, `paused`, `drained`, `down` or `removed`.
+    pub node_status: String,
+    /// The Compose project or stack that created it; empty if none did.
+    pub project: String,
+    /// The services whose tasks have it mounted.
+    pub services: Vec<String>,
+}
+
+/// The request of [`ClusterVolumes::prepare_volumes`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Prepare {
+    /// The services that are about to be created or updated.
+    pub services: Vec<ServiceSpec>,
+    /// Release the volumes on nodes where these services cannot run.
+    pub allow_empty: bool,
+}
+
+/// The result of [`ClusterVolumes::prepare_volumes`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prepared {
+    /// Volumes that were released, or that tasks will wait for.
+    pub warnings: Vec<String>,
+    /// A manager runs a release whose scheduler ignores volumes, so services need a constraint.
+    pub needs_constraints: bool,
+}
+
+/// A step of a move.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MoveEvent {
+    /// What begins now.
+    Progress(String),
+    /// Something that was left undone.
+    Warning(String),
+    /// The last event of a move that failed.
+    Failed(String),
+    /// The last event of a move that succeeded.
+    Done,
+}
+
+/// The volumes of a cluster. Implemented by a manager and by the API client.
+#[async_trait]
+pub trait ClusterVolumes: Send + Sync {
+    /// All copies of all volumes, by name and node.
+    async fn cluster_volumes(&self) -> Result<Vec<ClusterVolume>>;
+
+    /// Assigns new volumes to a node, so that services that share them can run together. `Conflict`
+    /// if a service's data is on a removed node, or it is unclear which copy is meant.
+    async fn prepare_volumes(&self, request: &Prepare) -> Result<Prepared>;
+
+    /// Removes a volume from all nodes, and returns warnings. A node that is down is an error,
+    /// unless `force` marks its copy as obsolete.
+    async fn remove_cluster_volume(&self, name: &str, force: bool) -> Result<Vec<String>>;
+
+    /// Moves a volume, and those that its services mount with it. Dropping the stream cancels the move.
+    async fn move_volume(&self, name: &str, node: &str) -> Result<Stream<MoveEvent>>;
+
+    /// A node's copy as a tar archive.
+    async fn export_from(&self, node: &str, name: &str) -> Result<Stream<Bytes>>;
+
+    /// Restores a volume on a node. The restored copy takes the place of one on a removed node.
+    async fn import_into(
+        &self,
+        node: &str,
+        name: &str,
+        tar: Stream<Bytes>,
+        replace: bool,
+    ) -> Result<()>;
+}
