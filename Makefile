@@ -10,6 +10,8 @@ DEMO_PACKAGES = $(BUILD_PACKAGES) busybox-static mmdebstrap curl
 # libFuzzer is C++.
 FUZZ_PACKAGES = $(BUILD_PACKAGES) g++
 TEST_PACKAGES = $(DEMO_PACKAGES) docker-registry git iproute2 iptables nftables openssl python3 python3-kubernetes skopeo strace ufw tinyproxy-bin
+# Backups of volumes are compared by these.
+TEST_PACKAGES += acl attr
 # The completion scripts and man pages are tested in the real programs.
 TEST_PACKAGES += dnsmasq-base fish man-db zsh
 
@@ -19,7 +21,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist demo test check unit e2e firewalld corpus fuzz soak sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
+.PHONY: all dist demo test check unit e2e firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -103,8 +105,23 @@ SIM_FIRST ?= 1
 # How often the example goes up and down.
 CYCLES ?= 300
 
-soak: deps-test images ## Every failpoint, 500 random kills, hundreds of cycles of one example, and all examples on a cluster
-	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing e2e::failpoints
+soak: deps-test images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, and hundreds of cycles of one
+	$(call install,postgresql-client)
+	tests/vm/app/images.sh target/vm/images
+	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps
+
+# The previous release. Building it needs the repository's history.
+PREVIOUS = 82b3be8
+ORC_PREVIOUS = target/previous/$(PREVIOUS)/target/debug/orc
+
+target/previous/%/target/debug/orc:
+	mkdir -p target/previous/$*
+	git archive --output target/previous/$*.tar $*
+	tar --extract --file target/previous/$*.tar --directory target/previous/$*
+	cd target/previous/$* && $(CARGO) build --locked --bin orc --target-dir target
+
+upgrade: deps-test images $(ORC_PREVIOUS) ## Upgrades a host and a three-manager lab from the previous release, under load
+	ORC_PREVIOUS=$(abspath $(ORC_PREVIOUS)) $(E2E) --include-ignored e2e::upgrade
 
 sim: ## The cluster's store and controllers under faults, in simulated time, from more seeds than `test` tries
 	SIM_SEEDS=50 $(CARGO) test -p orc-cluster --lib --profile ci --locked tests::sim::converges

@@ -4,6 +4,7 @@ mod addressing;
 mod archive;
 mod attributes;
 mod autostart;
+mod backups;
 mod bad_input;
 mod bombs;
 mod bridge;

@@ -72,7 +72,7 @@ fn released_build_cache_export_is_used() {
 }
 
 #[test]
-#[ignore = "needs the previous release's binary in ORC_PREVIOUS: see docs/formats.md"]
+#[ignore = "run `make upgrade`"]
 fn containers_and_cluster_survive_a_live_upgrade() {
     let previous = std::env::var("ORC_PREVIOUS").expect("ORC_PREVIOUS");
     let lab = Lab::new("upgrade-live");
@@ -84,4 +84,68 @@ fn containers_and_cluster_survive_a_live_upgrade() {
         lab.path().join("shop"),
         &session,
     );
+}
+
+#[test]
+#[ignore = "run `make upgrade`"]
+fn three_managers_are_upgraded_one_by_one_under_load() {
+    let lab = Lab::new("upgrade-lab");
+    let busybox = concat!(env!("CARGO_MANIFEST_DIR"), "/target/images/busybox.tar");
+    let session = [
+        include_str!("cluster/promises/lab.txt"),
+        include_str!("upgrade_lab.txt"),
+    ];
+    replay(
+        lab.command(["bash"]).env("BUSYBOX", busybox),
+        lab.path().join("work"),
+        &session.map(str::to_owned),
+    );
+}
+
+#[test]
+fn a_newer_format_is_refused_by_name_and_left_untouched() {
+    let lab = Lab::with_busybox("newer");
+    lab.script(
+        "echo 'services: {a: {image: example/busybox:1, command: sleep 1d, volumes: [/v], stop_signal: KILL}}' >compose.yaml
+         orc compose -p p up -d; orc swarm init; orc wait $(orc run -d example/busybox:1 true)
+         orc service create -q --name s --stop-signal KILL example/busybox:1 sleep 1d
+         orc ps -q >running; orc daemon stop; echo '{\"format\":1}' >data/pulled.json",
+    );
+    let refuses = |pattern: &str, member: &str, command: &str, name: &str| {
+        let script = format!(
+            "file=$(ls {pattern} | head -n 1); cp $file saved
+             head -n 1 saved | sed 's/\"{member}\":1/\"{member}\":99/' | tee newer >$file
+             ! cmp -s newer saved || exit 9
+             {command} 2>&1 && exit 8
+             cmp newer $file && cp saved $file"
+        );
+        let said = lab.sh(lab.path(), &script).ok();
+        assert!(
+            said.contains(&format!("{name} format 99 is newer")),
+            "{pattern}: {said}"
+        );
+    };
+    for (pattern, member, name) in [
+        ("data/format.json", "format", "data root"),
+        ("data/format.json", "logs", "container log"),
+        ("data/pulled.json", "format", "pull times"),
+        ("data/containers/*/container.json", "format", "container"),
+        ("data/containers/*/state.json", "format", "container state"),
+        ("data/networks/*.json", "format", "network"),
+        ("data/volumes/*/volume.json", "format", "volume"),
+        ("data/images/layers/*/facts.json", "format", "layer"),
+        ("data/cluster/member.json", "format", "cluster member"),
+        ("run/containers/*/run.json", "format", "shim protocol"),
+        ("run/sandboxes/*/sandbox.json", "format", "sandbox"),
+        ("run/cluster.json", "format", "cluster network"),
+    ] {
+        refuses(pattern, member, "timeout 30 orc daemon run", name);
+    }
+    refuses(
+        "data/compose/history/p.json",
+        "format",
+        "orc compose -p p history",
+        "Compose history",
+    );
+    lab.script("orc ps -q | diff running -; orc swarm leave --force; orc compose -p p down -v");
 }

@@ -1,17 +1,34 @@
 //! What a cluster promises when machines, wires and people fail. All tests but those of updates break clusters of
 //! their own.
 
+mod addresses;
 mod again;
 mod failures;
 mod members;
 mod silence;
 mod updates;
+mod volumes;
 mod watches;
 
 use std::process::Child;
 
 use crate::support::cluster::Cluster;
 use crate::support::lab::until;
+use crate::support::session::replay;
+
+/// Replays a shell session on the lab's host, with the helpers of `lab.txt`.
+#[track_caller]
+fn session(cluster: &Cluster, text: &str) {
+    let (host, texts) = (
+        cluster.host(),
+        [include_str!("promises/lab.txt"), text].map(str::to_owned),
+    );
+    replay(
+        &mut host.command(["bash"]),
+        host.path().join("work"),
+        &texts,
+    );
+}
 
 /// Some replicas of a web server that ends as soon as it is asked to.
 fn web(replicas: u32) -> String {

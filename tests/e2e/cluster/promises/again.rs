@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{BUSYBOX, Cluster};
+use crate::support::lab::until;
 
 #[test]
 fn a_cluster_goes_on_from_its_last_manager() {
@@ -35,6 +36,12 @@ fn a_backup_brings_everything_back() {
     cluster
         .kubectl("create secret generic planted --from-literal=key=planted-secret")
         .ok();
+    for name in ["kept", "lost"] {
+        let create = format!(
+            "orc service create -q --init --name data_{name} --label com.docker.stack.namespace=data --mount source={name},target=/v"
+        );
+        cluster.line(&format!("{create} {BUSYBOX} sleep 1d")).ok();
+    }
     cluster.line("orc swarm backup cluster.backup").ok();
 
     // Secrets are nowhere in clear: `cGxhbnRlZC1zZWNyZXQ=` is base64 of this one.
@@ -51,6 +58,7 @@ fn a_backup_brings_everything_back() {
 
     let at = cluster.line("docker info -f {{.Swarm.NodeAddr}}").ok();
     cluster.line("orc swarm leave --force").ok();
+    cluster.line("orc volume rm lost").ok();
     let recover = "orc swarm recover --name n1 --from cluster.backup --advertise-addr";
     cluster.line(&format!("{recover} {}", at.trim())).ok();
     let secret = cluster.kubectl("get secret planted -o jsonpath={.data.key}");
@@ -59,4 +67,14 @@ fn a_backup_brings_everything_back() {
         cluster.wait_for_node("n1", node, "{{.Status}}", "Ready");
     }
     cluster.wait_for_pods("n1", 2, "");
+
+    // A backup has no volumes: a service whose data is not on the restored machine waits.
+    for (service, expected) in [("kept", "Running"), ("lost", "volume lost is on node n1")] {
+        let ps = format!(
+            "orc service ps --no-trunc --format {{{{.CurrentState}}}}{{{{.Error}}}} data_{service}"
+        );
+        until(expected, || {
+            cluster.line(&ps).stdout.contains(expected).then_some(())
+        });
+    }
 }

@@ -1,0 +1,42 @@
+//! Nodes whose addresses change.
+
+use super::session;
+use crate::support::cluster::Cluster;
+use crate::support::lab::Lab;
+use crate::support::session::replay;
+
+const HELPERS: &str = include_str!("addresses.txt");
+
+#[test]
+fn every_manager_moves_and_the_cluster_follows() {
+    let steps = "
+$ nodes='n1 n2 n3'; for n in 1 2 3; do renumber n$n 10$n && retry has 'Ready Reachable Ready Reachable Ready Reachable' statuses n$n; done
+This node's address is now ….101:2377.
+This node's address is now ….102:2377.
+This node's address is now ….103:2377.
+$ retry reach_all && for n in $nodes; do echo $n | $n orc config create $n compose >/dev/null || echo $n; done
+";
+    let cluster = Cluster::new("addresses", 3, 0);
+    session(&cluster, &format!("$ echo text >compose\n{HELPERS}{steps}"));
+}
+
+#[test]
+fn a_worker_follows_its_only_manager() {
+    let steps = "
+$ nodes='n1 n2'; renumber n1 101 && renumber n2 102
+This node's address is now ….101:2377.
+This node's address is now ….102:2377.
+$ retry has 'Ready Reachable Ready$' statuses n1 && retry reach_all
+";
+    session(
+        &Cluster::new("announce", 1, 1),
+        &format!("{HELPERS}{steps}"),
+    );
+}
+
+#[test]
+fn a_lone_node_and_its_pods_reach_the_api() {
+    let lab = Lab::with_busybox("lone");
+    let steps = [include_str!("lab.txt"), include_str!("lone.txt")].map(str::to_owned);
+    replay(&mut lab.command(["bash"]), lab.path().join("work"), &steps);
+}

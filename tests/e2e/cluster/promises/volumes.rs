@@ -1,0 +1,127 @@
+//! Services return to their data, wait for it, or move with it.
+
+use super::session;
+use crate::support::cluster::{BUSYBOX, Cluster};
+use crate::support::lab::until;
+
+#[test]
+fn services_stay_with_their_data() {
+    let cluster = Cluster::new("volumes", 2, 1);
+    cluster
+        .line("orc swarm update --dispatcher-heartbeat 1s")
+        .ok();
+    session(&cluster, include_str!("volumes.txt"));
+}
+
+#[test]
+#[ignore = "run `make soak`"]
+fn postgres_keeps_its_rows() {
+    let image = concat!(env!("CARGO_MANIFEST_DIR"), "/target/vm/images/postgres.tar");
+    let steps = format!("$ POSTGRES='{image}'\n{}", include_str!("postgres.txt"));
+    session(&Cluster::new("postgres", 3, 1), &steps);
+}
+
+/// Kills the daemon that reaches each failpoint: the manager's, the source's or the target's. The
+/// service must come back with all that it wrote, and a second move must complete and leave nothing.
+fn interrupt_moves(failpoints: &[&str]) {
+    let cluster = Cluster::new("moves", 1, 2);
+    cluster.import("n2");
+    cluster.import("n3");
+    cluster.file(
+        "writer.sh",
+        "trap exit TERM; while :; do echo $(($(wc -l </data/rows) + 1)) >>/data/rows; sleep 0.1; done",
+    );
+    cluster
+        .line_on(
+            "n2",
+            &format!("orc run --rm -v data:/data {BUSYBOX} touch /data/rows"),
+        )
+        .ok();
+    let holders = || {
+        cluster
+            .line("orc volume ls --cluster --format {{.Node}}:{{.State}}")
+            .stdout
+    };
+    until("the volume is adopted", || {
+        (holders() == "n2:available\n").then_some(())
+    });
+    cluster
+        .sh(&format!(
+            "orc service create -q --name db --mount source=data,target=/data {BUSYBOX} sh -c \"$(cat writer.sh)\""
+        ))
+        .ok();
+    let mut written = 0;
+    let mut check_data = |node: &str| {
+        let read = "orc exec $(orc ps -q -f volume=data) cat /data/rows";
+        let rows = until(&format!("the service writes on {node}"), || {
+            let ran = cluster.on(node, ["sh", "-c", read]);
+            (ran.code == 0 && !ran.stdout.is_empty()).then_some(ran.stdout)
+        });
+        let numbers: Vec<usize> = rows
+            .lines()
+            .map(|line| line.parse().expect("a number"))
+            .collect();
+        assert!(
+            numbers.len() >= written,
+            "{} of {written} rows are left",
+            numbers.len()
+        );
+        assert_eq!(numbers, Vec::from_iter(1..=numbers.len()));
+        written = numbers.len();
+    };
+    let (mut from, mut to) = ("n2", "n3");
+    for failpoint in failpoints {
+        check_data(from);
+        let node = match *failpoint {
+            "replica.compared" => from,
+            "replica.applied" | "install.renamed" => to,
+            _ => "n1",
+        };
+        let file = format!("/orc/run/failpoints/{failpoint}");
+        cluster
+            .line_on(node, &format!("install -D /dev/null {file}"))
+            .ok();
+        let command = format!("orc volume move data {to}");
+        assert_ne!(cluster.line(&command).code, 0, "{failpoint}");
+        cluster.line_on(node, &format!("test ! -e {file}")).ok();
+        check_data(if *failpoint == "move.switched" {
+            to
+        } else {
+            from
+        });
+
+        until(&command, || {
+            (cluster.line(&command).code == 0).then_some(())
+        });
+        check_data(to);
+        assert_eq!(holders(), format!("{to}:bound\n"), "{failpoint}");
+        for (node, expected) in [(from, ""), (to, "data\n")] {
+            let list = "ls -A /orc/data/volumes | grep -v ^k8s_";
+            until(&format!("{failpoint} left nothing on {node}"), || {
+                (cluster.on(node, ["sh", "-c", list]).stdout == expected).then_some(())
+            });
+        }
+        (from, to) = (to, from);
+    }
+}
+
+#[test]
+fn a_sample_of_failpoints_during_a_move() {
+    interrupt_moves(&["install.renamed", "move.committed"]);
+}
+
+#[test]
+#[ignore = "run `make soak`"]
+fn all_failpoints_during_a_move() {
+    interrupt_moves(&[
+        "move.leased",
+        "replica.compared",
+        "replica.applied",
+        "move.copied",
+        "move.stopped",
+        "move.verified",
+        "install.renamed",
+        "move.committed",
+        "move.switched",
+    ]);
+}
