@@ -8,6 +8,7 @@
 //! needs elsewhere.
 
 mod config;
+mod durability;
 #[path = "../start/floor.rs"]
 mod floor;
 #[path = "../measure.rs"]
@@ -63,6 +64,7 @@ fn main() {
     match args.get(1).map(String::as_str) {
         Some("floor") => floor::run(args[2].as_ref(), FLOORS),
         Some("config") => config(),
+        Some("durability") => durability::compare(&Lab::with_busybox("bench-durability")),
         _ => compare(),
     }
 }
@@ -73,6 +75,7 @@ fn compare() {
         up_and_down(&lab, size);
     }
     rolling(&lab);
+    durability::compare(&lab);
     config();
 }
 
