@@ -23,14 +23,7 @@ impl Snapshot {
             ("addresses", lines(addresses(lab))),
             ("routes", lines(routes(lab))),
             ("firewall", lines(lab.host(["nft", "list", "ruleset"]).ok())),
-            (
-                "sockets",
-                lines(
-                    lab.host(["ss", "-Hlntux"])
-                        .ok()
-                        .replace(char::is_numeric, "#"),
-                ),
-            ),
+            ("sockets", sockets(lab)),
             ("mounts", mounts(lab)),
             (
                 "cgroups",
@@ -95,6 +88,18 @@ fn addresses(lab: &Lab) -> String {
 fn routes(lab: &Lab) -> String {
     let shown = lab.host(["ip", "route", "show", "table", "all"]).ok();
     shown.replace(" linkdown", "")
+}
+
+/// Masks numbers and column widths: a restarted daemon has other ports and inodes.
+fn sockets(lab: &Lab) -> BTreeSet<String> {
+    let mask = |line: &str| {
+        let words = line.split_whitespace();
+        let words = words.filter(|word| word.parse::<i64>().is_err());
+        let line = Vec::from_iter(words).join(" ");
+        line.replace(char::is_numeric, "#")
+    };
+    let shown = lab.host(["ss", "-Hlntux"]).ok();
+    shown.lines().map(mask).collect()
 }
 
 /// Names and owner tags of links.
