@@ -252,7 +252,7 @@ mod tests {
         );
         check(
             "volume update --availability drain x",
-            "`orc volume update` is not supported: volumes are those of their machine: a cluster has none of its own",
+            "`orc volume update` is not supported: CSI volumes are not supported: see `orc volume ls --cluster` and `orc volume move`",
         );
         check(
             "build --isolation=hyperv .",
