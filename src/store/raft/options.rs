@@ -109,7 +109,7 @@ impl Options {
 /// How patient a member is.
 ///
 /// A dead leader is replaced `lease` and one of `election` to `lease` after its last word: with the usual
-/// ones after 1.1 s at the latest, and some milliseconds for two rounds of votes. It must hold that
+/// ones after 1 s at the latest, and some milliseconds for two rounds of votes. It must hold that
 /// `heartbeat < election < lease`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
@@ -151,6 +151,6 @@ impl Timing {
 
 impl Default for Timing {
     fn default() -> Self {
-        Self::derive(Duration::from_millis(250), Duration::from_millis(550))
+        Self::derive(Duration::from_millis(225), Duration::from_millis(500))
     }
 }

@@ -61,5 +61,6 @@ fn a_write_during_a_failover_is_made_once_within_a_median_of_a_second() {
     };
     let mut times = Vec::from_iter((1..=41).map(|seed| simulate(seed, scenario).unwrap()));
     times.sort();
-    assert!(times[20] <= Duration::from_secs(1), "{times:?}");
+    // Real hosts need about 100 ms more, for connections, syncs and scheduling.
+    assert!(times[20] <= Duration::from_millis(920), "{times:?}");
 }
