@@ -26,19 +26,25 @@ const SPREAD: Duration = Duration::from_secs(1);
 /// Waits until no node leads anybody to a pod, but no longer than this.
 pub(crate) async fn withdrawn(job: &Job, wish: &Wish, at_most: Duration) {
     let gone = async {
-        while let Some(is_ready) = found(job, wish).await? {
-            if !is_ready {
-                tokio::time::sleep(SPREAD).await;
-                break;
+        loop {
+            match found(job, wish).await {
+                Ok(None) => return,
+                Ok(Some(false)) => return tokio::time::sleep(SPREAD).await,
+                Ok(Some(true)) => {}
+                // Other nodes may be as cut off from the news as this one.
+                Err(error) => tracing::debug!(%error, "cannot list the endpoints of a pod"),
             }
             tokio::time::sleep(LOOK).await;
         }
-        Ok::<_, orc_base::Error>(())
     };
-    match tokio::time::timeout(at_most.min(PATIENCE), gone).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%error, "ask who is led to a pod that ends"),
-        Err(_) => tracing::debug!(pod = wish.pod.name(), "it ends although some are led to it"),
+    if tokio::time::timeout(at_most.min(PATIENCE), gone)
+        .await
+        .is_err()
+    {
+        tracing::debug!(
+            pod = wish.pod.name(),
+            "stopping a pod that is still an endpoint"
+        );
     }
 }
 
