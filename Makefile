@@ -108,7 +108,7 @@ CYCLES ?= 300
 soak: deps-test images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, and hundreds of cycles of one
 	$(call install,postgresql-client)
 	tests/vm/app/images.sh target/vm/images
-	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps
+	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps a_busy_host
 
 # The previous release. Building it needs the repository's history.
 PREVIOUS = 82b3be8

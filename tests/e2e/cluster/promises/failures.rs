@@ -271,3 +271,22 @@ fn a_followed_log_outlives_the_daemon_of_its_node() {
     let said = String::from_utf8_lossy(&said);
     assert_eq!(said.matches("this log is incomplete").count(), 1, "{said}");
 }
+
+/// Four busy processes per core, and a disk that is kept syncing.
+#[test]
+#[ignore = "run `make soak`"]
+fn a_busy_host_causes_no_election() {
+    let cluster = Cluster::new("busy", 3, 0);
+    let term = "kubectl get --raw /metrics | grep ^orc_store_term";
+    let before = cluster.sh(term).ok();
+    let script = r#"
+        for _ in $(seq $((4 * $(nproc)))); do timeout 30 sh -c 'while :; do :; done' & done
+        timeout 30 sh -c 'while :; do dd if=/dev/zero of=load bs=1M count=256 conv=fsync status=none; done' &
+        end=$(($(date +%s) + 30))
+        while [ "$(date +%s)" -lt $end ]; do
+            kubectl create configmap busy && kubectl delete configmap busy || exit
+        done
+        wait"#;
+    cluster.sh(script).ok();
+    assert_eq!(cluster.sh(term).ok(), before);
+}
