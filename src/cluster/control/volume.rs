@@ -1,7 +1,7 @@
 //! Keeps the PersistentVolumes of each node in step with what the node reports and what runs on it.
 //!
-//! It never deletes data. It forgets a volume that its node no longer has, which takes an explicit
-//! `volume rm` there, and it keeps the record of one whose node is gone.
+//! It never deletes data. It forgets a volume after an explicit `volume rm` on its node, and keeps the
+//! record of one that has disappeared in any other way, or whose node is gone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::object::Facts;
 use crate::operation::{Decision, Deed};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::meets_affinity;
-use crate::volume::inventory::Inventory;
+use crate::volume::inventory::{ANNOTATION, Inventory};
 use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::record::{
     self, CLAIM_NAMESPACE, Move, NODE_UID, NodeStatus, PROJECT, Phase, REPORTED, Record, is_claimed,
@@ -83,6 +83,7 @@ impl Rule for Volumes {
         }
         let mut decision = Decision::default();
         view.adopt(&mut decision);
+        view.release_missing(&mut decision);
         for record in Record::all(world).filter(|record| record.node == me.name) {
             // One write per object: each is guarded by the version that was seen.
             let change = view
@@ -147,11 +148,32 @@ impl View<'_> {
             .iter()
             .flat_map(|inventory| &inventory.volumes);
         for (volume, project) in BTreeMap::from_iter(mounted.chain(reported)) {
-            if Record::find(self.world, volume, node.name()).is_none() {
+            if Record::find(self.world, volume, node.name()).is_none() && !self.is_missing(volume) {
                 let deed = record::put(self.world, volume, project, node, self.state(volume));
                 decision.push(deed, "the node has the volume");
             }
         }
+    }
+
+    /// Lets the node create missing volumes again whose records are gone.
+    fn release_missing(&self, decision: &mut Decision) {
+        let Some((node, inventory)) = self.node.zip(self.inventory.as_ref()) else {
+            return;
+        };
+        let mut next = inventory.clone();
+        next.missing
+            .retain(|volume| Record::find(self.world, volume, node.name()).is_some());
+        if next != *inventory {
+            let patch = json!({ "metadata": { "annotations": { ANNOTATION: next.to_text() } } });
+            let deed = Deed::patch(Ref::to::<Node>("", node.name()), node, patch);
+            decision.push(deed, "nothing waits for a missing volume");
+        }
+    }
+
+    fn is_missing(&self, volume: &str) -> bool {
+        self.inventory
+            .as_ref()
+            .is_some_and(|inventory| inventory.missing.contains(volume))
     }
 
     fn follow_move(&self, record: Record<'_>, decision: &mut Decision) -> Step {
@@ -203,9 +225,9 @@ impl View<'_> {
 
     fn forget(&self, record: Record<'_>, decision: &mut Decision) -> Step {
         let state = record.state();
-        if record.node_status(self.world) == NodeStatus::Removed {
+        if record.node_status(self.world) == NodeStatus::Removed || self.is_missing(record.volume) {
             let is_needed = matches!(state, VolumeState::Bound | VolumeState::Available);
-            return (!is_needed).then(|| (record.delete(), "its node was removed"));
+            return (!is_needed).then(|| (record.delete(), "its data is lost"));
         }
         let node = self.node?;
         if !self.inventory.as_ref()?.lacks(record.volume) || !self.users(record.volume).is_empty() {

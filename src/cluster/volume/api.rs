@@ -93,7 +93,11 @@ impl ClusterVolumes for Volumes {
             name: copy.volume.to_owned(),
             node: copy.node.to_owned(),
             state: copy.state(),
-            node_status: copy.node_status(&world).as_str().to_owned(),
+            node_status: if copy.is_missing(&world) {
+                "volume-missing".to_owned()
+            } else {
+                copy.node_status(&world).as_str().to_owned()
+            },
             project: copy.annotation(PROJECT).to_owned(),
             services: Vec::from_iter(
                 users
@@ -162,7 +166,7 @@ impl ClusterVolumes for Volumes {
             .await;
         imported.context(|| format!("node {node}"))?;
         let adopt = |world: &World, _| {
-            let is_lost = |copy: &Record<'_>| copy.node_status(world) == NodeStatus::Removed;
+            let is_lost = |copy: &Record<'_>| copy.is_lost(world);
             let others = Record::named(world, name)
                 .into_iter()
                 .filter(|copy| copy.node != node);

@@ -1,6 +1,6 @@
 //! The named volumes that a node has, as an annotation of its Node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Node;
 use orc_host::swarm::STACK;
@@ -23,6 +23,10 @@ const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 pub struct Inventory {
     /// The project of each volume, or an empty string.
     pub(crate) volumes: BTreeMap<String, String>,
+    /// Volumes that disappeared while the daemon was not running, so nobody removed them through orc.
+    /// The node does not create them again until the controller takes them off this list.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) missing: BTreeSet<String>,
     /// Not all volumes fit into the annotation.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     truncated: bool,
@@ -34,10 +38,26 @@ pub struct Inventory {
 impl Inventory {
     /// Leaves out anonymous volumes, those of pods, and network file systems.
     pub fn of(volumes: &[Volume]) -> Self {
+        Self::default().next(volumes, false)
+    }
+
+    /// The report that follows this one. `restarted` says that another daemon process made this one.
+    pub(crate) fn next(self, volumes: &[Volume], restarted: bool) -> Self {
+        let mut missing = self.missing;
+        if restarted {
+            missing.extend(self.volumes.into_keys());
+        }
+        for volume in volumes {
+            missing.remove(&volume.name);
+        }
         let named = volumes.iter().filter(|volume| {
             !volume.anonymous && !volume.labels.contains_key(UID) && is_local(&volume.options)
         });
-        let (mut inventory, mut bytes) = (Self::default(), 0);
+        let mut bytes: usize = missing.iter().map(|name| name.len() + 3).sum();
+        let mut inventory = Self {
+            missing,
+            ..Self::default()
+        };
         for volume in named {
             let project = project(&volume.labels);
             bytes += volume.name.len() + project.escape_default().count() + 6;
@@ -63,6 +83,11 @@ impl Inventory {
     /// The annotation's value.
     pub fn to_text(&self) -> String {
         serde_json::json!(self).to_string()
+    }
+
+    /// Whether the cluster counts on data in this volume of the node.
+    pub(crate) fn expects(&self, volume: &str) -> bool {
+        self.volumes.contains_key(volume) || self.missing.contains(volume)
     }
 
     /// Whether the node certainly has no such volume.

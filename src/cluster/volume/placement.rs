@@ -46,9 +46,7 @@ pub(crate) fn constrain(world: &World, pod: &Pod, demand: &mut Demand) -> Result
                 used.volume
             ));
         }
-        let present = sources
-            .iter()
-            .filter(|copy| copy.node_status(world) != NodeStatus::Removed);
+        let present = sources.iter().filter(|copy| !copy.is_lost(world));
         let nodes: Vec<String> = present.map(|copy| copy.node.to_owned()).collect();
         if !nodes.is_empty() {
             demand.volumes.push((used.volume, nodes));
@@ -145,6 +143,7 @@ pub(crate) fn obstacle(world: &World, copy: Record<'_>, spec: &PodSpec) -> Optio
     };
     match copy.node_status(world) {
         NodeStatus::Removed => Some("was removed from the cluster"),
+        _ if copy.is_missing(world) => Some("reports it as missing"),
         NodeStatus::Down => Some("is down"),
         NodeStatus::Drained => Some("is drained"),
         NodeStatus::Paused if !is_in_use() => Some("is paused"),

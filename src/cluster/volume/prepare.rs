@@ -62,12 +62,9 @@ pub(crate) fn plan(world: &World, request: &Prepare, own: &str) -> Result<(Vec<D
                     }
                 }
             } else if let Some(why) = blocked {
-                if sources
-                    .iter()
-                    .all(|copy| copy.node_status(world) == NodeStatus::Removed)
-                {
+                if sources.iter().all(|copy| copy.is_lost(world)) {
                     errors.push(conflict(format!(
-                        "{why}: join that node again or restore a backup with `orc volume import`; {START_EMPTY}"
+                        "{why}: bring that node and its data back, or restore a backup with `orc volume import`; {START_EMPTY}"
                     )));
                 }
                 prepared

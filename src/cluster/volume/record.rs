@@ -19,6 +19,7 @@ use crate::marks::DRAINED;
 use crate::object::Facts;
 use crate::operation::{Deed, Dependents, Guard};
 use crate::reference::Ref;
+use crate::volume::inventory::Inventory;
 use crate::world::World;
 
 /// The driver and the storage class. The volume handle is the volume's name.
@@ -167,6 +168,20 @@ impl<'w> Record<'w> {
         let node = world.nodes.get("", self.node);
         let node = node.filter(|node| node.uid() == self.annotation(NODE_UID));
         node.map_or(NodeStatus::Removed, |node| NodeStatus::of(node))
+    }
+
+    /// Whether its node reports that the data has disappeared.
+    pub(crate) fn is_missing(self, world: &World) -> bool {
+        let inventory = world
+            .nodes
+            .get("", self.node)
+            .and_then(|node| Inventory::read(node));
+        inventory.is_some_and(|inventory| inventory.missing.contains(self.volume))
+    }
+
+    /// Whether waiting will not bring the data back.
+    pub(crate) fn is_lost(self, world: &World) -> bool {
+        self.node_status(world) == NodeStatus::Removed || self.is_missing(world)
     }
 
     pub(crate) fn target(self) -> Ref {

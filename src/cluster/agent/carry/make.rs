@@ -8,7 +8,10 @@ use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::{ContainerSpec, RemoveOptions};
 use orc_host::image::Image;
 use orc_host::sandbox::Sandbox;
+use orc_host::swarm::volumes::local_volume;
 use orc_host::volume::VolumeContent;
+use orc_kube::Target;
+use orc_kube::kinds::NODE;
 
 use crate::agent::attempt::Attempt;
 use crate::agent::carry::furnish::furnish;
@@ -28,6 +31,8 @@ use crate::agent::probe::ask::Asked;
 use crate::agent::sources;
 use crate::agent::unit::{Role, Unit, Wish};
 use crate::object::Facts;
+use crate::volume::inventory::{self, Inventory};
+use crate::volume::mounts::may_have_volumes;
 
 /// Makes the sandbox of a pod. One that is there already, from a start that was cut off, is taken.
 pub(crate) async fn sandbox(job: &Job) -> Option<Result<Sandbox, Failure>> {
@@ -186,6 +191,7 @@ async fn make(
     }
     let name = marks::container_name(&wish.pod, unit.name(), number);
     let made = async {
+        check_volumes(job, &lowered.spec).await?;
         directories(job, &lowered).await?;
         create(job, &name, &lowered.spec).await
     };
@@ -206,6 +212,37 @@ async fn make(
         attempt,
         started.map_err(Failure::because("RunContainerError")),
     ))
+}
+
+/// Creating a container creates its volumes. That must not put an empty one in the place of lost data.
+async fn check_volumes(job: &Job, spec: &ContainerSpec) -> Result<()> {
+    let parts = &job.shared.parts;
+    if !job.wish().is_some_and(|wish| may_have_volumes(&wish.pod)) {
+        return Ok(());
+    }
+    for volume in spec.mounts.iter().filter_map(local_volume) {
+        match parts.host.inspect_volume(volume).await {
+            Err(error) if error.kind() == Kind::NotFound => {}
+            other => {
+                other?;
+                continue;
+            }
+        }
+        let node = parts
+            .objects
+            .get(&Target::new(&NODE, "", &parts.node), "")
+            .await?;
+        let reported = node
+            .annotation(inventory::ANNOTATION)
+            .and_then(Inventory::parse);
+        if reported.is_some_and(|inventory| inventory.expects(volume)) {
+            return Err(Error::conflict(format!(
+                "volume {volume} is missing on node {}: restore it, or start without its data with `--allow-empty-volumes`",
+                parts.node
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Makes the directories of volumes that the container mounts parts of.

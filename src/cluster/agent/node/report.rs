@@ -23,15 +23,16 @@ const TOGETHER: Duration = Duration::from_millis(20);
 
 /// Reports for good. `changed` says that something is new on the machine.
 pub(crate) async fn report(shared: Arc<Shared>, changed: Arc<Notify>) {
+    let mut is_first = true;
     loop {
-        if let Err(error) = follow(&shared, &changed).await {
+        if let Err(error) = follow(&shared, &changed, &mut is_first).await {
             tracing::debug!(%error, "the cluster does not know how this node is");
         }
         tokio::time::sleep(AGAIN).await;
     }
 }
 
-async fn follow(shared: &Shared, changed: &Notify) -> Result<()> {
+async fn follow(shared: &Shared, changed: &Notify, is_first: &mut bool) -> Result<()> {
     let objects = &*shared.parts.objects;
     let own = Followed {
         row: &NODE,
@@ -42,7 +43,8 @@ async fn follow(shared: &Shared, changed: &Notify) -> Result<()> {
     loop {
         let seen = observe(shared).await?;
         if let Some(known) = &mut node {
-            tell(shared, &seen, known).await?;
+            tell(shared, &seen, known, *is_first).await?;
+            *is_first = false;
         }
         tokio::select! {
             event = feeds.wait() => {
@@ -88,11 +90,15 @@ pub(crate) async fn observe(shared: &Shared) -> Result<Seen> {
 }
 
 /// Writes what the cluster does not know, and takes over what it says then.
-async fn tell(shared: &Shared, seen: &Seen, node: &mut Value) -> Result<()> {
+async fn tell(shared: &Shared, seen: &Seen, node: &mut Value, is_first: bool) -> Result<()> {
     let parts = &shared.parts;
     let target = Target::new(&NODE, "", &parts.node);
     // Before the status: a node that is ready has reported its volumes.
-    let volumes = Inventory::of(&parts.host.list_volumes().await?).to_text();
+    let previous = node["metadata"]["annotations"][inventory::ANNOTATION].as_str();
+    let previous = previous.and_then(Inventory::parse).unwrap_or_default();
+    let volumes = previous
+        .next(&parts.host.list_volumes().await?, is_first)
+        .to_text();
     let labels = labels(shared, seen, node);
     if labels.is_some() || node["metadata"]["annotations"][inventory::ANNOTATION] != volumes {
         let patch = Patch::Merge(json!({ "metadata": {
