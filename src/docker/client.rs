@@ -119,9 +119,9 @@ impl Client {
         match server {
             Some(server) if server.starts_with("orc") => Ok(()),
             _ => Err(Error::unsupported(format!(
-                "what answers at {} is {}, not orc",
+                "the server at {} is {}, not orc",
                 self.connections.daemon,
-                server.unwrap_or("something unknown")
+                server.unwrap_or("an unknown server")
             ))),
         }
     }
@@ -308,7 +308,7 @@ impl Host for Client {
         rows.iter()
             .map(|row| match &row.orc_inspect {
                 Some(inspect) => container::from_wire(inspect),
-                None => Err(Error::internal("the daemon did not say enough")),
+                None => Err(Error::internal("incomplete response from the daemon")),
             })
             .collect()
     }
@@ -329,7 +329,7 @@ impl Host for Client {
                 error.message,
             )),
             (Some(exit), None) => Ok(exit),
-            (None, None) => Err(Error::internal("the daemon did not say how it ended")),
+            (None, None) => Err(Error::internal("the daemon's response has no exit status")),
         }
     }
 
@@ -513,7 +513,7 @@ impl Host for Client {
         rows.iter()
             .map(|row| match &row.orc_inspect {
                 Some(inspect) => image::from_wire(inspect),
-                None => Err(Error::internal("the daemon did not say enough")),
+                None => Err(Error::internal("incomplete response from the daemon")),
             })
             .collect()
     }
@@ -729,7 +729,7 @@ impl Host for Client {
         let answer: wire::disk::DiskUsage = Ask::get(address).read(&self.connections).await?;
         answer
             .orc_usage
-            .ok_or_else(|| Error::internal("the daemon did not say enough"))
+            .ok_or_else(|| Error::internal("incomplete response from the daemon"))
     }
 
     async fn prune(&self, prune: &Prune) -> Result<Pruned> {

@@ -112,7 +112,7 @@ impl Decoder for Frames {
             let length = u32::from_be_bytes(length) as usize;
             if length > MAX_FRAME {
                 return Err(Error::exhausted(format!(
-                    "a frame of {length} bytes is over the limit of {MAX_FRAME}"
+                    "stream frame of {length} bytes exceeds the limit of {MAX_FRAME}"
                 )));
             }
             if buffer.len() < HEADER + length {
@@ -130,7 +130,7 @@ impl Decoder for Frames {
                     return Err(Error::internal(text));
                 }
                 _ => {
-                    return Err(Error::internal(format!("{kind} is not a kind of frame")));
+                    return Err(Error::internal(format!("unknown stream type {kind} in frame header")));
                 }
             };
             if !bytes.is_empty() {
@@ -145,7 +145,7 @@ impl Decoder for Frames {
             None if buffer.is_empty() => Ok(None),
             None => Err(Error::new(
                 Kind::Unavailable,
-                "the stream ends in the middle of a frame",
+                "unexpected end of stream in the middle of a frame",
             )),
         }
     }
@@ -183,7 +183,7 @@ pub(crate) fn parse_line(chunk: &Chunk) -> Result<LogLine> {
             time,
             bytes: chunk.bytes.slice(end + 1..),
         }),
-        _ => Err(Error::internal("a log line came without its time")),
+        _ => Err(Error::internal("log line has no timestamp")),
     }
 }
 

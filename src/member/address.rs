@@ -31,7 +31,7 @@ pub(crate) fn choose(record: &Record, spec: &InitSpec) -> Result<(SocketAddr, So
     if spec.listen.is_none() {
         if !is_local(ip) {
             return Err(Error::invalid(format!(
-                "this machine does not have the address {ip}: if it is behind NAT, add `--listen-addr 0.0.0.0`"
+                "address {ip} is not assigned to this host: if the host is behind NAT, add `--listen-addr 0.0.0.0`"
             )));
         }
         if is_specific || ip.is_loopback() {
@@ -70,7 +70,7 @@ pub(crate) async fn register(
         .await
         .context(|| "register the new address")?;
     let (welcome, key) =
-        renewed.ok_or_else(|| Error::denied("this node was removed from its cluster"))?;
+        renewed.ok_or_else(|| Error::denied("this node was removed from the cluster"))?;
     identity.take(welcome, key)?;
     identity.update(|record| (record.listen, record.owns_address) = (listen, false))
 }

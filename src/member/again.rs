@@ -46,14 +46,14 @@ pub(crate) async fn look(manager: &Manager, identity: &Identity) -> Result<Survi
     let (led, found) = tokio::join!(led, join_all(asked));
     if matches!(led, Ok(Ok(_))) {
         return Err(Error::conflict(
-            "the managers are a majority and have a leader: there is nothing to recover",
+            "nothing to recover: the managers have quorum and a leader",
         ));
     }
     let found: Vec<(String, Option<Extent>)> = found;
     let answer = found.iter().filter(|(_, has)| has.is_some()).count();
     if answer * 2 > found.len() {
         return Err(Error::conflict(format!(
-            "{answer} of {} managers answer, which is a majority: they will find a leader, and there is nothing to recover",
+            "nothing to recover: {answer} of {} managers are reachable, which is a quorum, so they will elect a leader",
             found.len()
         )));
     }
@@ -82,13 +82,13 @@ async fn ask(identity: &Identity, manager: &Place) -> Option<Extent> {
 
 fn outlook(best: &str, lost: &Lost, missing: &[&str]) -> String {
     let Lost { kept, certain, .. } = lost;
-    let mut text = format!("{best} has all changes up to {kept}: they are kept.");
+    let mut text = format!("{best} has the raft log up to entry {kept}; these entries are kept.");
     if kept > certain {
-        text += &format!(" Those after {certain} may never have been acknowledged.");
+        text += &format!(" Entries after {certain} may never have been acknowledged.");
     }
     if !missing.is_empty() {
         let missing = missing.join(" and ");
-        text += &format!(" What {missing} acknowledged without it after that is lost.");
+        text += &format!(" Any later entries that {missing} acknowledged without it are lost.");
     }
     text
 }
@@ -110,7 +110,7 @@ pub(crate) async fn begin_again(directory: &Path, identity: &Identity) -> Result
     let place = (record.node.as_str(), record.welcome.address);
     settle(options, place, identity.clock(), false).await?;
     renameat_with(CWD, &old, CWD, &new, RenameFlags::EXCHANGE)
-        .context(|| "put the new store in the place of the old one")?;
+        .context(|| "replace the old store with the recovered one")?;
     fs::remove_dir_all(&new)
 }
 
@@ -196,6 +196,6 @@ struct Nobody;
 #[async_trait]
 impl Transport for Nobody {
     async fn call(&self, _: &Peer, _: Bytes) -> Result<Bytes> {
-        Err(Error::unavailable("the store has one member"))
+        Err(Error::unavailable("the store has only one member"))
     }
 }

@@ -31,7 +31,7 @@ pub(crate) async fn lead(outreach: Outreach) {
         if manager.store.wait(leads).await.is_err() {
             return;
         }
-        tracing::info!("this manager leads");
+        tracing::info!("this manager is now the leader");
         let lost = manager.store.wait(|status| !leads(status));
         tokio::select! {
             lost = lost => {
@@ -39,12 +39,12 @@ pub(crate) async fn lead(outreach: Outreach) {
                 if lost.is_err() {
                     return;
                 }
-                tracing::info!("another manager leads");
+                tracing::info!("this manager is no longer the leader");
             }
             ended = govern(&outreach) => {
                 // It ends well for other times.
                 if let Err(error) = ended {
-                    tracing::warn!(%error, "lead the cluster");
+                    tracing::warn!(%error, "run the leader's controllers");
                     tokio::time::sleep(AGAIN).await;
                 }
             }
@@ -87,7 +87,7 @@ async fn begin(manager: &Manager) -> Result<()> {
 async fn forget(manager: &Manager, clock: &dyn Clock) -> Result<()> {
     loop {
         if let Err(error) = forget_events(&*manager.objects, clock.now()).await {
-            tracing::debug!(%error, "forget old events");
+            tracing::debug!(%error, "delete expired events");
         }
         tokio::time::sleep(FORGETTING).await;
     }
@@ -109,11 +109,11 @@ async fn keep(manager: &Manager, identity: &Identity, heartbeat: Duration) -> Re
         )
         .await
         {
-            tracing::warn!(%error, "keep the nodes up to date");
+            tracing::warn!(%error, "reconcile nodes");
         }
         // `kubectl delete service --all` takes the API's, too.
         if let Err(error) = begin(manager).await {
-            tracing::warn!(%error, "keep what every cluster has");
+            tracing::warn!(%error, "reconcile the cluster's built-in objects");
         }
         if manager.members.cluster().await?.heartbeat != heartbeat {
             return Ok(());

@@ -18,27 +18,27 @@ const ALL: [&[&dyn Figure]; 4] = [
     ],
 ];
 
-static BUILD: Number = Number::gauge("orc_build_info", "Always 1; the label is orc's version.");
+static BUILD: Number = Number::gauge("orc_build_info", "Always 1, labeled with the orc version.");
 static PROCESSOR: Number = Number::counter(
     "process_cpu_seconds_total",
-    "Processor time that the daemon has used.",
+    "Total user and system CPU time used by the daemon, in seconds.",
 );
 static RESIDENT: Number = Number::gauge(
     "process_resident_memory_bytes",
-    "Memory of the daemon that is in RAM.",
+    "Resident memory size of the daemon, in bytes.",
 );
 static VIRTUAL: Number = Number::gauge(
     "process_virtual_memory_bytes",
-    "Addresses that the daemon has taken.",
+    "Virtual memory size of the daemon, in bytes.",
 );
-static OPEN: Number = Number::gauge("process_open_fds", "File descriptors that are open.");
+static OPEN: Number = Number::gauge("process_open_fds", "Number of open file descriptors.");
 static MOST_OPEN: Number = Number::gauge(
     "process_max_fds",
-    "File descriptors that may be open at once.",
+    "Maximum number of open file descriptors.",
 );
 static BEGAN: Number = Number::gauge(
     "process_start_time_seconds",
-    "When the daemon began, in seconds since 1970.",
+    "Start time of the daemon, in seconds since the Unix epoch.",
 );
 
 /// Ticks of `/proc` in a second: Linux shows all programs 100 (time(7)).
@@ -113,7 +113,7 @@ mod tests {
         }
         assert!(
             std::fs::read_to_string(&file).unwrap_or_default() == text,
-            "docs/metrics.md is not what orc tells: run `BLESS=1 cargo test -p orc --bin orc figures`"
+            "docs/metrics.md is out of date: run `BLESS=1 cargo test -p orc --bin orc figures`"
         );
     }
 

@@ -71,7 +71,7 @@ impl Follower {
             let due = match self.renewal_due(chance) {
                 Ok(due) => due,
                 Err(error) => {
-                    tracing::error!(%error, "read this node's own certificate");
+                    tracing::error!(%error, "read this node's certificate");
                     DOUBT
                 }
             };
@@ -82,7 +82,7 @@ impl Follower {
                         wants
                     }
                     Err(error) => {
-                        tracing::debug!(%error, "follow the nodes");
+                        tracing::debug!(%error, "watch nodes");
                         tokio::time::sleep(AGAIN).await;
                         failures += 1;
                         error.kind() == Kind::Denied || failures % FAILURES == 0
@@ -145,7 +145,7 @@ impl Follower {
     fn renewal_due(&self, chance: u16) -> Result<Duration> {
         let record = self.identity.record();
         let leaf = CertificateDer::from_pem_slice(record.welcome.answer.chain.as_bytes())
-            .map_err(|_| Error::internal("it is not PEM"))?;
+            .map_err(|_| Error::internal("invalid PEM data"))?;
         let peer = Peer::read(&leaf)?;
         let due = renewal::due(peer.not_before, peer.not_after, chance);
         Ok(due.since(self.identity.clock().now()))
@@ -231,7 +231,7 @@ impl Follower {
             match self.look_for_newer().await {
                 Ok(Some(turn)) => return turn,
                 Ok(None) => {}
-                Err(error) => tracing::debug!(%error, "look for a newer cluster"),
+                Err(error) => tracing::debug!(%error, "check whether the cluster was recovered without this manager"),
             }
         }
     }

@@ -27,19 +27,19 @@ pub(crate) async fn tell(directory: &Path, clock: Arc<dyn Clock>) {
     };
     match tokio::time::timeout(PATIENCE, tell).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "tell the cluster that this node leaves"),
-        Err(_) => tracing::warn!("no manager hears that this node leaves"),
+        Ok(Err(error)) => tracing::warn!(%error, "notify the managers that this node is leaving"),
+        Err(_) => tracing::warn!("timed out notifying the managers that this node is leaving"),
     }
 }
 
 /// Removes all pods from the machine, and then their network.
 pub(crate) async fn clear(engine: &Engine) {
     if let Err(error) = remove_pods(engine).await {
-        tracing::warn!(%error, "remove the pods of this node");
+        tracing::warn!(%error, "remove this node's pods");
     }
     engine.set_cluster_port(None).await;
     if let Err(error) = engine.set_cluster_network(None).await {
-        tracing::warn!(%error, "remove the network of the cluster");
+        tracing::warn!(%error, "remove the cluster network");
     }
 }
 

@@ -67,7 +67,7 @@ pub(crate) async fn serve_pods(
     let (socket, networks, share) = loop {
         match find().await {
             Ok(found) => break found,
-            Err(error) => tracing::debug!(%error, "listen for pods"),
+            Err(error) => tracing::debug!(%error, "listen for API connections from pods"),
         }
         tokio::time::sleep(RETRY).await;
     };
@@ -94,8 +94,8 @@ fn free_bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 /// Why a node cannot listen, and what helps.
 pub(crate) fn explain(error: std::io::Error, place: SocketAddr) -> Error {
     let why = match error.kind() {
-        ErrorKind::AddrInUse => "another program listens there: end it, or name another port",
-        ErrorKind::AddrNotAvailable => "this machine has no such address: name one that it has",
+        ErrorKind::AddrInUse => "address already in use: stop the process that uses it, or choose another port",
+        ErrorKind::AddrNotAvailable => "address is not assigned to this host: choose a local address",
         _ => return Error::from(error).within(format!("listen on {place}")),
     };
     Error::conflict(format!("listen on {place}: {why} with `--listen-addr`"))

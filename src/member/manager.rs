@@ -63,7 +63,7 @@ impl Manager {
         let link = Link::new(number, record.cluster(), identity.client()?);
         let store = RaftStore::open(options, Arc::new(link))
             .await
-            .context(|| "open the cluster's store")?;
+            .context(|| "open the cluster store")?;
         let shared: Arc<dyn Store> = Arc::new(store.clone());
         let clock = identity.clock();
         Ok(Self {
@@ -96,7 +96,7 @@ impl Manager {
             audit: audit::to_log(),
             ready: Box::new(move || match store.status().leader {
                 Some(_) => Ok(()),
-                None => Err(Error::unavailable("the managers have no leader")),
+                None => Err(Error::unavailable("the cluster has no leader")),
             }),
             figures: figures::of(Some(self.store.clone())),
             node_figures: Box::new(move |node| {
@@ -149,7 +149,7 @@ pub(crate) fn check_space(directory: &Path) -> Result<()> {
     });
     match allocated.map_err(Error::from) {
         Err(error) if error.kind() == Kind::Exhausted => Err(Error::exhausted(format!(
-            "the disk of {} is full; the manager resumes when {MIN_FREE_MIB} MiB are free",
+            "no space left on the filesystem of {}; the manager resumes when {MIN_FREE_MIB} MiB are free",
             directory.display()
         ))),
         _ => Ok(()),

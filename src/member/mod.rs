@@ -112,7 +112,7 @@ impl Member {
         let known = Identity::load(&directory, clock.clone())?;
         let part = match known {
             None => Part::None,
-            Some(identity) => Part::Halted(identity, Error::unavailable("it is just beginning")),
+            Some(identity) => Part::Halted(identity, Error::unavailable("the node is starting")),
         };
         let begins = matches!(part, Part::Halted(..));
         let (turns, taken) = mpsc::channel(TURNS);
@@ -128,7 +128,7 @@ impl Member {
             tasks: Tasks::default(),
         });
         let turning = keep(Arc::downgrade(&member), taken, begins);
-        member.tasks.spawn("turns of the node", turning);
+        member.tasks.spawn("node state transitions", turning);
         Ok(member)
     }
 
@@ -138,7 +138,7 @@ impl Member {
         if let Part::AtWork(running) = std::mem::replace(&mut *part, Part::None)
             && let Err(error) = running.stop().await
         {
-            tracing::warn!(%error, "leave the other managers in an orderly way");
+            tracing::warn!(%error, "shut down the cluster node gracefully");
         }
     }
 
@@ -174,7 +174,7 @@ impl Member {
             Ok(running) => *part = Part::AtWork(running),
             Err(error) => {
                 if error.to_string() != logged {
-                    tracing::warn!(%error, "take part in the cluster");
+                    tracing::warn!(%error, "rejoin the cluster");
                 }
                 *part = Part::Halted(identity, error);
                 return false;
@@ -195,26 +195,26 @@ impl Member {
                     return true;
                 };
                 let why = check_space(&self.directory).err().unwrap_or(error);
-                tracing::error!(error = %why, "the cluster's store has stopped");
+                tracing::error!(error = %why, "the cluster store has stopped");
                 self.halt(why).await;
                 tokio::time::sleep(AGAIN).await;
                 false
             }
             Turn::Removed => {
                 let why = Error::denied(
-                    "this node was removed from its cluster: `orc swarm leave` lets it join another",
+                    "this node was removed from the cluster: run `orc swarm leave` before joining another",
                 );
                 if self.halt(why).await.is_some() {
-                    tracing::warn!("this node was removed from its cluster");
+                    tracing::warn!("this node was removed from the cluster");
                     leaving::clear(&self.engine).await;
                 }
                 true
             }
             Turn::Role => {
-                let why = Error::unavailable("it changes its role");
+                let why = Error::unavailable("the node is changing its role");
                 if let Some(identity) = self.halt(why).await {
                     let role = identity.record().role();
-                    tracing::info!(%role, "this node has another role");
+                    tracing::info!(%role, "node role changed");
                     if role == Role::Worker {
                         // What it knew as a manager is another's now.
                         let _ = fs::remove_dir_all(&store_directory(&self.directory));
@@ -232,7 +232,7 @@ impl Member {
             Part::AtWork(running) => {
                 let identity = running.identity.clone();
                 if let Err(error) = running.stop().await {
-                    tracing::debug!(%error, "stop what this node was");
+                    tracing::debug!(%error, "stop the node's cluster components");
                 }
                 *part = Part::Halted(identity.clone(), why);
                 Some(identity)
@@ -255,7 +255,7 @@ impl Member {
                 "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.",
             )),
             Part::Halted(_, why) => Err(Error::unavailable(format!(
-                "this node cannot take part in its cluster now: {why}"
+                "this node is currently unavailable for cluster operations: {why}"
             ))),
             Part::None => Err(Error::unavailable(
                 "This node is not a swarm manager. Use \"orc swarm init\" or \"orc swarm join\" to connect this node to swarm and try again.",
@@ -267,7 +267,7 @@ impl Member {
     async fn outreach(&self) -> Result<Outreach> {
         let manager = self.manager().await?;
         let Part::AtWork(running) = &*self.part.lock().await else {
-            return Err(Error::unavailable("this node is just leaving its cluster"));
+            return Err(Error::unavailable("this node is leaving the cluster"));
         };
         Ok(Outreach {
             manager,
@@ -392,7 +392,7 @@ impl Membership for Member {
             Ok(running) => running,
             Err(error) => {
                 let _ = fs::remove_dir_all(&self.directory);
-                return Err(error.within("begin a cluster"));
+                return Err(error.within("initialize the cluster"));
             }
         };
         if let Some(manager) = &running.manager {
@@ -473,7 +473,7 @@ impl Membership for Member {
         if let (Some(managers), false) = (is_manager, force) {
             let what = match managers {
                 1 => "Removing the last manager erases all current state of the swarm.",
-                _ => "The other managers go on without it as long as they are a majority.",
+                _ => "The remaining managers keep running as long as they have quorum.",
             };
             return Err(Error::conflict(format!(
                 "You are attempting to leave the swarm on a node that is participating as a manager. {what} Use `--force` to ignore this message."
@@ -485,10 +485,10 @@ impl Membership for Member {
         if let Part::AtWork(running) = std::mem::replace(&mut *part, Part::None)
             && let Err(error) = running.stop().await
         {
-            tracing::debug!(%error, "stop the part of a manager that leaves");
+            tracing::debug!(%error, "stop cluster components before leaving");
         }
         leaving::clear(&self.engine).await;
-        fs::remove_dir_all(&self.directory).context(|| "forget the cluster")
+        fs::remove_dir_all(&self.directory).context(|| "remove the local cluster state")
     }
 
     async fn cluster(&self) -> Result<Cluster> {
@@ -627,14 +627,14 @@ impl Membership for Member {
         let status = manager.map(|manager| manager.store.status());
         let leads = status.is_some_and(|status| status.leader == Some(status.node));
         address::register(&identity, listen, address, leads).await?;
-        self.halt(Error::unavailable("its address is being changed"))
+        self.halt(Error::unavailable("the node's address is being changed"))
             .await;
         if !self.resume().await {
             let _ = self.turns.send(Turn::Again).await;
             if let Part::Halted(_, why) = &*self.part.lock().await {
                 return Err(why
                     .clone()
-                    .within("the address is changed, and the node keeps trying to rejoin"));
+                    .within("the address was changed, but the node is still trying to rejoin"));
             }
         }
         if let Ok(outreach) = self.outreach().await {
@@ -677,7 +677,7 @@ impl Membership for Member {
         }
         if found.best != identity.record().node {
             return Err(Error::conflict(format!(
-                "{} has more of the cluster than this manager: begin again there",
+                "{} has a newer raft log than this manager: run `orc swarm recover` on that node",
                 found.best
             )));
         }
@@ -719,16 +719,16 @@ impl Membership for Member {
 impl Member {
     /// Stops this manager, lets its store begin again without the others, and goes on, also when that failed.
     async fn begin_again(&self) -> Result<()> {
-        let why = Error::unavailable("it begins again");
+        let why = Error::unavailable("cluster recovery is in progress");
         let Some(identity) = self.halt(why).await else {
-            return Err(Error::unavailable("this node is just leaving its cluster"));
+            return Err(Error::unavailable("this node is leaving the cluster"));
         };
         let begun = again::begin_again(&self.directory, &identity).await;
         if !self.resume().await {
             // It is tried on.
             let _ = self.turns.send(Turn::Again).await;
         }
-        begun.context(|| "begin the cluster again")
+        begun.context(|| "recover the cluster")
     }
 
     /// Asks the members one after the other to be let in.
@@ -743,7 +743,7 @@ impl Member {
         for remote in &spec.remote {
             let address = orc_host::swarm::address(remote).ok_or_else(|| {
                 Error::invalid(format!(
-                    "`{remote}` is no address: use one such as 10.0.0.5:{PORT}"
+                    "invalid manager address `{remote}`: use an address such as 10.0.0.5:{PORT}"
                 ))
             })?;
             let port = if address.port() == 0 {
@@ -761,7 +761,7 @@ impl Member {
         }
         Err(Error::all(failures)
             .err()
-            .unwrap_or_else(|| Error::invalid("name a manager to join by, such as 10.0.0.5:2377")))
+            .unwrap_or_else(|| Error::invalid("a manager address is required, such as 10.0.0.5:2377")))
     }
 }
 
@@ -774,7 +774,7 @@ fn networks(spec: &InitSpec) -> Result<Networks> {
         };
         networks.pods = read().ok_or_else(|| {
             Error::invalid(format!(
-                "`{pods}` is no network: use one such as 10.244.0.0/16"
+                "invalid address pool `{pods}`: use a CIDR such as 10.244.0.0/16"
             ))
         })?;
     }

@@ -35,7 +35,7 @@ impl Find for Nodes {
         let found = self.0.get(&Target::new(&NODE, "", node), "0").await?;
         let address = found.annotations().get(marks::ADDRESS).copied();
         let address = address.and_then(|address| address.parse().ok());
-        address.ok_or_else(|| Error::unavailable("nobody knows where it listens"))
+        address.ok_or_else(|| Error::unavailable("the node's address is unknown"))
     }
 }
 
@@ -101,7 +101,7 @@ pub(crate) fn members(identity: &Identity) -> Result<Vec<Member>> {
         let name = ServerName::try_from(name).map_err(|error| Error::invalid(error.to_string()));
         Ok(Member {
             address: manager.address,
-            name: name.context(|| format!("call manager {}", manager.node))?,
+            name: name.context(|| format!("build the TLS server name of manager {}", manager.node))?,
         })
     });
     members.collect()

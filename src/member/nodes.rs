@@ -134,7 +134,7 @@ pub(crate) async fn update(manager: &Manager, typed: &str, spec: &NodeSpec) -> R
     let node = find(manager, typed).await?;
     if let Some(key) = spec.labels.keys().find(|key| is_system(key)) {
         return Err(Error::invalid(format!(
-            "the label {key} is the cluster's own: choose another name"
+            "label {key} is reserved by the cluster: choose another name"
         )));
     }
     if spec.is_manager != node.spec.is_manager {
@@ -199,13 +199,13 @@ pub(crate) async fn remove(manager: &Manager, typed: &str, force: bool) -> Resul
     let node = find(manager, typed).await?;
     if node.spec.is_manager {
         return Err(Error::conflict(format!(
-            "node {} is a manager and decides with the others: make it a worker first, with `orc node demote {0}`",
+            "node {} is a manager and a member of the raft group: demote it first with `orc node demote {0}`",
             node.name
         )));
     }
     if node.state == NodeState::Ready && !force {
         return Err(Error::conflict(format!(
-            "node {} is not down and can't be removed: let it leave with `orc swarm leave` there, or use `--force`",
+            "node {} is not down and can't be removed: run `orc swarm leave` on that node, or use `--force`",
             node.name
         )));
     }

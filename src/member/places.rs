@@ -41,8 +41,7 @@ fn apart(networks: &Networks, own: &[Own]) -> Result<()> {
             && let Some(others) = networks.claim(*address)
         {
             return Err(Error::conflict(format!(
-                "this machine has {address} on {interface}, one of the addresses that the cluster has for its {others}: \
-                 a cluster is given others for containers when it begins, by `orc swarm init --default-addr-pool 172.24.0.0/16`"
+                "host address {address} on {interface} is within the cluster's address range for {others}: the container range can be changed when the cluster is created, with `orc swarm init --default-addr-pool 172.24.0.0/16`"
             )));
         }
     }
@@ -81,7 +80,7 @@ fn decide(
     };
     if address.is_ipv6() {
         return Err(Error::unsupported(format!(
-            "nodes reach each other by IPv4 only, and {address} is none: name another address with `--advertise-addr`"
+            "cannot advertise {address}: nodes communicate over IPv4 only; specify an IPv4 address with `--advertise-addr`"
         )));
     }
     let port = if port == 0 { listen.port() } else { port };
@@ -96,7 +95,7 @@ fn on_interface(name: &str, own: &[Own]) -> Result<IpAddr> {
         .map(|own| own.address)
         .ok_or_else(|| {
             Error::invalid(format!(
-                "there is no interface {name} with an address here: {}",
+                "interface {name} does not exist or has no address ({})",
                 listed(own)
             ))
         })
@@ -112,7 +111,7 @@ fn found(own: &[Own], outward: Option<IpAddr>) -> Result<IpAddr> {
         (None, _) => Ok(Ipv4Addr::LOCALHOST.into()),
         (Some(only), None) => Ok(only.address),
         _ => Err(Error::invalid(format!(
-            "this machine has several addresses: say by `--advertise-addr` where the other nodes reach it. {}",
+            "this host has multiple addresses: specify the one that other nodes can reach with `--advertise-addr` ({})",
             listed(own)
         ))),
     }
@@ -124,8 +123,8 @@ fn listed(own: &[Own]) -> String {
         .map(|own| format!("{} on {}", own.address, own.interface))
         .collect();
     match all.is_empty() {
-        true => "it has no address".to_owned(),
-        false => format!("it has {}", all.join(", ")),
+        true => "no addresses found".to_owned(),
+        false => format!("available: {}", all.join(", ")),
     }
 }
 

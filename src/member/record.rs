@@ -59,7 +59,7 @@ impl Record {
     /// A manager's number in the store.
     pub(crate) fn number(&self) -> Result<NodeId> {
         let number = self.welcome.member;
-        number.ok_or_else(|| Error::internal("a manager without a number"))
+        number.ok_or_else(|| Error::internal("manager has no raft ID"))
     }
 
     /// Where it is to be found, as it says itself.
@@ -214,7 +214,7 @@ impl Identity {
             match known.is_some_and(|known| known.certificates.contains(&peer.serial)) {
                 true => Ok(()),
                 false => Err(Error::denied(format!(
-                    "node {} is no {} of the cluster any more, or its certificate was replaced",
+                    "node {} is no longer a {} in this cluster, or its certificate was replaced",
                     node.node, node.role
                 ))),
             }

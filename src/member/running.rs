@@ -154,21 +154,21 @@ impl Running {
         );
         let port = tokio::spawn(async move {
             if let Err(error) = serving.await {
-                tracing::error!(%error, "serve the cluster's port");
+                tracing::error!(%error, "serve the cluster port");
             }
         });
         if let Some(manager) = &manager {
             if !matches!(beginning, Beginning::Founding(_)) && !has_seat(manager, &identity) {
                 joining::take_seat(&identity.door()?)
                     .await
-                    .context(|| "take a seat in the cluster's store")?;
+                    .context(|| "join the raft group")?;
             }
             let (store, turns) = (manager.store.clone(), turns.clone());
             tasks.spawn("store failure", async move {
                 store.failed().await;
                 let _ = turns.send(Turn::StoreFailed).await;
             });
-            tasks.spawn("keys of tokens", learn_keys(manager.clone(), keys));
+            tasks.spawn("token keys", learn_keys(manager.clone(), keys));
             let outreach = Outreach {
                 manager: manager.clone(),
                 identity: identity.clone(),
@@ -182,10 +182,10 @@ impl Running {
             }
         }
         let wires = wiring::wire(engine.clone(), objects.clone(), place);
-        tasks.spawn("network of pods", wires);
+        tasks.spawn("pod network", wires);
         tasks.spawn("agent", async move {
             if let Err(error) = agent.run().await {
-                tracing::error!(%error, "run the pods of this node");
+                tracing::error!(%error, "run the node agent");
             }
         });
         let follower = Follower {
@@ -281,7 +281,7 @@ async fn learn_keys(manager: Manager, keys: Keys) {
     loop {
         match manager.members.token_keys().await {
             Ok(found) => return keys.learn(&found),
-            Err(error) => tracing::debug!(%error, "read the keys of tokens"),
+            Err(error) => tracing::debug!(%error, "load token keys"),
         }
         tokio::time::sleep(AGAIN).await;
     }

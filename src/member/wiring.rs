@@ -19,7 +19,7 @@ const TAKEN: Duration = Duration::from_secs(3);
 /// Follows the cluster for good. What was made stays while nobody can be asked.
 pub(crate) async fn wire(engine: Arc<Engine>, objects: Arc<dyn Objects>, place: Place) {
     while let Err(error) = follow(&engine, &objects, &place).await {
-        tracing::debug!(%error, "follow the network of the cluster");
+        tracing::debug!(%error, "sync the cluster network");
         tokio::time::sleep(AGAIN).await;
     }
 }
@@ -32,7 +32,7 @@ async fn follow(engine: &Engine, objects: &Arc<dyn Objects>, place: &Place) -> R
         let refusals = engine.set_cluster_network(Some(network.clone())).await?;
         let refusals: BTreeSet<String> = refusals.iter().map(ToString::to_string).collect();
         for refusal in refusals.difference(&told) {
-            tracing::warn!("{refusal}: no service answers there on this node");
+            tracing::warn!("{refusal}: the service's node port is unavailable on this node");
             networks.warn(refusal, SystemClock.now()).await;
         }
         told = refusals;

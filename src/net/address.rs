@@ -102,7 +102,7 @@ impl<A: Address> Subnet<A> {
     pub fn of(address: A, prefix: u8) -> Result<Self> {
         if prefix > A::BITS {
             return Err(Error::invalid(format!(
-                "`{address}/{prefix}` is not a subnet: a prefix has at most {} bits",
+                "invalid subnet `{address}/{prefix}`: prefix length must be at most {}",
                 A::BITS
             )));
         }
@@ -209,7 +209,7 @@ impl<A: Address> FromStr for Subnet<A> {
         match parsed {
             Some((address, prefix)) => Self::of(address, prefix),
             None => Err(Error::invalid(format!(
-                "`{}` is not an {}",
+                "invalid subnet `{}`: expected an {}",
                 shown(text),
                 A::SUBNET
             ))),
@@ -300,7 +300,7 @@ impl FromStr for Mac {
     fn from_str(text: &str) -> Result<Self> {
         let refuse = |why: &str| {
             Err(Error::invalid(format!(
-                "`{}` is not a MAC address such as 02:42:ac:11:00:02{why}",
+                "invalid MAC address `{}`: expected an address such as 02:42:ac:11:00:02{why}",
                 shown(text)
             )))
         };
@@ -319,7 +319,7 @@ impl FromStr for Mac {
         }
         match Self::from_octets(octets) {
             Some(mac) => Ok(mac),
-            None => refuse(": it must not be zero or a multicast address"),
+            None => refuse(" that is neither zero nor multicast"),
         }
     }
 }

@@ -55,7 +55,7 @@ pub(crate) fn check_interface_name(name: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "`{}` is not a name for an interface: use up to {NAME_LIMIT} letters, digits, `_`, `.` and `-`",
+        "invalid interface name `{}`: use up to {NAME_LIMIT} letters, digits, `_`, `.` and `-`",
         shown(name)
     )))
 }
@@ -108,7 +108,7 @@ impl Bridge {
             return Ok(Some(link));
         }
         Err(Error::conflict(format!(
-            "there is an interface {name} already that does not belong to this network; remove it or choose another name"
+            "interface {name} already exists and does not belong to this network; remove it or choose another name"
         )))
     }
 
@@ -225,7 +225,7 @@ impl Driver for Bridge {
     fn attach(&mut self, place: &Place<'_>, network: &Network, endpoint: &Endpoint) -> Result<()> {
         if netns::same(place.namespace, &self.home)? {
             return Err(Error::invalid(
-                "a container in the host's own network namespace cannot be put on a network",
+                "a container in the host network namespace cannot be connected to a network",
             ));
         }
         let bridge = self.routes.existing(&network.bridge)?;

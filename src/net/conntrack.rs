@@ -100,7 +100,7 @@ fn forget(socket: &mut Socket, side: Side, stale: impl Fn(&Entry<'_>) -> bool) -
             .map(|entry| {
                 let mut message = Message::new(DELETE, 0).fixed(&side.family);
                 message.nest(TUPLE_ORIGINAL, |tuple| tuple.raw(entry.original));
-                Request::new("forget a connection", message)
+                Request::new("delete conntrack entry", message)
             });
         for outcome in socket.apply_each(deletions.collect())? {
             match outcome {

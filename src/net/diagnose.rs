@@ -150,7 +150,7 @@ fn check_host(networks: &[Network], ipv6: bool) -> Vec<Finding> {
     let off = off.map(|switch| {
         let key = switch.sysctl.replace('/', ".");
         Error::unavailable(format!(
-            "it is off: run `sudo sysctl -w {key}=1`, and remove `{key}=0` from /etc/sysctl.d"
+            "disabled: run `sudo sysctl -w {key}=1`, and remove `{key}=0` from /etc/sysctl.d"
         ))
     });
     let routes = networks.iter().filter_map(|network| {
@@ -193,11 +193,11 @@ fn check_route(from: IpAddr, to: IpAddr, prefix: u8) -> Result<()> {
 
 fn firewall_fix(report: &Report) -> String {
     if report.mode == Mode::Off {
-        "orc is configured to leave the host's firewall alone: set `\"firewall\": \"auto\"` in daemon.json and run `sudo orc daemon restart`, or accept the interfaces `orc-*` yourself".into()
+        "host firewall management is disabled: set `\"firewall\": \"auto\"` in daemon.json and run `sudo orc daemon restart`, or allow traffic on the `orc-*` interfaces manually".into()
     } else if !report.errors.is_empty() {
         "orc cannot update the host's firewall: fix the error above".into()
     } else {
-        "a firewall rule drops it: find it with `sudo iptables -vnL` or `sudo nft list ruleset`, then delete it or accept the interfaces `orc-*` before it".into()
+        "a firewall rule drops this traffic: find it with `sudo iptables -vnL` or `sudo nft list ruleset`, then delete it or insert a rule before it that accepts the `orc-*` interfaces".into()
     }
 }
 
@@ -242,7 +242,7 @@ impl RemoteHost {
             .filter(|subnet| !used.iter().any(|route| route.subnet.overlaps(*subnet)));
         let ipv4 = free
             .find_map(LinkAddresses::of)
-            .ok_or_else(|| Error::exhausted("the host uses all test address ranges"))?;
+            .ok_or_else(|| Error::exhausted("all test address ranges are in use on this host"))?;
         let ipv6 = LinkAddresses::of(ipam::local_subnet(id)).filter(|_| ipv6);
         let links: Vec<_> = [ipv4].into_iter().chain(ipv6).collect();
         let name = Self::interface(id);
@@ -384,11 +384,11 @@ impl Topology {
         let mut buffer = [0; 512];
         let length = socket
             .recv(&mut buffer)
-            .map_err(|_| Error::timeout("the DNS server did not answer"))?;
+            .map_err(|_| Error::timeout("the DNS server did not respond"))?;
         let response = Message::from_vec(&buffer[..length]).map_err(|error| malformed(&error))?;
         if response.answers.is_empty() {
             return Err(Error::not_found(
-                "the DNS server does not know the test container",
+                "the DNS server returned no records for the test container",
             ));
         }
         Ok(())

@@ -24,7 +24,7 @@ pub fn addresses() -> Result<Vec<Own>> {
     let links = routes.links()?;
     let found = routes
         .addresses()
-        .context(|| "list the machine's addresses")?;
+        .context(|| "list the host's addresses")?;
     let own = found.into_iter().filter_map(|(index, address, _)| {
         let link = links.iter().find(|link| link.index == index)?;
         let is_ours = link.alias.is_some() && link.kind.is_some();

@@ -45,10 +45,10 @@ impl<A: Address> std::fmt::Display for Taken<A> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.by {
             TakenBy::Network(name) => write!(f, "{} of network `{name}`", self.subnet),
-            TakenBy::Link(link) => write!(f, "{} on the host's {link}", self.subnet),
-            TakenBy::Route(link) => write!(f, "the host's route to {} over {link}", self.subnet),
+            TakenBy::Link(link) => write!(f, "{} on host interface {link}", self.subnet),
+            TakenBy::Route(link) => write!(f, "the host's route to {} via {link}", self.subnet),
             TakenBy::PolicyRoute(link) => {
-                write!(f, "the host's policy route to {} over {link}", self.subnet)
+                write!(f, "the host's policy route to {} via {link}", self.subnet)
             }
             TakenBy::NameServer => {
                 write!(f, "the host's name server {}", self.subnet.address())
@@ -106,14 +106,13 @@ pub(crate) fn choose_subnet(
     }
     let why = match best {
         Some((Harm::Conflict, subnet, taken)) => {
-            format!("the first one, {subnet}, overlaps {taken}")
+            format!("the first candidate, {subnet}, overlaps {taken}")
         }
         Some((_, subnet, _)) => return Ok(subnet),
-        None => "there is no address pool".to_owned(),
+        None => "no address pool is configured".to_owned(),
     };
     Err(Error::exhausted(format!(
-        "no subnet is left for another network: {why}; remove unused networks, name a subnet, \
-         or set `default-address-pools` in the daemon's configuration file"
+        "no free subnet available: {why}; remove unused networks, specify a subnet, or set `default-address-pools` in the daemon's configuration file"
     )))
 }
 
@@ -149,7 +148,7 @@ fn check_prefix<A: Address>(subnet: Subnet<A>, least: u8, most: u8) -> Result<()
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "subnet {subnet} cannot be used: its prefix must have {least} to {most} bits"
+        "invalid subnet {subnet}: prefix length must be between {least} and {most}"
     )))
 }
 
@@ -157,7 +156,7 @@ fn check_special<A: Address>(subnet: Subnet<A>, special: &[Subnet<A>]) -> Result
     match special.iter().find(|special| special.overlaps(subnet)) {
         None => Ok(()),
         Some(special) => Err(Error::invalid(format!(
-            "subnet {subnet} cannot be used: {special} has a meaning of its own"
+            "invalid subnet {subnet}: {special} is a reserved range"
         ))),
     }
 }
@@ -183,13 +182,13 @@ pub(crate) fn plan<A: Address>(
         && !subnet.covers(range)
     {
         return Err(Error::invalid(format!(
-            "the range {range} is not inside the subnet {subnet}"
+            "IP range {range} is not within subnet {subnet}"
         )));
     }
     let gateway = match wanted {
         Some(gateway) if !subnet.is_host(gateway) => {
             return Err(Error::invalid(format!(
-                "the gateway {gateway} is not a host's address of the subnet {subnet}"
+                "gateway {gateway} is not a valid host address in subnet {subnet}"
             )));
         }
         Some(gateway) => gateway,
@@ -199,7 +198,7 @@ pub(crate) fn plan<A: Address>(
                 .take(SEARCH)
                 .find(|address| !reserved.contains(&(*address).into()))
                 .ok_or_else(|| {
-                    Error::invalid(format!("subnet {subnet} has no room for a gateway"))
+                    Error::invalid(format!("subnet {subnet} has no free address for a gateway"))
                 })?
         }
     };
@@ -254,7 +253,7 @@ fn check_address<A: Address>(plan: &Plan<A>, used: &Used<'_, A>, address: A) -> 
     let network = used.network;
     if !plan.subnet.is_host(address) {
         return Err(Error::invalid(format!(
-            "{address} is not a host's address of network `{network}` ({})",
+            "{address} is not a valid host address in network `{network}` ({})",
             plan.subnet
         )));
     }
@@ -265,7 +264,7 @@ fn check_address<A: Address>(plan: &Plan<A>, used: &Used<'_, A>, address: A) -> 
     }
     if let Some(owner) = used.by.get(&address) {
         return Err(Error::conflict(format!(
-            "{address} on network `{network}` belongs to container `{owner}`"
+            "address {address} on network `{network}` is already in use by container `{owner}`"
         )));
     }
     Ok(address)

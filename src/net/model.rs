@@ -22,7 +22,7 @@ pub fn check_mtu(mtu: u32) -> Result<u32> {
         return Ok(mtu);
     }
     Err(Error::invalid(format!(
-        "{mtu} is not an MTU: it goes from 68 to 65535"
+        "invalid MTU {mtu}: must be between 68 and 65535"
     )))
 }
 
@@ -300,7 +300,7 @@ impl PortRange {
     pub fn new(first: u16, last: u16) -> Result<Self> {
         if first == 0 || last < first {
             return Err(Error::invalid(format!(
-                "{first}-{last} is not a range of ports: it goes from 1 or more up to 65535"
+                "invalid port range {first}-{last}: ports must be between 1 and 65535, in ascending order"
             )));
         }
         Ok(Self { first, last })

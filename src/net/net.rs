@@ -96,7 +96,7 @@ impl Config {
             return Ok(());
         }
         Err(Error::invalid(format!(
-            "`{}` is not a name for a firewall table: use up to 32 letters and digits",
+            "invalid firewall table name `{}`: use up to 32 letters and digits",
             crate::address::shown(name)
         )))
     }
@@ -116,7 +116,7 @@ impl Net {
     pub async fn open(config: Config) -> Result<Self> {
         config.check()?;
         orc_base::fs::create_dir_all(&config.namespaces, 0o700)
-            .context(|| format!("make {}", config.namespaces.display()))?;
+            .context(|| format!("create {}", config.namespaces.display()))?;
         let registry = Arc::new(RwLock::new(Registry::default()));
         let servers = config.dns.nameservers.iter().map(|server| server.address);
         let dns = Listeners::new(Forwarder::new(
@@ -252,7 +252,7 @@ impl Net {
         // Only a listener whose queue is full lets anybody wait.
         tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(address))
             .await
-            .map_err(|_| Error::timeout("nobody takes the connection"))
+            .map_err(|_| Error::timeout("connection timed out"))
             .and_then(|connected| Ok(connected?))
             .context(|| format!("connect to port {port}"))
     }
@@ -419,7 +419,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 ) -> Result<T> {
     tokio::task::spawn_blocking(work)
         .await
-        .map_err(|_| Error::internal("work on a namespace panicked: this is a bug in orc"))?
+        .map_err(|_| Error::internal("network namespace task panicked: this is a bug in orc"))?
 }
 
 /// Restores the rules when somebody else changes or flushes them.
@@ -443,12 +443,12 @@ async fn keep_rules(
             .await
         {
             Ok(Heard::Nothing) => continue,
-            Ok(Heard::Touched) => tracing::warn!("somebody changed our firewall rules: set again"),
+            Ok(Heard::Touched) => tracing::warn!("orc's firewall rules were modified externally; restoring them"),
             Ok(Heard::Overrun) => {
-                tracing::debug!("changes of firewall rules were missed");
+                tracing::debug!("missed firewall rule change notifications");
                 changes.notify(None);
             }
-            Err(error) => tracing::warn!(%error, "listen for changes of firewall rules"),
+            Err(error) => tracing::warn!(%error, "watch for firewall rule changes"),
         }
         if let Err(error) = worker.run(Runner::restore_rules).await {
             tracing::error!(%error, "restore the firewall rules");
@@ -468,11 +468,11 @@ async fn keep_links(mut watch: Watch, registry: Arc<RwLock<Registry>>, worker: W
         match watch.hear_of_removal(ours).await {
             Ok(Heard::Nothing) => continue,
             Ok(Heard::Touched) => {}
-            Ok(Heard::Overrun) => tracing::debug!("changes of interfaces were missed"),
-            Err(error) => tracing::warn!(%error, "listen for changes of interfaces"),
+            Ok(Heard::Overrun) => tracing::debug!("missed interface change notifications"),
+            Err(error) => tracing::warn!(%error, "watch for interface changes"),
         }
         if let Err(error) = worker.run(Runner::restore_links).await {
-            tracing::error!(%error, "make an interface again");
+            tracing::error!(%error, "recreate interfaces");
         }
         tokio::time::sleep(WATCH_PAUSE).await;
     }

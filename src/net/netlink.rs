@@ -104,7 +104,7 @@ impl Message {
         self.0.extend_from_slice(&[0; ATTRIBUTE]);
         content(self);
         let length = u16::try_from(self.0.len() - start);
-        debug_assert!(length.is_ok(), "an attribute of more than 64 KiB");
+        debug_assert!(length.is_ok(), "netlink attribute exceeds 64 KiB");
         self.0[start..start + 2].copy_from_slice(&length.unwrap_or(u16::MAX).to_ne_bytes());
         self.0[start + 2..start + 4].copy_from_slice(&kind.to_ne_bytes());
         self.pad();
@@ -323,11 +323,11 @@ impl Socket {
         }
         let failed = |errno: Errno, name: &str| (errno, name.to_owned());
         self.send_raw(&bytes)
-            .map_err(|errno| failed(errno, "send the transaction"))?;
+            .map_err(|errno| failed(errno, "send netlink transaction"))?;
         loop {
             let length = self
                 .receive_raw()
-                .map_err(|errno| failed(errno, "wait for the transaction"))?;
+                .map_err(|errno| failed(errno, "wait for netlink transaction"))?;
             for message in messages(&self.buffer[..length]) {
                 let index = message.sequence.wrapping_sub(first) as usize;
                 if message.kind != ERROR || index >= names.len() {
@@ -362,7 +362,7 @@ impl Socket {
             }
         }
         Err(Error::unavailable(
-            "the kernel's tables kept changing while they were read; try again",
+            "netlink dump was repeatedly interrupted by concurrent changes; try again",
         ))
     }
 
@@ -386,13 +386,13 @@ impl Socket {
                 interrupted |= message.flags & INTERRUPTED != 0;
                 match message.kind {
                     DONE => return Ok((!interrupted).then_some(items)),
-                    ERROR => outcome(message.payload).context(|| "read the kernel's tables")?,
+                    ERROR => outcome(message.payload).context(|| "read netlink dump")?,
                     _ if keep(message.payload) => items.push(message.payload.to_vec()),
                     _ => {}
                 }
                 if items.len() > DUMP_LIMIT {
                     return Err(Error::exhausted(format!(
-                        "the kernel lists more than {DUMP_LIMIT} objects"
+                        "netlink dump has more than {DUMP_LIMIT} objects"
                     )));
                 }
             }
@@ -428,7 +428,7 @@ impl Socket {
     }
 
     fn send(&self, bytes: &[u8]) -> Result<()> {
-        self.send_raw(bytes).context(|| "send to the kernel")
+        self.send_raw(bytes).context(|| "send netlink request")
     }
 
     fn send_raw(&self, bytes: &[u8]) -> Result<(), Errno> {
@@ -439,7 +439,7 @@ impl Socket {
     fn receive(&mut self) -> Result<usize> {
         self.receive_raw().map_err(|errno| match errno {
             Errno::AGAIN => Error::timeout(format!(
-                "the kernel did not answer within {} seconds",
+                "no netlink response from the kernel within {}s",
                 TIMEOUT.as_secs()
             )),
             errno => errno.into(),

@@ -33,7 +33,7 @@ pub(crate) fn create(path: &Path) -> Result<()> {
     if made.is_err() {
         let _ = remove(path);
     }
-    made.context(|| format!("make the network namespace {}", path.display()))
+    made.context(|| format!("create network namespace {}", path.display()))
 }
 
 /// Unpins the namespace at `path`; fine when there is none.
@@ -53,11 +53,11 @@ pub(crate) fn open(path: &Path) -> Result<OwnedFd> {
     let open = || -> Result<OwnedFd> {
         let fd = rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
         if rustix::fs::fstatfs(&fd)?.f_type != NSFS_MAGIC {
-            return Err(Error::not_found("no namespace is pinned there"));
+            return Err(Error::not_found("no namespace is mounted at this path"));
         }
         Ok(fd)
     };
-    open().context(|| format!("open the network namespace {}", path.display()))
+    open().context(|| format!("open network namespace {}", path.display()))
 }
 
 /// Runs `work` inside `namespace`.
@@ -77,14 +77,14 @@ pub(crate) fn tcp_socket(namespace: BorrowedFd<'_>) -> Result<OwnedFd> {
     inside(namespace, || {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)
-            .context(|| "make a socket")
+            .context(|| "create socket")
     })
 }
 
 /// Runs `work` inside a namespace of its own, which ends with it.
 pub(crate) fn apart<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     on_a_thread(|| {
-        unshare().context(|| "make a network namespace")?;
+        unshare().context(|| "create network namespace")?;
         work()
     })
 }
@@ -95,7 +95,7 @@ fn on_a_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
             .name("orc-netns".into())
             .spawn_scoped(scope, work)?
             .join()
-            .unwrap_or_else(|_| Err(Error::internal("work inside a namespace panicked")))
+            .unwrap_or_else(|_| Err(Error::internal("network namespace thread panicked")))
     })
 }
 
@@ -113,7 +113,7 @@ fn prepare() -> Result<()> {
 }
 
 fn pin(path: &Path) -> Result<()> {
-    File::create_new(path).context(|| format!("make {}", path.display()))?;
+    File::create_new(path).context(|| format!("create {}", path.display()))?;
     rustix::mount::mount_bind("/proc/thread-self/ns/net", path).context(|| "bind mount")
 }
 

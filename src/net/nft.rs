@@ -72,7 +72,7 @@ impl Nft {
                 _ => Err(failure),
             })
             .map_err(|(errno, what)| {
-                let error = Error::from(errno).within(what).within("set firewall rules");
+                let error = Error::from(errno).within(what).within("apply firewall rules");
                 match unsupported(errno) {
                     true => error.with_kind(Kind::Unsupported),
                     false => error,

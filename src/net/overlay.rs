@@ -71,7 +71,7 @@ impl Overlay {
         if self.vni >= 1 << 24 {
             let vni = self.vni;
             return Err(Error::invalid(format!(
-                "VXLAN numbers are below 2^24, {vni} is not"
+                "invalid VXLAN ID {vni}: must be less than 2^24"
             )));
         }
         let own = Peer {
@@ -82,7 +82,7 @@ impl Overlay {
         for node in &nodes {
             if !self.cluster.covers(node.pods) {
                 return Err(Error::invalid(format!(
-                    "{} of node {} is not within {}, the addresses of the cluster",
+                    "subnet {} of node {} is outside the cluster address range {}",
                     node.pods, node.address, self.cluster
                 )));
             }
@@ -94,7 +94,7 @@ impl Overlay {
             .find(|two| two[0].pods.overlaps(two[1].pods))
         {
             Some(two) => Err(Error::invalid(format!(
-                "nodes {} and {} both have addresses of {}",
+                "nodes {} and {} have overlapping subnets at {}",
                 two[0].address, two[1].address, two[1].pods
             ))),
             None => Ok(()),
@@ -193,7 +193,7 @@ impl Tables {
 pub(crate) fn set(routes: &mut Routes, tag: &str, overlay: &Overlay) -> Result<()> {
     overlay.check()?;
     let name = overlay.interface();
-    let context = || format!("set up the overlay {name}");
+    let context = || format!("set up overlay interface {name}");
     let alias = overlay.alias(tag);
     for other in own_links(routes, tag)? {
         if other.name != name || other.alias.as_deref() != Some(&alias) {
@@ -213,7 +213,7 @@ pub(crate) fn set(routes: &mut Routes, tag: &str, overlay: &Overlay) -> Result<(
     let link = routes.existing(&name)?;
     if link.alias.as_deref() != Some(&alias) {
         return Err(Error::conflict(format!(
-            "there is an interface {name} already that does not belong to this daemon; remove it"
+            "interface {name} already exists and does not belong to this daemon; remove it"
         )));
     }
     let (address, _) = end(overlay.own);
@@ -236,7 +236,7 @@ pub(crate) fn remove(routes: &mut Routes, tag: &str) -> Result<()> {
         .collect();
     match links.is_empty() {
         true => Ok(()),
-        false => routes.delete(&links).context(|| "remove the overlay"),
+        false => routes.delete(&links).context(|| "remove the overlay interface"),
     }
 }
 

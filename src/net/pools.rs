@@ -77,7 +77,7 @@ impl FromStr for BridgeAddress {
         };
         let address = parse().ok_or_else(|| {
             Error::invalid(format!(
-                "`{}` is not a bridge address: use an IPv4 host address with a prefix length, such as 10.200.0.1/24",
+                "invalid bridge address `{}`: use an IPv4 host address with a prefix length, such as 10.200.0.1/24",
                 shown(text)
             ))
         })?;

@@ -130,7 +130,7 @@ pub(crate) fn reserve_localhost(held: &[Reservation]) -> Vec<Reservation> {
 /// One port at all addresses that it is to be published on.
 fn reserve(spec: &PortSpec, reach: Reach, taken: &Taken<'_>) -> Result<Vec<Reservation>> {
     if spec.container_port == 0 {
-        return Err(Error::invalid("a container has no port 0 to publish"));
+        return Err(Error::invalid("cannot publish container port 0"));
     }
     let addresses = match spec.host_ip {
         None => reach.everywhere(),
@@ -149,10 +149,10 @@ fn reserve(spec: &PortSpec, reach: Reach, taken: &Taken<'_>) -> Result<Vec<Reser
             other => return other,
         }
     }
-    let failure = failure.unwrap_or_else(|| Error::internal("an empty range of ports"));
+    let failure = failure.unwrap_or_else(|| Error::internal("empty port range"));
     match range.ports().count() {
         1 => Err(failure),
-        _ => Err(failure.within(format!("no port of {range}/{} is free", spec.protocol))),
+        _ => Err(failure.within(format!("no free port in range {range}/{}", spec.protocol))),
     }
 }
 
@@ -210,7 +210,7 @@ fn check_leads(address: IpAddr, spec: &PortSpec, reach: Reach) -> Result<IpAddr>
     match reach.ipv6 || !address.is_unspecified() {
         true => Ok(address),
         false => Err(Error::unsupported(format!(
-            "{port}: the container is on no network with IPv6; make one with `enable_ipv6`, or name one of this host's addresses"
+            "{port}: the container is not connected to an IPv6 network; create one with `enable_ipv6`, or publish on a specific host address"
         ))),
     }
 }
@@ -219,13 +219,13 @@ fn refusal(errno: Errno, port: PublishedPort) -> Error {
     match errno {
         Errno::ADDRINUSE => {
             let owner = port_owner::find(port).map_or_else(
-                || "by a process that cannot be seen from here".to_owned(),
+                || "by an unidentified process".to_owned(),
                 |process| format!("by `{}` (pid {})", process.name, process.pid),
             );
             Error::conflict(format!("port {port} is already in use {owner}"))
         }
         Errno::ADDRNOTAVAIL => Error::invalid(format!(
-            "port {port} cannot be published: this host does not have that address"
+            "port {port} cannot be published: the address is not assigned to this host"
         )),
         Errno::MFILE => Error::exhausted(format!(
             "port {port} cannot be published: each port needs a file descriptor, and the daemon has none left; raise its hard limit (`LimitNOFILE`, `ulimit -Hn`) or use the host network"

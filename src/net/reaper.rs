@@ -46,7 +46,7 @@ impl Reaper {
         std::thread::Builder::new()
             .name("orc-net-reaper".into())
             .spawn(move || run(routes, &todo, &theirs))
-            .context(|| "start a thread")?;
+            .context(|| "start the interface cleanup thread")?;
         Ok(Self { jobs, doomed })
     }
 
@@ -78,7 +78,7 @@ fn run(mut routes: Routes, jobs: &Receiver<Job>, doomed: &Doomed) {
     while let Ok(first) = jobs.recv() {
         let Company { links, waiting } = gather(first, jobs);
         if let Err(error) = routes.delete(&links) {
-            tracing::warn!(%error, "interfaces of containers that are gone stay behind");
+            tracing::warn!(%error, "cannot delete leftover container interfaces");
         }
         lock(doomed).retain(|link| !links.contains(link));
         for done in waiting {

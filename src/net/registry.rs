@@ -50,12 +50,12 @@ impl Registry {
     pub(crate) fn network(&self, id: &Id) -> Result<&Network> {
         self.networks
             .get(id)
-            .ok_or_else(|| Error::not_found(format!("there is no network {}", id.short())))
+            .ok_or_else(|| Error::not_found(format!("network {} not found", id.short())))
     }
 
     pub(crate) fn sandbox(&self, container: &Id) -> Result<&Sandbox> {
         self.sandboxes.get(container).ok_or_else(|| {
-            Error::not_found(format!("container {} is on no network", container.short()))
+            Error::not_found(format!("container {} is not connected to any network", container.short()))
         })
     }
 
@@ -76,7 +76,7 @@ impl Registry {
     ) -> Result<Network> {
         if self.networks.contains_key(&spec.id) {
             return Err(Error::conflict(format!(
-                "network `{}` exists already",
+                "network `{}` already exists",
                 spec.name
             )));
         }
@@ -86,7 +86,7 @@ impl Registry {
             Some(subnet) => ipam::check_subnet(subnet, &taken).map(|()| subnet)?,
             None if spec.ip_range.is_some() || spec.gateway.is_some() => {
                 return Err(Error::invalid(format!(
-                    "network `{}` names a range or a gateway but no subnet that they are in",
+                    "network `{}`: an IP range or gateway requires a subnet",
                     spec.name
                 )));
             }
@@ -99,7 +99,7 @@ impl Registry {
         };
         if spec.ipv6.is_some() && mtu < LEAST_MTU_OF_IPV6 {
             return Err(Error::invalid(format!(
-                "an MTU of {mtu} is too small for IPv6, which needs {LEAST_MTU_OF_IPV6}"
+                "MTU {mtu} is too small for IPv6: the minimum is {LEAST_MTU_OF_IPV6}"
             )));
         }
         let ipv6 = spec
@@ -136,7 +136,7 @@ impl Registry {
             Some(subnet) => subnet,
             None if wish.ip_range.is_some() || wish.gateway.is_some() => {
                 return Err(Error::invalid(format!(
-                    "network `{}` names an IPv6 range or gateway but no subnet that they are in",
+                    "network `{}`: an IPv6 range or gateway requires an IPv6 subnet",
                     spec.name
                 )));
             }
@@ -182,7 +182,7 @@ impl Registry {
     pub(crate) fn plan_sandbox(&self, request: &AttachRequest) -> Result<Sandbox> {
         if self.sandboxes.contains_key(&request.container) {
             return Err(Error::conflict(format!(
-                "container `{}` is on its networks already",
+                "container `{}` is already connected to its networks",
                 request.name
             )));
         }
@@ -205,7 +205,7 @@ impl Registry {
         {
             if !wanted.insert(name) {
                 return Err(Error::invalid(format!(
-                    "two networks want to be interface {name} of container `{}`",
+                    "interface name {name} is requested for two networks of container `{}`",
                     request.name
                 )));
             }
@@ -228,13 +228,13 @@ impl Registry {
         let network = self.network(&spec.network)?;
         if sandbox.endpoint(&network.id).is_some() {
             return Err(Error::conflict(format!(
-                "container `{}` is on network `{}` already",
+                "container `{}` is already connected to network `{}`",
                 sandbox.name, network.name
             )));
         }
         if sandbox.endpoints.len() >= ENDPOINTS {
             return Err(Error::exhausted(format!(
-                "container `{}` is on {ENDPOINTS} networks, which is the limit",
+                "container `{}` has reached the limit of {ENDPOINTS} networks",
                 sandbox.name
             )));
         }
@@ -267,8 +267,7 @@ impl Registry {
             return match spec.ipv6 {
                 None => Ok(None),
                 Some(address) => Err(Error::invalid(format!(
-                    "{address} cannot be had on network `{}`, which has no IPv6: make it with \
-                     `enable_ipv6`",
+                    "cannot assign {address}: IPv6 is not enabled on network `{}`; create the network with `enable_ipv6`",
                     network.name
                 ))),
             };
@@ -324,7 +323,7 @@ fn choose_interface(
         return match taken(name) {
             false => Ok(name.clone()),
             true => Err(Error::conflict(format!(
-                "container `{}` has an interface {name} already",
+                "container `{}` already has an interface named {name}",
                 sandbox.name
             ))),
         };
@@ -332,7 +331,7 @@ fn choose_interface(
     (0..=ENDPOINTS)
         .map(|number| format!("eth{number}"))
         .find(|name| !taken(name) && !wanted.contains(name.as_str()))
-        .ok_or_else(|| Error::exhausted("no name is left for another interface"))
+        .ok_or_else(|| Error::exhausted("no free interface name available"))
 }
 
 fn check_reserved(
@@ -342,7 +341,7 @@ fn check_reserved(
 ) -> Result<()> {
     if reserved.len() > RESERVED {
         return Err(Error::invalid(format!(
-            "{} addresses are reserved; the limit is {RESERVED}",
+            "too many reserved addresses ({}): the limit is {RESERVED}",
             reserved.len()
         )));
     }
@@ -356,12 +355,12 @@ fn check_reserved(
         };
         if !inside {
             return Err(Error::invalid(format!(
-                "{address} cannot be reserved: it is in no subnet of the network"
+                "cannot reserve {address}: it is outside the network's subnets"
             )));
         }
         if gateway {
             return Err(Error::invalid(format!(
-                "{address} cannot be reserved: it is the gateway"
+                "cannot reserve {address}: it is the gateway address"
             )));
         }
     }
@@ -371,7 +370,7 @@ fn check_reserved(
 fn check_link_local(spec: &EndpointSpec, network: &Network) -> Result<()> {
     if spec.link_local.len() > LINK_LOCAL {
         return Err(Error::invalid(format!(
-            "{} link-local addresses on one network; the limit is {LINK_LOCAL}",
+            "too many link-local addresses on one network ({}): the limit is {LINK_LOCAL}",
             spec.link_local.len()
         )));
     }
@@ -382,12 +381,12 @@ fn check_link_local(spec: &EndpointSpec, network: &Network) -> Result<()> {
         };
         if !link_local {
             return Err(Error::invalid(format!(
-                "{address} is not a link-local address: use one of 169.254.0.0/16 or fe80::/10"
+                "{address} is not a link-local address: use an address in 169.254.0.0/16 or fe80::/10"
             )));
         }
         if address.is_ipv6() && network.ipv6.is_none() {
             return Err(Error::invalid(format!(
-                "{address} cannot be had on network `{}`, which has no IPv6",
+                "cannot assign {address}: IPv6 is not enabled on network `{}`",
                 network.name
             )));
         }
@@ -398,7 +397,7 @@ fn check_link_local(spec: &EndpointSpec, network: &Network) -> Result<()> {
 fn check_names(names: &[impl AsRef<str>]) -> Result<()> {
     if names.len() > NAMES {
         return Err(Error::invalid(format!(
-            "{} names on one network; the limit is {NAMES}",
+            "too many DNS names on one network ({}): the limit is {NAMES}",
             names.len()
         )));
     }
@@ -410,7 +409,7 @@ fn check_names(names: &[impl AsRef<str>]) -> Result<()> {
     match bad {
         None => Ok(()),
         Some(bad) => Err(Error::invalid(format!(
-            "`{}` is not a name on a network: use 1 to {NAME_LIMIT} printable ASCII characters",
+            "invalid DNS name or alias `{}`: use 1 to {NAME_LIMIT} printable ASCII characters",
             shown(bad)
         ))),
     }

@@ -169,7 +169,7 @@ async fn pass_on(mut client: TcpStream, targets: Vec<IpAddr>, port: u16) {
     };
     let _ = (client.set_nodelay(true), server.set_nodelay(true));
     if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut server).await {
-        tracing::debug!(%error, port, "pass on a connection");
+        tracing::debug!(%error, port, "proxy a TCP connection");
     }
 }
 
@@ -178,8 +178,8 @@ async fn connect(targets: Vec<IpAddr>, port: u16) -> Option<TcpStream> {
         let target = SocketAddr::new(target, port);
         match timeout(PATIENCE, TcpStream::connect(target)).await {
             Ok(Ok(stream)) => return Some(stream),
-            Ok(Err(error)) => tracing::debug!(%error, %target, "no connection to a container"),
-            Err(_) => tracing::debug!(%target, "a container does not accept a connection"),
+            Ok(Err(error)) => tracing::debug!(%error, %target, "cannot connect to the container"),
+            Err(_) => tracing::debug!(%target, "connection to the container timed out"),
         }
     }
     None

@@ -170,10 +170,10 @@ pub fn hosts_file(
         );
     }
     for (name, address) in extra {
-        check_word("host name", name)?;
+        check_word("hostname", name)?;
         text.push_str(&format!("{address}\t{name}\n"));
     }
-    check_word("host name", hostname)?;
+    check_word("hostname", hostname)?;
     // With a domain, the short name is good too: `web.example` is also `web`.
     let names = match hostname.split_once('.') {
         Some((short, _)) if !short.is_empty() => format!("{hostname} {short}"),
@@ -195,7 +195,7 @@ pub fn check_word(what: &str, word: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "`{}` is not a {what}: it must be one word of printable ASCII characters",
+        "invalid {what} `{}`: must be printable ASCII without whitespace",
         shown(word)
     )))
 }

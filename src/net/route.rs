@@ -176,7 +176,7 @@ impl Routes {
         for outcome in self.0.apply_each(all.iter().map(one).collect())? {
             match outcome {
                 Ok(()) | Err(Errno::ADDRNOTAVAIL | Errno::NODEV) => {}
-                Err(errno) => return Err(errno).context(|| "take the addresses from a bridge"),
+                Err(errno) => return Err(errno).context(|| "remove addresses from bridge"),
             }
         }
         Ok(())
@@ -193,14 +193,14 @@ impl Routes {
         let answer = self
             .0
             .get(message)
-            .context(|| format!("look for interface {name}"))?;
+            .context(|| format!("look up interface {name}"))?;
         Ok(answer.as_deref().and_then(parse_link))
     }
 
     /// The link of that name, which must be there.
     pub(crate) fn existing(&mut self, name: &str) -> Result<Link> {
         self.link(name)?
-            .ok_or_else(|| Error::not_found(format!("there is no interface {name}")))
+            .ok_or_else(|| Error::not_found(format!("interface {name} not found")))
     }
 
     /// All addresses: the link that has it, and the length of its subnet's prefix on that link.
@@ -338,7 +338,7 @@ pub(crate) fn create_vxlan(name: &str, tunnel: &Tunnel) -> Request {
 pub(crate) fn set_mtu(name: &str, mtu: u32) -> Request {
     let mut message = Message::new(NEW_LINK, 0).fixed(&link_header(0, 0));
     message.put_str(link::IFNAME, name).put_u32(link::MTU, mtu);
-    Request::new(format!("set the packet size of interface {name}"), message)
+    Request::new(format!("set MTU of interface {name}"), message)
 }
 
 /// Says whose link it is. The kernel takes no alias when a link is made.
@@ -347,7 +347,7 @@ pub(crate) fn tag(name: &str, owner: &str) -> Request {
     message
         .put_str(link::IFNAME, name)
         .put(link::IFALIAS, owner.as_bytes());
-    Request::new(format!("tag interface {name}"), message)
+    Request::new(format!("set alias of interface {name}"), message)
 }
 
 /// Lets a container reach itself by a published port: with br_netfilter the answer leaves by the
@@ -362,7 +362,7 @@ pub(crate) fn set_hairpin(name: &str) -> Request {
                     data.put(link::PORT_HAIRPIN, &[1]);
                 });
         });
-    Request::new(format!("let interface {name} answer itself"), message)
+    Request::new(format!("enable hairpin mode on interface {name}"), message)
 }
 
 /// Keeps the ports of a bridge that are so from each other.
@@ -376,7 +376,7 @@ pub(crate) fn set_isolated(name: &str) -> Request {
                     data.put(link::PORT_ISOLATED, &[1]);
                 });
         });
-    Request::new(format!("keep interface {name} apart"), message)
+    Request::new(format!("enable port isolation on interface {name}"), message)
 }
 
 /// Makes `name` a port of a bridge.
@@ -385,7 +385,7 @@ pub(crate) fn set_master(name: &str, bridge: u32) -> Request {
     message
         .put_str(link::IFNAME, name)
         .put_u32(link::MASTER, bridge);
-    Request::new(format!("put interface {name} into its bridge"), message)
+    Request::new(format!("attach interface {name} to its bridge"), message)
 }
 
 pub(crate) fn set_up(name: &str) -> Request {
@@ -398,7 +398,7 @@ pub(crate) fn set_up(name: &str) -> Request {
 fn set_group(index: u32, group: u32) -> Request {
     let mut message = Message::new(NEW_LINK, 0).fixed(&link_header(index, 0));
     message.put_u32(link::GROUP, group);
-    Request::new(format!("group interface {index}"), message)
+    Request::new(format!("set group of interface {index}"), message)
 }
 
 /// Deletes all links of a group.
@@ -437,19 +437,19 @@ pub(crate) fn add_default_route(index: u32, gateway: impl Into<IpAddr>) -> Reque
     let mut message = Message::new(NEW_ROUTE, CREATE_OR_REPLACE).fixed(&fixed);
     put_address(&mut message, RTA_GATEWAY, gateway);
     message.put_u32(RTA_OIF, index);
-    Request::new(format!("add default route by {gateway}"), message)
+    Request::new(format!("add default route via {gateway}"), message)
 }
 
 /// Sends what is for a subnet to a router on the wire of a link.
 pub(crate) fn add_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> Request {
     let message = route_message(NEW_ROUTE, CREATE_OR_REPLACE, index, to, gateway);
-    Request::new(format!("add route to {to} by {gateway}"), message)
+    Request::new(format!("add route to {to} via {gateway}"), message)
 }
 
 /// No longer does.
 pub(crate) fn delete_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> Request {
     let message = route_message(DELETE_ROUTE, 0, index, to, gateway);
-    Request::new(format!("delete route to {to} by {gateway}"), message)
+    Request::new(format!("delete route to {to} via {gateway}"), message)
 }
 
 fn route_message(kind: u16, flags: u16, index: u32, to: Subnet, gateway: Ipv4Addr) -> Message {
@@ -484,13 +484,13 @@ pub(crate) fn delete_neighbour(index: u32, address: Ipv4Addr) -> Request {
 /// Says to which host a VXLAN sends the frames for a hardware address.
 pub(crate) fn add_forward(index: u32, mac: Mac, host: Ipv4Addr) -> Request {
     let message = forward_message(NEW_NEIGHBOUR, CREATE_OR_REPLACE, index, mac, host);
-    Request::new(format!("add the way to {mac} by {host}"), message)
+    Request::new(format!("add FDB entry for {mac} via {host}"), message)
 }
 
 /// No longer says it.
 pub(crate) fn delete_forward(index: u32, mac: Mac, host: Ipv4Addr) -> Request {
     let message = forward_message(DELETE_NEIGHBOUR, 0, index, mac, host);
-    Request::new(format!("delete the way to {mac} by {host}"), message)
+    Request::new(format!("delete FDB entry for {mac} via {host}"), message)
 }
 
 fn forward_message(kind: u16, flags: u16, index: u32, mac: Mac, host: Ipv4Addr) -> Message {
@@ -541,7 +541,7 @@ pub(crate) fn set_mac(name: &str, mac: Mac) -> Request {
     message
         .put_str(link::IFNAME, name)
         .put(link::ADDRESS, &mac.octets());
-    Request::new(format!("change interface {name}"), message)
+    Request::new(format!("set MAC address of interface {name}"), message)
 }
 
 fn parse_link(bytes: &[u8]) -> Option<Link> {

@@ -262,7 +262,7 @@ impl Runner {
         if sandbox.primary().is_none() && !sandbox.ports.is_empty() {
             tracing::warn!(
                 container = %sandbox.name,
-                "ports are published but lead nowhere: the container is on no network with a way out"
+                "published ports are unreachable: connect the container to a non-internal network"
             );
         }
         self.create_interfaces(&sandbox)?;
@@ -393,7 +393,7 @@ impl Runner {
         let Some(endpoint) = before.endpoint(network) else {
             let name = self.registry().network(network)?.name.clone();
             return Err(Error::not_found(format!(
-                "container `{}` is not on network `{name}`",
+                "container `{}` is not connected to network `{name}`",
                 before.name
             )));
         };
@@ -451,7 +451,7 @@ impl Runner {
         if !udp.is_empty()
             && let Err(error) = conntrack::forget_udp(&sandbox.targets(), &udp)
         {
-            tracing::debug!(%error, container = %sandbox.name, "old UDP conversations go on");
+            tracing::debug!(%error, container = %sandbox.name, "cannot flush stale UDP conntrack entries");
         }
     }
 
@@ -470,7 +470,7 @@ impl Runner {
                     .enable_forwarding(&network, &mut self.nft, &mut self.routes)
             });
             if let Err(error) = started {
-                tracing::error!(%error, network = %network.name, "a network cannot be restored");
+                tracing::error!(%error, network = %network.name, "cannot restore network");
             }
         }
         for sandbox in sandboxes {
@@ -492,7 +492,7 @@ impl Runner {
         let sandboxes = self.registry().sandboxes.clone();
         for sandbox in sandboxes.values() {
             if let Err(error) = self.dns.add_sandbox(sandbox) {
-                tracing::error!(%error, container = %sandbox.name, "DNS cannot be restored");
+                tracing::error!(%error, container = %sandbox.name, "cannot restore DNS");
             }
         }
     }
@@ -500,18 +500,18 @@ impl Runner {
     /// A container whose namespace is gone has ended; its record is the engine's to clear.
     fn restore_sandbox(&mut self, sandbox: Sandbox) {
         if let Err(error) = netns::open(&sandbox.namespace) {
-            tracing::warn!(%error, container = %sandbox.name, "a container is gone from its networks");
+            tracing::warn!(%error, container = %sandbox.name, "cannot open the container's network namespace; not restoring its networks");
             return;
         }
         for endpoint in &sandbox.endpoints {
             if let Err(error) = self.create_interface(&sandbox, endpoint) {
-                tracing::error!(%error, container = %sandbox.name, "an interface cannot be restored");
+                tracing::error!(%error, container = %sandbox.name, "cannot restore interface");
             }
         }
         let ports = sandbox.ports.iter().chain(&sandbox.relayed);
         let reservations = ports.filter_map(|port| self.reserve_again(*port)).collect();
         if let Err(error) = self.hold(&sandbox, reservations) {
-            tracing::warn!(%error, container = %sandbox.name, "ports cannot be answered");
+            tracing::warn!(%error, container = %sandbox.name, "cannot listen on published ports");
         }
         self.record(sandbox);
     }
@@ -519,7 +519,7 @@ impl Runner {
     /// A port that somebody took meanwhile still leads to its container: the rules come first.
     fn reserve_again(&self, port: PublishedPort) -> Option<Reservation> {
         port::reserve_again(port)
-            .inspect_err(|error| tracing::warn!(%error, "a published port is not ours alone"))
+            .inspect_err(|error| tracing::warn!(%error, "cannot reserve published port again"))
             .ok()
     }
 
@@ -541,7 +541,7 @@ impl Runner {
         let mut made = HashSet::new();
         for (id, network) in &recorded.networks {
             if is_missing(&network.bridge) {
-                tracing::warn!(network = %network.name, "somebody deleted the bridge of a network: made again");
+                tracing::warn!(network = %network.name, "network bridge was deleted externally; recreating it");
                 match self.driver.create_network(network) {
                     Ok(()) => drop(made.insert(id)),
                     Err(error) => {
@@ -554,7 +554,7 @@ impl Runner {
             for endpoint in &sandbox.endpoints {
                 let missing = is_missing(&endpoint.veth);
                 if missing {
-                    tracing::warn!(container = %sandbox.name, interface = endpoint.interface, "somebody deleted an interface: made again");
+                    tracing::warn!(container = %sandbox.name, interface = endpoint.interface, "interface was deleted externally; recreating it");
                 }
                 if missing || made.contains(&endpoint.network) {
                     let outcome = self.create_interface(sandbox, endpoint);
@@ -603,7 +603,7 @@ impl Runner {
             Err(error) if error.kind() == Kind::Unsupported && self.bridge_filter => {
                 tracing::warn!(
                     %error,
-                    "this kernel cannot filter on bridges: containers can send with addresses of others"
+                    "this kernel does not support bridge filtering: containers can spoof source addresses"
                 );
                 self.bridge_filter = false;
                 self.set_rules()
@@ -663,7 +663,7 @@ impl Runner {
         let found = owners.find_map(|(index, ..)| links.iter().find(|link| link.index == *index));
         found.map(|link| link.mtu).ok_or_else(|| {
             Error::not_found(format!(
-                "no interface of this machine has the address {address}"
+                "no interface on this host has the address {address}"
             ))
         })
     }
@@ -789,6 +789,6 @@ impl Runner {
 /// What could not be undone is told here: the caller hears why there was something to undo.
 fn log_undo(undone: Result<()>) {
     if let Err(error) = undone {
-        tracing::warn!(%error, "after a failure, something stays behind until the next start");
+        tracing::warn!(%error, "cleanup after a failure was incomplete; leftovers remain until the next daemon start");
     }
 }

@@ -51,12 +51,12 @@ impl Watch {
     /// Hears of rules. Must be called within a runtime.
     pub(crate) fn rules() -> Result<Self> {
         Self::of(Socket::open(Some(NETFILTER), GROUP_NFTABLES)?)
-            .context(|| "listen for changes of firewall rules")
+            .context(|| "watch for firewall rule changes")
     }
 
     /// Hears of links. Must be called within a runtime.
     pub(crate) fn links() -> Result<Self> {
-        Self::of(Socket::open(None, GROUP_LINK)?).context(|| "listen for changes of interfaces")
+        Self::of(Socket::open(None, GROUP_LINK)?).context(|| "watch for interface changes")
     }
 
     fn of(socket: Socket) -> Result<Self> {

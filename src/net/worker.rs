@@ -68,7 +68,7 @@ impl<T: 'static> Worker<T> {
 }
 
 fn gone() -> Error {
-    Error::internal("the network thread failed: this is a bug in orc, see its log")
+    Error::internal("the network thread failed: this is a bug in orc; see the daemon log")
 }
 
 #[cfg(test)]

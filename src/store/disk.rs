@@ -69,13 +69,13 @@ impl Directory {
             let mode = std::fs::symlink_metadata(path)?.permissions().mode();
             if mode & 0o077 != 0 {
                 return Err(Error::denied(format!(
-                    "its mode is {:o}, and others may read it: `chmod 700` it",
+                    "mode {:o} allows access by other users: run `chmod 700` on it",
                     mode & 0o7777
                 )));
             }
             fs::remove_leftovers(path)
         };
-        directory().context(|| format!("open the store's directory {}", path.display()))?;
+        directory().context(|| format!("open store directory {}", path.display()))?;
         Ok(Self {
             path: path.to_owned(),
             open: Mutex::new(None),
@@ -98,7 +98,7 @@ impl Directory {
         while let Err(error) = lock.try_lock() {
             if tokio::time::Instant::now() > deadline {
                 return Err(Error::conflict(format!(
-                    "the store's directory {} is in use: {error}",
+                    "store directory {} is in use: {error}",
                     path.display()
                 )));
             }
@@ -191,7 +191,7 @@ impl Disk for Directory {
             open.file.set_len(length)?;
             Ok(open.file.sync_all()?)
         };
-        self.with(name, cut).context(|| self.named("cut", name))
+        self.with(name, cut).context(|| self.named("truncate", name))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {

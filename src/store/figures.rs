@@ -8,26 +8,26 @@ pub static FIGURES: &[&dyn Figure] =
 
 static HAS_LEADER: Number = Number::gauge(
     "orc_store_has_leader",
-    "Whether this member of the store knows a leader: 1 or 0.",
+    "Whether this store member knows of a raft leader (1) or not (0).",
 );
 static IS_LEADER: Number = Number::gauge(
     "orc_store_is_leader",
-    "Whether this member of the store is the leader: 1 or 0.",
+    "Whether this store member is the raft leader (1) or not (0).",
 );
-static TERM: Number = Number::gauge("orc_store_term", "Counts the leaders there were.");
+static TERM: Number = Number::gauge("orc_store_term", "Current raft term.");
 static APPLIED: Number = Number::gauge(
     "orc_store_applied_index",
-    "The last entry of the log that this member has applied.",
+    "Index of the last raft log entry applied by this member.",
 );
 /// Changes that were put to the leader.
 pub(crate) static PROPOSALS: Number = Number::counter(
     "orc_store_proposals_total",
-    "Changes that were proposed through this member, by what became of them.",
+    "Raft proposals submitted through this member, by result.",
 );
 /// Syncs of the log.
 pub(crate) static SYNCS: Times = Times::new(
     "orc_store_fsync_duration_seconds",
-    "How long the disk takes to make entries of the log durable.",
+    "Latency of raft log fsync calls, in seconds.",
 );
 
 /// Brings what a member knows of the cluster up to date.

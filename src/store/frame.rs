@@ -74,7 +74,7 @@ pub(crate) fn seal(keys: &Keys, key: u32, file: &str, number: u64, body: &[u8]) 
     let length = body.len() + OVERHEAD;
     if length > MAX_SEALED {
         return Err(Error::exhausted(format!(
-            "{} bytes to write at once: the limit is {}",
+            "write of {} bytes exceeds the limit of {}",
             body.len(),
             MAX_SEALED - OVERHEAD
         )));
@@ -108,7 +108,7 @@ pub(crate) fn open(keys: &Keys, file: &str, head: Head, frame: &[u8]) -> Result<
     let opened = keys.open_sealed(head.key, &about(&head, file), sealed);
     opened.map_err(|error| match error.kind() {
         Kind::NotFound => error,
-        _ => Error::invalid("its checksum is right, but it does not open: it was made elsewhere"),
+        _ => Error::invalid("checksum is valid but decryption failed: the frame belongs to another file or store"),
     })
 }
 

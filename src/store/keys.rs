@@ -48,7 +48,7 @@ impl Keys {
             Err(error) if error.kind() == Kind::NotFound => Self::make(ring, key_file),
             Err(error) => Err(error),
         };
-        opened.context(|| format!("open the keys of the store in {}", ring.display()))
+        opened.context(|| format!("open store keyring {}", ring.display()))
     }
 
     /// A ring of one random key that is kept nowhere.
@@ -71,20 +71,20 @@ impl Keys {
     fn read(file: RingFile, wrapping: &LessSafeKey) -> Result<Self> {
         if file.version != 1 {
             return Err(Error::unsupported(format!(
-                "the ring has version {}: this orc reads version 1",
+                "unsupported keyring version {}: this orc supports version 1",
                 file.version
             )));
         }
         let mut keys = BTreeMap::new();
         for (number, sealed) in &file.keys {
             let key = open(wrapping, &about(*number), sealed.clone())
-                .map_err(|_| Error::denied("the key file is not the one the ring was made with"))?;
+                .map_err(|_| Error::denied("the key file does not match the keyring"))?;
             let key = <[u8; KEY_BYTES]>::try_from(key)
-                .map_err(|_| Error::invalid(format!("key {number} has another length")))?;
+                .map_err(|_| Error::invalid(format!("key {number} has an invalid length")))?;
             keys.insert(*number, sealing(&key));
         }
         if keys.is_empty() {
-            return Err(Error::invalid("the ring has no keys"));
+            return Err(Error::invalid("the keyring is empty"));
         }
         let ring = Ring {
             keys,
@@ -161,7 +161,7 @@ fn newest(keys: &BTreeMap<u32, LessSafeKey>) -> u32 {
 fn of(ring: &Ring, key: u32) -> Result<&LessSafeKey> {
     ring.keys
         .get(&key)
-        .ok_or_else(|| Error::not_found(format!("key {key} is not in the ring")))
+        .ok_or_else(|| Error::not_found(format!("key {key} not found in the keyring")))
 }
 
 fn about(number: u32) -> Vec<u8> {
@@ -176,7 +176,7 @@ fn read_key(path: &Path) -> Result<LessSafeKey> {
     let bytes = fs::read_limited(path, KEY_BYTES as u64)?;
     let key = <[u8; KEY_BYTES]>::try_from(bytes).map_err(|_| {
         Error::invalid(format!(
-            "the key file {} must have {KEY_BYTES} bytes",
+            "key file {} must be exactly {KEY_BYTES} bytes",
             path.display()
         ))
     })?;
@@ -199,13 +199,13 @@ fn seal(key: &LessSafeKey, about: &[u8], bytes: &[u8]) -> Result<Vec<u8>> {
             Aad::from(about),
             &mut sealed[NONCE_LEN..],
         )
-        .map_err(|_| Error::exhausted("too many bytes to seal at once"))?;
+        .map_err(|_| Error::exhausted("data is too large to encrypt"))?;
     sealed.extend_from_slice(tag.as_ref());
     Ok(sealed)
 }
 
 fn open(key: &LessSafeKey, about: &[u8], mut sealed: Vec<u8>) -> Result<Vec<u8>> {
-    let damaged = || Error::invalid("it does not open with its key");
+    let damaged = || Error::invalid("decryption failed");
     let (nonce, rest) = sealed
         .split_first_chunk_mut::<NONCE_LEN>()
         .ok_or_else(damaged)?;

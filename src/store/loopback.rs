@@ -68,7 +68,7 @@ struct Way {
 #[async_trait]
 impl Transport for Way {
     async fn call(&self, to: &Peer, message: Bytes) -> Result<Bytes> {
-        let gone = |node| Error::unavailable(format!("node {node} cannot be reached"));
+        let gone = |node| Error::unavailable(format!("node {node} is unreachable"));
         let here = self
             .all
             .find(self.from)
@@ -81,7 +81,7 @@ impl Transport for Way {
         match to_there.is_some() && to_here.is_some() {
             true => Ok(answer),
             false => Err(Error::timeout(format!(
-                "the answer of node {} was lost",
+                "the response from node {} was lost",
                 to.node
             ))),
         }

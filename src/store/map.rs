@@ -183,7 +183,7 @@ impl Map {
         let at = at.unwrap_or(self.revision);
         if at > self.revision {
             return Err(Error::invalid(format!(
-                "revision {at} is in the future: the last is {}",
+                "revision {at} is in the future: the current revision is {}",
                 self.revision
             )));
         }
@@ -228,7 +228,7 @@ impl Map {
 fn too_old(asked: Revision, floor: Revision) -> Error {
     Error::new(
         Kind::Expired,
-        format!("revision {asked} is too old: the history begins at {floor}; list again"),
+        format!("revision {asked} is too old: the oldest available revision is {floor}; list again"),
     )
 }
 

@@ -44,12 +44,12 @@ impl Key {
         if name.is_empty() || name.len() > MAX_KEY_BYTES {
             let length = name.len();
             return Err(Error::invalid(format!(
-                "a key has 1 to {MAX_KEY_BYTES} bytes, not {length}"
+                "invalid key length {length}: must be 1 to {MAX_KEY_BYTES} bytes"
             )));
         }
         if name.chars().any(char::is_control) {
             return Err(Error::invalid(format!(
-                "the key {name:?} has control characters"
+                "key {name:?} contains control characters"
             )));
         }
         Ok(Self(name.into()))
@@ -179,7 +179,7 @@ impl Transaction {
         let steps = self.guards.len() + self.changes.len();
         if steps > MAX_STEPS {
             return Err(Error::invalid(format!(
-                "a transaction of {steps} guards and changes: the limit is {MAX_STEPS}"
+                "transaction has {steps} conditions and operations: the limit is {MAX_STEPS}"
             )));
         }
         let mut keys = std::collections::HashSet::with_capacity(self.changes.len());
@@ -191,17 +191,17 @@ impl Transaction {
             };
             if length > MAX_VALUE_BYTES {
                 return Err(Error::invalid(format!(
-                    "the value of {key} has {length} bytes: the limit is {MAX_VALUE_BYTES}"
+                    "value of {key} is {length} bytes: the limit is {MAX_VALUE_BYTES}"
                 )));
             }
             if !keys.insert(key) {
-                return Err(Error::invalid(format!("a transaction changes {key} twice")));
+                return Err(Error::invalid(format!("transaction modifies {key} more than once")));
             }
             bytes += key.as_str().len() + length;
         }
         if bytes > MAX_TRANSACTION_BYTES {
             return Err(Error::invalid(format!(
-                "a transaction of {bytes} bytes: the limit is {MAX_TRANSACTION_BYTES}"
+                "transaction is {bytes} bytes: the limit is {MAX_TRANSACTION_BYTES}"
             )));
         }
         Ok(())

@@ -166,12 +166,12 @@ impl Assembly {
     /// Takes the next piece; the last one gives the image. `Invalid` when it does not fit.
     pub(crate) fn take(&mut self, piece: &[u8]) -> Result<Option<Image>> {
         let piece = postcard::from_bytes(piece)
-            .map_err(|error| Error::invalid(format!("a piece of a snapshot: {error}")))?;
+            .map_err(|error| Error::invalid(format!("decode snapshot chunk: {error}")))?;
         match (piece, &self.head) {
             (Piece::Head(head), None) if head.version == 1 => self.head = Some(head),
             (Piece::Head(head), None) => {
                 return Err(Error::unsupported(format!(
-                    "the snapshot has version {}: this orc reads version 1",
+                    "unsupported snapshot version {}: this orc supports version 1",
                     head.version
                 )));
             }
@@ -180,7 +180,7 @@ impl Assembly {
             }
             (Piece::Events(events), Some(_)) => self.events.extend(events),
             (Piece::Foot { entries, events }, Some(_)) => return self.end(entries, events),
-            _ => return Err(Error::invalid("the pieces of a snapshot are out of order")),
+            _ => return Err(Error::invalid("snapshot chunks are out of order")),
         }
         Ok(None)
     }
@@ -189,7 +189,7 @@ impl Assembly {
         let found = (self.entries.len() as u64, self.events.len() as u64);
         if found != (entries, events) {
             return Err(Error::invalid(format!(
-                "the snapshot has {} entries and {} changes, but it was made with {entries} and {events}",
+                "snapshot has {} entries and {} events, expected {entries} and {events}",
                 found.0, found.1
             )));
         }
@@ -286,7 +286,7 @@ pub(crate) fn read(disk: &dyn Disk, keys: &Keys, name: &str, limits: Limits) -> 
         let taken = piece.and_then(|(piece, length)| Ok((assembly.take(&piece)?, length)));
         let (image, length) = taken.context(|| {
             let place = disk.place();
-            format!("the snapshot is damaged: {place}/{name} at byte {offset}")
+            format!("corrupt snapshot {place}/{name} at byte {offset}")
         })?;
         if let Some(image) = image {
             return Ok(image);
@@ -303,7 +303,7 @@ fn read_piece(
     offset: u64,
     number: u64,
 ) -> Result<(Vec<u8>, u64)> {
-    let damaged = || Error::invalid("it is not what was written");
+    let damaged = || Error::invalid("invalid or truncated data");
     let head = disk.read(name, offset, HEAD)?;
     let head = FrameHead::read(&head).ok_or_else(damaged)?;
     let bytes = disk.read(name, offset, head.whole())?;

@@ -93,7 +93,7 @@ impl Contents {
                 let next = self.first + self.entries.len() as u64;
                 if index != next {
                     return Err(Error::invalid(format!(
-                        "entry {index} stands where {next} belongs"
+                        "found entry {index}, expected {next}"
                     )));
                 }
                 self.entries.push_back(payload);
@@ -120,7 +120,7 @@ impl Contents {
     /// Whether the entries follow what was purged; `whole` when nothing was ever removed.
     fn check(&self, whole: bool) -> Result<()> {
         match self.purged {
-            None if !whole => Err(Error::invalid("its beginning is missing")),
+            None if !whole => Err(Error::invalid("the start of the log is missing")),
             Some(upto) if !self.entries.is_empty() && self.first != upto + 1 => {
                 Err(Error::invalid(format!(
                     "entries {} to {} are missing",
@@ -212,7 +212,7 @@ impl Wal {
                     .first()
                     .is_none_or(|name| name == &Segment::new(1, 0).name),
             )
-            .context(|| format!("read the log in {place}"))?;
+            .context(|| format!("read the raft log in {place}"))?;
         let Reading {
             mut log,
             contents,
@@ -296,7 +296,7 @@ impl Wal {
     fn put(&mut self, records: &[Record]) -> Result<()> {
         let segment = self.segments.back().expect("callers begin a segment");
         let body = postcard::to_allocvec(records)
-            .map_err(|error| Error::internal(format!("encode records of the log: {error}")))?;
+            .map_err(|error| Error::internal(format!("encode raft log records: {error}")))?;
         let mut frame = frame::seal(&self.keys, segment.key, &segment.name, self.next, &body)?;
         let end = self.offset + frame.len() as u64;
         if end > self.room {
@@ -333,13 +333,13 @@ impl Reading {
     fn segment(&mut self, name: &str, first: bool, last: bool) -> Result<()> {
         let file = format!("{}/{name}", self.log.disk.place());
         let number = name["log-".len()..].parse::<u64>();
-        let number = number.map_err(|_| Error::invalid(format!("{file} is no part of a log")))?;
+        let number = number.map_err(|_| Error::invalid(format!("invalid raft log segment name {file}")))?;
         if first {
             self.log.next = number;
         }
         if number != self.log.next {
             return Err(Error::invalid(format!(
-                "{file} begins at frame {number}, but the one before ends at {}: a part of the log is missing",
+                "{file} starts at frame {number}, but the previous segment ends at {}: part of the raft log is missing",
                 self.log.next - 1
             )));
         }
@@ -360,14 +360,14 @@ impl Reading {
                     self.torn = Some(name.to_owned());
                     break;
                 }
-                return Err(damage(&file, offset, "it is not what was written"));
+                return Err(damage(&file, offset, "invalid or truncated frame"));
             };
             self.frame(name, head, rest)
                 .map_err(|error| damage(&file, offset, &error.to_string()))?;
             offset += head.whole();
         }
         if offset == 0 && first && number != 1 {
-            return Err(damage(&file, 0, "the log has no beginning"));
+            return Err(damage(&file, 0, "the start of the log is missing"));
         }
         self.log.offset = offset as u64;
         self.log.room = match self.torn {
@@ -380,13 +380,13 @@ impl Reading {
     fn frame(&mut self, name: &str, head: Head, bytes: &[u8]) -> Result<()> {
         if head.number != self.log.next {
             return Err(Error::invalid(format!(
-                "frame {} stands where {} belongs",
+                "found frame {}, expected {}",
                 head.number, self.log.next
             )));
         }
         let body = frame::open(&self.log.keys, name, head, &bytes[..head.whole()])?;
         let records: Vec<Record> = postcard::from_bytes(&body)
-            .map_err(|error| Error::unsupported(format!("a newer orc wrote it: {error}")))?;
+            .map_err(|error| Error::unsupported(format!("written by a newer version of orc: {error}")))?;
         for record in records {
             if let (Record::Append { index, .. }, Some(segment)) =
                 (&record, self.log.segments.back_mut())
@@ -402,8 +402,7 @@ impl Reading {
 
 fn damage(file: &str, offset: usize, why: &str) -> Error {
     Error::invalid(format!(
-        "the log is damaged: {file} at byte {offset}: {why}; remove this member from the cluster and \
-         let it join again with an empty directory, or restore a backup"
+        "corrupt raft log {file} at byte {offset}: {why}; remove this member from the cluster and rejoin it with an empty directory, or restore a backup"
     ))
 }
 

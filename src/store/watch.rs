@@ -138,5 +138,5 @@ impl Reader {
 }
 
 fn closed<T>(_: T) -> Error {
-    Error::unavailable("the store was closed")
+    Error::unavailable("the store is closed")
 }

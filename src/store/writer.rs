@@ -83,7 +83,7 @@ impl Writer {
             done: Some(done), ..
         })) = self.requests.send(request)
         {
-            done(Err(Error::unavailable("the log was closed")));
+            done(Err(Error::unavailable("the raft log is closed")));
         }
     }
 
@@ -96,7 +96,7 @@ impl Writer {
         self.submit(records, Some(done));
         receiver
             .await
-            .unwrap_or_else(|_| Err(Error::unavailable("the log was closed")))
+            .unwrap_or_else(|_| Err(Error::unavailable("the raft log is closed")))
     }
 
     /// The first failure, when there will have been one.

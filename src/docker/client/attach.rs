@@ -20,7 +20,7 @@ pub(crate) async fn open(ask: Ask, connections: &Connections) -> Result<Attached
     let response = ask.open(connections).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(Error::internal(format!(
-            "the daemon answered {} instead of connecting",
+            "the daemon returned {} instead of upgrading the connection",
             response.status()
         )));
     }
@@ -34,7 +34,7 @@ pub(crate) async fn open(ask: Ask, connections: &Connections) -> Result<Attached
     let has_input = header("orc-input").is_some();
     let upgraded = hyper::upgrade::on(response)
         .await
-        .map_err(|error| Error::unavailable(format!("connect to the program: {error}")))?;
+        .map_err(|error| Error::unavailable(format!("attach to the process: {error}")))?;
     // Dropping the writing half alone ends nothing: end of file is said by shutting it down.
     let (reader, writer) = split(TokioIo::new(upgraded));
     Ok(Attached {

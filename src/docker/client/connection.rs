@@ -113,7 +113,7 @@ impl Connections {
             .map_err(|error| self.broken(&error))?;
         tokio::spawn(async move {
             if let Err(error) = connection.with_upgrades().await {
-                tracing::debug!(%error, "a connection to the daemon ended badly");
+                tracing::debug!(%error, "connection to the daemon failed");
             }
         });
         Ok(sender)
@@ -140,7 +140,7 @@ impl Connections {
         match own {
             Some(error) => error.clone(),
             None => Error::unavailable(error.to_string())
-                .within(format!("talk to the orc daemon at {}", self.daemon)),
+                .within(format!("send request to the orc daemon at {}", self.daemon)),
         }
     }
 }
@@ -150,5 +150,5 @@ pub(crate) async fn whole(body: Incoming) -> Result<Bytes> {
     let body = Limited::new(body, MAX_ANSWER).collect().await;
     body.map(|body| body.to_bytes())
         .map_err(|error| Error::unavailable(error.to_string()))
-        .context(|| "read the daemon's answer")
+        .context(|| "read the daemon's response")
 }

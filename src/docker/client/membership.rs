@@ -134,7 +134,7 @@ impl Membership for Client {
         let ask = Ask::get(Address::new("/orc/cluster/kubeconfig"));
         let answer = ask.answer(&self.connections).await?;
         String::from_utf8(answer.body().to_vec())
-            .map_err(|_| Error::internal("the daemon's kubeconfig is not text"))
+            .map_err(|_| Error::internal("the kubeconfig from the daemon is not valid UTF-8"))
     }
 
     async fn volumes(&self) -> Result<Arc<dyn swarm::volumes::ClusterVolumes>> {
@@ -177,6 +177,6 @@ impl Membership for Client {
 pub(crate) fn whole<T>(found: Option<Box<T>>) -> Result<T> {
     match found {
         Some(found) => Ok(*found),
-        None => Err(Error::internal("the daemon did not say enough")),
+        None => Err(Error::internal("incomplete response from the daemon")),
     }
 }

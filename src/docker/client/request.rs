@@ -105,7 +105,7 @@ impl Ask {
         }
         request
             .body(self.body)
-            .map_err(|error| Error::invalid(format!("this cannot be asked: {error}")))
+            .map_err(|error| Error::invalid(format!("invalid request: {error}")))
     }
 
     /// The whole answer.
@@ -153,7 +153,7 @@ impl Ask {
         Ok(Box::pin(lines.map(|line| match line {
             Ok(line) => parse(line.as_bytes()),
             Err(LinesCodecError::MaxLineLengthExceeded) => Err(Error::exhausted(format!(
-                "a line of the daemon's answer is over {MAX_LINE} bytes"
+                "a line in the daemon's response exceeds {MAX_LINE} bytes"
             ))),
             Err(LinesCodecError::Io(error)) => Err(unwrapped(error)),
         })))
@@ -199,7 +199,7 @@ fn unwrapped(error: std::io::Error) -> Error {
 fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T> {
     serde_json::from_slice(text)
         .map_err(|error| Error::internal(error.to_string()))
-        .context(|| "understand the daemon's answer")
+        .context(|| "parse the daemon's response")
 }
 
 fn is_refusal(status: StatusCode) -> bool {
@@ -216,7 +216,7 @@ fn refusal(status: StatusCode, headers: &hyper::HeaderMap, body: &[u8]) -> Error
         .map(|refusal| refusal.message);
     match (told, kind) {
         (Some(message), _) if !message.is_empty() => Error::new(kind, message),
-        (_, Kind::Unchanged) => Error::new(kind, "it is already as asked"),
-        _ => Error::new(kind, format!("the daemon answered {status}")),
+        (_, Kind::Unchanged) => Error::new(kind, "already in the requested state"),
+        _ => Error::new(kind, format!("the daemon returned {status}")),
     }
 }

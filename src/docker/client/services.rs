@@ -43,7 +43,7 @@ fn place(kind: SourceKind) -> &'static str {
 /// A frame of a log with the marks that were asked for: the time, and whose line it is.
 fn task_line(chunk: &Chunk) -> Result<TaskLine> {
     let mut line = parse_line(chunk)?;
-    let unmarked = || Error::internal("a log line came without saying whose it is");
+    let unmarked = || Error::internal("log line does not identify its task");
     let end = line.bytes.iter().position(|byte| *byte == b' ');
     let end = end.ok_or_else(unmarked)?;
     let details = std::str::from_utf8(&line.bytes[..end]).map_err(|_| unmarked())?;

@@ -63,7 +63,7 @@ pub(crate) fn stat_to_header(stat: &PathStat) -> Result<String> {
 pub(crate) fn stat_from_header(header: &str) -> Result<PathStat> {
     let read = || -> Result<PathStat> {
         if header.len() > MAX_HEADER {
-            return Err(Error::exhausted("it is too long"));
+            return Err(Error::exhausted("value is too long"));
         }
         let bytes = STANDARD
             .decode(header)
@@ -77,7 +77,7 @@ pub(crate) fn stat_from_header(header: &str) -> Result<PathStat> {
             link_target: wire.link_target,
         })
     };
-    read().context(|| format!("understand the header {PATH_STAT}"))
+    read().context(|| format!("parse the {PATH_STAT} header"))
 }
 
 /// Docker's numbers for the kinds.
@@ -100,7 +100,7 @@ pub(crate) fn change_from_wire(wire: wire::Change) -> Result<PathChange> {
         2 => ChangeKind::Deleted,
         other => {
             return Err(Error::internal(format!(
-                "the daemon tells a change of the unknown kind {other}"
+                "the daemon reported an unknown change kind {other}"
             )));
         }
     };

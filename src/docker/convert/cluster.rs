@@ -130,23 +130,23 @@ fn settings(cluster: &Cluster) -> Value {
 const FIXED: &[(&str, &str)] = &[
     (
         "Orchestration.",
-        "the cluster decides which tasks that ended it remembers",
+        "task history retention is managed automatically",
     ),
-    ("Raft.", "the store decides when it writes snapshots"),
+    ("Raft.", "raft snapshots are managed automatically"),
     (
         "CAConfig.NodeCertExpiry",
-        "certificates of nodes are short and renew themselves",
+        "node certificates are short-lived and renewed automatically",
     ),
     (
         "CAConfig.",
-        "the cluster makes its root certificates itself",
+        "the cluster generates its own root CA certificates",
     ),
     (
         "EncryptionConfig.",
-        "managers start again without being unlocked",
+        "managers restart without an unlock key",
     ),
-    ("TaskDefaults.", "say it of each service"),
-    ("", "a cluster has no name and no labels of its own"),
+    ("TaskDefaults.", "set it on each service instead"),
+    ("", "cluster names and labels are not supported"),
 ];
 
 /// Refuses settings other than those that hold, but for the two that change something.
@@ -169,7 +169,7 @@ fn check_settings(wanted: &Value, held: &Value, path: &str) -> Result<()> {
         .find(|(start, _)| path.starts_with(start))
         .map_or("", |(_, why)| *why);
     Err(Error::unsupported(format!(
-        "`{}` of a cluster cannot be set: {why}",
+        "cannot change cluster setting `{}`: {why}",
         unsupported::printable(path)
     )))
 }
@@ -213,12 +213,12 @@ pub(crate) fn init_spec(body: &wire::InitBody) -> Result<InitSpec> {
     check_settings(&body.spec, &Value::Null, "")?;
     if body.force_new_cluster {
         return Err(Error::unsupported(
-            "`ForceNewCluster` is not supported: `orc swarm recover` begins anew with what survived",
+            "`ForceNewCluster` is not supported: use `orc swarm recover` to rebuild the cluster from the surviving state",
         ));
     }
     if body.auto_lock_managers {
         return Err(Error::unsupported(
-            "`AutoLockManagers` is not supported: managers start again without being unlocked",
+            "`AutoLockManagers` is not supported: managers restart without an unlock key",
         ));
     }
     let task_addresses = match &body.default_addr_pool[..] {
@@ -226,7 +226,7 @@ pub(crate) fn init_spec(body: &wire::InitBody) -> Result<InitSpec> {
         [pool] => Some(pool.clone()),
         _ => {
             return Err(Error::unsupported(
-                "`DefaultAddrPool` may have one range only: choose one that is large enough",
+                "`DefaultAddrPool` supports only one range: specify a single range that is large enough",
             ));
         }
     };
@@ -292,13 +292,13 @@ pub(crate) fn join_body(spec: &JoinSpec) -> wire::JoinBody {
 fn check_data_path(address: &str, port: u32) -> Result<()> {
     if !address.is_empty() {
         return Err(Error::unsupported(
-            "`DataPathAddr` is not supported: tasks meet where their nodes do",
+            "`DataPathAddr` is not supported: data path traffic uses the node's advertise address",
         ));
     }
     match port == 0 || port == u32::from(DATA_PORT) {
         true => Ok(()),
         false => Err(Error::unsupported(format!(
-            "`DataPathPort` is always {DATA_PORT}: leave it out"
+            "`DataPathPort` is fixed at {DATA_PORT}: omit it"
         ))),
     }
 }
@@ -313,7 +313,7 @@ fn listened(text: &str) -> Result<Option<SocketAddr>> {
         Some(ANYWHERE) => Ok(None),
         Some(address) => Ok(Some(address)),
         None => Err(Error::invalid(format!(
-            "`ListenAddr`: `{}` is not an address to listen on, such as 0.0.0.0:{PORT}",
+            "`ListenAddr`: invalid listen address `{}`: use an address such as 0.0.0.0:{PORT}",
             unsupported::printable(text)
         ))),
     }
@@ -420,7 +420,7 @@ pub(crate) fn node_spec(body: &wire::NodeSpec) -> Result<NodeSpec> {
     unsupported::refuse_all(Place::Other("Node"), &body.other)?;
     if !body.name.is_empty() {
         return Err(Error::unsupported(
-            "`Name` of a node cannot be changed: it is the one that it joined with",
+            "cannot change the `Name` of a node: it is set when the node joins",
         ));
     }
     Ok(NodeSpec {

@@ -51,7 +51,7 @@ pub(crate) fn from_wire(inspect: &wire::Inspect) -> Result<Container> {
         let spec = inspect
             .orc_spec
             .clone()
-            .ok_or_else(|| Error::internal("the daemon did not say what was asked for"))?;
+            .ok_or_else(|| Error::internal("the daemon's response has no container spec"))?;
         let config = &inspect.config;
         let path = Some(&inspect.path).filter(|path| !path.is_empty() || !inspect.args.is_empty());
         let endpoint =
@@ -236,7 +236,7 @@ fn state_from_wire(state: &wire::State) -> Result<State> {
         started_at,
         finished_at,
     });
-    let no_time = || Error::internal(format!("a container that is {} needs a time", state.status));
+    let no_time = || Error::internal(format!("container state {} is missing its timestamp", state.status));
     let pid = state.pid;
     Ok(match state.status.as_str() {
         "created" => State::Created { exit },
@@ -255,7 +255,7 @@ fn state_from_wire(state: &wire::State) -> Result<State> {
             exit: exit.ok_or_else(no_time)?,
         },
         "removing" => State::Removing,
-        other => return Err(Error::internal(format!("`{other}` is not a state"))),
+        other => return Err(Error::internal(format!("unknown container state `{other}`"))),
     })
 }
 

@@ -231,7 +231,7 @@ fn check_members(body: &Config, host: &HostConfig, warnings: &mut Vec<String>) -
         )?;
     }
     if !body.on_build.is_empty() {
-        warnings.push("`OnBuild` means nothing for a container and was ignored".into());
+        warnings.push("`OnBuild` does not apply to containers and was ignored".into());
     }
     Ok(())
 }
@@ -246,7 +246,7 @@ pub(crate) fn entrypoint(words: Vec<String>) -> Vec<String> {
 
 fn stop_timeout(value: &Value) -> Result<Duration> {
     let seconds = value.as_f64().ok_or_else(|| {
-        Error::invalid(format!("`StopTimeout`: {value} is not a number of seconds"))
+        Error::invalid(format!("`StopTimeout`: invalid value {value}: expected a number of seconds"))
     })?;
     time::from_seconds("StopTimeout", seconds)
 }
@@ -267,7 +267,7 @@ pub(crate) fn extra_host(line: &str) -> Result<(String, String)> {
             Ok((name.into(), address.into()))
         }
         _ => Err(Error::invalid(format!(
-            "`HostConfig.ExtraHosts`: `{line}` is not NAME:ADDRESS"
+            "`HostConfig.ExtraHosts`: invalid entry `{line}`: expected NAME:ADDRESS"
         ))),
     }
 }
@@ -298,7 +298,7 @@ fn networks(
         }
         if !host.links.is_empty() {
             return Err(Error::invalid(format!(
-                "`HostConfig.Links`: a container with network mode {shown} has no network to be linked on"
+                "`HostConfig.Links`: links cannot be used with network mode {shown}"
             )));
         }
         return Ok((mode, Vec::new()));
@@ -420,12 +420,12 @@ pub(crate) fn restart_to_wire(policy: RestartPolicy) -> wire::RestartPolicy {
 /// The inverse of [`restart_to_wire`]; no name is `no`.
 pub(crate) fn restart_from_wire(policy: &wire::RestartPolicy) -> Result<RestartPolicy> {
     let retries = u32::try_from(policy.maximum_retry_count).map_err(|_| {
-        Error::invalid("`HostConfig.RestartPolicy.MaximumRetryCount` is not a count")
+        Error::invalid("`HostConfig.RestartPolicy.MaximumRetryCount` is negative or too large")
     })?;
     let only_on_failure = |policy| match retries {
         0 => Ok(policy),
         _ => Err(Error::invalid(
-            "`HostConfig.RestartPolicy.MaximumRetryCount` goes with on-failure only",
+            "`HostConfig.RestartPolicy.MaximumRetryCount` can only be used with on-failure",
         )),
     };
     match policy.name.as_str() {
@@ -436,7 +436,7 @@ pub(crate) fn restart_from_wire(policy: &wire::RestartPolicy) -> Result<RestartP
             max_retries: (retries > 0).then_some(retries),
         }),
         other => Err(Error::invalid(format!(
-            "`HostConfig.RestartPolicy.Name`: `{other}` is not a policy: use no, always, unless-stopped or on-failure"
+            "`HostConfig.RestartPolicy.Name`: invalid restart policy `{other}`: use no, always, unless-stopped or on-failure"
         ))),
     }
 }

@@ -66,7 +66,7 @@ pub(crate) fn spec_from_wire(
         link_local: ipam
             .link_local_ips
             .iter()
-            .filter_map(|text| wished("LinkLocalIPs", "an address", text).transpose())
+            .filter_map(|text| wished("LinkLocalIPs", "an IP address", text).transpose())
             .collect::<Result<_>>()
             .context(named)?,
         links: settings.links.iter().map(|text| link(text)).collect(),
@@ -124,7 +124,7 @@ pub(crate) fn from_wire(network: &str, settings: &EndpointSettings) -> Result<En
     let spec = settings
         .orc_spec
         .clone()
-        .ok_or_else(|| Error::internal("the daemon did not say what was asked for"))?;
+        .ok_or_else(|| Error::internal("the daemon's response has no endpoint spec"))?;
     Ok(Endpoint {
         spec,
         network_name: network.into(),
@@ -161,7 +161,7 @@ fn address<A: FromStr>(text: &str) -> Result<Option<A>> {
     }
     text.parse()
         .map(Some)
-        .map_err(|_| Error::internal(format!("`{text}` is not an address of its family")))
+        .map_err(|_| Error::internal(format!("invalid IP address or wrong address family: `{text}`")))
 }
 
 /// What each of the endpoints asks for, by network.
@@ -175,7 +175,7 @@ pub(crate) fn specs_from_wire(
         let spec = spec_from_wire(network, settings, warnings)?;
         if seen.insert(spec.network.clone(), ()).is_some() {
             return Err(Error::invalid(format!(
-                "network {} is named twice",
+                "network {} is specified more than once",
                 spec.network
             )));
         }

@@ -58,7 +58,7 @@ pub(crate) fn subject(word: &str) -> Result<Subject> {
     SUBJECTS
         .into_iter()
         .find(|subject| subject.as_str() == word)
-        .ok_or_else(|| Error::invalid(format!("`{word}` has no events")))
+        .ok_or_else(|| Error::invalid(format!("unknown event type `{word}`")))
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ pub(crate) fn from_wire(inspect: wire::Inspect) -> Result<Exec> {
     Ok(Exec {
         spec: inspect
             .orc_spec
-            .ok_or_else(|| Error::internal("the daemon did not say what was asked for"))?,
+            .ok_or_else(|| Error::internal("the daemon's response has no exec spec"))?,
         id: inspect.id,
         container: inspect.container_id,
         running: inspect.running,

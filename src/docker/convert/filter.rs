@@ -36,7 +36,7 @@ impl Filters {
         }
         let filters: Option<BTreeMap<String, Values>> =
             serde_json::from_str(text).map_err(|error| {
-                Error::invalid(format!("`filters` is not an object of lists: {error}"))
+                Error::invalid(format!("invalid `filters`: expected a JSON object of lists: {error}"))
             })?;
         let values = |values| match values {
             Values::List(list) => list,
@@ -204,7 +204,7 @@ pub(crate) fn containers(
     let names = filters.take("name");
     if let Some(name) = names.iter().find(|name| pattern::is_beyond_anchors(name)) {
         return Err(Error::unsupported(format!(
-            "invalid filter 'name={name}': of regular expressions only ^ and $ are supported"
+            "invalid filter 'name={name}': the only supported regular expression syntax is ^ and $"
         )));
     }
     let (anchored, plain) = names

@@ -17,7 +17,7 @@ pub(crate) fn to_wire(file: &GivenFile) -> Result<wire::GivenFile> {
         FileSource::Path(path) => {
             let path = path.to_str().ok_or_else(|| {
                 Error::unsupported(format!(
-                    "{} is not UTF-8: it cannot be named over the API",
+                    "cannot send path {} over the API: not valid UTF-8",
                     path.display()
                 ))
             })?;
@@ -38,7 +38,7 @@ pub(crate) fn to_wire(file: &GivenFile) -> Result<wire::GivenFile> {
 pub(crate) fn from_wire(file: &wire::GivenFile) -> Result<GivenFile> {
     let source = match &file.content {
         Some(text) => FileSource::Content(Content(STANDARD.decode(text).map_err(|_| {
-            Error::invalid(format!("`OrcFiles` at `{}`: not Base64", file.target))
+            Error::invalid(format!("`OrcFiles` at `{}`: content is not valid base64", file.target))
         })?)),
         None => FileSource::Path(PathBuf::from(&file.source)),
     };

@@ -23,7 +23,7 @@ pub(crate) fn check_to_wire(check: &Healthcheck) -> wire::Healthcheck {
 pub(crate) fn check_from_wire(check: &wire::Healthcheck) -> Result<Healthcheck> {
     let duration = |name: &str, nanos| time::from_nanos(&format!("Healthcheck.{name}"), nanos);
     let retries = u32::try_from(check.retries)
-        .map_err(|_| Error::invalid("`Healthcheck.Retries` is not a count"))?;
+        .map_err(|_| Error::invalid("`Healthcheck.Retries` is negative or too large"))?;
     Ok(Healthcheck {
         test: check.test.clone(),
         interval: duration("Interval", check.interval)?,
@@ -61,7 +61,7 @@ pub(crate) fn from_wire(health: &wire::Health) -> Result<Health> {
     ]
     .into_iter()
     .find(|status| status.as_str() == health.status)
-    .ok_or_else(|| Error::internal(format!("`{}` is not a health state", health.status)))?;
+    .ok_or_else(|| Error::internal(format!("unknown health status `{}`", health.status)))?;
     let probe = |probe: &wire::Probe| -> Result<Probe> {
         Ok(Probe {
             start: probe.start.parse()?,

@@ -69,7 +69,7 @@ pub(crate) fn from_wire(inspect: &wire::Inspect) -> Result<Image> {
             history: inspect
                 .orc_history
                 .clone()
-                .ok_or_else(|| Error::internal("the daemon did not say its history"))?,
+                .ok_or_else(|| Error::internal("the daemon's response has no image history"))?,
         })
     };
     convert()
@@ -206,7 +206,7 @@ pub(crate) fn auth_from_header(header: &str) -> Result<Option<Credentials>> {
     }
     let wrong = || {
         Error::invalid(
-            "the header `X-Registry-Auth` is not a base64 object with `username` and `password`",
+            "invalid `X-Registry-Auth` header: expected a base64-encoded JSON object with `username` and `password`",
         )
     };
     let bytes = TOLERANT.decode(header).map_err(|_| wrong())?;
@@ -220,7 +220,7 @@ pub(crate) fn auth_from_header(header: &str) -> Result<Option<Credentials>> {
 /// One account of a header; none when it is empty. The error repeats nothing of it.
 pub(crate) fn account(mut auth: wire::Auth, header: &str) -> Result<Option<Credentials>> {
     if auth.username.is_empty() && !auth.auth.is_empty() {
-        let wrong = || Error::invalid(format!("`auth` in `{header}` is not base64 of a pair"));
+        let wrong = || Error::invalid(format!("invalid `auth` in `{header}`: expected base64-encoded USERNAME:PASSWORD"));
         let pair = general_purpose::STANDARD
             .decode(&auth.auth)
             .map_err(|_| wrong())?;

@@ -103,7 +103,7 @@ pub(crate) fn to_wire(mount: &Mount) -> Result<wire::Mount> {
 fn text_of(path: &Path) -> Result<String> {
     let text = path.to_str().ok_or_else(|| {
         Error::unsupported(format!(
-            "{} is not UTF-8: it cannot be named over the API",
+            "cannot send path {} over the API: not valid UTF-8",
             path.display()
         ))
     })?;
@@ -129,7 +129,7 @@ pub(crate) fn from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Resu
             mount.r#type
         ))),
         other => Err(Error::invalid(format!(
-            "`{other}` is not a type of mount: use bind, volume, image or tmpfs"
+            "invalid mount type `{other}`: use bind, volume, image or tmpfs"
         ))),
     }
     .context(named)
@@ -165,7 +165,7 @@ fn submounts(options: &wire::BindOptions) -> Result<Submounts> {
         (None, _) => Ok(Submounts::Follow),
         (Some((_, submounts)), None) => Ok(submounts),
         (Some(_), Some(_)) => Err(Error::invalid(
-            "`BindOptions`: NonRecursive, ReadOnlyNonRecursive and ReadOnlyForceRecursive exclude each other",
+            "`BindOptions`: NonRecursive, ReadOnlyNonRecursive and ReadOnlyForceRecursive are mutually exclusive",
         )),
     }
 }
@@ -174,7 +174,7 @@ fn image_from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<Mo
     let options = mount.image_options.clone().unwrap_or_default();
     unsupported::check(Place::Other("ImageOptions"), &options.other, warnings)?;
     if mount.source.is_empty() {
-        return Err(Error::invalid("`Source` must name an image"));
+        return Err(Error::invalid("`Source` is required for image mounts"));
     }
     Ok(Mount::Image {
         image: mount.source.clone(),
@@ -208,7 +208,7 @@ fn tmpfs_from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<Mo
     let options = mount.tmpfs_options.clone().unwrap_or_default();
     unsupported::check(Place::Other("TmpfsOptions"), &options.other, warnings)?;
     if !mount.source.is_empty() {
-        return Err(Error::invalid("`Source` means nothing for memory"));
+        return Err(Error::invalid("`Source` must be empty for tmpfs mounts"));
     }
     let mut flags: Vec<String> = options
         .options
@@ -239,7 +239,7 @@ pub(crate) enum Bind {
 pub(crate) fn bind_from_text(text: &str, warnings: &mut Vec<String>) -> Result<Bind> {
     let malformed = || {
         Error::invalid(format!(
-            "`HostConfig.Binds`: `{text}` is not SOURCE:TARGET or SOURCE:TARGET:OPTIONS with an absolute target"
+            "`HostConfig.Binds`: invalid bind `{text}`: expected SOURCE:TARGET or SOURCE:TARGET:OPTIONS with an absolute target path"
         ))
     };
     let parts: Vec<&str> = text.split(':').collect();
@@ -299,7 +299,7 @@ fn bind_options(text: &str, bind: &str, warnings: &mut Vec<String>) -> Result<Bi
             )),
             _ => {
                 return Err(Error::invalid(format!(
-                    "`HostConfig.Binds`: `{bind}`: `{option}` is not an option of a mount"
+                    "`HostConfig.Binds`: `{bind}`: unknown mount option `{option}`"
                 )));
             }
         }
@@ -323,13 +323,13 @@ pub(crate) fn from_from_wire(text: &str) -> Result<VolumesFrom> {
         "ro" | "ro,z" | "ro,Z" => true,
         _ => {
             return Err(Error::invalid(format!(
-                "`HostConfig.VolumesFrom`: `{text}`: use CONTAINER, CONTAINER:ro or CONTAINER:rw"
+                "`HostConfig.VolumesFrom`: invalid value `{text}`: use CONTAINER, CONTAINER:ro or CONTAINER:rw"
             )));
         }
     };
     match container {
         "" => Err(Error::invalid(
-            "`HostConfig.VolumesFrom` must name a container",
+            "`HostConfig.VolumesFrom` requires a container name",
         )),
         container => Ok(VolumesFrom {
             container: container.into(),
@@ -354,7 +354,7 @@ pub(crate) fn tmpfs_from_text(target: &str, text: &str) -> Result<Mount> {
                     .ok()
                     .filter(|bits| *bits <= 0o7777);
                 mode = Some(bits.ok_or_else(|| {
-                    Error::invalid("permissions are octal digits such as 1777").within(named())
+                    Error::invalid("invalid mode: expected an octal value such as 1777").within(named())
                 })?);
             }
             _ if option == "rw" => {}
@@ -435,7 +435,7 @@ pub(crate) fn point_from_wire(point: &wire_container::MountPoint) -> Result<Moun
         "image" => MountKind::Image,
         "tmpfs" => MountKind::Tmpfs,
         other => {
-            return Err(Error::internal(format!("`{other}` is not a type of mount")));
+            return Err(Error::internal(format!("unknown mount type `{other}`")));
         }
     };
     Ok(MountPoint {

@@ -51,7 +51,7 @@ pub(crate) fn network_from_wire(text: &str) -> Result<Network> {
         _ => match text.strip_prefix("container:") {
             Some("") => {
                 return Err(Error::invalid(
-                    "`HostConfig.NetworkMode`: name a container after `container:`",
+                    "`HostConfig.NetworkMode`: missing container name after `container:`",
                 ));
             }
             Some(name) => Network::Mode(NetworkMode::Container(name.into())),

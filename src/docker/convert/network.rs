@@ -108,12 +108,12 @@ pub(crate) fn overlay(body: &wire::CreateBody) -> Result<(NetworkSpec, Vec<Strin
     refuse_members(body, body.scope == "local")?;
     if body.options.contains_key(ENCRYPTED) {
         return Err(Error::unsupported(
-            "`Options.encrypted` of an overlay network is not supported: packets between nodes are not encrypted; leave it out",
+            "`Options.encrypted` is not supported for overlay networks: traffic between nodes is not encrypted; omit the option",
         ));
     }
     let pools = body.ipam.as_ref().map(|ipam| ipam.config.len());
     if pools.unwrap_or_default() > 0 {
-        warnings.push("`IPAM` was ignored: tasks have the addresses of their nodes' shares".into());
+        warnings.push("`IPAM` was ignored: task addresses are allocated from each node's subnet".into());
     }
     for option in body.options.keys() {
         warnings.push(format!(
@@ -147,7 +147,7 @@ fn refuse_members(body: &wire::CreateBody, is_elsewhere: bool) -> Result<()> {
     ] {
         if set {
             return Err(Error::unsupported(format!(
-                "`{member}` of a network is not supported: leave it out"
+                "`{member}` is not supported for networks: omit it"
             )));
         }
     }
@@ -236,7 +236,7 @@ fn ipam_from_wire(ipam: &wire::Ipam) -> Result<Vec<AddressPool>> {
 fn address(member: &str, text: &str) -> Result<IpAddr> {
     text.parse().map_err(|_| {
         Error::invalid(format!(
-            "`IPAM.Config.{member}`: `{text}` is not an address"
+            "`IPAM.Config.{member}`: invalid IP address `{text}`"
         ))
     })
 }
@@ -274,7 +274,7 @@ fn endpoint_from_wire(container: &str, wire: &wire::NetworkContainer) -> Result<
 fn with_prefix<A: std::str::FromStr>(text: &str) -> Result<(A, u8)> {
     text.split_once('/')
         .and_then(|(address, prefix)| Some((address.parse().ok()?, prefix.parse().ok()?)))
-        .ok_or_else(|| Error::internal(format!("`{text}` is not an address with a prefix")))
+        .ok_or_else(|| Error::internal(format!("invalid CIDR address `{text}`")))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use serde_json::error::Category;
 /// Reads `text` as a `T`.
 pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> Result<T> {
     if text.trim_ascii_start().starts_with(b"[") {
-        return Err(Error::invalid("the body is a list: send a JSON object"));
+        return Err(Error::invalid("invalid request body: expected a JSON object, got an array"));
     }
     serde_json::from_slice(text).map_err(|error| {
         let full = error.to_string();
@@ -20,11 +20,11 @@ pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> Result<T> {
         let place = format!("line {} column {}", error.line(), error.column());
         Error::invalid(match error.classify() {
             Category::Data => match member_at(text, error.line(), error.column()) {
-                member if member.is_empty() => format!("the body is wrong: {reason}"),
-                member => format!("`{member}` is wrong: {reason}"),
+                member if member.is_empty() => format!("invalid request body: {reason}"),
+                member => format!("invalid `{member}`: {reason}"),
             },
-            Category::Eof => format!("the body ends too early: {reason} at {place}"),
-            _ => format!("the body is not JSON: {reason} at {place}"),
+            Category::Eof => format!("truncated request body: {reason} at {place}"),
+            _ => format!("invalid JSON in request body: {reason} at {place}"),
         })
     })
 }

@@ -32,7 +32,7 @@ pub(crate) fn bindings_from_wire(
         let port: Port = port.parse().context(|| "`HostConfig.PortBindings`")?;
         for place in places {
             let binding = binding_from_wire(port, place)
-                .context(|| format!("`HostConfig.PortBindings` of {port}"))?;
+                .context(|| format!("`HostConfig.PortBindings` for {port}"))?;
             bindings.push(binding);
         }
     }
@@ -44,7 +44,7 @@ fn binding_from_wire(port: Port, place: &wire::PortBinding) -> Result<PortBindin
         "" => None,
         text => Some(
             text.parse()
-                .map_err(|_| Error::invalid(format!("`HostIp`: `{text}` is not an address")))?,
+                .map_err(|_| Error::invalid(format!("`HostIp`: invalid IP address `{text}`")))?,
         ),
     };
     Ok(PortBinding {
@@ -63,7 +63,7 @@ fn host_ports(text: &str) -> Result<Option<(u16, u16)>> {
     match (first.parse::<u16>(), last.parse::<u16>()) {
         (Ok(first), Ok(last)) if 0 < first && first <= last => Ok(Some((first, last))),
         _ => Err(Error::invalid(format!(
-            "`HostPort`: `{text}` is not a port or a range such as 8000-8010"
+            "`HostPort`: invalid value `{text}`: expected a port or a range such as 8000-8010"
         ))),
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn proxies_to_header(proxies: &Proxies) -> Result<String> {
 pub(crate) fn proxies_from_header(header: &str) -> Result<Proxies> {
     let json = URL_SAFE.decode(header).unwrap_or_default();
     serde_json::from_slice(&json).map_err(|_| {
-        Error::invalid("the header `X-Orc-Proxy` is not a base64url JSON object with `http_proxy`, `https_proxy` and `no_proxy`")
+        Error::invalid("invalid `X-Orc-Proxy` header: expected a base64url-encoded JSON object with `http_proxy`, `https_proxy` and `no_proxy`")
     })
 }
 
@@ -38,10 +38,10 @@ pub(crate) fn login(request: wire::registry::LoginRequest) -> Result<(String, Cr
         registrytoken: request.registrytoken,
         auth: request.auth,
     };
-    match image::account(auth, "the body")? {
+    match image::account(auth, "request body")? {
         Some(credentials) => Ok((registry, credentials)),
         None => Err(Error::invalid(
-            "a login needs `username` and `password`, or `identitytoken`",
+            "login requires `username` and `password`, or `identitytoken`",
         )),
     }
 }

@@ -141,7 +141,7 @@ pub(crate) fn spec(body: &wire::ServiceSpec) -> Result<(ServiceSpec, Vec<String>
 
 /// A word that Docker does not have there.
 pub(crate) fn not_a(member: &str, word: &str, known: &str) -> Error {
-    Error::invalid(format!("`{member}`: `{}`: use {known}", printable(word)))
+    Error::invalid(format!("`{member}`: invalid value `{}`: use {known}", printable(word)))
 }
 
 fn mode_to_wire(mode: ServiceMode) -> wire::Mode {
@@ -195,7 +195,7 @@ fn mode_from_wire(mode: &wire::Mode) -> Result<ServiceMode> {
             })
         }
         (None, None, None, Some(Empty)) => Ok(ServiceMode::GlobalJob),
-        _ => Err(Error::invalid("`Mode`: a service has one mode")),
+        _ => Err(Error::invalid("`Mode`: only one service mode can be specified")),
     }
 }
 
@@ -240,7 +240,7 @@ fn policy_from_wire(
             // A way back that fails has none of its own.
             "rollback" if member == "UpdateConfig" => FailureAction::Rollback,
             other => {
-                let known = "pause, continue, and of an update rollback";
+                let known = "pause, continue or (for updates only) rollback";
                 return Err(not_a(&named("FailureAction"), other, known));
             }
         },
@@ -277,7 +277,7 @@ pub(crate) fn port(port: &ServicePort) -> wire::Port {
 fn port_from_wire(port: &wire::Port) -> Result<ServicePort> {
     if port.target_port == 0 {
         return Err(Error::invalid(
-            "`EndpointSpec.Ports.TargetPort` must be a port",
+            "`EndpointSpec.Ports.TargetPort` must be a non-zero port number",
         ));
     }
     Ok(ServicePort {

@@ -56,7 +56,7 @@ pub(crate) fn spec(body: &wire::SourceSpec) -> Result<SourceSpec> {
     let data = STANDARD
         .decode(&body.data)
         .or_else(|_| URL_SAFE.decode(&body.data))
-        .map_err(|_| Error::invalid("`Data` is not Base64"))?;
+        .map_err(|_| Error::invalid("`Data` is not valid base64"))?;
     Ok(SourceSpec {
         name: body.name.clone(),
         labels: body.labels.clone(),

@@ -97,7 +97,7 @@ fn network(used: &NetworkUse) -> wire::Network {
 /// as an error.
 pub(crate) fn from_wire(stats: wire::Stats) -> Result<Stats> {
     let read = time::known(&stats.read)?
-        .ok_or_else(|| Error::internal("the daemon did not say when it looked"))?;
+        .ok_or_else(|| Error::internal("the daemon's stats response has no timestamp"))?;
     let cpu = &stats.cpu_stats;
     let blocks = stats.blkio_stats.io_service_bytes_recursive;
     let block = |op: &str| {

@@ -178,7 +178,7 @@ pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<
     unsupported::check(Place::Task, &body.other, warnings)?;
     if !matches!(body.runtime.as_str(), "" | "container") {
         return Err(Error::unsupported(format!(
-            "`TaskTemplate.Runtime`: {} is not supported: a task is a container",
+            "`TaskTemplate.Runtime`: {} is not supported: only container tasks are supported",
             unsupported::printable(&body.runtime)
         )));
     }
@@ -217,7 +217,7 @@ pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<
             .iter()
             .map(|preference| match &preference.spread {
                 Some(spread) => Ok(spread.spread_descriptor.clone()),
-                None => Err(Error::invalid("`Placement.Preferences`: say `Spread`")),
+                None => Err(Error::invalid("`Placement.Preferences`: `Spread` is required")),
             })
             .collect::<Result<_>>()?,
         max_per_node: placement.max_replicas,
@@ -239,7 +239,7 @@ pub(crate) fn join(
             HOST if places.len() == 1 => container.network_mode = NetworkMode::Host,
             HOST => {
                 return Err(Error::invalid(
-                    "`Networks`: who uses the machine's own network joins no other",
+                    "`Networks`: the host network cannot be combined with other networks",
                 ));
             }
             // What every task has.
@@ -322,7 +322,7 @@ fn hosts(line: &str) -> Result<Vec<(String, String)>> {
         .collect();
     match names.is_empty() {
         true => Err(Error::invalid(format!(
-            "`ContainerSpec.Hosts`: `{}` is not ADDRESS NAME",
+            "`ContainerSpec.Hosts`: invalid entry `{}`: expected ADDRESS NAME",
             unsupported::printable(line)
         ))),
         false => Ok(names),
@@ -361,7 +361,7 @@ fn privileges_from_wire(
             let profile = STANDARD.decode(&seccomp.profile).ok();
             let profile = profile.and_then(|bytes| String::from_utf8(bytes).ok());
             spec.seccomp_profile = Some(profile.ok_or_else(|| {
-                Error::invalid("`Privileges.Seccomp.Profile` is not Base64 of text")
+                Error::invalid("`Privileges.Seccomp.Profile` must be base64-encoded UTF-8 text")
             })?);
         }
         other => {
@@ -396,7 +396,7 @@ fn config(reference: &wire::ConfigReference) -> Result<SourceFile> {
 /// `directory` is where a name without one is meant to be.
 fn file(source: &str, file: Option<&wire::File>, directory: &str) -> Result<SourceFile> {
     let file =
-        file.ok_or_else(|| Error::invalid("`File` is missing: say where it is to appear"))?;
+        file.ok_or_else(|| Error::invalid("`File` is required to set the target path"))?;
     let number = |member: &str, text: &str| match text {
         "" => Ok(0),
         text => text.parse().map_err(|_| {

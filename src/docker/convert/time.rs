@@ -56,7 +56,7 @@ pub(crate) fn moment(name: &str, text: &str, now: Time) -> Result<Option<Time>> 
         return Ok(Some(Time::from_nanos(now.nanos().saturating_sub(ago))));
     }
     Err(Error::invalid(format!(
-        "`{name}`: `{text}` is not a time: use seconds since 1970, RFC 3339 or a duration such as 10m"
+        "`{name}`: invalid time `{text}`: use a Unix timestamp, an RFC 3339 date or a duration such as 10m"
     )))
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn from_seconds(name: &str, seconds: f64) -> Result<Duration> {
         return Ok(FOR_EVER);
     }
     Duration::try_from_secs_f64(seconds)
-        .map_err(|_| Error::invalid(format!("`{name}`: {seconds} is too long")))
+        .map_err(|_| Error::invalid(format!("`{name}`: duration {seconds} is out of range")))
 }
 
 /// A number of seconds in JSON; whole ones as an integer, as Docker's are.
@@ -110,7 +110,7 @@ pub(crate) fn from_nanos(name: &str, nanos: i64) -> Result<Option<Duration>> {
     match u64::try_from(nanos) {
         Ok(0) => Ok(None),
         Ok(nanos) => Ok(Some(Duration::from_nanos(nanos))),
-        Err(_) => Err(Error::invalid(format!("`{name}` is negative"))),
+        Err(_) => Err(Error::invalid(format!("`{name}` must not be negative"))),
     }
 }
 

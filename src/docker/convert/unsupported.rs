@@ -179,10 +179,10 @@ pub(crate) fn check(
             }
             Some(Row(_, Then::Refuse, ..)) => {
                 return Err(Error::unsupported(format!(
-                    "`{shown}` is not supported: leave it out"
+                    "`{shown}` is not supported: omit it"
                 )));
             }
-            None => warnings.push(format!("`{shown}` is not known and was ignored")),
+            None => warnings.push(format!("unknown field `{shown}` was ignored")),
         }
     }
     Ok(())
@@ -199,7 +199,7 @@ pub(crate) fn refuse_all(place: Place, members: &BTreeMap<String, Value>) -> Res
                 .iter()
                 .filter_map(|warning| warning.split('`').nth(1));
             Err(Error::unsupported(format!(
-                "`{}` is not supported: leave it out",
+                "`{}` is not supported: omit it",
                 names.collect::<Vec<_>>().join("`, `")
             )))
         }

@@ -27,7 +27,7 @@ pub(crate) fn from_wire(body: &HostConfig) -> Result<(ContainerUpdate, Vec<Strin
     unsupported::check(Place::HostConfig, &body.other, &mut warnings)?;
     if !says_no_more(body) {
         return Err(Error::invalid(
-            "only limits and `RestartPolicy` can be changed while a container exists: leave the rest out",
+            "only resource limits and `RestartPolicy` can be updated on an existing container: omit the other fields",
         ));
     }
     let policy = &body.restart_policy;

@@ -21,7 +21,7 @@ fn no_manager<T>() -> Result<T> {
 
 fn never<T>() -> Result<T> {
     Err(Error::unsupported(
-        "this daemon takes part in no cluster: start it without what keeps it alone",
+        "swarm mode is disabled on this daemon: restart it with swarm mode enabled",
     ))
 }
 

@@ -77,7 +77,7 @@ pub(crate) async fn commit(mut call: Call) -> Result<Reply> {
     };
     if !is_empty {
         return Err(Error::unsupported(
-            "a config in the body of a commit: say what is to change with the parameter `changes`",
+            "a container config in the commit request body is not supported: use the `changes` parameter",
         ));
     }
     let query = &call.query;

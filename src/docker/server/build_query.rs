@@ -56,12 +56,12 @@ pub(crate) fn from_query(query: &Query) -> Result<BuildSpec> {
 fn refuse(query: &Query) -> Result<()> {
     if query.get("version") == Some("2") {
         return Err(Error::unsupported(
-            "this is a build by BuildKit's protocol, which orc does not speak: set DOCKER_BUILDKIT=0 (for docker compose also COMPOSE_BAKE=false), or use `orc build`, which has all of BuildKit's features",
+            "the BuildKit protocol is not supported: set DOCKER_BUILDKIT=0 (and COMPOSE_BAKE=false for docker compose), or use `orc build`, which has all of BuildKit's features",
         ));
     }
     for (name, instead) in [
-        ("squash", "images are not squashed: use a further stage"),
-        ("cgroupparent", "the control groups are orc's"),
+        ("squash", "use a multi-stage build instead"),
+        ("cgroupparent", "orc manages the build cgroups"),
         (
             "securityopt",
             "use `orc build --allow security.insecure` and `RUN --security=insecure`",
@@ -121,7 +121,7 @@ fn json<T: DeserializeOwned + Default>(query: &Query, name: &str) -> Result<T> {
         return Ok(T::default());
     };
     let value: Option<T> = serde_json::from_str(text)
-        .map_err(|error| Error::invalid(format!("`{name}` is wrong: {error}")))?;
+        .map_err(|error| Error::invalid(format!("invalid `{name}` parameter: {error}")))?;
     Ok(value.unwrap_or_default())
 }
 

@@ -51,7 +51,7 @@ pub(crate) async fn own(call: Call) -> Result<Reply> {
     let media_type = call.header("content-type").unwrap_or_default();
     if media_type != BUILD {
         return Err(Error::invalid(format!(
-            "the header `Content-Type` says {media_type}: send {BUILD}"
+            "unsupported `Content-Type` {media_type}: expected {BUILD}"
         )));
     }
     let host = call.host.clone();
@@ -90,7 +90,7 @@ async fn split_line(mut body: Stream<Bytes>) -> Result<(Vec<u8>, Stream<Bytes>)>
         line.extend_from_slice(&piece[..end.unwrap_or(piece.len())]);
         if line.len() > MAX_SPEC {
             return Err(Error::exhausted(format!(
-                "the line that says what to build is over {MAX_SPEC} bytes"
+                "the build spec line exceeds {MAX_SPEC} bytes"
             )));
         }
         if let Some(end) = end {
@@ -100,6 +100,6 @@ async fn split_line(mut body: Stream<Bytes>) -> Result<(Vec<u8>, Stream<Bytes>)>
         }
     }
     Err(Error::invalid(
-        "the body ends before the line feed after what to build",
+        "truncated request body: expected a newline after the build spec",
     ))
 }

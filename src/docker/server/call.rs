@@ -78,7 +78,7 @@ impl Call {
     pub(crate) fn version(&self) -> Result<u64> {
         let version = self.query.number("version")?;
         version.ok_or_else(|| {
-            Error::invalid("the parameter `version` is missing: it is that of what was read")
+            Error::invalid("missing `version` parameter: pass the version of the object being updated")
         })
     }
 
@@ -87,7 +87,7 @@ impl Call {
         match self.version()? == held {
             true => Ok(()),
             false => Err(Error::conflict(
-                "update out of sequence: it has changed in the meantime; read it again",
+                "update out of sequence: the object has been modified; fetch the latest version and retry",
             )),
         }
     }
@@ -106,7 +106,7 @@ impl Call {
     pub(crate) async fn json_up_to<T: DeserializeOwned>(&mut self, limit: usize) -> Result<T> {
         match self.bytes(limit).await? {
             bytes if bytes.is_empty() => {
-                Err(Error::invalid("the body is missing: send a JSON object"))
+                Err(Error::invalid("missing request body: expected a JSON object"))
             }
             bytes => self.decode(&bytes),
         }
@@ -128,7 +128,7 @@ impl Call {
         let plain = media_type.split(';').next().unwrap_or_default().trim();
         if !plain.is_empty() && !plain.eq_ignore_ascii_case("application/json") {
             return Err(Error::invalid(format!(
-                "the header `Content-Type` says {plain}: send application/json"
+                "unsupported `Content-Type` {plain}: expected application/json"
             )));
         }
         path::decode(bytes)
@@ -145,11 +145,11 @@ impl Call {
         match tokio::time::timeout(BODY_TIMEOUT, read).await {
             Ok(Ok(body)) => Ok(body.to_bytes()),
             Ok(Err(error)) => Err(Error::invalid(format!(
-                "read the body (at most {limit} bytes): {error}"
+                "read request body (limit {limit} bytes): {error}"
             ))),
             Err(_) => Err(Error::new(
                 Kind::Timeout,
-                format!("the body did not arrive in {} s", BODY_TIMEOUT.as_secs()),
+                format!("timed out after {}s reading the request body", BODY_TIMEOUT.as_secs()),
             )),
         }
     }

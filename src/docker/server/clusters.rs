@@ -70,7 +70,7 @@ pub(crate) async fn unlock(_call: Call) -> Result<Reply> {
 }
 
 fn no_key() -> Error {
-    Error::unsupported("there is no unlock key: managers start again without being unlocked")
+    Error::unsupported("no unlock key is set: managers restart without one")
 }
 
 /// `GET /orc/cluster`: what part this machine has.
@@ -116,7 +116,7 @@ pub(crate) async fn recover(call: Call) -> Result<Reply> {
 pub(crate) async fn restore(call: Call) -> Result<Reply> {
     let wanted = call.header(wire::RESTORE).unwrap_or_default();
     let wanted = STANDARD.decode(wanted);
-    let wanted = wanted.map_err(|_| Error::invalid("what to restore is not base64"))?;
+    let wanted = wanted.map_err(|_| Error::invalid("the `X-Orc-Restore` header is not valid base64"))?;
     let (spec, key): (InitSpec, String) = serde_json::from_slice(&wanted)?;
     let membership = call.membership.clone();
     let backup = call.into_stream();

@@ -199,7 +199,7 @@ pub(crate) async fn update(mut call: Call) -> Result<Reply> {
 /// `DELETE /containers/{}`
 pub(crate) async fn remove(call: Call) -> Result<Reply> {
     if call.query.flag("link") {
-        return Err(Error::unsupported("`link`: there are no links"));
+        return Err(Error::unsupported("`link`: removing links is not supported"));
     }
     let options = RemoveOptions {
         force: call.query.flag("force"),
@@ -220,7 +220,7 @@ pub(crate) async fn resize(call: Call) -> Result<Reply> {
 pub(crate) fn size(call: &Call) -> Result<TerminalSize> {
     let needed = |name: &str| {
         let value = call.query.number(name)?;
-        value.ok_or_else(|| Error::invalid(format!("the parameter `{name}` is missing")))
+        value.ok_or_else(|| Error::invalid(format!("missing `{name}` parameter")))
     };
     Ok(TerminalSize {
         rows: needed("h")?,

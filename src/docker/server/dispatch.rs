@@ -66,7 +66,7 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
     let (route, name) = match route::find(&ROUTES, request.method().as_str(), path) {
         Found::Route(route, name) => (route, query::decode(&name)?),
         Found::OtherMethod => {
-            let error = Error::invalid(format!("{} is not allowed here", request.method()));
+            let error = Error::invalid(format!("method {} is not allowed for this endpoint", request.method()));
             return Ok(reply::refusal_as(StatusCode::METHOD_NOT_ALLOWED, &error));
         }
         Found::Nothing => return Err(Error::not_found("page not found")),
@@ -125,10 +125,10 @@ async fn finished(task: JoinHandle<Result<Reply>>, route: &Route) -> Result<Repl
     task.await.unwrap_or_else(|_| {
         tracing::error!(
             route = route.pattern,
-            "a request panicked: this is a bug in orc"
+            "request handler panicked: this is a bug in orc"
         );
         Err(Error::internal(
-            "the request failed inside the daemon: this is a bug in orc",
+            "internal error while handling the request: this is a bug in orc",
         ))
     })
 }

@@ -63,7 +63,7 @@ pub(crate) fn reply(upgrade: Option<OnUpgrade>, body: Incoming, stdio: Stdio) ->
         Some(upgrade) => {
             tokio::spawn(async move {
                 if let Err(error) = carry(upgrade, stdio).await {
-                    tracing::debug!(%error, "an attached connection ended badly");
+                    tracing::debug!(%error, "attach connection failed");
                 }
             });
             switching(media_type)

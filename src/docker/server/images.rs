@@ -130,7 +130,7 @@ pub(crate) async fn tag(call: Call) -> Result<Reply> {
 pub(crate) async fn remove(call: Call) -> Result<Reply> {
     if call.query.flag("noprune") {
         return Err(Error::unsupported(
-            "`noprune`: there are no parent images that could stay",
+            "`noprune` is not supported: orc does not keep parent images",
         ));
     }
     let removed = call

@@ -113,7 +113,7 @@ pub async fn serve(
         .await
         .is_err()
     {
-        tracing::info!(open = connections.len(), "cutting off open connections");
+        tracing::info!(open = connections.len(), "closing remaining connections");
         phase.send_replace(Phase::Ended);
         connections.wait().await;
     }
@@ -155,7 +155,7 @@ async fn connection(stream: UnixStream, shared: Arc<Shared>, mut phase: watch::R
         }
     };
     if let Err(error) = result {
-        tracing::debug!(%error, "a connection ended badly");
+        tracing::debug!(%error, "client connection failed");
     }
 }
 

@@ -52,7 +52,7 @@ fn tail(text: Option<&str>) -> Result<Option<usize>> {
     match text.parse::<i64>() {
         Ok(count) => Ok(usize::try_from(count).ok()),
         Err(_) => Err(Error::invalid(format!(
-            "`tail`: `{text}` is not a number of lines or all"
+            "`tail`: invalid value `{text}`: expected a number of lines or `all`"
         ))),
     }
 }

@@ -63,13 +63,13 @@ impl Query {
         };
         text.parse()
             .map(Some)
-            .map_err(|_| Error::invalid(format!("`{name}`: `{text}` is not a number in range")))
+            .map_err(|_| Error::invalid(format!("`{name}`: `{text}` is not a number or is out of range")))
     }
 
     /// The text of `name`, which must be there.
     pub(crate) fn needed(&self, name: &str) -> Result<&str> {
         self.get(name)
-            .ok_or_else(|| Error::invalid(format!("the parameter `{name}` is missing")))
+            .ok_or_else(|| Error::invalid(format!("missing `{name}` parameter")))
     }
 
     /// The filters.
@@ -92,11 +92,11 @@ pub(crate) fn decode(text: &str) -> Result<String> {
                 continue;
             }
         };
-        let byte = hex.ok_or_else(|| Error::invalid("the address has a broken percent sign"))?;
+        let byte = hex.ok_or_else(|| Error::invalid("invalid percent-encoding in URL"))?;
         decoded.push(byte);
         index += 3;
     }
-    String::from_utf8(decoded).map_err(|_| Error::invalid("the address is not UTF-8"))
+    String::from_utf8(decoded).map_err(|_| Error::invalid("URL is not valid UTF-8"))
 }
 
 fn hex_byte(digits: &[u8]) -> Option<u8> {

@@ -19,7 +19,7 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Result<Reply> 
     let mut bytes = serde_json::to_vec(value).map_err(|error| {
         Error::from(error)
             .with_kind(Kind::Internal)
-            .within("write the answer")
+            .within("encode the response")
     })?;
     bytes.push(b'\n');
     Ok(with_type(status, "application/json", body::whole(bytes)))

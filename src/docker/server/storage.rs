@@ -13,7 +13,7 @@ use crate::server::reply::{self, Reply};
 use crate::storage::{MAX_HISTORY_BYTES, Storage};
 
 fn storage(call: &Call) -> Result<Arc<dyn Storage>> {
-    let missing = || Error::unsupported("this server stores no files for clients");
+    let missing = || Error::unsupported("this server does not support client file storage");
     call.storage.clone().ok_or_else(missing)
 }
 

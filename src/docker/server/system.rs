@@ -80,7 +80,7 @@ pub(crate) async fn events(call: Call) -> Result<Reply> {
 /// What is Docker's and not orc's, yet or ever.
 pub(crate) async fn unsupported(_call: Call) -> Result<Reply> {
     Err(Error::unsupported(
-        "orc does not offer this part of Docker's API",
+        "this Docker API endpoint is not supported by orc",
     ))
 }
 
@@ -92,6 +92,6 @@ pub(crate) async fn plugins(_call: Call) -> Result<Reply> {
 /// Builds.
 pub(crate) async fn no_build(_call: Call) -> Result<Reply> {
     Err(Error::unsupported(
-        "this is BuildKit's protocol, which orc does not speak: set DOCKER_BUILDKIT=0 (for docker compose also COMPOSE_BAKE=false), or use `orc build`",
+        "the BuildKit protocol is not supported: set DOCKER_BUILDKIT=0 (and COMPOSE_BAKE=false for docker compose), or use `orc build`",
     ))
 }

@@ -22,7 +22,7 @@ pub(crate) async fn create(call: Call) -> Result<Reply> {
         (Some(_), None) => pull(call).await,
         (None, Some(_)) => import(call).await,
         _ => Err(Error::invalid(
-            "give one of the parameters `fromImage` and `fromSrc`",
+            "exactly one of the `fromImage` and `fromSrc` parameters is required",
         )),
     }
 }
@@ -81,7 +81,7 @@ fn has_version(name: &str) -> bool {
 async fn import(call: Call) -> Result<Reply> {
     if call.query.get("platform").is_some() {
         return Err(Error::unsupported(
-            "`platform` is not supported by import: leave it out",
+            "`platform` is not supported for import: omit it",
         ));
     }
     let reference = call
@@ -127,7 +127,7 @@ pub(crate) async fn push(call: Call) -> Result<Reply> {
     let tag = call.query.get("tag");
     if call.query.get("platform").is_some() {
         return Err(Error::unsupported(
-            "`platform` is not supported by push: leave it out",
+            "`platform` is not supported for push: omit it",
         ));
     }
     let credentials = credentials(&call)?;
@@ -173,7 +173,7 @@ fn credentials(call: &Call) -> Result<Option<Credentials>> {
 pub(crate) async fn load(call: Call) -> Result<Reply> {
     if call.query.get("platform").is_some() {
         return Err(Error::unsupported(
-            "`platform` is not supported by load: leave it out",
+            "`platform` is not supported for load: omit it",
         ));
     }
     let (host, extended) = (call.host.clone(), call.extended());
@@ -185,7 +185,7 @@ pub(crate) async fn load(call: Call) -> Result<Reply> {
 pub(crate) async fn save(call: Call) -> Result<Reply> {
     if call.query.get("platform").is_some() {
         return Err(Error::unsupported(
-            "`platform` is not supported by save: leave it out",
+            "`platform` is not supported for save: omit it",
         ));
     }
     let names: Vec<String> = match call.name.is_empty() {
@@ -193,7 +193,7 @@ pub(crate) async fn save(call: Call) -> Result<Reply> {
         false => vec![call.name.clone()],
     };
     if names.is_empty() {
-        return Err(Error::invalid("the parameter `names` is missing"));
+        return Err(Error::invalid("missing `names` parameter"));
     }
     let tar = call.host.save_images(&names).await?;
     Ok(reply::stream("application/x-tar", tar))

@@ -14,7 +14,7 @@ use crate::server::reply::{self, Reply};
 const BINARY: &str = "application/octet-stream";
 
 fn parts(call: &Call) -> Result<(Arc<dyn VolumeData>, String)> {
-    let missing = || Error::unsupported("this server cannot copy volumes");
+    let missing = || Error::unsupported("this server does not support copying volumes");
     Ok((
         call.volume_data.clone().ok_or_else(missing)?,
         call.name.clone(),

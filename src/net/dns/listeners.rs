@@ -71,7 +71,7 @@ impl Listeners {
             let sockets = Sockets::bind_high(EMBEDDED)?;
             let mut nft = Nft::open()?;
             if let Err(error) = nft.replace(TABLE, &port_mapping(sockets.port)) {
-                tracing::warn!(%error, container = %sandbox.name, "the DNS server occupies port 53 in this container");
+                tracing::warn!(%error, container = %sandbox.name, "cannot redirect DNS traffic; the DNS server binds port 53 in this container instead");
                 return Ok((Sockets::bind(EMBEDDED, DNS_PORT)?, nft));
             }
             Ok((sockets, nft))

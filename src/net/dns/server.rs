@@ -155,7 +155,7 @@ async fn serve_tcp(listener: TcpListener, handler: Arc<Handler>) {
         let handler = Arc::clone(&handler);
         theirs.push_back(connections.spawn(async move {
             if let Err(error) = serve_connection(stream, client, &handler).await {
-                tracing::debug!(%error, %client, "DNS connection");
+                tracing::debug!(%error, %client, "DNS connection failed");
             }
         }));
     }

@@ -56,7 +56,7 @@ pub(crate) struct Report {
 impl Report {
     pub(crate) fn names(&self) -> String {
         if self.found.is_empty() {
-            return "none that denies by default".into();
+            return "no default-deny firewall found".into();
         }
         Vec::from_iter(self.found.iter().map(String::as_str)).join(", ")
     }

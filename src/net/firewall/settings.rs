@@ -27,7 +27,7 @@ impl FromStr for Mode {
             "bypass-ufw" => Ok(Self::BypassUfw),
             "off" => Ok(Self::Off),
             _ => Err(Error::invalid(format!(
-                "`{}` is not a firewall mode: use `auto`, `bypass-ufw` or `off`",
+                "invalid firewall mode `{}`: use `auto`, `bypass-ufw` or `off`",
                 shown(text)
             ))),
         }

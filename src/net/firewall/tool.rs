@@ -36,7 +36,7 @@ pub(super) fn find(name: &str) -> Option<PathBuf> {
 /// Returns the tool's standard output.
 pub(super) fn run(name: &str, arguments: &[&str], input: &str) -> Result<String> {
     let run = || {
-        let program = find(name).ok_or_else(|| Error::not_found("it is not installed"))?;
+        let program = find(name).ok_or_else(|| Error::not_found("command not found"))?;
         // Unlike pipes, files never block either side.
         let file = || memfd_create(name, MemfdFlags::CLOEXEC).map(File::from);
         let (stdin, stdout, stderr) = (file()?, file()?, file()?);
@@ -67,7 +67,7 @@ fn wait_for_exit(child: &Child) -> Result<()> {
     let mut exit = [PollFd::new(&process, PollFlags::IN)];
     if rustix::io::retry_on_intr(|| poll(&mut exit, Some(&TIMEOUT)))? == 0 {
         return Err(Error::timeout(format!(
-            "it did not finish within {}s",
+            "timed out after {}s",
             TIMEOUT.tv_sec
         )));
     }

@@ -56,7 +56,7 @@ pub(super) async fn serve(door: Arc<Door<UdpSocket>>, port: u16, targets: Arc<Ta
                 None => return,
                 Some(Ok((length, client))) => conversations.pass_on(&buffer[..length], client),
                 Some(Err(error)) => {
-                    tracing::debug!(%error, port, "hear a datagram for a published port");
+                    tracing::debug!(%error, port, "receive a datagram on a published port");
                     tokio::time::sleep(PAUSE).await;
                 }
             },
@@ -172,7 +172,7 @@ impl Conversations {
             let conversation = match self.with(client, target) {
                 Ok(conversation) => conversation,
                 Err(error) => {
-                    tracing::debug!(%error, %target, "pass on a datagram");
+                    tracing::debug!(%error, %target, "proxy a UDP datagram");
                     return;
                 }
             };

@@ -32,7 +32,7 @@ impl Calls {
         let answer = tokio::time::timeout(time, self.transport.call(to, message)).await;
         let answer = answer.unwrap_or_else(|_| {
             Err(Error::timeout(format!(
-                "manager {} did not respond within {} ms",
+                "manager {} did not respond within {}ms",
                 to.address,
                 time.as_millis()
             )))
@@ -46,5 +46,5 @@ impl Calls {
 
 /// The answer was to another question.
 pub(crate) fn unexpected() -> Error {
-    Error::unsupported("the other side answered something else than was asked")
+    Error::unsupported("unexpected response type from raft peer")
 }

@@ -30,7 +30,7 @@ pub(crate) fn encode(value: &impl Stored) -> Bytes {
 
 pub(crate) fn decode<T: Stored>(bytes: &Bytes) -> Result<T> {
     T::from_record(postcard::from_bytes(bytes).map_err(|error| {
-        Error::unsupported(format!("a newer orc wrote the cluster's store: {error}"))
+        Error::unsupported(format!("the cluster store was written by a newer version of orc: {error}"))
     })?)
 }
 
@@ -122,7 +122,7 @@ impl Stored for types::Vote {
             committed,
         }: Vote,
     ) -> Result<Self> {
-        let voted_for = voted_for.ok_or_else(|| Error::invalid("the raft vote names no node"))?;
+        let voted_for = voted_for.ok_or_else(|| Error::invalid("the raft vote has no node ID"))?;
         let leader_id = Self::new(term, voted_for).leader_id;
         Ok(Self {
             leader_id,

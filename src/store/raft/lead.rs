@@ -24,7 +24,7 @@ pub(crate) enum Proposed {
 pub(crate) async fn propose(raft: &Raft, command: Command) -> Result<Proposed> {
     let unknown = |why: &dyn std::fmt::Display| {
         Error::timeout(format!(
-            "it is not known whether the change was made: {why}"
+            "the write may or may not have been committed: {why}"
         ))
     };
     let tag = command.tag();
@@ -63,5 +63,5 @@ pub(crate) async fn read_index(raft: &Raft) -> Result<Answer> {
 
 /// This member does not work any more.
 pub(crate) fn stopped(error: impl std::fmt::Display) -> Error {
-    Error::unavailable(format!("this member of the store has stopped: {error}"))
+    Error::unavailable(format!("this store member has stopped: {error}"))
 }

@@ -62,7 +62,7 @@ impl Kept {
         };
         let unlike = |(at, entry): (usize, &Entry)| entry.log_id.index != kept.first + at as u64;
         match kept.entries.iter().enumerate().any(unlike) {
-            true => Err(Error::invalid("the entries of the log are in disorder")),
+            true => Err(Error::invalid("raft log entries are out of order")),
             false => Ok(kept),
         }
     }

@@ -167,7 +167,7 @@ async fn change_once(raft: &Raft, change: MemberChange) -> Result<Answer> {
         // A learner was added between the two steps of a change: the second is due.
         Err(RaftError::APIError(ClientWriteError::PreconditionFailed(_))) => Err(unfinished()),
         Err(RaftError::APIError(error)) => Err(Error::timeout(format!(
-            "it is not known whether the members were changed: {error}"
+            "the membership change may or may not have been committed: {error}"
         ))),
         Err(RaftError::Fatal(fatal)) => Err(stopped(fatal)),
     }
@@ -180,7 +180,7 @@ fn metrics(raft: &Raft) -> RaftMetrics<Types> {
 fn impossible(error: &ChangeMembershipErrorOf<Types>) -> Error {
     match error {
         ChangeMembershipError::LearnerNotFound(_) => {
-            Error::not_found(format!("there is no such member: {error}"))
+            Error::not_found(format!("raft member not found: {error}"))
         }
         ChangeMembershipError::InProgress(_) => unfinished(),
         ChangeMembershipError::EmptyMembership(_) => {
@@ -191,7 +191,7 @@ fn impossible(error: &ChangeMembershipErrorOf<Types>) -> Error {
 }
 
 fn unfinished() -> Error {
-    Error::unavailable("another change of the members is not finished yet: try again in a moment")
+    Error::unavailable("another membership change is in progress: try again shortly")
 }
 
 fn refuse_the_last(raft: &Raft, node: NodeId) -> Result<()> {
@@ -199,7 +199,7 @@ fn refuse_the_last(raft: &Raft, node: NodeId) -> Result<()> {
     let voters: Vec<NodeId> = metrics.membership_config.voter_ids().collect();
     match voters == [node] {
         true => Err(Error::conflict(format!(
-            "node {node} is the only one that decides: promote another first"
+            "node {node} is the only voting member: promote another node first"
         ))),
         false => Ok(()),
     }
@@ -223,16 +223,16 @@ async fn caught_up(raft: &Raft, node: NodeId) -> Result<Option<Answer>> {
         known != Some(false) || has.is_some_and(|id| last - id.index.min(last) <= CAUGHT_UP)
     };
     let waiting = raft.wait(Some(CATCH_UP));
-    let waited = waiting.metrics(lacks_little, "a learner catches up").await;
+    let waited = waiting.metrics(lacks_little, "learner catch-up").await;
     let metrics = waited.map_err(|_| {
         Error::timeout(format!(
-            "node {node} did not catch up within {} s: is it running, and can it be reached?",
+            "node {node} did not catch up with the raft log within {}s: check that it is running and reachable",
             CATCH_UP.as_secs()
         ))
     })?;
     match (&metrics.replication, known) {
         (None, _) => Ok(Some(Answer::NotLeader(metrics.current_leader))),
-        (Some(_), None) => Err(Error::not_found(format!("node {node} is no member"))),
+        (Some(_), None) => Err(Error::not_found(format!("node {node} is not a raft member"))),
         (Some(_), Some(_)) => Ok(None),
     }
 }
@@ -249,7 +249,7 @@ async fn lead(raft: &Raft, node: NodeId) -> Result<Answer> {
         .any(|voter| voter == node)
     {
         return Err(Error::not_found(format!(
-            "node {node} decides nothing here"
+            "node {node} is not a voting member"
         )));
     }
     raft.trigger()

@@ -150,7 +150,7 @@ impl Failure {
 /// The bytes of a message.
 pub(crate) fn encode(message: &impl Serialize) -> Result<Bytes> {
     let bytes = postcard::to_extend(message, vec![VERSION])
-        .map_err(|error| Error::internal(format!("encode a message: {error}")))?;
+        .map_err(|error| Error::internal(format!("encode raft message: {error}")))?;
     if bytes.len() > MAX_MESSAGE_BYTES {
         return Err(too_large(bytes.len()));
     }
@@ -164,17 +164,17 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     }
     match bytes.split_first() {
         Some((&VERSION, rest)) => postcard::from_bytes(rest).map_err(|error| {
-            Error::unsupported(format!("a message that is not understood: {error}"))
+            Error::unsupported(format!("decode raft message: {error}"))
         }),
         Some((version, _)) => Err(Error::unsupported(format!(
-            "a message of version {version}: this orc speaks version {VERSION}"
+            "unsupported raft message version {version}: this orc supports version {VERSION}"
         ))),
-        None => Err(Error::invalid("an empty message")),
+        None => Err(Error::invalid("empty raft message")),
     }
 }
 
 fn too_large(length: usize) -> Error {
     Error::exhausted(format!(
-        "a message of {length} bytes: the limit is {MAX_MESSAGE_BYTES}"
+        "raft message is {length} bytes: the limit is {MAX_MESSAGE_BYTES}"
     ))
 }

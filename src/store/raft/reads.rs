@@ -39,7 +39,7 @@ impl Reads {
 
     /// Up to which entry must be applied to know all that was acknowledged before this was called.
     pub(crate) async fn index(&self) -> Result<u64> {
-        let closed = || Error::unavailable("the store was closed");
+        let closed = || Error::unavailable("the store is closed");
         let (sender, answer) = oneshot::channel();
         self.0.send(sender).await.map_err(|_| closed())?;
         answer.await.unwrap_or_else(|_| Err(closed()))

@@ -93,13 +93,13 @@ impl Receiver {
         if envelope.cluster != self.cluster.0 {
             let theirs = ClusterId(envelope.cluster);
             return Err(Error::denied(format!(
-                "node {from} belongs to cluster {theirs}, node {node} to {}",
+                "cluster ID mismatch: node {from} belongs to cluster {theirs}, but node {node} belongs to {}",
                 self.cluster
             )));
         }
         if envelope.to != node {
             return Err(Error::denied(format!(
-                "a message for node {} reached node {node}",
+                "message for node {} was delivered to node {node}",
                 envelope.to
             )));
         }
@@ -125,7 +125,7 @@ impl Receiver {
             (held.from, held.sending, held.next) == (from, piece.sending, piece.number)
         };
         let Some(held) = arriving.as_mut().filter(expected) else {
-            return Err(Error::conflict("another snapshot is arriving"));
+            return Err(Error::conflict("another snapshot transfer is in progress"));
         };
         held.next += 1;
         let Some(image) = held.assembly.take(&piece.bytes)? else {

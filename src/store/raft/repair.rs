@@ -55,7 +55,7 @@ pub(crate) fn belongs(options: &Options) -> Result<()> {
             let mine = (options.node, options.cluster.to_string());
             if belongs.version != 1 {
                 return Err(Error::unsupported(format!(
-                    "{} has version {}: this orc reads version 1",
+                    "{} has unsupported version {}: this orc supports version 1",
                     path.display(),
                     belongs.version
                 )));
@@ -63,7 +63,7 @@ pub(crate) fn belongs(options: &Options) -> Result<()> {
             match (belongs.node, belongs.cluster) == mine {
                 true => Ok(()),
                 false => Err(Error::conflict(format!(
-                    "the store in {} is another member's than node {} of cluster {}",
+                    "the store in {} does not belong to node {} of cluster {}",
                     options.directory.display(),
                     options.node,
                     options.cluster
@@ -122,16 +122,16 @@ fn read_backup(from: &mut dyn Read, key: &str, limits: Limits) -> Result<Image> 
     let mut assembly = Assembly::new(limits);
     for number in 0.. {
         let piece = read_frame(from, &keys, number)
-            .context(|| format!("read piece {number} of the backup"))?;
+            .context(|| format!("read chunk {number} of the backup"))?;
         if let Some(image) = assembly.take(&piece)? {
             return Ok(image);
         }
     }
-    Err(Error::invalid("the backup has no end"))
+    Err(Error::invalid("the backup is truncated"))
 }
 
 fn parse_key(key: &str) -> Result<[u8; 32]> {
-    let wrong = || Error::invalid("the key of a backup has 64 hexadecimal digits");
+    let wrong = || Error::invalid("invalid backup key: expected 64 hexadecimal digits");
     let digits = key.trim().as_bytes();
     if digits.len() != 64 || !digits.iter().all(u8::is_ascii_hexdigit) {
         return Err(wrong());
@@ -145,7 +145,7 @@ fn parse_key(key: &str) -> Result<[u8; 32]> {
 }
 
 fn read_frame(from: &mut dyn Read, keys: &Keys, number: u64) -> Result<Vec<u8>> {
-    let damaged = || Error::invalid("it is not what was written");
+    let damaged = || Error::invalid("data is corrupt");
     let mut bytes = vec![0; HEAD];
     from.read_exact(&mut bytes).map_err(|_| damaged())?;
     let head = Head::read(&bytes).ok_or_else(damaged)?;
@@ -155,7 +155,7 @@ fn read_frame(from: &mut dyn Read, keys: &Keys, number: u64) -> Result<Vec<u8>> 
         return Err(damaged());
     }
     frame::open(keys, BACKUP, head, &bytes)
-        .map_err(|_| Error::denied("the key is not the one this backup was made with"))
+        .map_err(|_| Error::denied("the key does not match this backup"))
 }
 
 /// Makes the directory of the only member of a new cluster.
@@ -163,7 +163,7 @@ fn begin(options: &Options, image: Image, term: u64) -> Result<()> {
     let disk = Directory::open(&options.directory)?;
     if !disk.list()?.is_empty() {
         return Err(Error::conflict(format!(
-            "{} is not empty: a store can begin again only in a new directory",
+            "{} is not empty: restoring or recovering a store requires an empty directory",
             options.directory.display()
         )));
     }
@@ -193,7 +193,7 @@ fn alone(options: &Options, applied: LogId) -> Result<crate::raft::types::Member
     let nodes = [(options.node, Address(options.address.clone()))];
     let nodes = std::collections::BTreeMap::from(nodes);
     let membership = openraft::Membership::new(vec![[options.node].into()], nodes)
-        .map_err(|error| Error::internal(format!("a membership of one: {error}")))?;
+        .map_err(|error| Error::internal(format!("create single-node raft membership: {error}")))?;
     Ok(StoredMembership::new(Some(applied), membership))
 }
 
@@ -285,16 +285,15 @@ impl Lost {
     pub fn compare(survivors: &[Extent]) -> Result<Self> {
         let best = survivors.iter().max_by_key(|survivor| survivor.last);
         let best =
-            best.ok_or_else(|| Error::invalid("there is no survivor to begin again from"))?;
+            best.ok_or_else(|| Error::invalid("no surviving member to recover from"))?;
         let certain = survivors.iter().map(|survivor| survivor.committed).max();
         let certain = certain.unwrap_or(0);
         if survivors.iter().any(|other| other.cluster != best.cluster) {
-            return Err(Error::invalid("the survivors are not of one cluster"));
+            return Err(Error::invalid("the surviving members belong to different clusters"));
         }
         if certain > best.last.1 {
             return Err(Error::invalid(format!(
-                "a survivor knows that entry {certain} was acknowledged, but the best log ends at {}: it \
-                 is damaged, or another survivor is missing",
+                "a surviving member reports entry {certain} as committed, but the newest log ends at {}: the log is corrupt, or another surviving member is missing",
                 best.last.1
             )));
         }
@@ -317,18 +316,17 @@ impl fmt::Display for Lost {
         } = self;
         write!(
             f,
-            "node {best} has most of {survivors}: its log ends at entry {kept}. Entries up to {certain} \
-             were acknowledged and are kept"
+            "node {best} has the newest log of {survivors} surviving member(s), ending at entry {kept}. Entries up to {certain} were acknowledged and are kept"
         )?;
         if kept > certain {
             write!(
                 f,
-                "; those up to {kept} are kept and may never have been acknowledged"
+                "; later entries up to {kept} are kept but may never have been acknowledged"
             )?;
         }
         write!(
             f,
-            ". What the missing members acknowledged behind entry {kept} is lost"
+            ". Any entries after {kept} that the missing members acknowledged are lost"
         )
     }
 }
@@ -343,7 +341,7 @@ pub async fn recover(survivors: &[Survivor], options: &Options) -> Result<Lost> 
     let best = all.find(|survivor| survivor.extent.node == lost.best);
     let best = best.expect("the best is one of them");
     if options.cluster.to_string() == best.extent.cluster {
-        return Err(Error::invalid("a cluster that begins again needs a new id"));
+        return Err(Error::invalid("a recovered cluster requires a new cluster ID"));
     }
     let (image, kept) = read_all(&best.directory, &best.key_file, options.limits).await?;
     let (mut state, mut map) = match image {

@@ -120,7 +120,7 @@ impl RaftStore {
             machine.clone(),
         );
         let raft = raft.await.map_err(|error| {
-            Error::invalid(format!("this member of the store does not start: {error}"))
+            Error::invalid(format!("cannot start this store member: {error}"))
         })?;
         let metrics = raft.server_metrics();
         let _ = addresses.set(Box::new(move |node| {
@@ -162,7 +162,7 @@ impl RaftStore {
         match self.0.raft.initialize(members).await {
             Ok(()) => Ok(()),
             Err(RaftError::APIError(error)) => Err(Error::conflict(format!(
-                "this member belongs to a cluster already: {error}"
+                "this member already belongs to a cluster: {error}"
             ))),
             Err(RaftError::Fatal(fatal)) => Err(stopped(fatal)),
         }
@@ -189,7 +189,7 @@ impl RaftStore {
             metrics
                 .changed()
                 .await
-                .map_err(|_| stopped("it was closed"))?;
+                .map_err(|_| stopped("the store is closed"))?;
         }
     }
 
@@ -294,7 +294,7 @@ impl RaftStore {
                     return stopped(fatal);
                 }
                 if metrics.changed().await.is_err() {
-                    return stopped("it was closed");
+                    return stopped("the store is closed");
                 }
             }
         };
@@ -394,7 +394,7 @@ impl RaftStore {
                     Progress::NotApplied | Progress::Unknown => return Err(unknown),
                 },
                 error = self.failed() => {
-                    let error = error.within("it is not known whether the change was made");
+                    let error = error.within("the write may or may not have been committed");
                     return Err(error.with_kind(Kind::Timeout));
                 }
                 () = tokio::time::sleep_until(deadline) => return Err(unknown),
@@ -435,9 +435,9 @@ impl RaftStore {
         let reached = applied.wait_for(|applied| *applied >= index);
         match tokio::time::timeout(self.0.options.timing.patience, reached).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(stopped("it was closed")),
+            Ok(Err(_)) => Err(stopped("the store is closed")),
             Err(_) => Err(Error::unavailable(
-                "this member of the store lags behind the others",
+                "this store member is lagging behind the others",
             )),
         }
     }
@@ -452,7 +452,7 @@ impl RaftStore {
                 match tokio::time::timeout(self.0.options.timing.patience, reached).await {
                     Ok(reached) => reached.map(|()| None),
                     Err(_) => Err(Error::timeout(format!(
-                        "this member of the store does not know revision {revision} yet"
+                        "this store member has not reached revision {revision} yet"
                     ))),
                 }
             }
@@ -515,7 +515,7 @@ impl Leader {
                     biased;
                     answer = self.calls.ask(&peer, there(), left) => answer,
                     () = self.replaced(peer.node) => Err(Error::timeout(
-                        "it is not known whether the change was made: another member leads now",
+                        "the write may or may not have been committed: the leader changed",
                     )),
                 },
             };
@@ -590,10 +590,9 @@ impl Leader {
             .count();
         let seconds = patience.as_secs_f32();
         let text = match voters {
-            0 => "this member of the store belongs to no cluster yet".to_owned(),
+            0 => "this store member has not joined a cluster yet".to_owned(),
             _ => format!(
-                "the cluster has had no leader for {seconds:.1} s: more than half of its {voters} managers \
-                 must run and reach each other"
+                "the cluster has had no leader for {seconds:.1}s: more than half of its {voters} managers must be running and able to reach each other"
             ),
         };
         let error = match why {
@@ -606,7 +605,7 @@ impl Leader {
 
 fn not_known(patience: Duration) -> Error {
     Error::timeout(format!(
-        "it is not known whether the change was made: no majority confirmed it within {:.1} s",
+        "the write may or may not have been committed: not confirmed by a quorum within {:.1}s",
         patience.as_secs_f32()
     ))
 }

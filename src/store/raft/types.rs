@@ -64,7 +64,7 @@ impl Command {
     pub(crate) fn encode(proposal: &Proposal) -> Result<Self> {
         postcard::to_allocvec(proposal)
             .map(|bytes| Self(bytes.into()))
-            .map_err(|error| Error::internal(format!("encode a proposal: {error}")))
+            .map_err(|error| Error::internal(format!("encode raft proposal: {error}")))
     }
 
     /// The same proposal followed by a tag. Release 0.1.0 ignores what follows a proposal.
@@ -90,7 +90,7 @@ impl Command {
     pub(crate) fn decode(&self) -> Result<Proposal> {
         postcard::from_bytes(&self.0).map_err(|error| {
             Error::unsupported(format!(
-                "a proposal that this version of orc cannot read: {error}"
+                "this version of orc cannot decode the raft proposal: {error}"
             ))
         })
     }
