@@ -72,7 +72,7 @@ impl Storage for DiskStorage {
             match without_version(history) {
                 Value::Null => fs::remove_file(&file),
                 Value::Object(history) => HISTORY.write(&file, &history, Durability::Process),
-                _ => Err(Error::invalid("a history is a JSON object or null")),
+                _ => Err(Error::invalid("history must be a JSON object or null")),
             }
         })
         .await

@@ -140,7 +140,7 @@ impl FromStr for Time {
         parse(text).ok_or_else(|| {
             let shown: String = text.chars().take(80).flat_map(char::escape_debug).collect();
             Error::invalid(format!(
-                "`{shown}` is not a time such as 2026-01-31T12:00:00Z (RFC 3339)"
+                "invalid timestamp `{shown}`: expected RFC 3339, such as 2026-01-31T12:00:00Z"
             ))
         })
     }

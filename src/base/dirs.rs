@@ -35,9 +35,9 @@ impl Dirs {
     /// of the machine, and they list nothing, while the socket in the run root guards itself.
     pub fn create(&self) -> Result<()> {
         crate::fs::create_dir_all(&self.data, 0o700)
-            .context(|| format!("make the data root {}", self.data.display()))?;
+            .context(|| format!("create data root {}", self.data.display()))?;
         crate::fs::create_dir_all(&self.run, 0o711)
-            .context(|| format!("make the run root {}", self.run.display()))
+            .context(|| format!("create run root {}", self.run.display()))
     }
 
     /// What survives a reboot.

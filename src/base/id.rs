@@ -79,7 +79,7 @@ impl FromStr for Id {
                 .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
         if !valid {
             return Err(Error::invalid(format!(
-                "`{}` is not an id of {} hexadecimal digits",
+                "invalid ID `{}`: expected {} hexadecimal digits",
                 text.chars().take(80).collect::<String>(),
                 Self::DIGITS
             )));

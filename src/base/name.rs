@@ -41,7 +41,7 @@ impl FromStr for Name {
             .flat_map(char::escape_default)
             .collect();
         Err(Error::invalid(format!(
-            "`{shown}` is not a valid name: use letters, digits, `_`, `.` and `-`, begin with a letter or digit, at most 255 characters"
+            "invalid name `{shown}`: use at most 255 letters, digits, `_`, `.` and `-`, starting with a letter or digit"
         )))
     }
 }

@@ -126,7 +126,7 @@ impl Layers {
         for (index, lower) in self.lowers.iter().enumerate() {
             match fsconfig_set_string(&overlay, "lowerdir+", lower.name()) {
                 Err(Errno::INVAL) if index == 0 => return Err(Failed::Unknown),
-                other => other.context(|| format!("use layer {}", lower.path.display()))?,
+                other => other.context(|| format!("add layer {}", lower.path.display()))?,
             }
         }
         Ok(self.finish(&overlay, Layer::name)?)
@@ -150,7 +150,7 @@ impl Layers {
             enter_descriptors()?;
             let overlay = context()?;
             fsconfig_set_string(&overlay, "lowerdir", names)
-                .context(|| format!("stack {} layers at once", self.lowers.len()))?;
+                .context(|| format!("set lowerdir to {} layers", self.lowers.len()))?;
             self.finish(&overlay, Layer::number)
         })
     }
@@ -188,7 +188,7 @@ impl Layers {
             rustix::mount::unmount(&target, UnmountFlags::DETACH)?;
             Ok(mount)
         })
-        .context(|| format!("stack {count} layers"))
+        .context(|| format!("mount an overlay of {count} layers"))
     }
 
     /// The option string for mount(2).
@@ -204,7 +204,7 @@ impl Layers {
         options.extend(DISABLED.map(|key| format!(",{key}=off")));
         if options.len() > MAX_OPTIONS {
             return Err(Error::unsupported(
-                "too many for this kernel: use Linux 6.7 or newer, or an image with fewer layers",
+                "too many layers for this kernel: use Linux 6.7 or newer, or an image with fewer layers",
             ));
         }
         Ok(CString::new(options).map_err(std::io::Error::from)?)
@@ -223,7 +223,7 @@ impl Layers {
         for key in DISABLED {
             fsconfig_set_string(overlay, key, "off").context(|| format!("set {key}=off"))?;
         }
-        let what = || format!("stack {} layers", self.lowers.len());
+        let what = || format!("mount an overlay of {} layers", self.lowers.len());
         fsconfig_create(overlay).context(what)?;
         fsmount(overlay, FsMountFlags::FSMOUNT_CLOEXEC, self.attributes).context(what)
     }
@@ -255,7 +255,7 @@ fn in_thread<T: Send>(own: UnshareFlags, work: impl FnOnce() -> Result<T> + Send
     let enter = || -> Result<T> {
         // SAFETY: without `FILES` the descriptor table stays shared, so every descriptor stays valid.
         unsafe { unshare_unsafe(own - UnshareFlags::FILES) }
-            .context(|| "unshare the mounting thread")?;
+            .context(|| "unshare the overlay mount thread")?;
         work()
     };
     std::thread::scope(|scope| {
@@ -263,7 +263,7 @@ fn in_thread<T: Send>(own: UnshareFlags, work: impl FnOnce() -> Result<T> + Send
             .spawn_scoped(scope, enter)
             .context(|| "start a thread")?
             .join()
-            .unwrap_or_else(|_| Err(Error::internal("the thread that stacks layers died")))
+            .unwrap_or_else(|_| Err(Error::internal("the overlay mount thread panicked")))
     })
 }
 

@@ -77,17 +77,17 @@ impl Root {
         }
         if path.components().count() > MAX_DEPTH {
             return Err(Error::invalid(format!(
-                "a path of more than {MAX_DEPTH} components"
+                "path has more than {MAX_DEPTH} components"
             )));
         }
         let (parent, name) = split(path)?;
         let parent = self.create_dir_all(parent, mode)?;
         match rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(mode)) {
             Ok(()) => inherit_nothing(parent.as_fd(), name, mode)
-                .context(|| format!("make directory {}", shown(path)))?,
+                .context(|| format!("create directory {}", shown(path)))?,
             Err(Errno::EXIST) => {}
             Err(errno) => {
-                return Err(errno).context(|| format!("make directory {}", shown(path)));
+                return Err(errno).context(|| format!("create directory {}", shown(path)));
             }
         }
         resolve(self.fd.as_fd(), path, open, Mode::empty()).context(|| shown(path))
@@ -100,7 +100,7 @@ impl Root {
         let root = fd_path(self.fd.as_fd())?;
         let inside = file
             .strip_prefix(&root)
-            .map_err(|_| Error::invalid(format!("{} is outside its root", file.display())))?;
+            .map_err(|_| Error::invalid(format!("{} is outside the root directory", file.display())))?;
         Ok(Path::new("/").join(inside))
     }
 
@@ -218,7 +218,7 @@ fn split(path: &Path) -> Result<(&Path, &OsStr)> {
     match (path.parent(), path.file_name()) {
         (Some(parent), Some(name)) => Ok((parent, name)),
         _ => Err(Error::invalid(format!(
-            "`{}` does not end in a name",
+            "path `{}` has no file name",
             path.display()
         ))),
     }

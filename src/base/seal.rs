@@ -31,7 +31,7 @@ pub(crate) fn open(bytes: &[u8]) -> Result<&[u8]> {
     match digits == format!("{:08x}\n", crc32(text)).as_bytes() {
         true => Ok(text),
         false => Err(Error::invalid(
-            "the file is damaged: its checksum does not match",
+            "file is corrupt: checksum mismatch",
         )),
     }
 }

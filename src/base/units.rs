@@ -33,7 +33,7 @@ pub fn parse_bytes(text: &str) -> Result<u64> {
 }
 
 fn not_a_size(text: &str) -> Error {
-    Error::invalid(format!("`{text}` is not a size such as 512k, 64m or 1g"))
+    Error::invalid(format!("invalid size `{text}`: use a value such as 512k, 64m or 1g"))
 }
 
 const DECIMAL: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
@@ -80,7 +80,7 @@ fn scaled(bytes: u64, base: f64, units: &[&str], digits: usize) -> String {
 pub fn parse_duration(text: &str) -> Result<Duration> {
     let fail = || {
         Error::invalid(format!(
-            "`{text}` is not a duration such as 10s, 1m30s or 500ms"
+            "invalid duration `{text}`: use a value such as 10s, 1m30s or 500ms"
         ))
     };
     let mut rest = text.trim();

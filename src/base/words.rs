@@ -51,7 +51,7 @@ fn double_quoted(chars: &mut std::str::Chars<'_>, word: &mut String, line: &str)
 
 fn open(what: &str, line: &str) -> Error {
     let shown: String = line.chars().take(60).collect();
-    Error::invalid(format!("`{shown}` ends inside {what}"))
+    Error::invalid(format!("unterminated {what} in `{shown}`"))
 }
 
 #[cfg(test)]

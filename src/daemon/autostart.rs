@@ -62,7 +62,7 @@ pub(crate) async fn start(dirs: &Dirs, socket: &Path, flags: &[OsString]) -> Res
             match child.try_wait()? {
                 None => return Ok(()),
                 Some(status) if status.code() == Some(LOCKED.into()) => {}
-                Some(_) => return Err(Error::unavailable("the daemon did not start")),
+                Some(_) => return Err(Error::unavailable("the daemon failed to start")),
             }
         }
         // A process that holds a lock is starting or stopping.
@@ -77,10 +77,10 @@ pub(crate) async fn start(dirs: &Dirs, socket: &Path, flags: &[OsString]) -> Res
     wait_for(socket, keep_starting).await.map_err(|why| {
         Error::unavailable(match last_line(&path, begin) {
             Some(line) => format!(
-                "{why}; the last line of its log {} is: {line}",
+                "{why}; last line of {}: {line}",
                 path.display()
             ),
-            None => format!("{why}; its log is {}", path.display()),
+            None => format!("{why}; see the log at {}", path.display()),
         })
     })
 }

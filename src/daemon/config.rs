@@ -247,7 +247,7 @@ fn bytes(value: &Value) -> Result<u64> {
 fn absolute(value: &Value) -> Result<PathBuf> {
     Some(typed::<PathBuf>(value)?)
         .filter(|path| path.is_absolute())
-        .ok_or_else(|| Error::invalid("use an absolute path"))
+        .ok_or_else(|| Error::invalid("must be an absolute path"))
 }
 
 /// Normalises a cgroup path; an empty one means the default.
@@ -257,7 +257,7 @@ pub(crate) fn cgroup_parent(text: &str) -> Result<Option<String>> {
     }
     let parent = format!("/{}", text.trim_matches('/'));
     if orc_runtime::cgroup::Cgroup::new(&Default::default(), &format!("{parent}/name")).is_err() {
-        return Err(Error::invalid("use a path below the root such as /orc"));
+        return Err(Error::invalid("must be a path under the root cgroup, such as /orc"));
     }
     Ok(Some(parent))
 }
@@ -266,7 +266,7 @@ pub(crate) fn cgroup_parent(text: &str) -> Result<Option<String>> {
 pub(crate) fn log_level(text: &str) -> Result<&'static str> {
     const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
     let level = LEVELS.into_iter().find(|level| *level == text);
-    level.ok_or_else(|| Error::invalid(format!("use one of {}", LEVELS.join(", "))))
+    level.ok_or_else(|| Error::invalid(format!("must be one of {}", LEVELS.join(", "))))
 }
 
 #[cfg(test)]

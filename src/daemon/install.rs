@@ -157,7 +157,7 @@ fn check_host() -> Result<()> {
     }
     if !sd_notify::booted().unwrap_or(false) {
         return Err(Error::unsupported(
-            "this host does not run systemd: have its init system run `orc daemon run` at boot",
+            "this host does not run systemd: configure its init system to run `orc daemon run` at boot",
         ));
     }
     Ok(())

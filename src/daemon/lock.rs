@@ -51,7 +51,7 @@ pub(crate) fn acquire(path: &Path) -> Result<Option<File>> {
 
 /// The process that holds the lock.
 pub(crate) fn holder(path: &Path) -> Result<Option<Pid>> {
-    let what = || format!("read the lock {}", path.display());
+    let what = || format!("read lock file {}", path.display());
     for _ in 0..READ_TRIES {
         let file = match File::open(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -68,7 +68,7 @@ pub(crate) fn holder(path: &Path) -> Result<Option<Pid>> {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    Err(Error::unavailable("it is held but has no pid: try again").within(what()))
+    Err(Error::unavailable("the lock is held but contains no PID: try again").within(what()))
 }
 
 /// Stops the daemon and its supervisor, and waits for both. Returns whether either was running.
@@ -84,13 +84,13 @@ fn terminate(lock: &Path) -> Result<bool> {
     match rustix::process::kill_process(pid, Signal::TERM) {
         Ok(()) | Err(Errno::SRCH) => {}
         Err(Errno::PERM) => return Err(Error::denied("only root can stop the daemon: use sudo")),
-        Err(errno) => return Err(errno).context(|| format!("stop the daemon (process {pid})")),
+        Err(errno) => return Err(errno).context(|| format!("stop the daemon (PID {pid})")),
     }
     let deadline = Instant::now() + STOP_TIMEOUT;
     while holder(lock)? == Some(pid) {
         if Instant::now() >= deadline {
             return Err(Error::timeout(format!(
-                "the daemon (process {pid}) did not stop within {STOP_TIMEOUT:?}; `orc daemon status` names its log"
+                "the daemon (PID {pid}) did not stop within {STOP_TIMEOUT:?}; run `orc daemon status` to find its log"
             )));
         }
         std::thread::sleep(POLL_INTERVAL);

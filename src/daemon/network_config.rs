@@ -60,7 +60,7 @@ pub(super) fn network_mtu(options: NetworkOptions) -> Result<Option<u32>> {
     };
     mtu(text
         .parse()
-        .map_err(|_| Error::invalid(format!("{text:?} is not a number")))?)
+        .map_err(|_| Error::invalid(format!("invalid number {text:?}")))?)
 }
 
 pub(super) fn servers(addresses: Vec<IpAddr>) -> Vec<Nameserver> {

@@ -92,7 +92,7 @@ pub(crate) fn refuse_waiting_clients(error: &Error) {
     else {
         return;
     };
-    let body = serde_json::json!({ "message": format!("the daemon did not start: {error}") });
+    let body = serde_json::json!({ "message": format!("the daemon failed to start: {error}") });
     let response = format!(
         "HTTP/1.1 500 Internal Server Error\r\nContent-Type: application/json\r\n\
          Content-Length: {}\r\nConnection: close\r\n\r\n{body}",

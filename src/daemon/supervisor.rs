@@ -42,7 +42,7 @@ pub(super) fn run(config: &Config, flags: &[OsString]) -> Result<u8> {
     };
     let cgroup = Cgroup::new(&Layout::detect()?, &format!("{parent}/{RUNTIME_CGROUP}"))?;
     if let Err(error) = cgroup.add_process(std::process::id()) {
-        tracing::warn!(%error, "the daemon stays in its caller's cgroup");
+        tracing::warn!(%error, "cannot move the daemon out of its caller's cgroup");
     }
     // After the move: the caller's cpuset bounds the affinity.
     orc_runtime::process_state::reset_affinity();

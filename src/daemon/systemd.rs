@@ -126,7 +126,7 @@ impl ContainersUnit<'_> {
                 _ => std::thread::sleep(POLL_INTERVAL),
             }
         }
-        Err(Error::timeout("it is still stopping containers: try again"))
+        Err(Error::timeout("the unit is still stopping containers: try again"))
     }
 
     fn create(&self) -> Result<()> {

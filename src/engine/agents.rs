@@ -31,7 +31,7 @@ impl AgentSocket {
             std::fs::set_permissions(at, std::fs::Permissions::from_mode(mode & 0o777))?;
             Ok(listener)
         };
-        let listener = listen().context(|| "make a socket for the ssh agent")?;
+        let listener = listen().context(|| "create the SSH agent socket")?;
         let task = tokio::spawn(serve(listener, agent));
         Ok(Self(task.abort_handle()))
     }
@@ -67,7 +67,7 @@ async fn serve(listener: UnixListener, agent: PathBuf) {
 }
 
 async fn relay(mut theirs: UnixStream, agent: &Path) -> Result<()> {
-    let context = || format!("pass on to the ssh agent at {}", agent.display());
+    let context = || format!("forward to the SSH agent at {}", agent.display());
     let mut ours = UnixStream::connect(agent).await.context(context)?;
     let copied = tokio::io::copy_bidirectional(&mut theirs, &mut ours).await;
     copied.map(drop).context(context)

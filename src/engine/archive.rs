@@ -147,7 +147,7 @@ pub(crate) async fn remove(core: &Arc<Core>, cell: &Arc<Cell>, paths: &[String])
 fn remove_one(root: &Root, path: &str, mounted: &[String]) -> Result<()> {
     let cleaned = clean(path);
     let (Some(above), Some(name)) = (cleaned.parent(), cleaned.file_name()) else {
-        return Err(Error::invalid("the root directory cannot be removed"));
+        return Err(Error::invalid("cannot remove the root directory"));
     };
     let above = match root.canonical(above) {
         Err(error) if error.kind() == Kind::NotFound => return Ok(()),
@@ -160,7 +160,7 @@ fn remove_one(root: &Root, path: &str, mounted: &[String]) -> Result<()> {
     });
     if let Some(target) = below.into_iter().find(|target| target.starts_with(&real)) {
         return Err(Error::invalid(format!(
-            "{path} cannot be removed: something is mounted at {}",
+            "cannot remove {path}: {} is a mount point",
             target.display()
         )));
     }

@@ -75,7 +75,7 @@ pub(crate) fn backing(options: &BTreeMap<String, String>) -> Result<Backing> {
         .collect();
     if words.len() > MAX_WORDS {
         return Err(Error::invalid(format!(
-            "volume option o has {} words: at most {MAX_WORDS}",
+            "volume option o has {} entries: the limit is {MAX_WORDS}",
             words.len()
         )));
     }
@@ -83,7 +83,7 @@ pub(crate) fn backing(options: &BTreeMap<String, String>) -> Result<Backing> {
     match option("type") {
         "" | "none" | "bind" => directory(option("device"), &words, is_bind),
         kind if is_bind => Err(Error::invalid(format!(
-            "volume options type={} o=bind exclude each other: use type=none",
+            "conflicting volume options type={} and o=bind: use type=none",
             shown(kind)
         ))),
         kind => file_system(kind, option("device"), &words).map(Backing::Mounted),
@@ -93,7 +93,7 @@ pub(crate) fn backing(options: &BTreeMap<String, String>) -> Result<Backing> {
 fn directory(device: &str, words: &[&str], is_bind: bool) -> Result<Backing> {
     if !is_bind {
         return Err(Error::invalid(
-            "volume options without a type: use type=none o=bind device=<directory>, or a type such as tmpfs",
+            "missing volume option `type`: use type=none o=bind device=<directory>, or a type such as tmpfs",
         ));
     }
     let known = |word: &&&str| matches!(**word, "bind" | "rbind" | "rw" | "ro");
@@ -119,7 +119,7 @@ fn file_system(kind: &str, device: &str, words: &[&str]) -> Result<FileSystem> {
     let plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
     if !plain(kind) || kind.len() > 64 {
         return Err(Error::invalid(format!(
-            "volume option type={} is not a file system",
+            "invalid volume option type={}: not a filesystem type",
             shown(kind)
         )));
     }
@@ -133,7 +133,7 @@ fn file_system(kind: &str, device: &str, words: &[&str]) -> Result<FileSystem> {
     for word in words {
         if word.contains('\0') || word.len() > 4096 {
             return Err(Error::invalid(format!(
-                "volume option o={} is not an option",
+                "invalid volume option o={}: not a mount option",
                 shown(word)
             )));
         }
@@ -176,10 +176,10 @@ impl FileSystem {
     fn open(&self) -> Result<OwnedFd> {
         match fsopen(self.kind.as_str(), FsOpenFlags::FSOPEN_CLOEXEC) {
             Err(Errno::NODEV) => Err(Error::unsupported(format!(
-                "volume type {}: this kernel has no such file system: load its module, or use another type",
+                "volume type {} is not supported by this kernel: load the filesystem's module, or use another type",
                 shown(&self.kind)
             ))),
-            other => other.context(|| format!("open file system {}", shown(&self.kind))),
+            other => other.context(|| format!("open filesystem {}", shown(&self.kind))),
         }
     }
 
@@ -194,7 +194,7 @@ impl FileSystem {
             }
         });
         let mount =
-            made.context(|| format!("mount a file system of type {}", shown(&self.kind)))?;
+            made.context(|| format!("mount {} filesystem", shown(&self.kind)))?;
         let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
         move_mount(&mount, c"", CWD, at, flags).context(|| format!("mount on {}", at.display()))
     }
@@ -202,7 +202,7 @@ impl FileSystem {
     fn make(&self, context: &OwnedFd) -> Result<OwnedFd> {
         if !self.device.is_empty() {
             fsconfig_set_string(context, "source", self.device.as_str())
-                .context(|| format!("use device {}", shown(&self.device)))?;
+                .context(|| format!("set mount source {}", shown(&self.device)))?;
         }
         for (name, value) in &self.words {
             let set = match value {
@@ -215,7 +215,7 @@ impl FileSystem {
                     fsconfig_set_string(context, name.as_str(), value.as_str())
                 }
             };
-            set.context(|| format!("use option {}", shown(name)))?;
+            set.context(|| format!("set mount option {}", shown(name)))?;
         }
         fsconfig_create(context)?;
         Ok(fsmount(
@@ -233,11 +233,11 @@ fn address(text: &str) -> Result<String> {
     }
     let mut found = (text, 0)
         .to_socket_addrs()
-        .context(|| format!("find the address of {}", shown(text)))?;
+        .context(|| format!("resolve {}", shown(text)))?;
     found
         .next()
         .map(|address| address.ip().to_string())
-        .ok_or_else(|| Error::not_found(format!("{} has no address", shown(text))))
+        .ok_or_else(|| Error::not_found(format!("no address found for {}", shown(text))))
 }
 
 /// What the kernel has to say about a file system that was not made (fsopen(2)).

@@ -80,7 +80,7 @@ async fn carry_through(
         }
         () = ending.cancelled() => {
             steps.cancel().await;
-            return teller.send(Err(Error::unavailable("the daemon is ending: the build was cancelled")));
+            return teller.send(Err(Error::unavailable("the build was cancelled because the daemon is shutting down")));
         }
     };
     steps.settled().await;
@@ -156,7 +156,7 @@ fn within_limits(secret: host::Secret) -> Result<host::Secret> {
     match secret.value.len() <= host::MAX_SECRET {
         true => Ok(secret),
         false => Err(Error::exhausted(format!(
-            "secret {} has {} bytes: the limit is {}",
+            "secret {} is too large: {} bytes, the limit is {}",
             secret.id,
             secret.value.len(),
             host::MAX_SECRET

@@ -248,7 +248,7 @@ impl Cell {
         if let Err(error) = self.save(store, durability) {
             tracing::error!(
                 "{}",
-                error.within(format!("record container {}", self.id.short()))
+                error.within(format!("save the state of container {}", self.id.short()))
             );
         }
     }

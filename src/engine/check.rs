@@ -106,7 +106,7 @@ fn containers(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
             findings.push(finding);
         };
         if let Some((path, error)) = core.store.container_problem(cell.id()) {
-            let hint = "`orc system check --repair` writes it anew: the daemon has it in memory";
+            let hint = "run `orc system check --repair` to rewrite it from the daemon's in-memory copy";
             let mut finding = left(
                 "record",
                 path.display().to_string(),
@@ -117,7 +117,7 @@ fn containers(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
                 core.store.save_container(&record)?;
                 cell.save(&core.store, Durability::Synced)?;
                 finding.outcome = CheckOutcome::Mended;
-                finding.note = "written anew".into();
+                finding.note = "rewritten".into();
             }
             add(finding);
         }
@@ -125,8 +125,8 @@ fn containers(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
             add(left(
                 "container",
                 cell.id().as_str(),
-                "it has no root file system",
-                "remove it and create it again",
+                "root filesystem is missing",
+                "remove and recreate the container",
             ));
         }
         if let Err(error) = core.images.find(&record.image_id)
@@ -135,7 +135,7 @@ fn containers(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
             add(left(
                 "container",
                 cell.id().as_str(),
-                format!("its image is gone: {error}"),
+                format!("image is missing: {error}"),
                 "pull or build the image again, or remove the container",
             ));
         }
@@ -159,7 +159,7 @@ fn strays(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
             "record",
             path.display().to_string(),
             error.to_string(),
-            "the container cannot be used: what it wrote is kept beside it; restore the file, or remove its directory and restart the daemon",
+            "the container is unusable, but its data is preserved: restore the file, or remove the container's directory and restart the daemon",
         ));
         unreadable.insert(id);
     }
@@ -172,8 +172,8 @@ fn strays(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
         let mut finding = left(
             "snapshot",
             id.as_str(),
-            "no container has it",
-            "`orc system check --repair` removes it",
+            "not used by any container",
+            "run `orc system check --repair` to remove it",
         );
         if options.repair {
             core.images.remove_snapshot(&id)?;
@@ -189,7 +189,7 @@ fn strays(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
 fn records(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
     let mut findings = Vec::new();
     for (path, error) in core.store.other_problems()? {
-        let hint = "it cannot be used after the next start of the daemon: `orc system check --repair` writes it anew if the daemon has it in memory";
+        let hint = "it will be unusable after the daemon restarts: run `orc system check --repair` to rewrite it, if the daemon still has it in memory";
         let mut finding = left(
             "record",
             path.display().to_string(),
@@ -198,7 +198,7 @@ fn records(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
         );
         if options.repair && (core.networks.rewrite(&path)? || core.volumes.rewrite(&path)?) {
             finding.outcome = CheckOutcome::Mended;
-            finding.note = "written anew".into();
+            finding.note = "rewritten".into();
         }
         findings.push(finding);
     }

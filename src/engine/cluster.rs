@@ -37,7 +37,7 @@ pub(crate) async fn restore(core: &Arc<Core>) {
         Ok(refusals) => refusals
             .iter()
             .for_each(|refusal| tracing::warn!("{refusal}")),
-        Err(error) => tracing::warn!("{}", error.within("go on as a node of the cluster")),
+        Err(error) => tracing::warn!("{}", error.within("restore the cluster network")),
     }
 }
 
@@ -50,15 +50,15 @@ pub(crate) async fn set(core: &Arc<Core>, wanted: Option<ClusterNetwork>) -> Res
     let Some(wanted) = wanted else {
         core.store.forget_cluster()?;
         let left = leave(core).await;
-        left.context(|| "leave the cluster's network")?;
+        left.context(|| "leave the cluster network")?;
         return Ok(Vec::new());
     };
     let joined = join(core, before.as_ref(), &wanted).await;
-    let refusals = joined.context(|| "join the cluster's network")?;
+    let refusals = joined.context(|| "join the cluster network")?;
     let (inner, kept) = (core.clone(), wanted.clone());
     let saved = blocking(move || inner.store.save_cluster(&kept)).await;
     if let Err(error) = saved {
-        tracing::warn!("{}", error.within("keep the cluster's network"));
+        tracing::warn!("{}", error.within("save the cluster network configuration"));
     }
     *now = Some(wanted);
     Ok(refusals)
@@ -105,7 +105,7 @@ async fn provide(core: &Arc<Core>, pods: cluster::Subnet, mtu: u32) -> Result<()
     match core.networks.find(POD_NETWORK) {
         Ok(found) if !found.spec.labels.contains_key(OF_CLUSTER) => {
             return Err(Error::conflict(format!(
-                "there is a network {POD_NETWORK} that is not the cluster's: remove it"
+                "network {POD_NETWORK} already exists and is not managed by the cluster: remove it"
             )));
         }
         Ok(found) if found.network.subnet.to_string() == pods.to_string() => return Ok(()),

@@ -165,7 +165,7 @@ fn xattrs(source: BorrowedFd<'_>, target: BorrowedFd<'_>) -> Result<()> {
             Err(errno) => {
                 return Err(errno).context(|| {
                     format!(
-                        "set attribute {}",
+                        "set extended attribute {}",
                         String::from_utf8_lossy(name).escape_default()
                     )
                 });

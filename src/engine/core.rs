@@ -215,7 +215,7 @@ pub(crate) async fn whole<T: Send + 'static>(
 ) -> Result<T> {
     tokio::spawn(work)
         .await
-        .unwrap_or_else(|error| Err(Error::internal(format!("this is a bug in orc: {error}"))))
+        .unwrap_or_else(|error| Err(Error::internal(format!("internal error (this is a bug in orc): {error}"))))
 }
 
 /// Runs work that blocks on a thread of its own.
@@ -224,5 +224,5 @@ pub(crate) async fn blocking<T: Send + 'static>(
 ) -> Result<T> {
     tokio::task::spawn_blocking(work)
         .await
-        .unwrap_or_else(|error| Err(Error::internal(format!("this is a bug in orc: {error}"))))
+        .unwrap_or_else(|error| Err(Error::internal(format!("internal error (this is a bug in orc): {error}"))))
 }

@@ -189,7 +189,7 @@ async fn undo(core: &Arc<Core>, record: &ContainerRecord) {
     let (core, id, volumes) = (core.clone(), record.id.clone(), record.anonymous.clone());
     let undone = blocking(move || discard_half(&core, &id, &volumes));
     if let Err(error) = undone.await {
-        tracing::warn!("{}", error.within("clean up after a failed creation"));
+        tracing::warn!("{}", error.within("clean up after a failed create"));
     }
 }
 
@@ -209,5 +209,5 @@ pub(crate) fn discard_half(core: &Core, id: &Id, volumes: &[String]) -> Result<(
     if errors.is_empty() {
         errors.extend(fs::remove_dir_all(&core.store.dirs().container(id)).err());
     }
-    Error::all(errors).context(|| format!("remove half of container {}", id.short()))
+    Error::all(errors).context(|| format!("remove partially created container {}", id.short()))
 }

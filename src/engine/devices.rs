@@ -30,13 +30,13 @@ pub(crate) fn found(wanted: &[container::Device]) -> Result<Vec<Device>> {
 }
 
 fn look(path: &str) -> Result<Metadata> {
-    std::fs::metadata(path).context(|| format!("gather device information of {path}"))
+    std::fs::metadata(path).context(|| format!("stat device {path}"))
 }
 
 /// The nodes in a directory; what is neither a node nor a directory is left out.
 fn below(directory: &container::Device, depth: usize, devices: &mut Vec<Device>) -> Result<()> {
     let source = Path::new(&directory.source);
-    let failed = || format!("read the devices in {}", directory.source);
+    let failed = || format!("list devices in {}", directory.source);
     for entry in std::fs::read_dir(source).context(failed)? {
         let name = entry.context(failed)?.file_name();
         let Some(name) = name.to_str() else { continue };
@@ -54,7 +54,7 @@ fn below(directory: &container::Device, depth: usize, devices: &mut Vec<Device>)
         }
         if devices.len() > MAX_DEVICES {
             return Err(Error::exhausted(format!(
-                "{} has more than {MAX_DEVICES} devices: name those that are needed",
+                "{} contains more than {MAX_DEVICES} devices: specify the devices individually",
                 directory.source
             )));
         }
@@ -73,7 +73,7 @@ fn kind(metadata: &Metadata) -> Option<DeviceKind> {
 fn device(wanted: &container::Device, metadata: &Metadata) -> Result<Device> {
     let kind = kind(metadata).ok_or_else(|| {
         Error::invalid(format!(
-            "{} is not a device node: name a character or block device",
+            "{} is not a device node: specify a character or block device",
             wanted.source
         ))
     })?;
@@ -101,7 +101,7 @@ pub(crate) fn rules(lines: &[String]) -> Result<Vec<DeviceRule>> {
 fn rule(line: &str) -> Result<DeviceRule> {
     let fail = || {
         Error::invalid(format!(
-            "invalid device cgroup rule `{}`: use a type (a, b or c), major:minor (numbers or *) and letters of rwm, such as `c 188:* rwm`",
+            "invalid device cgroup rule `{}`: expected a type (a, b or c), major:minor (numbers or *) and permissions (r, w, m), such as `c 188:* rwm`",
             line.escape_default()
         ))
     };
@@ -163,7 +163,7 @@ fn block(path: &str, value: u64) -> Result<OnDevice> {
             value,
         }),
         _ => Err(Error::invalid(format!(
-            "{path} is not a block device: limits on input and output are about whole disks such as /dev/sda"
+            "{path} is not a block device: I/O limits apply to whole disks such as /dev/sda"
         ))),
     }
 }

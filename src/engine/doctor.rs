@@ -95,7 +95,7 @@ fn overlayfs(data_root: &Path) -> Result<String> {
         _ => return Ok(String::new()),
     };
     Err(Error::unsupported(format!(
-        "{} is on {unusable}, which cannot hold container layers: point `--data-root` at a local disk",
+        "{} is on {unusable}, which cannot store container layers: set `--data-root` to a directory on a local disk",
         data_root.display()
     )))
 }
@@ -113,7 +113,7 @@ fn cgroups() -> Result<String> {
         return Ok(String::new());
     }
     Err(Error::unsupported(format!(
-        "no {} limits: boot with cgroup_enable={}",
+        "{} not enabled: boot with cgroup_enable={}",
         missing.join(", "),
         missing.join(" cgroup_enable=")
     )))

@@ -72,7 +72,7 @@ pub(crate) fn effective(id: &Id, spec: &ContainerSpec, image: &ImageConfig) -> R
         .sum();
     if size > MAX_ARGUMENT_BYTES {
         return Err(Error::exhausted(format!(
-            "arguments and environment have {size} bytes: the kernel takes {MAX_ARGUMENT_BYTES}"
+            "arguments and environment are too large: {size} bytes, the kernel limit is {MAX_ARGUMENT_BYTES}"
         )));
     }
     Ok(effective)
@@ -94,7 +94,7 @@ fn args(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>> {
     let args: Vec<String> = entrypoint.into_iter().chain(command).collect();
     if args.first().is_none_or(String::is_empty) {
         return Err(Error::invalid(format!(
-            "no command specified: image `{}` has none, so give one",
+            "no command specified, and image `{}` has no default command",
             spec.image
         )));
     }
@@ -110,7 +110,7 @@ pub(crate) fn merge_env(under: &[String], over: &[String]) -> Result<Vec<String>
             .map_or(entry.as_str(), |(name, _)| name);
         if name.is_empty() || entry.contains('\0') {
             return Err(Error::invalid(format!(
-                "environment entry `{}` is not NAME=value",
+                "invalid environment variable `{}`: expected NAME=value",
                 entry.escape_default()
             )));
         }
@@ -158,12 +158,12 @@ fn healthcheck(
         Some(_) if spec.is_none_or(|spec| spec.test.is_empty()) => return Ok(None),
         Some("CMD" | "CMD-SHELL") => {
             return Err(Error::invalid(
-                "healthcheck test needs a command: use [\"CMD\", program, …] or [\"CMD-SHELL\", line]",
+                "healthcheck test has no command: use [\"CMD\", executable, …] or [\"CMD-SHELL\", command]",
             ));
         }
         Some(other) => {
             return Err(Error::invalid(format!(
-                "healthcheck test begins with `{other}`: use NONE, CMD or CMD-SHELL"
+                "invalid healthcheck test type `{other}`: use NONE, CMD or CMD-SHELL"
             )));
         }
     }
@@ -202,7 +202,7 @@ fn hostname(id: &Id, spec: &ContainerSpec) -> Result<String> {
     match valid {
         true => Ok(name.clone()),
         false => Err(Error::invalid(format!(
-            "`{}` is not a valid host name: use letters, digits, `-`, `_` and `.`, at most 63",
+            "invalid hostname `{}`: use at most 63 letters, digits, `-`, `_` and `.`",
             name.escape_default()
         ))),
     }
@@ -249,10 +249,10 @@ pub(crate) fn mount_target(target: &str) -> Result<String> {
         .filter(|part| !matches!(*part, "" | "."))
         .collect();
     let problem = match target {
-        _ if !target.starts_with('/') => "it must be absolute",
-        _ if parts.is_empty() => "nothing can be mounted over the root",
-        _ if parts.contains(&"..") => "it must not contain `..`",
-        _ if target.contains('\0') || target.len() > 4096 => "it is not a path",
+        _ if !target.starts_with('/') => "must be an absolute path",
+        _ if parts.is_empty() => "cannot mount over the root directory",
+        _ if parts.contains(&"..") => "must not contain `..`",
+        _ if target.contains('\0') || target.len() > 4096 => "path is too long or contains a NUL byte",
         _ => return Ok(format!("/{}", parts.join("/"))),
     };
     Err(Error::invalid(format!(

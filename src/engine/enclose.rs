@@ -55,7 +55,7 @@ pub(crate) async fn create(core: &Arc<Core>, spec: SandboxSpec) -> Result<Sandbo
         }
         Err(error) => {
             if let Err(error) = discard(core, &id).await {
-                tracing::warn!("{}", error.within("clean up after a sandbox was not made"));
+                tracing::warn!("{}", error.within("clean up after a failed sandbox creation"));
             }
             Err(error.within(format!("create sandbox {}", reservation.name())))
         }
@@ -86,7 +86,7 @@ async fn admit(core: &Core, record: SandboxRecord) -> Result<Sandbox> {
     core.sandboxes.insert(record);
     let error = match cluster::confine(core).await {
         Ok(is_node) if is_node || made.spec.segments.is_empty() => return Ok(made),
-        Ok(_) => Error::unavailable("the cluster's network is not made on this machine yet"),
+        Ok(_) => Error::unavailable("the cluster network is not ready on this node yet"),
         Err(error) => error,
     };
     core.sandboxes.remove(&id);
@@ -192,7 +192,7 @@ pub(crate) fn adopt_all(core: &Core) -> Result<Vec<Id>> {
         match there {
             true => core.sandboxes.insert(record),
             false => {
-                tracing::info!(sandbox = %record.name, "it went with the last run of the machine");
+                tracing::info!(sandbox = %record.name, "removing stale sandbox from a previous boot");
                 core.store.forget_sandbox(&record.id)?;
                 left.push(record.id);
             }
@@ -237,7 +237,7 @@ pub(crate) struct Joined {
 /// The namespaces of a sandbox. `Conflict` when it went with the last run of the machine.
 pub(crate) async fn joined(core: &Core, id: &Id) -> Result<Joined> {
     let record = core.sandboxes.get(id).ok_or_else(|| {
-        Error::conflict("its sandbox is gone: remove the container and make it in a new one")
+        Error::conflict("the container's sandbox no longer exists: remove the container and recreate it in a new sandbox")
     })?;
     let shared = shared(core, id);
     Ok(Joined {

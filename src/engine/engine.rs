@@ -135,17 +135,17 @@ impl Engine {
         registries.proxies = registries.proxies.or(&Proxies::from_env());
         let images = blocking(move || Images::open(&directory, registries, options.unpack_limits))
             .await
-            .context(|| "open the images")?;
+            .context(|| "open the image store")?;
         if let Some(bytes) = options.build_cache_limit {
             images.cache_limit(bytes);
         }
         let config = options.net;
-        let net = Net::open(config).await.context(|| "open the network")?;
+        let net = Net::open(config).await.context(|| "initialize networking")?;
         let tails = Tails::open();
         let (wishes, wished) = mpsc::unbounded_channel();
         let core = Arc::new(Core {
-            networks: Networks::open(&store).context(|| "load the networks")?,
-            volumes: Volumes::open(&store).context(|| "load the volumes")?,
+            networks: Networks::open(&store).context(|| "load networks")?,
+            volumes: Volumes::open(&store).context(|| "load volumes")?,
             events: Events::new(options.clock.clone()),
             containers: Registry::default(),
             sandboxes: Sandboxes::default(),
@@ -194,7 +194,7 @@ impl Engine {
     /// Opens the port on which this node listens for other nodes in the host's firewall, or closes it.
     pub async fn set_cluster_port(&self, port: Option<u16>) {
         if let Err(error) = self.core.net.set_cluster_port(port).await {
-            tracing::warn!(%error, "update the cluster port in the host's firewall");
+            tracing::warn!(%error, "cannot update the cluster port in the host firewall");
         }
     }
 
@@ -212,7 +212,7 @@ impl Engine {
             settled.await.unwrap_or(Ok(()))
         };
         if let Err(error) = released.await {
-            tracing::warn!("{}", error.within("take unused networks off the machine"));
+            tracing::warn!("{}", error.within("tear down unused networks"));
         }
     }
 }

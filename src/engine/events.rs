@@ -120,7 +120,7 @@ impl Listener {
                 Err(RecvError::Lagged(missed)) => {
                     self.lost = true;
                     let error = Error::exhausted(format!(
-                        "{missed} events were missed: the listener reads too slowly"
+                        "{missed} events were dropped: the client is reading too slowly"
                     ));
                     return Some((Err(error), self));
                 }

@@ -73,7 +73,7 @@ impl Execs {
                 Ok((entry.container.clone(), entry.spec.clone()))
             }
             _ => Err(Error::conflict(format!(
-                "exec {} has already run: create another one",
+                "exec {} has already run: create a new exec instance",
                 shown(id)
             ))),
         }
@@ -175,7 +175,7 @@ impl Entries {
                 Ok(())
             }
             None => Err(Error::exhausted(format!(
-                "container {} has {MOST} execs running: that is the limit",
+                "container {} has reached the limit of {MOST} running execs",
                 container.short()
             ))),
         }

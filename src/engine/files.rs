@@ -38,7 +38,7 @@ const MAX_WORDS: u64 = 4 << 10;
 pub(crate) fn listen(path: &PathBuf) -> Result<()> {
     put(path, b"")?;
     let everybody = std::fs::Permissions::from_mode(0o666);
-    std::fs::set_permissions(path, everybody).context(|| format!("open {}", path.display()))
+    std::fs::set_permissions(path, everybody).context(|| format!("chmod {}", path.display()))
 }
 
 /// The end of what a program wrote there; empty when there is no file.

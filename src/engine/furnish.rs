@@ -59,7 +59,7 @@ fn check(directories: &[String], files: &[VolumeFile]) -> Result<()> {
         let plain = parts.all(|part| matches!(part, Component::Normal(_)));
         if !some || !plain || path.starts_with("..") || path.contains('\0') {
             return Err(Error::invalid(format!(
-                "`{}` is no path below a volume",
+                "invalid path `{}`: must be a relative path inside the volume",
                 path.escape_default()
             )));
         }
@@ -68,7 +68,7 @@ fn check(directories: &[String], files: &[VolumeFile]) -> Result<()> {
     match files.len() <= MAX_FILES && bytes <= MAX_BYTES {
         true => Ok(()),
         false => Err(Error::exhausted(format!(
-            "{} files of {bytes} bytes are too many for one volume: it takes {MAX_FILES} of {MAX_BYTES}",
+            "volume content is too large: {} files and {bytes} bytes, the limit is {MAX_FILES} files and {MAX_BYTES} bytes",
             files.len()
         ))),
     }
@@ -98,7 +98,7 @@ fn make_directory(root: &Root, own: BorrowedFd<'_>, path: &str) -> Result<()> {
         }
         root.create_dir_all(&at, 0o755)?;
         let made = root.open_at(&at, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())?;
-        give(made.as_fd(), access).context(|| format!("make directory {path} of the volume"))?;
+        give(made.as_fd(), access).context(|| format!("create directory {path} in the volume"))?;
     }
     Ok(())
 }
@@ -112,7 +112,7 @@ fn replace(root: &Root, own: BorrowedFd<'_>, files: &[VolumeFile]) -> Result<()>
     let set = format!("..{}", Id::random().short());
     root.create_dir_all(&set, 0o755)?;
     for file in files {
-        write(root, &set, file).context(|| format!("write {} into the volume", file.path))?;
+        write(root, &set, file).context(|| format!("write {} to the volume", file.path))?;
     }
     root.remove_all(NEXT)?;
     rustix::fs::symlinkat(&set, own, NEXT)?;

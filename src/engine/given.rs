@@ -54,7 +54,7 @@ pub(crate) fn take(spec: &mut ContainerSpec) -> Result<(Vec<GivenRecord>, Vec<Gi
 fn check(files: &[GivenFile]) -> Result<()> {
     if files.len() > MAX_FILES {
         return Err(Error::invalid(format!(
-            "{} files in memory are more than the {MAX_FILES} of one container",
+            "too many secret and config files: {}, the limit is {MAX_FILES} per container",
             files.len()
         )));
     }
@@ -62,15 +62,15 @@ fn check(files: &[GivenFile]) -> Result<()> {
     for file in files {
         let named = |why: &str| Error::invalid(format!("file {}: {why}", file.target));
         if file.mode > 0o7777 {
-            return Err(named(&format!("mode {:o} is above 7777", file.mode)));
+            return Err(named(&format!("invalid mode {:o}: the maximum is 7777", file.mode)));
         }
         match &file.source {
             FileSource::Path(path) if !path.is_absolute() => {
-                return Err(named("its source must be an absolute path"));
+                return Err(named("source must be an absolute path"));
             }
             FileSource::Content(content) if content.0.len() > MAX_GIVEN_FILE => {
                 return Err(named(&format!(
-                    "it is larger than {} KiB: mount it instead",
+                    "content is larger than {} KiB: mount it instead",
                     MAX_GIVEN_FILE >> 10
                 )));
             }
@@ -81,7 +81,7 @@ fn check(files: &[GivenFile]) -> Result<()> {
     match total <= MAX_GIVEN_CONTENT {
         true => Ok(()),
         false => Err(Error::invalid(format!(
-            "the files in memory have more than {} KiB together: mount some of them instead",
+            "secret and config files exceed {} KiB in total: mount some of them instead",
             MAX_GIVEN_CONTENT >> 10
         ))),
     }
@@ -98,7 +98,7 @@ pub(crate) fn keep(store: &Store, id: &Id, files: &[GivenFile]) -> Result<()> {
             fs::create_dir_all(directory, 0o700)?;
         }
         fs::write_atomic(&path, &content.0, Durability::Synced)
-            .context(|| format!("keep the content of {}", file.target))?;
+            .context(|| format!("save the content of {}", file.target))?;
     }
     Ok(())
 }

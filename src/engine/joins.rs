@@ -23,7 +23,7 @@ pub(crate) async fn connect(
     let mut record = (*cell.record()).clone();
     if !record.spec.joins_networks() {
         return Err(Error::conflict(format!(
-            "container {} has no network of its own to join others: it was made in a sandbox, or with network mode host, none or container",
+            "cannot connect container {} to a network: it is in a sandbox, or uses network mode host, none or container",
             record.name
         )));
     }

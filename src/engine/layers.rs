@@ -13,13 +13,13 @@ use rustix::mount::MountAttrFlags;
 pub(crate) fn open(lowers: &[PathBuf]) -> Result<Root> {
     // overlayfs wants two layers when nothing can be written; one layer is its own merged view.
     match lowers {
-        [] => Err(Error::internal("an image without layers")),
+        [] => Err(Error::internal("image has no layers")),
         [only] => Root::open(only),
         lowers => {
             let attributes = MountAttrFlags::MOUNT_ATTR_RDONLY | MountAttrFlags::MOUNT_ATTR_NOSUID;
             overlay::stack(lowers, None, attributes)
                 .map(Root::from_fd)
-                .context(|| "mount the image's layers to read from")
+                .context(|| "mount the image layers read-only")
         }
     }
 }

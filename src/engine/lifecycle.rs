@@ -226,16 +226,16 @@ pub(crate) fn step(
     let mut next = life.clone();
     let actions = match (&life.phase, event) {
         (Phase::Removing { .. }, Event::Remove { .. }) => Vec::new(),
-        (Phase::Removing { .. }, _) => return Err(Error::conflict("it is being removed")),
+        (Phase::Removing { .. }, _) => return Err(Error::conflict("removal is already in progress")),
 
         (Phase::Running { paused: true, .. }, Event::Start) => {
             return Err(Error::conflict(
                 "cannot start a paused container: unpause it instead",
             ));
         }
-        (Phase::Running { .. }, Event::Start) => return Err(unchanged("it is running already")),
+        (Phase::Running { .. }, Event::Start) => return Err(unchanged("already running")),
         (Phase::Starting { .. }, Event::Start | Event::Retry) => {
-            return Err(Error::conflict("it is being started"));
+            return Err(Error::conflict("start is already in progress"));
         }
         (phase, Event::Start) => {
             let before = phase.exit().cloned();
@@ -258,7 +258,7 @@ pub(crate) fn step(
             Vec::new()
         }
         // Stopped, started or removed while the timer ran.
-        (_, Event::Retry) => return Err(unchanged("it does not wait for a restart")),
+        (_, Event::Retry) => return Err(unchanged("no restart is pending")),
 
         (Phase::Starting { .. }, Event::Started { pid }) => {
             next.phase = Phase::Running {
@@ -307,10 +307,10 @@ pub(crate) fn step(
             next.by_hand = true;
             Vec::new()
         }
-        (_, Event::Stop) => return Err(unchanged("it is not running")),
+        (_, Event::Stop) => return Err(unchanged("not running")),
 
         (Phase::Running { paused: true, .. }, Event::Pause) => {
-            return Err(Error::conflict("it is paused already"));
+            return Err(Error::conflict("already paused"));
         }
         (
             Phase::Running {
@@ -341,17 +341,17 @@ pub(crate) fn step(
             vec![Action::Say("unpause", Vec::new())]
         }
         (Phase::Running { .. }, Event::Unpause) => {
-            return Err(Error::conflict("it is not paused"));
+            return Err(Error::conflict("not paused"));
         }
-        (_, Event::Pause | Event::Unpause) => return Err(Error::conflict("it is not running")),
+        (_, Event::Pause | Event::Unpause) => return Err(Error::conflict("not running")),
 
         (Phase::Running { .. }, Event::Remove { .. }) => {
             return Err(Error::conflict(
-                "it is running: stop it first, or remove it by force",
+                "container is running: stop it first, or use --force",
             ));
         }
         (Phase::Starting { .. }, Event::Remove { .. }) => {
-            return Err(Error::conflict("it is being started"));
+            return Err(Error::conflict("container is starting"));
         }
         (_, Event::Remove { volumes }) => {
             next.phase = Phase::Removing { volumes };
@@ -364,7 +364,7 @@ pub(crate) fn step(
         }
         (phase, event) => {
             return Err(Error::internal(format!(
-                "{event:?} cannot happen to a container that is {}",
+                "unexpected event {event:?} for a container in state {}",
                 phase.state().as_str()
             )));
         }
@@ -436,7 +436,7 @@ fn at_rest(exit: Option<Exit>) -> Phase {
 fn boot(next: &mut Life, rules: Rules, phase: &Phase, now: Time) -> Vec<Action> {
     let cut_off = |started_at| Exit {
         code: 137,
-        error: Some("the machine stopped while it ran".into()),
+        error: Some("the host went down while the container was running".into()),
         oom_killed: false,
         started_at,
         finished_at: now,

@@ -27,7 +27,7 @@ pub(crate) fn warnings(core: &Core, spec: &ContainerSpec) -> Result<Vec<String>>
         .filter(|path| is_elsewhere(core, path))
     {
         warnings.push(format!(
-            "cgroup parent {parent} is not the machine's: the container is below orc's own group, in {}/{}",
+            "cgroup parent {parent} is treated as relative to orc's cgroup: the container is placed in {}/{}",
             core.cgroup_parent,
             below_parent(&core.cgroup_parent, parent)
         ));

@@ -120,7 +120,7 @@ pub(crate) async fn lines(
 ) -> Result<Stream<LogLine>> {
     if cell.record().spec.log.driver == "none" {
         return Err(Error::unsupported(
-            "the log driver of this container is none: there is nothing to read",
+            "cannot read logs: the container's log driver is `none`",
         ));
     }
     let runs = matches!(cell.phase(), Phase::Running { .. } | Phase::Starting { .. });

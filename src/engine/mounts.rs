@@ -129,7 +129,7 @@ fn exists(source: &Path) -> Result<()> {
             "invalid mount config for type \"bind\": bind source path does not exist: {}",
             source.display()
         ))),
-        Err(error) => Err(error).context(|| format!("bind source {}", source.display())),
+        Err(error) => Err(error).context(|| format!("stat bind source {}", source.display())),
     }
 }
 
@@ -162,7 +162,7 @@ fn find(mount: &Mount, core: &Core, user: &Id) -> Result<spec::Mount> {
                         Kind::Conflict => Ok(()),
                         _ => Err(error),
                     })
-                    .context(|| format!("make bind source {}", source.display()))?;
+                    .context(|| format!("create bind source {}", source.display()))?;
             }
             exists(source)?;
             Ok(spec::Mount::Bind {

@@ -35,7 +35,7 @@ pub(crate) fn resolve_as<'a>(
     match (begin.next(), begin.next()) {
         (Some((id, _)), None) => Ok(id),
         (Some(_), Some(_)) => Err(Error::invalid(format!(
-            "several {what}s have an id that begins with `{}`: type more of it",
+            "multiple {what}s match ID prefix `{}`: use a longer prefix",
             shown(typed)
         ))),
         (None, _) => Err(Error::not_found(format!(

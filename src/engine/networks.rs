@@ -138,7 +138,7 @@ impl Networks {
             name == POD_NETWORK && record.spec.labels.contains_key(OF_CLUSTER)
         }) {
             return Err(Error::conflict(format!(
-                "network {POD_NETWORK} is for the pods of this node: it goes when the node leaves the cluster"
+                "network {POD_NETWORK} is this node's pod network: it is removed when the node leaves the cluster"
             )));
         }
         self.remove_of_cluster(net, typed).await
@@ -230,7 +230,7 @@ impl Networks {
 fn wish(id: Id, name: Name, spec: &NetworkSpec) -> Result<model::NetworkSpec> {
     if !matches!(spec.driver.as_str(), "" | "bridge") {
         return Err(Error::unsupported(format!(
-            "network driver `{}` is not there: use bridge",
+            "network driver `{}` is not supported: use bridge",
             names::shown(&spec.driver)
         )));
     }
@@ -247,7 +247,7 @@ fn wish(id: Id, name: Name, spec: &NetworkSpec) -> Result<model::NetworkSpec> {
     for pools in [&six, &four] {
         if let [_, second, ..] = pools[..] {
             return Err(Error::unsupported(format!(
-                "a network takes one address pool of each family: remove {}",
+                "only one subnet per IP family is supported: remove {}",
                 second.subnet.as_deref().unwrap_or("the second one")
             )));
         }
@@ -265,7 +265,7 @@ fn is_ipv6(pool: &AddressPool) -> bool {
 fn option(wish: &mut model::NetworkSpec, key: &str, value: &str) -> Result<()> {
     let refuse = || {
         Error::invalid(format!(
-            "network option {key}: `{}` is not a value of it",
+            "network option {key}: invalid value `{}`",
             names::shown(value)
         ))
     };
@@ -291,7 +291,7 @@ fn option(wish: &mut model::NetworkSpec, key: &str, value: &str) -> Result<()> {
                 )));
             }
         },
-        _ => tracing::debug!(key, value, "an option of a network is ignored"),
+        _ => tracing::debug!(key, value, "ignoring network option"),
     }
     Ok(())
 }
@@ -299,7 +299,7 @@ fn option(wish: &mut model::NetworkSpec, key: &str, value: &str) -> Result<()> {
 fn plan(wish: &mut model::NetworkSpec, pool: &AddressPool) -> Result<()> {
     if text(&pool.subnet).is_none() && (pool.ip_range.is_some() || pool.gateway.is_some()) {
         return Err(Error::invalid(
-            "an ip range or a gateway needs a subnet beside it",
+            "an IP range or gateway requires a subnet",
         ));
     }
     wish.reserved.extend(pool.reserved.values());
@@ -338,7 +338,7 @@ fn gateway<A>(pool: &AddressPool, of_family: impl Fn(IpAddr) -> Option<A>) -> Re
     };
     of_family(address).map(Some).ok_or_else(|| {
         Error::invalid(format!(
-            "gateway {address} is not of the same family as subnet {}",
+            "gateway {address} and subnet {} are in different IP families",
             text(&pool.subnet).unwrap_or_default()
         ))
     })

@@ -26,7 +26,7 @@ const OOM_SCORE: i32 = -998;
 pub(crate) async fn namespace(core: &Core, id: &Id, scratch: &Path) -> Result<Namespace> {
     let _turn = core.pauses.lock().await;
     if core.sandboxes.get(id).is_none() {
-        return Err(Error::conflict("its sandbox is being removed"));
+        return Err(Error::conflict("the container's sandbox is being removed"));
     }
     let directory = core.store.dirs().run_container(id);
     fs::create_dir_all(&directory, 0o700)?;
@@ -35,7 +35,7 @@ pub(crate) async fn namespace(core: &Core, id: &Id, scratch: &Path) -> Result<Na
         Adopted::Exited(_) | Adopted::Lost => {
             clear(core, id).await?;
             let started = core.runtime.start(&prepare(core, id, scratch)?).await;
-            started.context(|| "start the first process of its sandbox")?
+            started.context(|| "start the sandbox's pause process")?
         }
     };
     Ok(Namespace::Path(monitor.namespace_path("pid")))

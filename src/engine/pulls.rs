@@ -45,7 +45,7 @@ impl Pulls {
         let stored = fs::read_json::<Stored>(file, MAX_FILE);
         let times = stored.map(|stored| stored.times).unwrap_or_else(|error| {
             if error.kind() != Kind::NotFound {
-                tracing::warn!("{}", error.within("forget when images were pulled"));
+                tracing::warn!("{}", error.within("discarding unreadable image pull times"));
             }
             BTreeMap::new()
         });

@@ -165,7 +165,7 @@ pub(crate) fn check_format(format: u32) -> Result<()> {
     match format {
         FORMAT => Ok(()),
         other => Err(Error::unsupported(format!(
-            "the record has format {other} and this orc knows format {FORMAT}: use the orc that wrote it"
+            "unsupported record format {other} (this orc supports {FORMAT}): use the orc version that wrote it"
         ))),
     }
 }

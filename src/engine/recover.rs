@@ -57,7 +57,7 @@ pub(crate) async fn recover(core: &Arc<Core>) -> Result<()> {
     core.net
         .restore(core.networks.models(), sandboxes.collect())
         .await
-        .context(|| "restore the networks")?;
+        .context(|| "restore networks")?;
     core.networks.ensure_default(&core.net, core.now()).await?;
     join_all(
         cells
@@ -97,7 +97,7 @@ fn load(core: &Core) -> Result<Unloaded> {
         match load_one(core, &id) {
             Ok(cell) => core.containers.insert(Arc::new(cell)),
             Err(error) => {
-                tracing::error!("{}", error.within("this container is left alone"));
+                tracing::error!("{}", error.within("skipping unreadable container"));
                 unloaded.unreadable.push(id);
             }
         }
@@ -121,7 +121,7 @@ fn unknown_state(core: &Core, id: &Id) -> StateRecord {
     if core.store.dirs().run_container(id).exists() {
         tracing::error!(
             container = id.short(),
-            "its state is damaged: if it runs, it runs on without its networks until it is restarted"
+            "container state is corrupt: if the container is running, it has no networking until it is restarted"
         );
         state.boot.clone_from(&core.boot);
     } else if !core.store.is_marked_started(id) {
@@ -162,7 +162,7 @@ async fn look(core: &Arc<Core>, cell: &Arc<Cell>) -> Found {
 /// Waits for a slow shim in the background. Operations on its container wait too.
 fn adopt_later(core: &Arc<Core>, cell: &Arc<Cell>, adoption: BoxFuture<'static, Found>) {
     let record = cell.record();
-    tracing::warn!(container = %record.name, "its shim does not respond; waiting for it");
+    tracing::warn!(container = %record.name, "the shim is not responding; waiting for it");
     core.volumes.hold(volumes_of(&record), cell.id());
     // No request is served yet, so the lock is free.
     let turn = cell.turn.clone().try_lock_owned();
@@ -181,7 +181,7 @@ async fn adopt(core: Arc<Core>, cell: Arc<Cell>) -> Found {
         Ok(Adopted::Lost) => Found::Lost,
         Err(error) => {
             let name = cell.record().name.clone();
-            tracing::error!("{}", error.within(format!("find container {name} again")));
+            tracing::error!("{}", error.within(format!("reconnect to container {name}")));
             Found::Lost
         }
     }
@@ -266,7 +266,7 @@ async fn keep_network(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
 async fn undo_start(core: &Arc<Core>, cell: &Arc<Cell>) {
     let failure = Failure {
         code: 125,
-        error: Error::unavailable("the daemon ended while it was started"),
+        error: Error::unavailable("the daemon exited while the container was starting"),
     };
     give_up(core, cell, failure).await;
 }
@@ -330,7 +330,7 @@ async fn sweep(core: &Arc<Core>, unloaded: Unloaded, sandboxes: &[Id]) {
     });
     errors.extend(snapshots.await.err());
     if let Err(error) = Error::all(errors) {
-        tracing::warn!("{}", error.within("remove what an earlier daemon left"));
+        tracing::warn!("{}", error.within("clean up after the previous daemon"));
     }
 }
 

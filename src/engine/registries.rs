@@ -118,7 +118,7 @@ pub(crate) async fn pull_artifact(
 
 fn text(layer: artifact::ArtifactLayer) -> Result<ArtifactLayer> {
     let text = String::from_utf8(layer.bytes.into())
-        .map_err(|_| Error::invalid("a document of the artefact is not UTF-8 text"))?;
+        .map_err(|_| Error::invalid("artifact layer is not valid UTF-8"))?;
     Ok(ArtifactLayer {
         media_type: layer.media_type,
         text,

@@ -77,7 +77,7 @@ pub(crate) async fn discard(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
             )
         });
         if let Err(error) = work.await {
-            tracing::warn!("{}", error.within("remove the files of a container"));
+            tracing::warn!("{}", error.within("remove container files"));
         }
     });
     Ok(())
@@ -118,7 +118,7 @@ pub(crate) async fn rename(core: &Arc<Core>, cell: &Arc<Cell>, new: &str) -> Res
     core.containers.release(&old);
     // What it is called on its networks changes at once; until the next start at the latest.
     if let Err(error) = renamed_on_networks(core, cell, new).await {
-        tracing::warn!(%error, container = %old, "its peers know a container by its old name");
+        tracing::warn!(%error, container = %old, "cannot update the container's name on its networks; other containers still resolve the old name");
     }
     core.say(cell, "rename", &[("oldName", format!("/{old}"))]);
     Ok(())

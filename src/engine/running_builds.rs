@@ -34,7 +34,7 @@ impl RunningBuilds {
             .await
             .is_err()
         {
-            tracing::warn!("a build is not at its end yet: the next daemon removes what it leaves");
+            tracing::warn!("a build is still running at shutdown; it will be cleaned up when the daemon next starts");
         }
     }
 }

@@ -50,7 +50,7 @@ impl Sandboxes {
     pub(crate) fn reserve(&self, name: &Name, id: &Id) -> Result<Reservation<'_>> {
         let mut entries = self.lock();
         if entries.names.contains_key(name) {
-            return Err(Error::conflict(format!("sandbox {name} exists already")));
+            return Err(Error::conflict(format!("sandbox {name} already exists")));
         }
         entries.names.insert(name.clone(), id.clone());
         drop(entries);
@@ -139,12 +139,12 @@ impl Sandboxes {
         let name = &entry.record.name;
         if entry.seats > 0 {
             return Err(Error::conflict(format!(
-                "a container is being made in sandbox {name}"
+                "a container is being created in sandbox {name}"
             )));
         }
         if let Some(user) = user() {
             return Err(Error::conflict(format!(
-                "sandbox {name} is used by container {user}: remove that first"
+                "sandbox {name} is in use by container {user}: remove the container first"
             )));
         }
         entry.doomed = true;

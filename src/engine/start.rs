@@ -63,7 +63,7 @@ pub(crate) async fn launch(core: &Arc<Core>, cell: &Arc<Cell>, why: Event) -> Re
         Ok(()) => {
             let (marked, run) = tokio::join!(restart_marker::set(core, cell), attempt(core, cell));
             if let Err(error) = marked {
-                tracing::error!(%error, container = %name, "it may stay down after a power cut");
+                tracing::error!(%error, container = %name, "cannot write the restart marker; the container may not restart after a power failure");
             }
             run
         }

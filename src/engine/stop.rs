@@ -116,7 +116,7 @@ async fn record_stop(core: &Arc<Core>, cell: &Cell) -> Result<()> {
 async fn by_hand(core: &Arc<Core>, cell: &Cell) -> Result<()> {
     cell.step(Event::Stop, core.now())?;
     if let Err(error) = record_stop(core, cell).await {
-        tracing::error!(%error, container = cell.id().short(), "record a stop");
+        tracing::error!(%error, container = cell.id().short(), "cannot save the container's stopped state");
     }
     Ok(())
 }
@@ -128,7 +128,7 @@ async fn kill(core: &Arc<Core>, cell: &Arc<Cell>, run: &Run) -> Result<()> {
     match tokio::time::timeout(KILL_TIMEOUT, ended).await {
         Ok(_) => Ok(()),
         Err(_) => Err(Error::timeout(format!(
-            "container {} was killed and has not ended after {} s: it may wait for a disk",
+            "container {} did not exit within {}s of SIGKILL: it may be blocked on disk I/O",
             cell.record().name,
             KILL_TIMEOUT.as_secs()
         ))),

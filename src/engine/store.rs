@@ -40,11 +40,11 @@ impl Store {
         dirs.create()?;
         for directory in [dirs.containers(), dirs.networks(), dirs.volumes()] {
             fs::create_dir_all(&directory, 0o700)
-                .context(|| format!("make {}", directory.display()))?;
+                .context(|| format!("create directory {}", directory.display()))?;
         }
         for directory in [dirs.run().join("containers"), dirs.sandboxes()] {
             fs::create_dir_all(&directory, 0o700)
-                .context(|| format!("make {}", directory.display()))?;
+                .context(|| format!("create directory {}", directory.display()))?;
         }
         fs::remove_leftovers(&dirs.networks())?;
         Ok(Self { dirs: dirs.clone() })

@@ -62,7 +62,7 @@ impl Stubs {
         let root = crate::layers::open(lowers)?;
         let stubs = targets.map(|target| {
             look(root.as_fd(), Path::new(target))
-                .context(|| format!("look for the place of mount {target}"))
+                .context(|| format!("resolve mount point {target}"))
         });
         let stubs: Vec<Stub> = stubs.collect::<Result<_>>()?;
         Ok(Self(
@@ -83,7 +83,7 @@ impl Stubs {
         stubs.sort_by_key(|stub| std::cmp::Reverse(stub.there.len() + stub.made.len()));
         for stub in stubs {
             stub.remove(&upper)
-                .context(|| "remove places that were made for mounts")?;
+                .context(|| "remove temporary mount points")?;
         }
         Ok(())
     }
@@ -183,7 +183,7 @@ fn look(root: BorrowedFd<'_>, target: &Path) -> Result<Stub> {
     while let Some(name) = pending.pop_front() {
         if there.len() + made.len() + pending.len() > MAX_DEPTH {
             return Err(Error::invalid(format!(
-                "a path of more than {MAX_DEPTH} components"
+                "path has more than {MAX_DEPTH} components"
             )));
         }
         if name == ".." {
@@ -215,7 +215,7 @@ fn look(root: BorrowedFd<'_>, target: &Path) -> Result<Stub> {
         }
         links += 1;
         if links > MAX_LINKS {
-            return Err(Error::invalid("too many links"));
+            return Err(Error::invalid("too many levels of symbolic links"));
         }
         use std::os::unix::ffi::OsStrExt;
         let leads = rustix::fs::readlinkat(&found, "", Vec::new())?;

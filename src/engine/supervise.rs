@@ -57,7 +57,7 @@ pub(crate) async fn ended(core: &Arc<Core>, cell: &Arc<Cell>, exit: Exit, error:
         && !life.by_hand
         && let Err(error) = restart_marker::clear(core, cell).await
     {
-        tracing::error!(%error, container = cell.id().short(), "record an exit");
+        tracing::error!(%error, container = cell.id().short(), "cannot clear the restart marker after the container exited");
     }
     perform(core, cell, actions).await;
 }

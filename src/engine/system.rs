@@ -117,19 +117,19 @@ fn warnings(machine: &Machine) -> Vec<String> {
     let mut warnings = Vec::new();
     if !machine.hard_limits.is_empty() {
         warnings.push(
-            "orc lacks CAP_SYS_RESOURCE: ulimits cannot be raised above its own hard limits, nor oom_score_adj lowered"
+            "orc lacks CAP_SYS_RESOURCE: ulimits cannot exceed the daemon's hard limits, and oom_score_adj cannot be lowered"
                 .to_owned(),
         );
     }
     if cgroup_version() == 1 {
-        warnings.push("cgroup version 1: limits work, and starts take some milliseconds longer than with version 2".to_owned());
+        warnings.push("cgroup v1 is in use: resource limits work, but containers start a few milliseconds slower than with cgroup v2".to_owned());
     }
     if !Path::new("/sys/kernel/security/apparmor").exists() {
-        warnings.push("AppArmor is not there: containers are confined without it".to_owned());
+        warnings.push("AppArmor is not available: containers run without an AppArmor profile".to_owned());
     }
     if !Path::new("/proc/swaps").exists() || read("/proc/swaps").lines().count() < 2 {
         warnings
-            .push("No swap: limits of memory and swap together are limits of memory".to_owned());
+            .push("No swap is configured: memory+swap limits only limit memory".to_owned());
     }
     warnings
 }

@@ -55,7 +55,7 @@ impl Tails {
         match open() {
             Ok(watcher) => Self(Some(watcher)),
             Err(error) => {
-                tracing::warn!("logs are polled: {}", error.within("watch logs by inotify"));
+                tracing::warn!("falling back to polling for logs: {}", error.within("watch logs with inotify"));
                 Self(None)
             }
         }

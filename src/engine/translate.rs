@@ -202,7 +202,7 @@ pub(crate) fn machine_warnings(
         let above = u64::try_from(limit.hard).map_or(true, |hard| hard > most);
         above.then(|| {
             format!(
-                "ulimit {} is lowered to {most}: orc lacks CAP_SYS_RESOURCE to raise it",
+                "ulimit {} is capped at {most}: raising it requires CAP_SYS_RESOURCE, which orc lacks",
                 limit.name
             )
         })
@@ -210,7 +210,7 @@ pub(crate) fn machine_warnings(
     let score = spec.oom_score_adj.filter(|score| *score < 0);
     let score = score
         .filter(|_| !machine.hard_limits.is_empty())
-        .map(|_| "oom_score_adj is not lowered: orc lacks CAP_SYS_RESOURCE to do it".to_owned());
+        .map(|_| "oom_score_adj is ignored: lowering it requires CAP_SYS_RESOURCE, which orc lacks".to_owned());
     lowered.chain(score).collect()
 }
 

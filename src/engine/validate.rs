@@ -62,7 +62,7 @@ pub(crate) fn sandbox(spec: &SandboxSpec) -> Result<()> {
     }
     if !spec.host_network && spec.networks.is_empty() && !spec.ports.is_empty() {
         return Err(Error::invalid(
-            "conflicting options: published ports and no network that they lead to",
+            "conflicting options: cannot publish ports without a network",
         ));
     }
     places(&spec.networks)?;
@@ -71,9 +71,9 @@ pub(crate) fn sandbox(spec: &SandboxSpec) -> Result<()> {
 
 fn name_servers(servers: &[String], search: &[String], options: &[String]) -> Result<()> {
     for (what, values) in [
-        ("dns server", servers),
-        ("dns search domain", search),
-        ("dns option", options),
+        ("DNS server", servers),
+        ("DNS search domain", search),
+        ("DNS option", options),
     ] {
         for value in values {
             one_word(what, value)?;
@@ -82,7 +82,7 @@ fn name_servers(servers: &[String], search: &[String], options: &[String]) -> Re
     for server in servers {
         server.parse::<std::net::IpAddr>().map_err(|_| {
             Error::invalid(format!(
-                "dns server `{}` is not an address",
+                "invalid DNS server `{}`: not an IP address",
                 server.escape_default()
             ))
         })?;
@@ -95,7 +95,7 @@ fn extra_hosts(hosts: &[(String, String)]) -> Result<()> {
         one_word("extra host", name)?;
         if address != "host-gateway" && address.parse::<std::net::IpAddr>().is_err() {
             return Err(Error::invalid(format!(
-                "extra host {name}: `{}` is neither an address nor host-gateway",
+                "extra host {name}: invalid address `{}`: use an IP address or host-gateway",
                 address.escape_default()
             )));
         }
@@ -106,7 +106,7 @@ fn extra_hosts(hosts: &[(String, String)]) -> Result<()> {
 fn lifetime(spec: &ContainerSpec) -> Result<()> {
     if spec.auto_remove && spec.restart != RestartPolicy::No {
         return Err(Error::invalid(
-            "can't create a container that is removed when it ends and has a restart policy: choose one",
+            "conflicting options: auto-remove (--rm) and a restart policy",
         ));
     }
     Ok(())
@@ -116,7 +116,7 @@ fn network(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
     let own = matches!(spec.network_mode, NetworkMode::Networks);
     if !own && !spec.networks.is_empty() {
         return Err(Error::invalid(
-            "networks cannot be joined in network mode none, host or container",
+            "cannot connect to networks in network mode none, host or container",
         ));
     }
     if matches!(spec.network_mode, NetworkMode::Container(_)) {
@@ -126,18 +126,18 @@ fn network(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
                 "published ports",
                 !spec.ports.is_empty() || spec.publish_all,
             ),
-            ("dns servers", !spec.dns.is_empty()),
+            ("DNS servers", !spec.dns.is_empty()),
             ("extra hosts", !spec.extra_hosts.is_empty()),
         ] {
             if given {
                 return Err(Error::invalid(format!(
-                    "conflicting options: {what} and the network of another container"
+                    "conflicting options: {what} and the container network mode"
                 )));
             }
         }
     }
     if !own && (!spec.ports.is_empty() || spec.publish_all) {
-        warnings.push("Published ports are discarded in network mode host and none".into());
+        warnings.push("Published ports are discarded when using network mode host or none".into());
     }
     places(&spec.networks)?;
     ports(&spec.ports)?;
@@ -157,13 +157,13 @@ fn places(wanted: &[EndpointSpec]) -> Result<()> {
     for endpoint in wanted {
         if !joined.insert(&endpoint.network) {
             return Err(Error::invalid(format!(
-                "network {} is joined twice",
+                "network {} is specified more than once",
                 endpoint.network
             )));
         }
         if matches!(endpoint.network.as_str(), "host" | "none") {
             return Err(Error::invalid(format!(
-                "network {} cannot be joined beside others: use network mode {0}",
+                "network {} cannot be combined with other networks: use network mode {0}",
                 endpoint.network
             )));
         }
@@ -183,7 +183,7 @@ fn ports(wanted: &[PortBinding]) -> Result<()> {
             && (first > last || (first == 0 && last != 0))
         {
             return Err(Error::invalid(format!(
-                "invalid range of host ports {first}-{last} for {}",
+                "invalid host port range {first}-{last} for {}",
                 binding.port
             )));
         }
@@ -197,7 +197,7 @@ fn confinement(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
         let known = ULIMITS.contains(&limit.name.as_str());
         if !known || limit.soft < -1 || limit.hard < -1 {
             return Err(Error::invalid(format!(
-                "invalid ulimit {}={}:{}: use one of {}, and numbers or -1",
+                "invalid ulimit {}={}:{}: the name must be one of {}, and each limit a number or -1",
                 limit.name.escape_default(),
                 limit.soft,
                 limit.hard,
@@ -206,20 +206,20 @@ fn confinement(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
         }
         if limit.hard != -1 && (limit.soft == -1 || limit.soft > limit.hard) {
             return Err(Error::invalid(format!(
-                "ulimit {}: the soft limit {} is above the hard limit {}",
+                "ulimit {}: soft limit {} exceeds hard limit {}",
                 limit.name, limit.soft, limit.hard
             )));
         }
     }
     if let NamespaceMode::Container(_) = spec.cgroup {
         return Err(Error::unsupported(
-            "the cgroup namespace of another container cannot be joined",
+            "joining another container's cgroup namespace is not supported",
         ));
     }
     if spec.uts != NamespaceMode::Private && (spec.hostname.is_some() || spec.domainname.is_some())
     {
         return Err(Error::invalid(
-            "conflicting options: hostname and the UTS namespace of the machine or of another container",
+            "conflicting options: hostname and the UTS namespace of the host or another container",
         ));
     }
     for device in &spec.devices {
@@ -229,7 +229,7 @@ fn confinement(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
             .all(|byte| b"rwm".contains(&byte));
         if !letters || !device.source.starts_with('/') || !device.target.starts_with("/dev/") {
             return Err(Error::invalid(format!(
-                "invalid device {}:{}:{}: use absolute paths, a target below /dev, and letters of rwm",
+                "invalid device {}:{}:{}: use absolute paths, a target under /dev, and permissions from `rwm`",
                 device.source.escape_default(),
                 device.target.escape_default(),
                 device.permissions.escape_default()
@@ -250,7 +250,7 @@ fn confinement(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
     devices::rules(&spec.device_rules)?;
     if spec.api_socket {
         warnings.push(
-            "The engine's socket is in the container: its programs can do everything on this machine"
+            "The engine's API socket is mounted in the container: its processes have full control of this host"
                 .into(),
         );
     }
@@ -295,7 +295,7 @@ fn resources(spec: &ContainerSpec) -> Result<()> {
         let swap = given.memory_swap_bytes.unwrap_or(-1);
         if swap > 0 && swap.unsigned_abs() < memory {
             return Err(Error::invalid(
-                "Minimum memoryswap limit should be larger than memory limit: it counts both together",
+                "Minimum memoryswap limit should be larger than memory limit: it is the total of memory and swap",
             ));
         }
         if given
@@ -329,7 +329,7 @@ fn resources(spec: &ContainerSpec) -> Result<()> {
             .all(|byte| byte.is_ascii_digit() || matches!(byte, b',' | b'-'))
         {
             return Err(Error::invalid(format!(
-                "{what} `{}` is not a list such as 0-2,4",
+                "invalid {what} `{}`: expected a list such as 0-2,4",
                 list.escape_default()
             )));
         }
@@ -345,7 +345,7 @@ fn shares(given: &Resources) -> Result<()> {
         .is_some_and(|swappiness| swappiness > 100)
     {
         return Err(Error::invalid(
-            "invalid memory swappiness: use 0 to 100, or leave it out for the machine's own",
+            "invalid memory swappiness: use 0 to 100, or omit it to use the host's setting",
         ));
     }
     let weights = given.block_io.device_weights.iter().map(|one| one.weight);
@@ -378,7 +378,7 @@ fn cgroup_parent(path: &str) -> Result<()> {
     match plain && path.len() <= 1024 && path.split('/').count() <= 8 {
         true => Ok(()),
         false => Err(Error::invalid(format!(
-            "invalid cgroup parent `{}`: use a path of plain names such as jobs/night",
+            "invalid cgroup parent `{}`: use a simple path such as jobs/night",
             path.escape_default()
         ))),
     }
@@ -409,7 +409,7 @@ fn check_mount(mount: &Mount) -> Result<()> {
             }
         }
         Mount::Image { image, subpath, .. } => match subpath {
-            _ if image.is_empty() => Err(Error::invalid("a mount of an image must name one")),
+            _ if image.is_empty() => Err(Error::invalid("an image mount requires a source image")),
             Some(path) if path.starts_with('/') || path.contains('\0') => Err(Error::invalid(
                 format!("image subpath `{}` must be relative", path.escape_default()),
             )),
@@ -423,7 +423,7 @@ fn absolute(source: &Path) -> Result<()> {
     match source.is_absolute() {
         true => Ok(()),
         false => Err(Error::invalid(format!(
-            "invalid mount source `{}`: it must be an absolute path",
+            "invalid mount source `{}`: must be an absolute path",
             source.display()
         ))),
     }
@@ -437,7 +437,7 @@ fn one_word(what: &str, value: &str) -> Result<()> {
     match plain {
         true => Ok(()),
         false => Err(Error::invalid(format!(
-            "invalid {what} `{}`: use one word",
+            "invalid {what} `{}`: must be 1 to 255 bytes, without whitespace, control characters or `#`",
             value.escape_default()
         ))),
     }

@@ -165,7 +165,7 @@ fn check_import(core: &Core, volume: &Volume, replace: bool) -> Result<()> {
     let name = &volume.name;
     if !volume.options.is_empty() {
         return Err(Error::unsupported(format!(
-            "volume {name} has driver options, so its data is outside orc: extract the archive there with tar"
+            "volume {name} has driver options, so its data is stored outside orc: extract the archive there with tar"
         )));
     }
     let mounts = |mount: &Mount| matches!(mount, Mount::Volume { name: used, .. } if used == name);

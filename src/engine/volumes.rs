@@ -83,7 +83,7 @@ impl Volumes {
     ) -> Result<(Volume, bool)> {
         if !matches!(spec.driver.as_str(), "" | "local") {
             return Err(Error::unsupported(format!(
-                "volume driver `{}` is not there: use local",
+                "volume driver `{}` is not supported: use local",
                 shown(&spec.driver)
             )));
         }
@@ -104,7 +104,7 @@ impl Volumes {
         if let Some(record) = records.get(&name) {
             if !spec.options.is_empty() && record.volume.options != spec.options {
                 return Err(Error::conflict(format!(
-                    "volume {name} exists with other options: remove it first, or use another name"
+                    "volume {name} already exists with different options: remove it first, or use another name"
                 )));
             }
             return Ok((record.volume.clone(), false));
@@ -277,7 +277,7 @@ impl Volumes {
         if let Backing::Mounted(system) = backing(&volume.options)? {
             if !system.stays {
                 return Err(Error::unsupported(format!(
-                    "volume {name} is only there while a container uses it: make it with o={STAYS}"
+                    "volume {name} is only mounted while a container uses it: create it with o={STAYS}"
                 )));
             }
             let _held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
@@ -290,7 +290,7 @@ impl Volumes {
         }
         // Two sets at once would remove each other.
         let _filling = self.filling.lock().unwrap_or_else(PoisonError::into_inner);
-        furnish(&self.source(name)?, content).context(|| format!("write into volume {name}"))
+        furnish(&self.source(name)?, content).context(|| format!("write to volume {name}"))
     }
 
     /// Remembers that a container runs which an earlier daemon started.
@@ -414,11 +414,11 @@ impl Volumes {
         });
         if let Err(error) = copied {
             let _ = fs::remove_dir_all(&aside);
-            return Err(error.within(format!("fill volume {name} from {target} of the image")));
+            return Err(error.within(format!("populate volume {name} from {target} in the image")));
         }
         std::fs::rename(&aside, directory.join(FILLED))?;
         failpoint("fill", "copied");
-        move_in(&directory).context(|| format!("fill volume {name}"))
+        move_in(&directory).context(|| format!("populate volume {name}"))
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, VolumeRecord>> {
@@ -448,7 +448,7 @@ fn move_in(directory: &Path) -> Result<()> {
 fn directory_of(image: &Root, target: &str) -> Result<Option<OwnedFd>> {
     let place = match image.open_at(target, OFlags::PATH, Mode::empty()) {
         Err(error) if error.kind() == Kind::NotFound => return Ok(None),
-        other => other.context(|| "look into the image")?,
+        other => other.context(|| "open the mount target in the image")?,
     };
     let mode = rustix::fs::fstat(&place)?.st_mode;
     if FileType::from_raw_mode(mode) != FileType::Directory {

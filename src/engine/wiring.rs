@@ -45,7 +45,7 @@ pub(crate) fn joined(
         let place = place(endpoint, &find)?;
         if places.iter().any(|other| other.network == place.network) {
             return Err(Error::invalid(format!(
-                "network {} is joined twice",
+                "network {} is specified more than once",
                 place.network_name
             )));
         }
@@ -64,7 +64,7 @@ pub(crate) fn place(
         && !network.subnet.contains(address)
     {
         return Err(Error::invalid(format!(
-            "address {address} is not in the subnet {} of network {}",
+            "address {address} is not in subnet {} of network {}",
             network.subnet, network.name
         )));
     }
@@ -72,13 +72,13 @@ pub(crate) fn place(
         match network.ipv6 {
             None => {
                 return Err(Error::invalid(format!(
-                    "address {address} cannot be had: network {} was made without IPv6",
+                    "cannot assign address {address}: IPv6 is not enabled on network {}",
                     network.name
                 )));
             }
             Some(plan) if !plan.subnet.contains(address) => {
                 return Err(Error::invalid(format!(
-                    "address {address} is not in the subnet {} of network {}",
+                    "address {address} is not in subnet {} of network {}",
                     plan.subnet, network.name
                 )));
             }

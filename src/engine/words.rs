@@ -19,7 +19,7 @@ pub(crate) fn log_size(log: &LogConfig) -> Result<(u64, u32)> {
                     .filter(|files| (1..=orc_runtime::log::MAX_FILES).contains(files))
                     .ok_or_else(|| {
                         Error::invalid(format!(
-                            "log option max-file={}: use 1 to {}",
+                            "invalid log option max-file={}: use 1 to {}",
                             value.escape_default(),
                             orc_runtime::log::MAX_FILES
                         ))
@@ -45,7 +45,7 @@ pub(crate) fn propagation_of(word: Option<&str>) -> Result<Propagation> {
         "rslave" | "slave" => Ok(Propagation::Slave),
         "rshared" | "shared" => Ok(Propagation::Shared),
         other => Err(Error::invalid(format!(
-            "mount propagation `{}`: use private, slave or shared, or one of these with an r before",
+            "invalid mount propagation `{}`: use private, rprivate, slave, rslave, shared or rshared",
             other.escape_default()
         ))),
     }

@@ -172,7 +172,7 @@ impl FromStr for Subnet {
                 .flat_map(char::escape_default)
                 .collect();
             Error::invalid(format!(
-                "`{shown}` is not an IPv4 subnet such as 10.244.3.0/24"
+                "invalid IPv4 subnet `{shown}`: use CIDR notation such as 10.244.3.0/24"
             ))
         })
     }

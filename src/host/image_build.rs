@@ -252,7 +252,7 @@ mod as_text {
     }
 
     #[derive(Deserialize)]
-    #[serde(untagged, expecting = "expected text or a list of bytes")]
+    #[serde(untagged, expecting = "expected a string or an array of bytes")]
     enum Either {
         Text(String),
         Bytes(Vec<u8>),

@@ -167,7 +167,7 @@ pub trait Host: Send + Sync {
     async fn remove_paths(&self, name: &str, paths: &[String]) -> Result<()> {
         let _ = (name, paths);
         Err(Error::unsupported(
-            "this machine removes no files of containers",
+            "this host does not support removing files from containers",
         ))
     }
 
@@ -243,7 +243,7 @@ pub trait Host: Send + Sync {
     /// Asks a registry whether it knows the account. `Denied` when it does not.
     async fn log_in(&self, registry: &str, credentials: &Credentials) -> Result<Login> {
         let _ = (registry, credentials);
-        Err(Error::unsupported("this machine speaks to no registries"))
+        Err(Error::unsupported("this host does not support registry access"))
     }
 
     /// The tags of a repository on its registry.
@@ -253,7 +253,7 @@ pub trait Host: Send + Sync {
         credentials: Option<Credentials>,
     ) -> Result<Vec<String>> {
         let _ = (repository, credentials);
-        Err(Error::unsupported("this machine speaks to no registries"))
+        Err(Error::unsupported("this host does not support registry access"))
     }
 
     /// What a name leads to on its registry; nothing is fetched.
@@ -263,7 +263,7 @@ pub trait Host: Send + Sync {
         credentials: Option<Credentials>,
     ) -> Result<Found> {
         let _ = (reference, credentials);
-        Err(Error::unsupported("this machine speaks to no registries"))
+        Err(Error::unsupported("this host does not support registry access"))
     }
 
     /// Sends an artefact to a registry and returns the digest of its manifest.
@@ -274,7 +274,7 @@ pub trait Host: Send + Sync {
         credentials: Option<Credentials>,
     ) -> Result<String> {
         let _ = (reference, artifact, credentials);
-        Err(Error::unsupported("this machine speaks to no registries"))
+        Err(Error::unsupported("this host does not support registry access"))
     }
 
     /// Fetches an artefact, all of it, from a registry; of an index, the one of that media type.
@@ -285,13 +285,13 @@ pub trait Host: Send + Sync {
         credentials: Option<Credentials>,
     ) -> Result<PulledArtifact> {
         let _ = (reference, media_type, credentials);
-        Err(Error::unsupported("this machine speaks to no registries"))
+        Err(Error::unsupported("this host does not support registry access"))
     }
 
     /// Serves the images of this machine to others, until the stream is dropped.
     async fn serve_registry(&self, spec: &ServeSpec) -> Result<Stream<ServeEvent>> {
         let _ = spec;
-        Err(Error::unsupported("this machine can be no registry"))
+        Err(Error::unsupported("this host does not support serving a registry"))
     }
 
     // --- sandboxes
@@ -299,14 +299,14 @@ pub trait Host: Send + Sync {
     /// Makes a sandbox and puts it on its networks. `Conflict` when the name is taken.
     async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<Sandbox> {
         let _ = spec;
-        Err(Error::unsupported("this machine makes no sandboxes"))
+        Err(Error::unsupported("this host does not support sandboxes"))
     }
 
     /// Removes a sandbox, by name or id; fine when there is none. `Conflict` while a container of it
     /// runs; those that have ended can be looked at still, and start no more.
     async fn remove_sandbox(&self, name: &str) -> Result<()> {
         let _ = name;
-        Err(Error::unsupported("this machine makes no sandboxes"))
+        Err(Error::unsupported("this host does not support sandboxes"))
     }
 
     /// All sandboxes, in order of name.
@@ -317,7 +317,7 @@ pub trait Host: Send + Sync {
     /// Connects to a TCP port of `127.0.0.1` inside a sandbox. `Unavailable` when nobody listens.
     async fn connect_to_sandbox(&self, name: &str, port: u16) -> Result<Box<dyn Connection>> {
         let _ = (name, port);
-        Err(Error::unsupported("this machine makes no sandboxes"))
+        Err(Error::unsupported("this host does not support sandboxes"))
     }
 
     // --- networks
@@ -360,7 +360,7 @@ pub trait Host: Send + Sync {
     async fn write_volume(&self, name: &str, content: &VolumeContent) -> Result<()> {
         let _ = (name, content);
         Err(Error::unsupported(
-            "this machine writes no files into volumes",
+            "this host does not support writing files to volumes",
         ))
     }
 
@@ -369,7 +369,7 @@ pub trait Host: Send + Sync {
     /// How much space things take.
     async fn disk_usage(&self, of: &UsageOf) -> Result<DiskUsage> {
         let _ = of;
-        Err(Error::unsupported("this machine does not count its space"))
+        Err(Error::unsupported("this host does not report disk usage"))
     }
 
     /// Removes what nobody uses ([`prune::prune`]).
@@ -383,7 +383,7 @@ pub trait Host: Send + Sync {
 
     /// Checks whether containers work on this machine, by sending real packets.
     async fn diagnose(&self) -> Result<Vec<Check>> {
-        Err(Error::unsupported("this host has no diagnostics"))
+        Err(Error::unsupported("this host does not support diagnostics"))
     }
 
     /// The published ports that ufw closes to other hosts.
@@ -395,7 +395,7 @@ pub trait Host: Send + Sync {
     async fn check_storage(&self, options: CheckOptions) -> Result<CheckReport> {
         let _ = options;
         Err(Error::unsupported(
-            "this machine does not check what it keeps",
+            "this host does not support storage checks",
         ))
     }
 }

@@ -187,7 +187,7 @@ impl std::str::FromStr for Protocol {
                 "protocol `sctp` is not supported: use tcp or udp",
             )),
             _ => Err(orc_base::Error::invalid(format!(
-                "`{text}` is not a protocol: use tcp or udp"
+                "invalid protocol `{text}`: use tcp or udp"
             ))),
         }
     }
@@ -215,7 +215,7 @@ impl std::str::FromStr for Port {
         let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         match number.parse() {
             Ok(0) | Err(_) => Err(orc_base::Error::invalid(format!(
-                "`{text}` is not a port: use a number from 1 to 65535, and /tcp or /udp"
+                "invalid port `{text}`: use a number from 1 to 65535, optionally followed by /tcp or /udp"
             ))),
             Ok(number) => Ok(Self {
                 number,

@@ -84,22 +84,22 @@ pub fn check_member(spec: &ContainerSpec) -> Result<()> {
             !spec.ports.is_empty() || spec.publish_all,
         ),
         (
-            "a host name",
+            "a hostname",
             spec.hostname.is_some() || spec.domainname.is_some(),
         ),
         ("a UTS namespace", spec.uts != NamespaceMode::Private),
         ("an IPC namespace", spec.ipc != NamespaceMode::Private),
-        ("a size of /dev/shm", spec.shm_bytes.is_some()),
+        ("a /dev/shm size", spec.shm_bytes.is_some()),
         ("extra hosts", !spec.extra_hosts.is_empty()),
         (
-            "dns settings",
+            "DNS settings",
             !(spec.dns.is_empty() && spec.dns_search.is_empty() && spec.dns_options.is_empty()),
         ),
         ("sysctls", !spec.sysctls.is_empty()),
     ] {
         if given {
             return Err(Error::invalid(format!(
-                "conflicting options: {what} and a sandbox; give them to the sandbox instead"
+                "conflicting options: {what} and a sandbox; configure this on the sandbox instead"
             )));
         }
     }

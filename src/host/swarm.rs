@@ -122,7 +122,7 @@ pub trait Membership: Send + Sync {
 
 fn no_store<T>() -> Result<T> {
     Err(Error::unsupported(
-        "this machine keeps nothing of a cluster that could be saved",
+        "this host does not support this cluster operation",
     ))
 }
 

@@ -122,7 +122,7 @@ impl Birth<'_> {
                 return Ok(());
             }
             if !fds[1].revents().is_empty() {
-                return Err(Error::unavailable("whoever asked for the start is gone"));
+                return Err(Error::unavailable("the caller disconnected during the start"));
             }
         }
     }

@@ -99,7 +99,7 @@ impl Capability {
             .map(|number| Self(number as u8))
             .ok_or_else(|| {
                 Error::invalid(format!(
-                    "`{}` is not a capability: use a name of capabilities(7) such as NET_ADMIN, or ALL",
+                    "unknown capability `{}`: use a name from capabilities(7) such as NET_ADMIN, or ALL",
                     name.escape_default()
                 ))
             })
@@ -118,7 +118,7 @@ impl TryFrom<u8> for Capability {
         if usize::from(number) < NAMES.len() {
             return Ok(Self(number));
         }
-        Err(Error::invalid(format!("no capability has number {number}")))
+        Err(Error::invalid(format!("unknown capability number {number}")))
     }
 }
 

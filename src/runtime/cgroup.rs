@@ -80,7 +80,7 @@ impl Cgroup {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = rustix::fs::open(&path, flags, Mode::empty());
         fd.map(Some)
-            .context(|| format!("open control group {}", path.display()))
+            .context(|| format!("open cgroup {}", path.display()))
     }
 
     /// The v2 cgroup for an additional process of the container whose init process is the pidfd `init`.
@@ -294,7 +294,7 @@ impl Cgroup {
         match self.layout.unified() {
             Some(tree) => self.write(tree, "cgroup.freeze", if frozen { "1" } else { "0" }),
             None => Err(Error::unsupported(
-                "this machine has no control group freezer: a container cannot be paused",
+                "cannot pause the container: the cgroup freezer is not available on this host",
             )),
         }
     }
@@ -344,13 +344,13 @@ impl Cgroup {
         }
         let Some(tree) = self.layout.unified() else {
             return Err(Error::unsupported(
-                "this machine has no control groups that can filter devices: mount cgroup2, or run privileged",
+                "cgroup device filtering is not available on this host: mount cgroup2, or run the container privileged",
             ));
         };
         let path = tree.mount.join(&self.path);
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = rustix::fs::open(&path, flags, Mode::empty())
-            .context(|| format!("open control group {}", path.display()))?;
+            .context(|| format!("open cgroup {}", path.display()))?;
         crate::sys::linux::attach_device_filter(fd.as_fd(), &filter.program())
             .context(|| "attach the device filter")
     }
@@ -369,7 +369,7 @@ impl Cgroup {
 fn checked(path: &str) -> Result<PathBuf> {
     let fail = || {
         Error::invalid(format!(
-            "`{}` is not a control group path such as /orc/name",
+            "invalid cgroup path `{}`: expected a path such as /orc/name",
             path.escape_default()
         ))
     };
@@ -393,7 +393,7 @@ fn make_directory(path: &Path) -> Result<bool> {
     match std::fs::create_dir(path) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(false),
-        Err(error) => Err(error).context(|| format!("make control group {}", path.display())),
+        Err(error) => Err(error).context(|| format!("create cgroup {}", path.display())),
     }
 }
 
@@ -405,12 +405,12 @@ fn make_new_directory(path: &Path) -> Result<()> {
     remove_tree(path, MAX_DEPTH).map_err(|error| {
         error
             .with_kind(Kind::Conflict)
-            .within("the container runs already, or an earlier run has left processes")
+            .within("the container is already running, or a previous run left processes behind")
     })?;
     match make_directory(path)? {
         true => Ok(()),
         false => Err(Error::conflict(format!(
-            "control group {} is in use by another start of the container",
+            "cgroup {} is in use by a concurrent start of the container",
             path.display()
         ))),
     }
@@ -434,7 +434,7 @@ fn pass_down(directory: &Path, tree: &Tree) -> Result<()> {
     }
     write_file(&file, &wanted.join(" ")).context(|| {
         format!(
-            "let groups below {} use {} (a group with processes of its own cannot)",
+            "in cgroup {}, enable controllers {} for child cgroups (not possible while it contains processes)",
             directory.display(),
             wanted.join(" ")
         )
@@ -466,7 +466,7 @@ fn is_empty(directory: &Path, file: &str) -> Result<bool> {
 
 /// Removes a group and those below it; fine when it is gone.
 fn remove_tree(path: &Path, depth: usize) -> Result<()> {
-    let context = || format!("remove control group {}", path.display());
+    let context = || format!("remove cgroup {}", path.display());
     match rustix::fs::rmdir(path) {
         Ok(()) | Err(Errno::NOENT) => return Ok(()),
         Err(Errno::BUSY) if depth > 0 => {}

@@ -24,7 +24,7 @@ pub(crate) fn container(spec: &ContainerSpec, state_root: &Path, parent: &str) -
         process(&spec.process)?;
     }
     for (what, name) in [
-        ("host name", Some(&spec.hostname)),
+        ("hostname", Some(&spec.hostname)),
         ("domain name", spec.domainname.as_ref()),
     ] {
         name.map_or(Ok(()), |name| hostname(what, name))?;
@@ -48,7 +48,7 @@ pub(crate) fn container(spec: &ContainerSpec, state_root: &Path, parent: &str) -
     oom_score(spec.oom_score_adj)?;
     if !spec.state_dir.starts_with(state_root) || spec.state_dir == state_root {
         return Err(Error::invalid(format!(
-            "the state directory {} is not below {}",
+            "state directory {} is not under {}",
             spec.state_dir.display(),
             state_root.display()
         )));
@@ -65,11 +65,11 @@ pub(crate) fn exec(spec: &ExecSpec) -> Result<()> {
 fn process(process: &ProcessSpec) -> Result<()> {
     if process.args.first().is_none_or(String::is_empty) {
         return Err(Error::invalid(
-            "no command: the image names none, so one must be given",
+            "no command specified, and the image has no default command",
         ));
     }
     for text in process.args.iter().chain(&process.env) {
-        no_nul("an argument or variable", text)?;
+        no_nul("an argument or environment variable", text)?;
     }
     if let Some(bad) = process
         .env
@@ -77,7 +77,7 @@ fn process(process: &ProcessSpec) -> Result<()> {
         .find(|entry| entry.find('=').is_none_or(|at| at == 0))
     {
         return Err(Error::invalid(format!(
-            "environment entry `{}` is not NAME=value",
+            "invalid environment variable `{}`: expected NAME=value",
             shown(bad)
         )));
     }
@@ -92,13 +92,13 @@ fn process(process: &ProcessSpec) -> Result<()> {
         );
         if soft > hard {
             return Err(Error::invalid(format!(
-                "ulimit `{}`: the soft limit {soft} is above the hard limit {hard}",
+                "ulimit `{}`: soft limit {soft} exceeds hard limit {hard}",
                 limit.name
             )));
         }
     }
     if process.umask.is_some_and(|mask| mask > 0o777) {
-        return Err(Error::invalid("a umask is at most 0777"));
+        return Err(Error::invalid("invalid umask: the maximum is 0777"));
     }
     at_most("groups", process.groups.len())
 }
@@ -108,7 +108,7 @@ pub(crate) fn hostname(what: &str, name: &str) -> Result<()> {
     let plain = |c: char| !c.is_control() && !c.is_whitespace() && c != ':' && c != '/';
     if name.len() > MAX_HOSTNAME || !name.chars().all(plain) {
         return Err(Error::invalid(format!(
-            "`{}` is not a {what}: at most {MAX_HOSTNAME} letters, digits, `.` and `-`",
+            "invalid {what} `{}`: use at most {MAX_HOSTNAME} letters, digits, `.` and `-`",
             shown(name)
         )));
     }
@@ -124,7 +124,7 @@ fn rootfs(spec: &ContainerSpec) -> Result<()> {
 fn layers(lowers: &[PathBuf]) -> Result<()> {
     if lowers.is_empty() || lowers.len() > MAX_LAYERS {
         return Err(Error::invalid(format!(
-            "a root of {} layers: overlayfs stacks 1 to {MAX_LAYERS}",
+            "root filesystem has {} layers: overlayfs supports 1 to {MAX_LAYERS}",
             lowers.len()
         )));
     }
@@ -135,7 +135,7 @@ fn absolute(paths: &[PathBuf]) -> Result<()> {
     for path in paths {
         if !path.is_absolute() {
             return Err(Error::invalid(format!(
-                "{} is not absolute",
+                "{} is not an absolute path",
                 path.display()
             )));
         }
@@ -150,7 +150,7 @@ fn mount(mount: &Mount) -> Result<()> {
         .filter(|part| matches!(part, std::path::Component::Normal(_)));
     if names.count() == 0 {
         return Err(Error::invalid(
-            "a mount over the whole root `/` of a container",
+            "cannot mount over the container's root directory `/`",
         ));
     }
     match mount {
@@ -170,14 +170,14 @@ fn mount(mount: &Mount) -> Result<()> {
             source.display()
         ))),
         Mount::Copy { mode, .. } if *mode > 0o7777 => Err(Error::invalid(format!(
-            "mode {mode:o} of the file at {}: at most 7777",
+            "invalid mode {mode:o} for file {}: the maximum is 7777",
             mount.target()
         ))),
         Mount::Layers { lowers, .. } => layers(lowers),
         Mount::Tmpfs {
             mode: Some(mode), ..
         } if *mode > 0o7777 => Err(Error::invalid(format!(
-            "mode {mode:o} of the tmpfs at {}: at most 7777",
+            "invalid mode {mode:o} for tmpfs {}: the maximum is 7777",
             mount.target()
         ))),
         _ => Ok(()),
@@ -192,7 +192,7 @@ fn device(device: &Device) -> Result<()> {
     });
     if !plain {
         return Err(Error::invalid(format!(
-            "device `{}` is not a path below /dev",
+            "invalid device `{}`: must be a path under /dev",
             shown(&device.path)
         )));
     }
@@ -206,7 +206,7 @@ fn cgroup(path: &str, parent: &str) -> Result<()> {
         .is_some_and(|rest| rest.starts_with('/') && rest.len() > 1);
     if !below {
         return Err(Error::invalid(format!(
-            "control group `{}` is not below `{parent}`",
+            "cgroup `{}` is not under `{parent}`",
             shown(path)
         )));
     }
@@ -216,7 +216,7 @@ fn cgroup(path: &str, parent: &str) -> Result<()> {
 fn oom_score(score: Option<i32>) -> Result<()> {
     match score {
         Some(score) if !(-1000..=1000).contains(&score) => Err(Error::invalid(format!(
-            "oom_score_adj {score} is not between -1000 and 1000"
+            "oom_score_adj {score} is out of range: use -1000 to 1000"
         ))),
         _ => Ok(()),
     }
@@ -226,7 +226,7 @@ fn inside(what: &str, path: &str) -> Result<()> {
     no_nul(what, path)?;
     if !path.starts_with('/') || path.len() > MAX_PATH {
         return Err(Error::invalid(format!(
-            "{what} `{}` is not an absolute path of at most {MAX_PATH} bytes",
+            "invalid {what} `{}`: must be an absolute path of at most {MAX_PATH} bytes",
             shown(path)
         )));
     }
@@ -236,7 +236,7 @@ fn inside(what: &str, path: &str) -> Result<()> {
 fn no_nul(what: &str, text: &str) -> Result<()> {
     match text.contains('\0') {
         true => Err(Error::invalid(format!(
-            "{what} contains a zero byte: `{}`",
+            "{what} contains a NUL byte: `{}`",
             shown(text)
         ))),
         false => Ok(()),
@@ -246,7 +246,7 @@ fn no_nul(what: &str, text: &str) -> Result<()> {
 fn at_most(what: &str, count: usize) -> Result<()> {
     match count > MAX_ITEMS {
         true => Err(Error::exhausted(format!(
-            "{count} {what}: at most {MAX_ITEMS}"
+            "too many {what}: {count}, the limit is {MAX_ITEMS}"
         ))),
         false => Ok(()),
     }

@@ -37,10 +37,10 @@ pub(crate) struct Child<'a> {
 impl Child<'_> {
     /// A container's first process.
     pub(crate) fn container(&self, spec: &ContainerSpec, cgroup: &Cgroup) -> Result<Infallible> {
-        rustix::process::setsid().context(|| "begin a session")?;
+        rustix::process::setsid().context(|| "setsid")?;
         namespaces::join_at_start(&spec.namespaces)?;
         if spec.namespaces.net == Namespace::New {
-            linux::raise_loopback().context(|| "bring up the loopback device")?;
+            linux::raise_loopback().context(|| "bring up the loopback interface")?;
         }
         let cgroup_namespace = namespaces::open_cgroup(&spec.namespaces)?;
         name_host(spec)?;
@@ -79,7 +79,7 @@ impl Child<'_> {
         cgroup: &Cgroup,
         container: BorrowedFd<'_>,
     ) -> Result<Infallible> {
-        rustix::process::setsid().context(|| "begin a session")?;
+        rustix::process::setsid().context(|| "setsid")?;
         cgroup.enter(self.alone)?;
         namespaces::join_container_rest(container)?;
         let root = Root::open(Path::new("/"))?;
@@ -96,7 +96,7 @@ impl Child<'_> {
             self.warn(confine::oom_score(&proc, score)?)?;
         }
         root.create_dir_all(cwd(&spec.process), 0o755)
-            .context(|| format!("make directory {}", spec.process.cwd))?;
+            .context(|| format!("create directory {}", spec.process.cwd))?;
         let prepared = self.prepare(&root, &spec.process, terminal.as_ref())?;
         self.confine(&spec.process, &prepared)?;
         self.execute(&prepared.program)
@@ -131,7 +131,7 @@ impl Child<'_> {
     }
 
     fn execute(&self, program: &Program) -> Result<Infallible> {
-        linux::close_from_at_exec(FIRST_OTHER).context(|| "close descriptors")?;
+        linux::close_from_at_exec(FIRST_OTHER).context(|| "close file descriptors")?;
         self.channel.tell(&Tidings::Executing)?;
         disposition::restore()?;
         Err(program.execute())
@@ -153,7 +153,7 @@ fn name_host(spec: &ContainerSpec) -> Result<()> {
     if spec.namespaces.uts != Namespace::New {
         return Ok(());
     }
-    rustix::system::sethostname(spec.hostname.as_bytes()).context(|| "set the host name")?;
+    rustix::system::sethostname(spec.hostname.as_bytes()).context(|| "set the hostname")?;
     match &spec.domainname {
         Some(name) => {
             rustix::system::setdomainname(name.as_bytes()).context(|| "set the domain name")
@@ -179,10 +179,10 @@ fn enter_directory(root: &Root, path: &str) -> Result<()> {
         let inside = rustix::process::getcwd(Vec::new())?;
         match inside.as_bytes().first() {
             Some(b'/') => Ok(()),
-            _ => Err(Error::invalid("it is outside the container's root")),
+            _ => Err(Error::invalid("path is outside the container's root filesystem")),
         }
     };
-    enter().context(|| format!("enter the working directory {path}"))
+    enter().context(|| format!("chdir to working directory {path}"))
 }
 
 /// The container's procfs, if it is one.
@@ -193,6 +193,6 @@ fn own_proc(root: &Root) -> Result<Root> {
     let magic = rustix::fs::fstatfs(&proc)?.f_type as u32;
     match magic {
         PROC_MAGIC => Ok(Root::from_fd(proc)),
-        _ => Err(Error::invalid("/proc of the container is not procfs")),
+        _ => Err(Error::invalid("/proc in the container is not procfs")),
     }
 }

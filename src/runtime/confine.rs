@@ -42,7 +42,7 @@ pub(crate) fn resource(name: &str) -> Result<Resource> {
         "stack" => Resource::Stack,
         _ => {
             return Err(Error::invalid(format!(
-                "`{}` is not a ulimit: use a name such as nofile, nproc or core",
+                "unknown ulimit `{}`: use a name such as nofile, nproc or core",
                 name.escape_default()
             )));
         }
@@ -71,7 +71,7 @@ pub(crate) fn limit(limits: &[Rlimit]) -> Result<Vec<Error>> {
                 };
                 setrlimit(resource, possible).context(context)?;
                 warnings.push(Error::denied(format!(
-                    "ulimit {}: this machine does not let it be raised to {}, it stays at {}",
+                    "ulimit {} cannot be raised to {} on this host: it remains {}",
                     limit.name,
                     shown(wanted.maximum),
                     shown(maximum)
@@ -93,7 +93,7 @@ pub(crate) fn oom_score(proc: &Root, score: i32) -> Result<Option<Error>> {
     };
     match write() {
         Err(error) if error.kind() == orc_base::Kind::Denied => Ok(Some(
-            error.within(format!("oom_score_adj cannot be set to {score}")),
+            error.within(format!("cannot set oom_score_adj to {score}")),
         )),
         other => other
             .map(|()| None)
@@ -128,7 +128,7 @@ pub(crate) fn confine(
     let asked = process.capabilities != Set::ALL && lacking != Set::EMPTY;
     Ok(asked.then(|| {
         Error::denied(format!(
-            "this machine's root has no {lacking:?}: the container goes without"
+            "capabilities {lacking:?} are not available on this host: the container runs without them"
         ))
     }))
 }
@@ -143,12 +143,12 @@ pub(crate) fn filter(process: &ProcessSpec, default: &Filter) -> Result<Option<F
 }
 
 fn install(filter: &Filter) -> Result<()> {
-    linux::install_filter(filter.program()).context(|| "install the system call filter")
+    linux::install_filter(filter.program()).context(|| "load the seccomp filter")
 }
 
 /// What of a set this process has itself.
 fn available(wanted: Set) -> Result<Set> {
-    let own = rustix::thread::capabilities(None).context(|| "read own capabilities")?;
+    let own = rustix::thread::capabilities(None).context(|| "read the current capabilities")?;
     Ok(wanted.and(Set::from_bits(own.permitted.bits())))
 }
 
@@ -181,7 +181,7 @@ fn become_user(identity: &Identity) -> Result<()> {
         rustix::thread::set_thread_res_gid(gid, gid, gid)?;
         rustix::thread::set_thread_res_uid(uid, uid, uid)
     };
-    change().context(|| format!("become user {}:{}", identity.uid, identity.gid))
+    change().context(|| format!("switch to user {}:{}", identity.uid, identity.gid))
 }
 
 fn hold(capabilities: Set) -> Result<(), Errno> {

@@ -19,7 +19,7 @@ impl Control {
     pub(crate) fn new(socket: OwnedFd) -> Result<Self> {
         crate::sys::linux::watch(socket)
             .map(Self)
-            .context(|| "watch the socket of a monitor")
+            .context(|| "poll the shim socket")
     }
 
     /// The next report and its descriptors; none when the monitor has ended.
@@ -40,7 +40,7 @@ impl Control {
                 )?)
             });
             if let Ok(received) = received {
-                return received.context(|| "receive from a monitor");
+                return received.context(|| "receive from the shim");
             }
         }
     }
@@ -56,14 +56,14 @@ impl Control {
                 SendFlags::DONTWAIT,
             )?)
         });
-        send.await.context(|| "ask a monitor")
+        send.await.context(|| "send a request to the shim")
     }
 }
 
 /// What a socket error means for a caller who waits for a monitor's answer.
 pub(crate) fn gone(what: &str) -> Error {
     Error::unavailable(format!(
-        "{what}: its monitor ended without a word (was it killed?)"
+        "{what}: the shim exited unexpectedly (it may have been killed)"
     ))
 }
 

@@ -40,12 +40,12 @@ impl Exec {
     ) -> Result<Self> {
         if fds.len() != 1 + stdio.count() {
             return Err(Error::internal(
-                "a monitor handed over a wrong number of descriptors",
+                "the shim sent the wrong number of file descriptors",
             ));
         }
         let mut fds = fds.into_iter();
         let pidfd = fds.next();
-        let pidfd = pidfd.ok_or_else(|| Error::internal("a monitor handed over no pidfd"))?;
+        let pidfd = pidfd.ok_or_else(|| Error::internal("the shim did not send a pidfd"))?;
         let (sender, exit) = watch::channel(None);
         let watcher = tokio::spawn(watch(control, sender)).abort_handle();
         let mut exec = Self {
@@ -83,7 +83,7 @@ impl Exec {
     /// Sets the size of the terminal.
     pub fn resize(&self, rows: u16, cols: u16) -> Result<()> {
         let terminal = self.terminal.as_ref();
-        let terminal = terminal.ok_or_else(|| Error::conflict("the exec has no terminal"))?;
+        let terminal = terminal.ok_or_else(|| Error::conflict("the exec has no TTY"))?;
         resize(terminal, rows, cols)
     }
 

@@ -83,17 +83,17 @@ impl Due {
         };
         let wanted = usize::from(matches!(message, Tidings::Terminal | Tidings::Root));
         if fds.len() != wanted {
-            return Err(out_of_turn("descriptors that nobody asked for, or none"));
+            return Err(out_of_turn("unexpected number of file descriptors"));
         }
         match message {
             Tidings::Failed(trouble) => Err(trouble.into()),
-            _ if !self.executing => Err(out_of_turn("a message after the last one")),
+            _ if !self.executing => Err(out_of_turn("unexpected message after the final one")),
             Tidings::Terminal if self.terminal => {
                 self.terminal = false;
                 self.handed = fds.into_iter().next();
                 Ok(Stand::Open)
             }
-            Tidings::Terminal => Err(out_of_turn("a terminal that is not due")),
+            Tidings::Terminal => Err(out_of_turn("unexpected terminal")),
             Tidings::Root => {
                 self.root = fds.into_iter().next();
                 Ok(Stand::Open)
@@ -106,7 +106,7 @@ impl Due {
                 Ok(Stand::Open)
             }
             Tidings::Executing if self.terminal => {
-                Err(out_of_turn("the program's start before its terminal"))
+                Err(out_of_turn("exec reported before the terminal was sent"))
             }
             Tidings::Executing => {
                 self.executing = false;
@@ -118,7 +118,7 @@ impl Due {
     fn end(&mut self) -> Result<Stand> {
         if self.executing {
             return Err(Error::internal(
-                "the container's first process was killed before it could execute its program (too little memory?)",
+                "the container's init process was killed before it could execute the command (out of memory?)",
             ));
         }
         Ok(Stand::Executed {
@@ -129,7 +129,7 @@ impl Due {
 }
 
 fn out_of_turn(what: &str) -> Error {
-    Error::internal(format!("the start handshake is broken: {what}"))
+    Error::internal(format!("start handshake failed: {what}"))
 }
 
 /// The child's end of the conversation.
@@ -168,11 +168,11 @@ impl Channel {
     /// Waits for the monitor to say `word`, which must be the next.
     pub(crate) fn expect(&self, word: Word) -> Result<()> {
         let Some(packet) = wire::receive(&self.socket)? else {
-            return Err(Error::unavailable("the monitor gave the start up"));
+            return Err(Error::unavailable("the shim aborted the start"));
         };
         match packet.parse::<Word>()? == word {
             true => Ok(()),
-            false => Err(out_of_turn("a word of the monitor that is not due")),
+            false => Err(out_of_turn("unexpected message from the shim")),
         }
     }
 }

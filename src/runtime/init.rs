@@ -25,7 +25,7 @@ pub(crate) fn with_child(
 ) -> Result<Infallible> {
     // So that no signal comes between the fork and the loop.
     linux::block_signals();
-    match linux::fork(alone).context(|| "fork the program")? {
+    match linux::fork(alone).context(|| "fork the container process")? {
         None => {
             lead(terminal)?;
             program()
@@ -58,7 +58,7 @@ fn lead(terminal: bool) -> Result<()> {
             false => Ok(()),
         }
     };
-    lead().context(|| "make a process group for the program")
+    lead().context(|| "create a process group for the container process")
 }
 
 fn look_after(child: Pid) -> i32 {

@@ -66,7 +66,7 @@ impl Launcher {
     pub(crate) fn submit(&mut self, fds: &[BorrowedFd<'_>], exe: Option<&Path>) -> Result<()> {
         match self.send(fds) {
             Err(Errno::PIPE | Errno::CONNRESET) => {
-                tracing::warn!("the launcher has died: starting another one");
+                tracing::warn!("the launcher exited unexpectedly; restarting it");
                 let mut next = Self::spawn(exe)?;
                 if let Some(cgroup) = &self.cgroup {
                     next.move_to(cgroup.clone())?;
@@ -76,7 +76,7 @@ impl Launcher {
             }
             other => other,
         }
-        .context(|| "ask the launcher to start a process")
+        .context(|| "send a start request to the launcher")
     }
 
     /// Whether it has ended.
@@ -122,7 +122,7 @@ fn readonly_program(exe: Option<&Path>) -> Result<OwnedFd> {
         Ok(tree)
     };
     mount().map_err(|error| {
-        let hint = "make a read-only mount of this program (root and Linux 5.12 are needed)";
+        let hint = "mount the orc binary read-only (requires root and Linux 5.12 or later)";
         error.within(hint)
     })
 }

@@ -46,12 +46,12 @@ impl Monitor {
     ) -> Result<Self> {
         if fds.len() != 1 + stdio.count() {
             return Err(Error::internal(
-                "a monitor handed over a wrong number of descriptors",
+                "the shim sent the wrong number of file descriptors",
             ));
         }
         let mut fds = fds.into_iter();
         let pidfd = fds.next().map(Arc::new);
-        let pidfd = pidfd.ok_or_else(|| Error::internal("a monitor handed over no pidfd"))?;
+        let pidfd = pidfd.ok_or_else(|| Error::internal("the shim did not send a pidfd"))?;
         let (mut terminal, mut stdin) = (None, None);
         match stdio {
             Handed::Terminal => terminal = fds.next(),
@@ -119,7 +119,7 @@ impl Monitor {
         let fd = self.terminal.as_ref().or(held.as_ref());
         fd.map(duplicate)
             .transpose()
-            .context(|| "duplicate standard input")
+            .context(|| "duplicate stdin")
     }
 
     /// Ends standard input once all writing ends that were given out are closed too. Does nothing
@@ -139,7 +139,7 @@ impl Monitor {
     /// Sets the size of the terminal, which tells the program.
     pub fn resize(&self, rows: u16, cols: u16) -> Result<()> {
         let terminal = self.terminal.as_ref();
-        let terminal = terminal.ok_or_else(|| Error::conflict("the container has no terminal"))?;
+        let terminal = terminal.ok_or_else(|| Error::conflict("the container has no TTY"))?;
         crate::terminal::resize(terminal, rows, cols)
     }
 
@@ -193,7 +193,7 @@ async fn watch(
 /// Does what the monitor would have done.
 async fn lost(pidfd: &OwnedFd, state: StateDir) -> Exit {
     tracing::warn!(
-        "the monitor of {} was lost: its container is killed",
+        "the shim of {} exited unexpectedly; killing its container",
         state.path().display()
     );
     let _ = send_signal(pidfd, crate::signal::KILL);
@@ -211,7 +211,7 @@ async fn lost(pidfd: &OwnedFd, state: StateDir) -> Exit {
     };
     let cleaned = tokio::task::spawn_blocking(clean_up).await;
     if let Ok(Err(error)) = cleaned {
-        tracing::warn!("clean up after a lost monitor: {error}");
+        tracing::warn!("clean up after the shim exited: {error}");
     }
     exit
 }
@@ -219,8 +219,8 @@ async fn lost(pidfd: &OwnedFd, state: StateDir) -> Exit {
 /// Sends a signal by a descriptor of a process.
 pub(crate) fn send_signal(pidfd: &OwnedFd, signal: i32) -> Result<()> {
     match crate::sys::linux::pidfd_send_signal(pidfd.as_fd(), signal) {
-        Err(Errno::SRCH) => Err(Error::not_found("the process has ended")),
-        Err(Errno::INVAL) => Err(Error::invalid(format!("{signal} is not a signal"))),
+        Err(Errno::SRCH) => Err(Error::not_found("the process has already exited")),
+        Err(Errno::INVAL) => Err(Error::invalid(format!("invalid signal {signal}"))),
         other => other.context(|| format!("send signal {signal}")),
     }
 }

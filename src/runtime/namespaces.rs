@@ -81,7 +81,7 @@ pub(crate) fn enter_cgroup(
 ) -> Result<()> {
     match (&namespaces.cgroup, other) {
         (Namespace::New, _) => {
-            linux::unshare(alone, UnshareFlags::NEWCGROUP).context(|| "make a cgroup namespace")
+            linux::unshare(alone, UnshareFlags::NEWCGROUP).context(|| "create a cgroup namespace")
         }
         (_, Some(other)) => enter(other.as_fd(), LinkNameSpaceType::ControlGroup)
             .context(|| "join a cgroup namespace"),
@@ -116,7 +116,7 @@ fn join_container(container: BorrowedFd<'_>, kinds: ThreadNameSpaceType) -> Resu
 fn join(path: &Path, kind: LinkNameSpaceType, name: &str) -> Result<()> {
     open(path)
         .and_then(|fd| enter(fd.as_fd(), kind))
-        .context(|| format!("join the {name} namespace of {}", path.display()))
+        .context(|| format!("join the {name} namespace at {}", path.display()))
 }
 
 /// The kernel refuses a namespace of another kind.
@@ -131,7 +131,7 @@ pub(crate) fn open(path: &Path) -> Result<OwnedFd> {
     let magic = rustix::fs::fstatfs(&fd)?.f_type as u32;
     match magic == NSFS_MAGIC {
         true => Ok(fd),
-        false => Err(Error::invalid("it is not a namespace")),
+        false => Err(Error::invalid("not a namespace file")),
     }
 }
 

@@ -81,20 +81,20 @@ fn explain(name: &str, errno: Errno, exists: bool) -> Error {
     let shown: String = name.chars().take(200).collect();
     let error = match errno {
         Errno::NOENT if exists => Error::not_found(
-            "no such file or directory: it is in the image, but its interpreter or loader is not",
+            "no such file or directory: the file exists in the image, but its interpreter or dynamic loader does not",
         ),
         Errno::NOENT | Errno::NOTDIR if searched => Error::not_found(
             "executable file not found in $PATH: no such file or directory in the image",
         ),
         Errno::NOENT | Errno::NOTDIR => Error::not_found("no such file or directory in the image"),
         Errno::ACCESS | Errno::PERM => Error::denied(
-            "permission denied: it is not an executable file for this user, or its file system is mounted noexec",
+            "permission denied: the file is not executable by this user, or its filesystem is mounted noexec",
         ),
         Errno::NOEXEC => Error::invalid(
-            "exec format error: it is neither a program for this kind of machine nor a script that begins with `#!`",
+            "exec format error: the file is neither a binary for this architecture nor a script starting with `#!`",
         ),
-        Errno::TOOBIG => Error::exhausted("the arguments and the environment are too long"),
-        Errno::LOOP => Error::invalid("too many links lead to each other"),
+        Errno::TOOBIG => Error::exhausted("argument list or environment too long"),
+        Errno::LOOP => Error::invalid("too many levels of symbolic links"),
         other => other.into(),
     };
     error.within(format!("exec `{shown}`"))
@@ -114,7 +114,7 @@ fn strings(texts: &[String]) -> Result<Vec<CString>> {
 }
 
 fn string(text: &str) -> Result<CString> {
-    CString::new(text).map_err(|_| Error::invalid("an argument or variable contains a zero byte"))
+    CString::new(text).map_err(|_| Error::invalid("an argument or environment variable contains a NUL byte"))
 }
 
 #[cfg(test)]

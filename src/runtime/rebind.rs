@@ -52,6 +52,6 @@ pub fn socket(container: &Monitor, source: &Path, target: &Path, readonly: bool)
         let thread = std::thread::Builder::new().spawn_scoped(scope, replace)?;
         thread
             .join()
-            .map_err(|_| Error::internal("the thread that mounts a socket panicked"))?
+            .map_err(|_| Error::internal("the socket mount thread panicked"))?
     })
 }

@@ -358,9 +358,9 @@ impl fmt::Display for Step {
                 readonly,
             } => {
                 let depth = match submounts {
-                    Submounts::Leave => "flat",
+                    Submounts::Leave => "non-recursive",
                     Submounts::Follow => "recursive",
-                    Submounts::Writable => "recursive, rw below",
+                    Submounts::Writable => "recursive, rw submounts",
                 };
                 write!(
                     f,
@@ -387,7 +387,7 @@ impl fmt::Display for Step {
                 namespace,
                 path,
             } => write!(f, "open {path} of {} as #{number}", namespace.display()),
-            Self::Isolate => f.write_str("leave the host's mounts"),
+            Self::Isolate => f.write_str("isolate mounts from the host"),
             Self::Layers {
                 number,
                 lowers,
@@ -396,12 +396,12 @@ impl fmt::Display for Step {
                 let subpath = subpath.as_deref().unwrap_or("/");
                 write!(
                     f,
-                    "open {subpath} of {} layers of an image as #{number}",
+                    "open {subpath} in an image of {} layers as #{number}",
                     lowers.len()
                 )
             }
             Self::Copies(files) => {
-                f.write_str("put files into memory")?;
+                f.write_str("copy files to tmpfs")?;
                 for file in files {
                     let Copied {
                         number,
@@ -419,8 +419,8 @@ impl fmt::Display for Step {
                 Ok(())
             }
             Self::Overlay(rootfs) => {
-                write!(f, "stack {} layers on / (overlay", rootfs.lowers.len())?;
-                write!(f, ", changes in {})", rootfs.upper.display())
+                write!(f, "mount {} layers on / (overlay", rootfs.lowers.len())?;
+                write!(f, ", upperdir {})", rootfs.upper.display())
             }
             Self::Proc => f.write_str("mount proc on /proc"),
             Self::Sysctl { path, value } => write!(f, "set sysctl {} to `{value}`", path.display()),
@@ -438,19 +438,19 @@ impl fmt::Display for Step {
                     mode,
                     ..
                 } = device;
-                write!(f, "make device {path} ({kind} {major}:{minor} {mode:o})")
+                write!(f, "create device {path} ({kind} {major}:{minor} {mode:o})")
             }
-            Self::Link { name, target } => write!(f, "link /dev/{name} to {target}"),
+            Self::Link { name, target } => write!(f, "symlink /dev/{name} to {target}"),
             Self::Terminals => f.write_str("mount devpts on /dev/pts"),
             Self::Shm { bytes } => write!(f, "mount tmpfs on /dev/shm ({bytes} bytes)"),
             Self::Queues => f.write_str("mount mqueue on /dev/mqueue"),
-            Self::Console { .. } => f.write_str("make the terminal on /dev/console"),
-            Self::EnterCgroups => f.write_str("enter the control groups"),
+            Self::Console { .. } => f.write_str("set up the terminal on /dev/console"),
+            Self::EnterCgroups => f.write_str("join the cgroups"),
             Self::Cgroups { own, readonly } => {
-                let whose = if *own { "own" } else { "the host's" };
+                let whose = if *own { "the container's" } else { "the host's" };
                 write!(
                     f,
-                    "mount {whose} control groups on /sys/fs/cgroup ({})",
+                    "mount {whose} cgroups on /sys/fs/cgroup ({})",
                     access(readonly)
                 )
             }
@@ -473,11 +473,11 @@ impl fmt::Display for Step {
                 }
                 f.write_str(")")
             }
-            Self::Directory(path) => write!(f, "make directory {}", path.display()),
+            Self::Directory(path) => write!(f, "create directory {}", path.display()),
             Self::Readonly(path) => write!(f, "make {} read-only", path.display()),
             Self::Mask(path) => write!(f, "mask {}", path.display()),
             Self::ReadonlyRoot => f.write_str("make / read-only"),
-            Self::Pivot => f.write_str("enter the root"),
+            Self::Pivot => f.write_str("pivot_root"),
         }
     }
 }

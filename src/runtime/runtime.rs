@@ -71,7 +71,7 @@ impl Runtime {
     pub fn launch(config: Config) -> Result<Self> {
         let layout = Layout::detect()?;
         Cgroup::new(&layout, &format!("{}/name", config.cgroup_parent))
-            .context(|| format!("use `{}` as the parent of groups", config.cgroup_parent))?;
+            .context(|| format!("use `{}` as the cgroup parent", config.cgroup_parent))?;
         Ok(Self {
             launcher: Mutex::new(Launcher::spawn(config.exe.as_deref())?),
             config,
@@ -187,7 +187,7 @@ impl Runtime {
         let report = tokio::time::timeout(START_TIMEOUT, control.receive()).await;
         let report = report.map_err(|_| {
             Error::timeout(format!(
-                "the start took longer than {} s and was given up",
+                "start timed out after {}s",
                 START_TIMEOUT.as_secs()
             ))
         })?;
@@ -212,7 +212,7 @@ impl Runtime {
                 }))
             }
             Report::Failed(trouble) => Err(trouble.into()),
-            Report::Exited(_) => Err(Error::internal("a monitor spoke out of turn")),
+            Report::Exited(_) => Err(Error::internal("unexpected message from the shim")),
         }
     }
 

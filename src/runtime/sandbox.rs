@@ -61,7 +61,7 @@ impl Sandbox {
         if made.is_err() {
             let _ = self.remove();
         }
-        made.context(|| format!("make the sandbox {}", self.0.display()))
+        made.context(|| format!("create sandbox {}", self.0.display()))
     }
 
     /// Lets go of it; fine when there is none. What uses it keeps it until it ends.
@@ -108,11 +108,11 @@ impl Sandbox {
     fn make(&self, spec: &SandboxSpec, settings: &[(PathBuf, &str)]) -> Result<()> {
         linux::unshare_of_thread(UnshareFlags::NEWIPC | UnshareFlags::NEWUTS)
             .context(|| "unshare")?;
-        rustix::system::sethostname(spec.hostname.as_bytes()).context(|| "set the host name")?;
+        rustix::system::sethostname(spec.hostname.as_bytes()).context(|| "set the hostname")?;
         if let Some(network) = &spec.network {
-            let network = namespaces::open(network).context(|| "open its network namespace")?;
+            let network = namespaces::open(network).context(|| "open the network namespace")?;
             move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))
-                .context(|| "enter its network namespace")?;
+                .context(|| "join the network namespace")?;
         }
         for (path, value) in settings {
             std::fs::write(path, value).context(|| format!("set {} to {value}", path.display()))?;
@@ -133,11 +133,11 @@ impl Sandbox {
             rustix::fs::openat(&memory, name, flags, Mode::RUSR)?;
         }
         let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
-        move_mount(&memory, c"", CWD, &self.0, flags).context(|| "mount its memory")?;
+        move_mount(&memory, c"", CWD, &self.0, flags).context(|| "mount the sandbox's tmpfs")?;
         for (name, place) in [("ipc", self.ipc()), ("uts", self.uts())] {
             let namespace = Path::new("/proc/thread-self/ns").join(name);
             mount_bind(&namespace, &place)
-                .context(|| format!("bind {} on {}", namespace.display(), place.display()))?;
+                .context(|| format!("bind-mount {} on {}", namespace.display(), place.display()))?;
         }
         Ok(())
     }
@@ -145,7 +145,7 @@ impl Sandbox {
 
 /// Where the settings are written, if all of them belong to the sandbox.
 fn settings(spec: &SandboxSpec) -> Result<Vec<(PathBuf, &str)>> {
-    check::hostname("host name", &spec.hostname)?;
+    check::hostname("hostname", &spec.hostname)?;
     let namespaces = Namespaces {
         net: match spec.network {
             Some(_) => Namespace::New,
@@ -166,7 +166,7 @@ fn on_a_thread(work: impl FnOnce() -> Result<()> + Send) -> Result<()> {
         let thread = thread.spawn_scoped(scope, work)?;
         thread
             .join()
-            .map_err(|_| Error::internal("a thread that makes a sandbox panicked"))?
+            .map_err(|_| Error::internal("the sandbox setup thread panicked"))?
     })
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn run(alone: &Alone, common: &Common, task: Task) -> ! {
     let started = settle().and_then(|children| match (wire::unpack(order)?, container) {
         (Order::Start(spec), None) => start.container(&spec, children),
         (Order::Exec(spec), Some(target)) => start.exec(&spec, target.as_fd(), children),
-        _ => Err(Error::internal("an order without what belongs to it")),
+        _ => Err(Error::internal("incomplete shim request")),
     });
     match started {
         Ok(watch) => {
@@ -59,13 +59,13 @@ pub(crate) fn run(alone: &Alone, common: &Common, task: Task) -> ! {
 
 /// A session of its own, and orphans of the container for children. Returns what tells of their end.
 fn settle() -> Result<OwnedFd> {
-    rustix::process::setsid().context(|| "begin a session")?;
+    rustix::process::setsid().context(|| "setsid")?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
         .context(|| "become a subreaper")?;
     let _ = rustix::thread::set_name(c"orc-shim");
     // Blocked, not ignored: an ignored one would let the kernel reap.
     linux::default_signal(libc::SIGCHLD);
-    linux::signal_fd(&[libc::SIGCHLD]).context(|| "watch for the end of children")
+    linux::signal_fd(&[libc::SIGCHLD]).context(|| "create a signalfd for SIGCHLD")
 }
 
 /// What a start needs besides its order.

@@ -51,7 +51,7 @@ pub const TERM: i32 = 15;
 pub fn parse(text: &str) -> Result<i32> {
     number(text).ok_or_else(|| {
         Error::invalid(format!(
-            "`{}` is not a signal: use a name such as SIGTERM or a number from 1 to {RT_MAX}",
+            "invalid signal `{}`: use a name such as SIGTERM or a number from 1 to {RT_MAX}",
             text.escape_default()
         ))
     })

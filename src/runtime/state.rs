@@ -90,7 +90,7 @@ impl StateDir {
         let socket = socket()?;
         // bind(2) makes the file with the mode that the socket has by then.
         let mode = Mode::RUSR | Mode::WUSR;
-        rustix::fs::fchmod(&socket, mode).context(|| "close a socket to others")?;
+        rustix::fs::fchmod(&socket, mode).context(|| "set socket permissions")?;
         self.at_address(|address| rustix::net::bind(&socket, address))
             .and_then(|()| Ok(rustix::net::listen(&socket, BACKLOG)?))
             .context(|| format!("listen on {}", self.0.join(SOCKET).display()))?;
@@ -130,7 +130,7 @@ fn socket() -> Result<OwnedFd> {
         SocketFlags::CLOEXEC,
         None,
     )
-    .context(|| "make a socket")
+    .context(|| "create a socket")
 }
 
 #[cfg(test)]

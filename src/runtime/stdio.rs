@@ -91,7 +91,7 @@ pub(crate) fn connect(side: &ProgramSide, terminal: Option<&OwnedFd>, uid: u32) 
             [user, user, user]
         }
         (ProgramSide::Terminal, None) => {
-            return Err(orc_base::Error::internal("a terminal that was not made"));
+            return Err(orc_base::Error::internal("the terminal was not created"));
         }
     };
     let connect = || {
@@ -99,7 +99,7 @@ pub(crate) fn connect(side: &ProgramSide, terminal: Option<&OwnedFd>, uid: u32) 
         rustix::stdio::dup2_stdout(output)?;
         rustix::stdio::dup2_stderr(error)
     };
-    connect().context(|| "connect standard input and output")?;
+    connect().context(|| "connect stdio")?;
     if uid == 0 {
         return Ok(());
     }
@@ -107,7 +107,7 @@ pub(crate) fn connect(side: &ProgramSide, terminal: Option<&OwnedFd>, uid: u32) 
         // The null device is everybody's already.
         if !is_device(fd)? || terminal.is_some() {
             rustix::fs::fchown(fd, Some(Uid::from_raw(uid)), None)
-                .context(|| "give standard input and output to the user")?;
+                .context(|| "chown stdio to the container user")?;
         }
     }
     Ok(())
@@ -128,7 +128,7 @@ pub(crate) fn set_nonblocking(fd: impl AsFd) -> Result<()> {
 }
 
 fn pipe() -> Result<(OwnedFd, OwnedFd)> {
-    rustix::pipe::pipe_with(PipeFlags::CLOEXEC).context(|| "make a pipe")
+    rustix::pipe::pipe_with(PipeFlags::CLOEXEC).context(|| "create a pipe")
 }
 
 fn null(access: OFlags) -> Result<OwnedFd> {

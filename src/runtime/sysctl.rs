@@ -41,20 +41,20 @@ pub(crate) fn path(key: &str, value: &str, namespaces: &Namespaces) -> Result<Pa
                     .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
         });
     if !plain {
-        return refuse("names are words joined by dots, such as net.core.somaxconn");
+        return refuse("invalid name: expected a dot-separated name such as net.core.somaxconn");
     }
     if value.len() > MAX_VALUE || value.chars().any(|c| c.is_control() && c != '\t') {
-        return refuse("the value is too long or has line breaks");
+        return refuse("the value is too long or contains control characters");
     }
     let (owner, name) = match key {
         _ if key.starts_with("net.") => (&namespaces.net, "network"),
         _ if key.starts_with("fs.mqueue.") || IPC.contains(&key) => (&namespaces.ipc, "IPC"),
         "kernel.domainname" | "kernel.hostname" => (&namespaces.uts, "UTS"),
-        _ => return refuse("it belongs to the whole machine, not to a container"),
+        _ => return refuse("not namespaced, so it cannot be set for a container"),
     };
     if *owner == Namespace::Host {
         return refuse(&format!(
-            "it would change the machine, because the container uses the host's {name} namespace"
+            "not allowed when the container uses the host's {name} namespace"
         ));
     }
     Ok(key.split('.').collect())

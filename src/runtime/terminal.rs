@@ -41,7 +41,7 @@ impl Terminal {
         );
         if magic != DEVPTS_MAGIC || number != (5, 2) {
             return Err(Error::invalid(
-                "/dev/pts/ptmx of the container is not what it should be",
+                "/dev/pts/ptmx in the container is not the devpts multiplexer device",
             ));
         }
         Self::of(master, size)
@@ -53,7 +53,7 @@ impl Terminal {
             let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
             rustix::pty::ioctl_tiocgptpeer(&master, flags)
         };
-        let user = user().context(|| "open the program's side of a terminal")?;
+        let user = user().context(|| "open the pty peer")?;
         if let Some((rows, cols)) = size {
             resize(&master, rows, cols)?;
         }
@@ -63,7 +63,7 @@ impl Terminal {
 
 /// Makes `user` the controlling terminal of this process, which must lead a session.
 pub(crate) fn control(user: &OwnedFd) -> Result<()> {
-    rustix::process::ioctl_tiocsctty(user).context(|| "take control of the terminal")
+    rustix::process::ioctl_tiocsctty(user).context(|| "set the controlling terminal")
 }
 
 /// Sets the size of a terminal by its master side.
@@ -75,5 +75,5 @@ pub(crate) fn resize(terminal: impl AsFd, rows: u16, cols: u16) -> Result<()> {
         ws_ypixel: 0,
     };
     rustix::termios::tcsetwinsize(terminal, size)
-        .context(|| format!("set the terminal's size to {rows} rows, {cols} columns"))
+        .context(|| format!("resize the terminal to {rows} rows, {cols} columns"))
 }

@@ -101,7 +101,7 @@ fn find_user(passwd: &str, user: &str) -> Result<Account> {
             home: "/".into(),
         }),
         (None, Wanted::Name(name)) => Err(Error::not_found(format!(
-            "user `{name}` is not in /etc/passwd of the image: use a number, or a user that the image has"
+            "user `{name}` not found in the image's /etc/passwd: use a numeric UID, or a user that exists in the image"
         ))),
     }
 }
@@ -117,7 +117,7 @@ fn find_group(groups: &str, group: &str) -> Result<u32> {
         .find(|line| line.name == name);
     found.map(|line| line.gid).ok_or_else(|| {
         Error::not_found(format!(
-            "group `{name}` is not in /etc/group of the image: use a number, or a group that the image has"
+            "group `{name}` not found in the image's /etc/group: use a numeric GID, or a group that exists in the image"
         ))
     })
 }
@@ -147,7 +147,7 @@ fn wanted<'a>(text: &'a str, what: &str) -> Result<Wanted<'a>> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         return number(text).map(Wanted::Number).ok_or_else(|| {
             Error::invalid(format!(
-                "{what} id `{}` is out of range: use a number from 0 to {MAX_ID}",
+                "{what} ID `{}` is out of range: use a number from 0 to {MAX_ID}",
                 shown()
             ))
         });
@@ -159,7 +159,7 @@ fn wanted<'a>(text: &'a str, what: &str) -> Result<Wanted<'a>> {
             .all(|c| !c.is_whitespace() && !c.is_control() && !matches!(c, ':' | ','));
     if !valid {
         return Err(Error::invalid(format!(
-            "`{}` is not a {what} name or number",
+            "invalid {what} name or ID `{}`",
             shown()
         )));
     }
@@ -211,22 +211,22 @@ fn read(root: &Root, path: &str) -> Result<String> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY;
     let fd = match root.open_at(path, flags, Mode::empty()) {
         Err(error) if error.kind() == Kind::NotFound => return Ok(String::new()),
-        other => other.context(|| format!("read {path} of the image"))?,
+        other => other.context(|| format!("read {path} in the image"))?,
     };
-    let stat = rustix::fs::fstat(&fd).context(|| format!("read {path} of the image"))?;
+    let stat = rustix::fs::fstat(&fd).context(|| format!("read {path} in the image"))?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
         return Err(Error::invalid(format!(
-            "{path} of the image is not a regular file"
+            "{path} in the image is not a regular file"
         )));
     }
     let mut bytes = Vec::new();
     std::fs::File::from(fd)
         .take(MAX_FILE + 1)
         .read_to_end(&mut bytes)
-        .context(|| format!("read {path} of the image"))?;
+        .context(|| format!("read {path} in the image"))?;
     if bytes.len() as u64 > MAX_FILE {
         return Err(Error::exhausted(format!(
-            "{path} of the image is larger than {MAX_FILE} bytes"
+            "{path} in the image is larger than {MAX_FILE} bytes"
         )));
     }
     Ok(String::from_utf8_lossy(&bytes).into_owned())

@@ -45,13 +45,13 @@ impl View {
     /// without all other mounts. Blocks.
     pub fn of_running(monitor: &Monitor, targets: &[String]) -> Result<Self> {
         let process = monitor.pidfd().as_fd();
-        on_a_thread(|| running(process, targets)).context(|| "look into the running container")
+        on_a_thread(|| running(process, targets)).context(|| "open the running container's filesystem")
     }
 
     /// The files of a container that does not run, with what `mounts` binds into it. Nobody may start
     /// it meanwhile. Missing places for the mounts are made, as a start makes them. Blocks.
     pub fn of_stopped(rootfs: &Rootfs, mounts: &[Mount]) -> Result<Self> {
-        on_a_thread(|| stopped(rootfs, mounts)).context(|| "put the container's files together")
+        on_a_thread(|| stopped(rootfs, mounts)).context(|| "mount the container's filesystem")
     }
 
     /// The root directory of the container.
@@ -66,13 +66,13 @@ fn on_a_thread(work: impl FnOnce() -> Result<View> + Send) -> Result<View> {
         let thread = thread.spawn_scoped(scope, work)?;
         thread
             .join()
-            .map_err(|_| Error::internal("a thread that looks into a container panicked"))?
+            .map_err(|_| Error::internal("the thread that opens the container's filesystem panicked"))?
     })
 }
 
 fn stopped(rootfs: &Rootfs, mounts: &[Mount]) -> Result<View> {
     let proc = Proc::open()?;
-    linux::unshare_mounts_of_thread().context(|| "make a mount namespace")?;
+    linux::unshare_mounts_of_thread().context(|| "create a mount namespace")?;
     let steps = rootfs::plan_files(rootfs, mounts);
     // Any directory will do: only the descriptor is used.
     let root = rootfs::build::build_files(&steps, &rootfs.upper)?;
@@ -86,11 +86,11 @@ fn running(process: BorrowedFd<'_>, targets: &[String]) -> Result<View> {
     let proc = Proc::open()?;
     linux::unshare_root_of_thread()?;
     move_into_thread_name_spaces(process, ThreadNameSpaceType::MOUNT)
-        .context(|| "enter its mount namespace")?;
-    linux::unshare_mounts_of_thread().context(|| "copy its mount namespace")?;
+        .context(|| "join the container's mount namespace")?;
+    linux::unshare_mounts_of_thread().context(|| "unshare the mount namespace")?;
     // Or unmounting here would be seen there.
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
-    rustix::mount::mount_change("/", private).context(|| "leave its mounts")?;
+    rustix::mount::mount_change("/", private).context(|| "set mount propagation to private")?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::openat(CWD, "/", flags, Mode::empty())?;
     let root = Root::from_fd(root);
@@ -121,7 +121,7 @@ fn keep_only(proc: &Proc, root: &Root, targets: &[String]) -> Result<()> {
     match unwanted(&proc.mounts()?, top, &kept).first() {
         None => Ok(()),
         Some(left) => Err(Error::unavailable(format!(
-            "{} cannot be left out: its mounts are being changed, try again",
+            "cannot exclude mount {}: the container's mounts are changing, try again",
             left.point.display()
         ))),
     }
@@ -152,7 +152,7 @@ fn unwanted(all: &[Listed], top: u64, kept: &BTreeSet<u64>) -> Vec<Listed> {
 
 fn mount_of(file: BorrowedFd<'_>) -> Result<u64> {
     let stat = rustix::fs::statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::MNT_ID)
-        .context(|| "ask for its mount")?;
+        .context(|| "get the mount ID")?;
     Ok(stat.stx_mnt_id)
 }
 
@@ -170,7 +170,7 @@ impl Proc {
     fn open_namespace(&self) -> Result<OwnedFd> {
         let flags = OFlags::RDONLY | OFlags::CLOEXEC;
         rustix::fs::openat(&self.0, "thread-self/ns/mnt", flags, Mode::empty())
-            .context(|| "hold the mount namespace")
+            .context(|| "open the mount namespace")
     }
 
     /// The mounts that the calling thread sees (proc_pid_mountinfo(5)).
@@ -181,11 +181,11 @@ impl Proc {
         std::fs::File::from(file)
             .take(MAX_MOUNTINFO)
             .read_to_end(&mut bytes)
-            .context(|| "list its mounts")?;
+            .context(|| "read mountinfo")?;
         bytes
             .split(|byte| *byte == b'\n')
             .filter(|line| !line.is_empty())
-            .map(|line| parse(line).ok_or_else(|| Error::internal("a strange list of mounts")))
+            .map(|line| parse(line).ok_or_else(|| Error::internal("malformed mountinfo")))
             .collect()
     }
 }

@@ -50,7 +50,7 @@ pub fn start(
         })?;
         thread
             .join()
-            .map_err(|_| Error::internal("a thread that visits a container panicked"))?
+            .map_err(|_| Error::internal("the thread that joins the container's namespaces panicked"))?
     })?;
     let leaf = cgroup.for_exec(process);
     leaf.and_then(|leaf| leaf.take(child.id()))

@@ -169,7 +169,7 @@ pub(crate) fn pair() -> Result<(OwnedFd, OwnedFd)> {
         SocketFlags::CLOEXEC,
         None,
     )
-    .context(|| "make a socket pair")
+    .context(|| "create a socket pair")
 }
 
 /// Sends one message.
@@ -181,11 +181,11 @@ pub(crate) fn send<T: Serialize>(
     let bytes = serde_json::to_vec(message)?;
     if bytes.len() > MAX_PACKET {
         return Err(Error::exhausted(format!(
-            "a message of {} bytes is larger than {MAX_PACKET}",
+            "message is too large: {} bytes, the limit is {MAX_PACKET}",
             bytes.len()
         )));
     }
-    send_packet(socket, &bytes, fds, SendFlags::empty()).context(|| "send to the other process")
+    send_packet(socket, &bytes, fds, SendFlags::empty()).context(|| "send a message to the peer process")
 }
 
 /// Sends one packet. It is never empty: an empty one would look like the end.
@@ -221,13 +221,13 @@ pub(crate) struct Packet {
 impl Packet {
     /// Reads the packet as a message.
     pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T> {
-        serde_json::from_slice(&self.bytes).context(|| "read a message of the other process")
+        serde_json::from_slice(&self.bytes).context(|| "decode a message from the peer process")
     }
 }
 
 /// Receives one packet; none when the other side has closed.
 pub(crate) fn receive(socket: impl AsFd) -> Result<Option<Packet>> {
-    receive_packet(socket, RecvFlags::empty()).context(|| "receive from the other process")
+    receive_packet(socket, RecvFlags::empty()).context(|| "receive a message from the peer process")
 }
 
 /// [`receive`] with flags, and with the bare error for callers who wait on `EAGAIN`.
@@ -270,7 +270,7 @@ pub(crate) fn pack(order: &OrderRef<'_>) -> Result<OwnedFd> {
     let bytes = serde_json::to_vec(order)?;
     if bytes.len() as u64 > MAX_ORDER {
         return Err(Error::exhausted(format!(
-            "the container's description has {} bytes, more than {MAX_ORDER}: fewer or shorter arguments, variables and mounts are needed",
+            "the container spec is too large: {} bytes, the limit is {MAX_ORDER}; use fewer or shorter arguments, environment variables and mounts",
             bytes.len()
         )));
     }
@@ -284,7 +284,7 @@ pub(crate) fn pack(order: &OrderRef<'_>) -> Result<OwnedFd> {
         rustix::fs::fcntl_add_seals(&fd, seals)?;
         Ok(fd)
     };
-    write().context(|| "pack the container's description")
+    write().context(|| "encode the container spec")
 }
 
 /// Reads an order back.
@@ -300,7 +300,7 @@ pub(crate) fn unpack(fd: OwnedFd) -> Result<Order> {
         file.read_exact_at(&mut bytes, 0)?;
         Ok(serde_json::from_slice(&bytes)?)
     };
-    read().context(|| "unpack the container's description")
+    read().context(|| "decode the container spec")
 }
 
 #[cfg(test)]

@@ -2,14 +2,14 @@
 
 use std::io::IsTerminal;
 
-/// When to colour, from `--ansi`.
+/// When to use colour (`--ansi`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum Ansi {
-    /// Never.
+    /// Never use colour.
     Never,
-    /// Even into a pipe.
+    /// Always use colour, even when output is not a terminal.
     Always,
-    /// On a terminal, unless `NO_COLOR` is set.
+    /// Use colour on a terminal, unless `NO_COLOR` is set.
     #[default]
     Auto,
 }

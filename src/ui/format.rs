@@ -76,7 +76,7 @@ impl Format {
             trimmed => match trimmed.strip_prefix("table ") {
                 Some(columns) => Ok(Self::TableOf(template::parse(&unescape(columns.trim()))?)),
                 None if !trimmed.contains("{{") => Err(Error::invalid(format!(
-                    "`--format {trimmed}` is not table, json or a template such as '{{{{.ID}}}}'"
+                    "invalid --format `{trimmed}`: use table, json or a template such as '{{{{.ID}}}}'"
                 ))),
                 None => Ok(Self::Template(template::parse(&unescape(text))?)),
             },

@@ -64,7 +64,7 @@ fn finish(written: std::io::Result<()>) {
         Ok(()) => {}
         Err(error) if error.kind() == ErrorKind::BrokenPipe => exit(SIGPIPE_STATUS),
         Err(error) => {
-            note(&format!("orc: write the output: {error}"));
+            note(&format!("orc: write output: {error}"));
             exit(1)
         }
     }

@@ -18,20 +18,20 @@ use crate::ui::color::Ansi;
 use crate::ui::frame::{self, Line, Look};
 use crate::ui::{escape, out, status};
 
-/// How progress is shown, from `--progress`.
+/// Type of progress output (`--progress`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Mode {
-    /// Live lines on a terminal, plain ones elsewhere.
+    /// tty on a terminal, otherwise plain.
     #[default]
     Auto,
-    /// Live lines.
+    /// Interactive display, updated in place.
     Tty,
-    /// A line whenever something happens.
+    /// One line of text per event.
     Plain,
-    /// A JSON object whenever something happens.
+    /// One JSON object per event.
     #[value(alias = "rawjson")]
     Json,
-    /// Nothing but warnings.
+    /// Print warnings only.
     Quiet,
 }
 

@@ -44,7 +44,7 @@ impl Scope<'_> {
             self.node(node, dot)?;
             if self.text.len() > MAX_BYTES {
                 return Err(Error::exhausted(format!(
-                    "the template makes more than {MAX_BYTES} bytes"
+                    "template output exceeds {MAX_BYTES} bytes"
                 )));
             }
         }
@@ -146,7 +146,7 @@ impl Scope<'_> {
             }
             _ if arguments.is_empty() => self.term(first, dot),
             _ => Err(Error::invalid(
-                "the template gives arguments to something that is not a function",
+                "cannot pass arguments to a non-function in the template",
             )),
         }
     }
@@ -164,7 +164,7 @@ impl Scope<'_> {
             Term::Variable(name, path) => {
                 let found = self.variables.iter().rev().find(|(known, _)| known == name);
                 let (_, value) = found.ok_or_else(|| {
-                    Error::invalid(format!("the template has no variable `${name}`"))
+                    Error::invalid(format!("undefined template variable `${name}`"))
                 })?;
                 walk(value, path).cloned()
             }
@@ -181,9 +181,9 @@ fn walk<'a>(value: &'a Value, path: &[String]) -> Result<&'a Value> {
             found.ok_or_else(|| no_field(name, map.keys()))
         }
         _ => Err(Error::invalid(format!(
-            "the template asks for `.{name}` of {}, which has no fields",
+            "cannot evaluate template field `.{name}`: {} has no fields",
             match value {
-                Value::Null => "nothing".to_owned(),
+                Value::Null => "nil".to_owned(),
                 other => format!("`{}`", shown(other)),
             }
         ))),
@@ -194,9 +194,9 @@ fn no_field<'a>(name: &str, known: impl Iterator<Item = &'a String>) -> Error {
     let known: Vec<&str> = known.map(String::as_str).collect();
     let nearest = known.iter().find(|known| known.eq_ignore_ascii_case(name));
     match nearest {
-        Some(nearest) => Error::invalid(format!("no field `.{name}`: did you mean `.{nearest}`?")),
+        Some(nearest) => Error::invalid(format!("unknown field `.{name}`: did you mean `.{nearest}`?")),
         None => Error::invalid(format!(
-            "no field `.{name}`: there are {}",
+            "unknown field `.{name}` (available: {})",
             known.join(", ")
         )),
     }
@@ -207,7 +207,7 @@ fn function(name: &str, arguments: &[Value]) -> Result<Value> {
     let needs = |count: usize| match arguments.len() == count {
         true => Ok(()),
         false => Err(Error::invalid(format!(
-            "`{name}` in the template takes {count} arguments"
+            "wrong number of arguments for template function `{name}`: expected {count}"
         ))),
     };
     Ok(match name {
@@ -278,8 +278,7 @@ fn function(name: &str, arguments: &[Value]) -> Result<Value> {
         }
         _ => {
             return Err(Error::invalid(format!(
-                "no function `{name}` in templates: there are json, index, len, upper, lower, title, join, split, \
-                 truncate, print, println, printf, not, and, or, eq, ne"
+                "unknown template function `{name}` (available: json, index, len, upper, lower, title, join, split, truncate, print, println, printf, not, and, or, eq, ne)"
             )));
         }
     })
@@ -288,7 +287,7 @@ fn function(name: &str, arguments: &[Value]) -> Result<Value> {
 fn index(arguments: &[Value]) -> Result<Value> {
     let (value, keys) = arguments
         .split_first()
-        .ok_or_else(|| Error::invalid("`index` in the template takes a value and keys"))?;
+        .ok_or_else(|| Error::invalid("template function `index` requires a value and keys"))?;
     let mut value = value;
     for key in keys {
         value = match (value, key) {
@@ -298,7 +297,7 @@ fn index(arguments: &[Value]) -> Result<Value> {
                 .and_then(|index| items.get(usize::try_from(index).ok()?))
                 .ok_or_else(|| {
                     Error::invalid(format!(
-                        "index {number} is out of range: there are {} items",
+                        "index {number} is out of range (length {})",
                         items.len()
                     ))
                 })?,

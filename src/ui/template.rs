@@ -87,7 +87,7 @@ pub(crate) fn parse(source: &str) -> Result<Vec<Node>> {
 }
 
 fn wrong(what: impl std::fmt::Display) -> Error {
-    Error::invalid(format!("the template is wrong: {what}"))
+    Error::invalid(format!("invalid template: {what}"))
 }
 
 enum Piece {
@@ -139,12 +139,12 @@ fn action_tokens(source: &str) -> Result<(Option<Vec<Token>>, &str, bool)> {
     if let Some(comment) = source.strip_prefix("/*") {
         let (_, after) = comment
             .split_once("*/")
-            .ok_or_else(|| wrong("a comment has no `*/`"))?;
+            .ok_or_else(|| wrong("unclosed comment: missing `*/`"))?;
         let (trim, after) = match after.strip_prefix(" -}}") {
             Some(after) => (true, Some(after)),
             None => (false, after.strip_prefix("}}")),
         };
-        let after = after.ok_or_else(|| wrong("a comment does not end in `*/}}`"))?;
+        let after = after.ok_or_else(|| wrong("comment must end with `*/}}`"))?;
         return Ok((None, after, trim));
     }
     let mut tokens = Vec::new();
@@ -173,14 +173,14 @@ fn token(source: &str, after_parenthesis: bool) -> Result<(Token, &str)> {
         }
     }
     let Some(first) = source.chars().next() else {
-        return Err(wrong("`{{` has no `}}`"));
+        return Err(wrong("unclosed action: missing `}}`"));
     };
     match first {
         '"' => quoted(source),
         '`' => {
             let (text, after) = source[1..]
                 .split_once('`')
-                .ok_or_else(|| wrong("a text has no closing quote"))?;
+                .ok_or_else(|| wrong("unterminated quoted string"))?;
             Ok((Token::Text(text.to_owned()), after))
         }
         '.' | '$' => {
@@ -196,14 +196,14 @@ fn token(source: &str, after_parenthesis: bool) -> Result<(Token, &str)> {
                 .map_or(source.len(), |end| end + 1);
             let number = source[..end]
                 .parse()
-                .map_err(|_| wrong(format!("`{}` is not a number", &source[..end])))?;
+                .map_err(|_| wrong(format!("invalid number `{}`", &source[..end])))?;
             Ok((Token::Number(number), &source[end..]))
         }
         c if c.is_alphabetic() || c == '_' => {
             let end = word_end(source, "");
             Ok((Token::Word(source[..end].to_owned()), &source[end..]))
         }
-        c => Err(wrong(format!("`{}` is not understood", c.escape_default()))),
+        c => Err(wrong(format!("unexpected character `{}`", c.escape_default()))),
     }
 }
 
@@ -223,7 +223,7 @@ fn quoted(source: &str) -> Result<(Token, &str)> {
             '"' => {
                 let text = serde_json::from_str(&source[..=index]).map_err(|_| {
                     wrong(format!(
-                        "{} has an escape that is not understood",
+                        "invalid escape sequence in {}",
                         &source[..=index]
                     ))
                 })?;
@@ -232,7 +232,7 @@ fn quoted(source: &str) -> Result<(Token, &str)> {
             _ => {}
         }
     }
-    Err(wrong("a text has no closing quote"))
+    Err(wrong("unterminated quoted string"))
 }
 
 struct Parser {
@@ -250,7 +250,7 @@ impl Parser {
     fn nodes(&mut self, depth: usize) -> Result<(Vec<Node>, End)> {
         if depth > MAX_DEPTH {
             return Err(wrong(format!(
-                "blocks are nested more than {MAX_DEPTH} deep"
+                "blocks are nested more than {MAX_DEPTH} levels deep"
             )));
         }
         let mut nodes = Vec::new();
@@ -282,16 +282,16 @@ impl Parser {
             Some(Token::Word(word)) => block(word),
             _ => None,
         };
-        let kind = kind.ok_or_else(|| wrong("`{{else}}` takes nothing or an `if`"))?;
+        let kind = kind.ok_or_else(|| wrong("unexpected argument to `{{else}}`: use `{{else}}` or `{{else if ...}}`"))?;
         let (names, rest) = names(&tokens[1..]);
         let pipe = pipe(rest)?;
         let (body, end) = self.nodes(depth + 1)?;
         let otherwise = match end {
-            End::Input => return Err(wrong("a block has no `{{end}}`")),
+            End::Input => return Err(wrong("unclosed block: missing `{{end}}`")),
             End::Closed => Vec::new(),
             End::Otherwise(tokens) if tokens.is_empty() => match self.nodes(depth + 1)? {
                 (otherwise, End::Closed) => otherwise,
-                _ => return Err(wrong("`{{else}}` has no `{{end}}`")),
+                _ => return Err(wrong("missing `{{end}}` after `{{else}}`")),
             },
             End::Otherwise(tokens) => vec![self.block(&tokens, depth + 1)?],
         };
@@ -345,7 +345,7 @@ fn pipe(tokens: &[Token]) -> Result<Pipe> {
     let pipe = calls(&mut tokens, 0)?;
     match tokens.next() {
         None => Ok(pipe),
-        Some(_) => Err(wrong("a `)` or `,` too many")),
+        Some(_) => Err(wrong("unexpected `)` or `,`")),
     }
 }
 
@@ -354,7 +354,7 @@ type Tokens<'a> = std::iter::Peekable<std::slice::Iter<'a, Token>>;
 fn calls(tokens: &mut Tokens<'_>, depth: usize) -> Result<Pipe> {
     if depth > MAX_DEPTH {
         return Err(wrong(format!(
-            "parentheses are nested more than {MAX_DEPTH} deep"
+            "parentheses are nested more than {MAX_DEPTH} levels deep"
         )));
     }
     let mut pipe = Vec::new();
@@ -364,7 +364,7 @@ fn calls(tokens: &mut Tokens<'_>, depth: usize) -> Result<Pipe> {
             call.push(term);
         }
         if call.is_empty() {
-            return Err(wrong("an action is empty"));
+            return Err(wrong("empty action"));
         }
         pipe.push(call);
         if tokens.next_if_eq(&&Token::Sign("|")).is_none() {
@@ -397,7 +397,7 @@ fn term(tokens: &mut Tokens<'_>, depth: usize) -> Result<Option<Term>> {
         Token::Sign(_) => {
             let pipe = calls(tokens, depth + 1)?;
             if tokens.next_if_eq(&&Token::Sign(")")).is_none() {
-                return Err(wrong("a `(` has no `)`"));
+                return Err(wrong("unclosed `(`"));
             }
             match tokens
                 .next_if(|token| matches!(token, Token::Path(path, true) if path.starts_with('.')))

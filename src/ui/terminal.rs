@@ -22,7 +22,7 @@ impl Raw {
     /// Every key is passed on as it is typed; nothing is echoed.
     pub(crate) fn enter() -> Result<Self> {
         let stdin = std::io::stdin();
-        let before = tcgetattr(&stdin).context(|| "read the terminal's settings")?;
+        let before = tcgetattr(&stdin).context(|| "read terminal attributes")?;
         let mut raw = before.clone();
         raw.make_raw();
         *lock() = Some(before);
@@ -44,13 +44,13 @@ impl Keys {
     /// See above.
     pub(crate) fn enter() -> Result<Self> {
         let stdin = std::io::stdin();
-        let before = tcgetattr(&stdin).context(|| "read the terminal's settings")?;
+        let before = tcgetattr(&stdin).context(|| "read terminal attributes")?;
         let mut keys = before.clone();
         keys.local_modes
             .remove(LocalModes::ECHO | LocalModes::ICANON);
         *lock() = Some(before);
         tcsetattr(&stdin, OptionalActions::Now, &keys)
-            .context(|| "read single keys from the terminal")?;
+            .context(|| "set the terminal to non-canonical mode")?;
         Ok(Self(()))
     }
 }
@@ -64,7 +64,7 @@ impl Drop for Keys {
 /// Asks a question and reads the answer without showing it.
 pub(crate) fn hidden_line(question: &str) -> Result<String> {
     let stdin = std::io::stdin();
-    let before = tcgetattr(&stdin).context(|| "read the terminal's settings")?;
+    let before = tcgetattr(&stdin).context(|| "read terminal attributes")?;
     let mut hidden = before.clone();
     hidden.local_modes.remove(LocalModes::ECHO);
     *lock() = Some(before);
@@ -72,10 +72,10 @@ pub(crate) fn hidden_line(question: &str) -> Result<String> {
     let _ = write!(err, "{question}").and_then(|()| err.flush());
     let mut line = String::new();
     let read = tcsetattr(&stdin, OptionalActions::Flush, &hidden)
-        .context(|| "hide what is typed")
+        .context(|| "disable terminal echo")
         .and_then(|()| {
             let mut limited = stdin.lock().take(MAX_LINE_BYTES);
-            limited.read_line(&mut line).context(|| "read the answer")
+            limited.read_line(&mut line).context(|| "read input")
         });
     restore();
     let _ = writeln!(err);

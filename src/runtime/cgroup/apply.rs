@@ -62,7 +62,7 @@ impl Cgroup {
     pub(super) fn limit(&self, write: &Write) -> Result<Option<String>> {
         let Some(tree) = self.layout.tree_of(write.controller) else {
             let error = Error::unsupported(format!(
-                "this machine has no control group controller `{}`, so the limit `{write}` cannot be kept: start without it, or enable the controller",
+                "cannot apply limit `{write}`: cgroup controller `{}` is not available on this host; remove the limit, or enable the controller",
                 write.controller
             ));
             return match write.need {
@@ -124,7 +124,7 @@ fn works(file: &Path) -> bool {
 
 fn not_known(write: &Write) -> String {
     format!(
-        "the limit `{write}` is not kept: this machine's control groups have no working `{}`",
+        "limit `{write}` is ignored: this host's cgroups do not support `{}`",
         write.file
     )
 }

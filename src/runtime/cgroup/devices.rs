@@ -170,7 +170,7 @@ fn access(letters: &str) -> Result<i32> {
     });
     bits.filter(|bits| *bits != 0).ok_or_else(|| {
         Error::invalid(format!(
-            "`{}` is not a device permission: use letters of `rwm`",
+            "invalid device permissions `{}`: use a combination of r, w and m",
             letters.escape_default()
         ))
     })

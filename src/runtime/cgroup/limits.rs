@@ -86,7 +86,7 @@ fn memory(resources: &Resources, unified: bool, writes: &mut Vec<Write>) -> Resu
         && limit.is_none_or(|limit| both < limit)
     {
         return Err(Error::invalid(format!(
-            "a limit of {both} bytes for memory and swap together needs a memory limit that is not larger"
+            "a memory+swap limit of {both} bytes requires a memory limit of at most that size"
         )));
     }
     let names = match unified {
@@ -232,7 +232,7 @@ fn quota(resources: &Resources) -> Result<Option<(Option<u64>, u64)>> {
         let quota = u64::try_from(quota).unwrap_or(u64::MAX);
         if quota < MIN_QUOTA_US {
             return Err(Error::invalid(format!(
-                "{} of a processor is too little: the least is 0.01",
+                "CPU limit {} is too low: the minimum is 0.01",
                 nanos as f64 / 1e9
             )));
         }
@@ -246,7 +246,7 @@ fn quota(resources: &Resources) -> Result<Option<(Option<u64>, u64)>> {
     let quota = quota.and_then(|quota| u64::try_from(quota).ok());
     if quota.is_some_and(|quota| quota < MIN_QUOTA_US) {
         return Err(Error::invalid(format!(
-            "a processor quota must be at least {MIN_QUOTA_US} microseconds"
+            "CPU quota must be at least {MIN_QUOTA_US} microseconds"
         )));
     }
     Ok(Some((quota, period.unwrap_or(PERIOD_US))))
@@ -259,7 +259,7 @@ fn list(text: &str) -> Result<String> {
         .all(|byte| byte.is_ascii_digit() || matches!(byte, b',' | b'-'));
     if !plain || text.len() > 1024 {
         return Err(Error::invalid(format!(
-            "`{}` is not a list of processors or memory nodes such as 0-2,4",
+            "invalid cpuset `{}`: expected a list of CPUs or memory nodes such as 0-2,4",
             text.escape_default()
         )));
     }

@@ -72,7 +72,7 @@ fn fork(alone: &Alone, packet: Packet) -> Option<Task> {
         Ok(None) => return Some(task),
         Ok(Some(_)) => {}
         Err(errno) => {
-            let error = Error::from(errno).within("fork a monitor");
+            let error = Error::from(errno).within("fork the shim");
             let _ = wire::send(&task.control, &Report::Failed(Trouble::from(&error)), &[]);
         }
     }

@@ -29,7 +29,7 @@ impl RotatingFile {
     ) -> Result<Self> {
         if !(1..=MAX_FILES).contains(&spec.max_files) {
             return Err(Error::invalid(format!(
-                "a log of {} files: use 1 to {MAX_FILES}",
+                "invalid number of log files {}: use 1 to {MAX_FILES}",
                 spec.max_files
             )));
         }

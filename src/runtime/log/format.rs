@@ -173,7 +173,7 @@ pub(super) fn open(path: &Path, flags: OFlags) -> Result<File> {
     let file = file.context(|| format!("open log {}", path.display()))?;
     if !file.metadata()?.is_file() {
         return Err(Error::invalid(format!(
-            "log {} is not a regular file: someone replaced it",
+            "log {} has been replaced and is not a regular file",
             path.display()
         )));
     }

@@ -142,7 +142,7 @@ impl LogReader {
                     self.damaged = true;
                     let at = self.position + self.taken as u64;
                     return Err(Error::invalid(format!(
-                        "log {} is damaged at byte {at}: the rest of that file is skipped",
+                        "log {} is corrupt at byte {at}: skipping the rest of the file",
                         self.path.display()
                     )));
                 }

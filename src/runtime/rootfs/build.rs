@@ -59,7 +59,7 @@ pub(crate) fn build(steps: &[Step], site: &Site<'_>) -> Result<Built> {
     for step in steps {
         work.carry_out(step, site).context(|| step.to_string())?;
     }
-    let missing = || Error::internal("a plan without a root and procfs");
+    let missing = || Error::internal("the mount plan has no rootfs or procfs");
     Ok(Built {
         root: work.root.ok_or_else(missing)?,
         proc: work.proc.ok_or_else(missing)?,
@@ -76,7 +76,7 @@ pub(crate) fn build_files(steps: &[Step], mountpoint: &Path) -> Result<Root> {
         work.put(step, mountpoint).context(|| step.to_string())?;
     }
     work.root
-        .ok_or_else(|| Error::internal("a plan without a root"))
+        .ok_or_else(|| Error::internal("the mount plan has no rootfs"))
 }
 
 /// What earlier steps left for later ones.
@@ -193,7 +193,7 @@ impl Work {
             Step::Bind { number, target } => {
                 let source = self.sources.remove(number);
                 let (source, shape) =
-                    source.ok_or_else(|| Error::internal("a source that was not opened"))?;
+                    source.ok_or_else(|| Error::internal("the mount source was not opened"))?;
                 attach(&source, &target::ensure(self.root()?, target, shape)?)
             }
             Step::Tmpfs {
@@ -218,7 +218,7 @@ impl Work {
                 attach(&filesystem("tmpfs", &options, attributes)?, &place)
             }
             Step::ReadonlyRoot => Ok(set_attributes(self.root()?.as_fd(), RDONLY, false)?),
-            _ => Err(Error::internal("a step that needs a process")),
+            _ => Err(Error::internal("this mount step requires a container process")),
         }
     }
 
@@ -237,12 +237,12 @@ impl Work {
     }
 
     fn root(&self) -> Result<&Root> {
-        let missing = || Error::internal("a step before the root is there");
+        let missing = || Error::internal("the rootfs is not mounted yet");
         self.root.as_ref().ok_or_else(missing)
     }
 
     fn dev_root(&self) -> Result<&Root> {
-        let missing = || Error::internal("a step before /dev is there");
+        let missing = || Error::internal("/dev is not mounted yet");
         self.dev.as_ref().ok_or_else(missing)
     }
 
@@ -255,7 +255,7 @@ impl Work {
 
     /// Through the procfs that was made here, so that no link can lead the value elsewhere.
     fn sysctl(&self, path: &Path, value: &str) -> Result<()> {
-        let missing = || Error::internal("a sysctl before /proc is there");
+        let missing = || Error::internal("cannot set a sysctl before /proc is mounted");
         let proc = self.proc.as_ref().ok_or_else(missing)?;
         let file = proc.open_at(Path::new("sys").join(path), OFlags::WRONLY, Mode::empty())?;
         rustix::io::write(file, value.as_bytes())?;
@@ -315,7 +315,7 @@ impl Work {
     /// The terminal comes from the devpts made here, and its file is bound by descriptor: an image
     /// that ships `/dev/console` or `/dev/pts/0` has no say (CVE-2025-52565).
     fn console(&mut self, size: Option<(u16, u16)>, channel: &Channel) -> Result<()> {
-        let missing = || Error::internal("a terminal before devpts is there");
+        let missing = || Error::internal("cannot create a terminal before devpts is mounted");
         let pts = self.pts.as_ref().ok_or_else(missing)?;
         let terminal = Terminal::open(pts.as_fd(), size)?;
         let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::NOFOLLOW;

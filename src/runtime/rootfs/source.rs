@@ -32,14 +32,14 @@ const MAX_COPIES: u64 = 64 << 20;
 /// Links of the image lead nowhere but inside. `at` is a directory to mount on for a moment.
 pub(super) fn layers(lowers: &[PathBuf], subpath: Option<&str>, at: &Path) -> Result<OwnedFd> {
     let (root, stacked) = match lowers {
-        [] => return Err(Error::internal("an image without layers")),
+        [] => return Err(Error::internal("image has no layers")),
         [only] => (Root::open(only)?, false),
         lowers => (Root::from_fd(overlay::mount_readonly(lowers, at)?), true),
     };
     let found = inside(&root, subpath);
     drop(root);
     if stacked {
-        unmount(at, UnmountFlags::DETACH).context(|| "put the layers aside")?;
+        unmount(at, UnmountFlags::DETACH).context(|| "unmount the image layers")?;
     }
     found
 }
@@ -48,7 +48,7 @@ fn inside(root: &Root, subpath: Option<&str>) -> Result<OwnedFd> {
     let place = match subpath.filter(|path| !path.is_empty()) {
         Some(path) => root
             .open_at(path, OFlags::PATH, Mode::empty())
-            .context(|| format!("find {path} in the image"))?,
+            .context(|| format!("open {path} in the image"))?,
         None => root.open_at(".", OFlags::PATH, Mode::empty())?,
     };
     let copy = clone_of(place.as_fd(), false)?;
@@ -60,14 +60,14 @@ fn inside(root: &Root, subpath: Option<&str>) -> Result<OwnedFd> {
 /// open_tree(2) copies nothing of other namespaces. This process goes there and comes back: nothing
 /// that it finds there is more than a name below the root of that namespace.
 pub(super) fn joined(_alone: &Alone, namespace: &Path, path: &str) -> Result<OwnedFd> {
-    let own = namespaces::open(Path::new("/proc/self/ns/mnt")).context(|| "hold its own mounts")?;
+    let own = namespaces::open(Path::new("/proc/self/ns/mnt")).context(|| "open the current mount namespace")?;
     let root = Root::open(Path::new("/"))?;
     let other = namespaces::open(namespace)?;
     move_into_link_name_space(other.as_fd(), Some(LinkNameSpaceType::Mount))
-        .context(|| format!("enter the mounts of {}", namespace.display()))?;
+        .context(|| format!("join the mount namespace at {}", namespace.display()))?;
     let found = directory(path);
     move_into_link_name_space(own.as_fd(), Some(LinkNameSpaceType::Mount))
-        .context(|| "come back to its own mounts")?;
+        .context(|| "return to the original mount namespace")?;
     // Entering leads to the root of all mounts, which need not be where this process was.
     rustix::process::fchdir(&root)?;
     rustix::process::chroot(".")?;
@@ -85,14 +85,14 @@ fn directory(path: &str) -> Result<OwnedFd> {
 pub(super) fn copies(files: &[Copied], at: &Path) -> Result<Vec<(usize, OwnedFd)>> {
     let memory = memory()?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
-    move_mount(&memory, c"", CWD, at, flags).context(|| "mount memory for files")?;
+    move_mount(&memory, c"", CWD, at, flags).context(|| "mount the tmpfs for secrets and configs")?;
     let memory = Root::from_fd(memory);
     let copied = files
         .iter()
         .map(|file| Ok((file.number, copy(&memory, file)?)))
         .collect();
     drop(memory);
-    unmount(at, UnmountFlags::DETACH).context(|| "put the memory for files aside")?;
+    unmount(at, UnmountFlags::DETACH).context(|| "unmount the tmpfs for secrets and configs")?;
     copied
 }
 
@@ -133,7 +133,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let file = rustix::fs::open(path, flags, Mode::empty())?;
     if FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode) != FileType::RegularFile {
-        return Err(Error::invalid("it is not a file"));
+        return Err(Error::invalid("not a regular file"));
     }
     let mut bytes = Vec::new();
     std::fs::File::from(file)
@@ -142,7 +142,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     match bytes.len() as u64 <= MAX_COPY {
         true => Ok(bytes),
         false => Err(Error::exhausted(format!(
-            "it is larger than the {} KiB of a file that is copied into memory: mount it instead",
+            "file exceeds the {} KiB limit for copying to tmpfs: mount it instead",
             MAX_COPY >> 10
         ))),
     }

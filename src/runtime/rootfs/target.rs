@@ -43,13 +43,13 @@ pub(super) fn ensure(root: &Root, path: &Path, shape: Shape) -> Result<OwnedFd> 
     let found = ensure_within(root, path, shape, MAX_LINKS)?;
     if self::shape(&found)? != shape {
         return Err(Error::invalid(match shape {
-            Shape::Directory => "a directory cannot be mounted over a file",
-            Shape::File => "a file cannot be mounted over a directory",
+            Shape::Directory => "cannot mount a directory onto a file",
+            Shape::File => "cannot mount a file onto a directory",
         }));
     }
     let covers_proc = magic(&found)? == PROC_MAGIC;
     if covers_proc && !COVERABLE.iter().any(|file| Path::new(file) == path) {
-        return Err(Error::invalid("nothing may be mounted inside /proc"));
+        return Err(Error::invalid("cannot mount inside /proc"));
     }
     Ok(found)
 }
@@ -64,7 +64,7 @@ pub(super) fn ensure_top(root: &Root, name: &str) -> Result<OwnedFd> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     match rustix::fs::openat(root, name, flags, Mode::empty()) {
         Err(Errno::NOTDIR | Errno::LOOP) => Err(Error::invalid(format!(
-            "/{name} of the image is not a directory: it may not be a link or a file"
+            "/{name} in the image must be a directory, not a symlink or a file"
         ))),
         other => Ok(other?),
     }
@@ -95,15 +95,15 @@ fn ensure_within(root: &Root, path: &Path, shape: Shape, links: usize) -> Result
     }
     if path.components().count() > MAX_DEPTH {
         return Err(Error::invalid(format!(
-            "a path of more than {MAX_DEPTH} components"
+            "path has more than {MAX_DEPTH} components"
         )));
     }
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
-        return Err(Error::invalid("the path does not end in a name"));
+        return Err(Error::invalid("path has no file name"));
     };
     let directory = ensure_within(root, parent, Shape::Directory, links)?;
     match rustix::fs::readlinkat(&directory, name, Vec::new()) {
-        Ok(_) if links == 0 => return Err(Error::invalid("too many links")),
+        Ok(_) if links == 0 => return Err(Error::invalid("too many levels of symbolic links")),
         Ok(target) => {
             use std::os::unix::ffi::OsStrExt;
             let target = Path::new(std::ffi::OsStr::from_bytes(target.as_bytes()));
@@ -113,7 +113,7 @@ fn ensure_within(root: &Root, path: &Path, shape: Shape, links: usize) -> Result
         Err(Errno::INVAL | Errno::NOENT) => {}
         Err(errno) => return Err(errno).context(|| path.display().to_string()),
     }
-    make(&directory, name, shape).context(|| format!("make {}", path.display()))?;
+    make(&directory, name, shape).context(|| format!("create {}", path.display()))?;
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     rustix::fs::openat(&directory, name, flags, Mode::empty())
         .context(|| path.display().to_string())

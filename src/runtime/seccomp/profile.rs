@@ -121,12 +121,12 @@ pub(super) fn program(
 ) -> Result<Vec<Instruction>> {
     if text.len() > MAX_PROFILE {
         return Err(Error::exhausted(format!(
-            "the seccomp profile is longer than {MAX_PROFILE} bytes"
+            "the seccomp profile is larger than {MAX_PROFILE} bytes"
         )));
     }
     let profile: Profile = serde_json::from_str(text)
         .map_err(|error| Error::invalid(error.to_string()))
-        .context(|| "read the seccomp profile")?;
+        .context(|| "parse the seccomp profile")?;
     let default = verdict(&profile.default_action, profile.default_errno_ret)?;
     let mut calls: BTreeMap<&str, Vec<Case>> = BTreeMap::new();
     for rule in profile.syscalls.iter().flatten() {
@@ -139,7 +139,7 @@ pub(super) fn program(
     match program.len() <= MAX_INSTRUCTIONS {
         true => Ok(program),
         false => Err(Error::exhausted(format!(
-            "the seccomp profile needs {} instructions, and the kernel takes {MAX_INSTRUCTIONS}",
+            "the seccomp profile compiles to {} BPF instructions: the kernel limit is {MAX_INSTRUCTIONS}",
             program.len()
         ))),
     }
@@ -160,7 +160,7 @@ fn verdict(action: &str, errno: Option<u16>) -> Result<Verdict> {
         "SCMP_ACT_LOG" => libc::SECCOMP_RET_LOG,
         other => {
             return Err(Error::unsupported(format!(
-                "the seccomp profile says `{}`: use SCMP_ACT_ALLOW, ERRNO, KILL, KILL_PROCESS, TRAP or LOG",
+                "unsupported action `{}` in the seccomp profile: use SCMP_ACT_ALLOW, ERRNO, KILL, KILL_PROCESS, TRAP or LOG",
                 other.escape_default()
             )));
         }
@@ -222,7 +222,7 @@ fn add<'a>(rule: &'a Rule, calls: &mut BTreeMap<&'a str, Vec<Case>>) -> Result<(
     let arguments = rule.args.clone().unwrap_or_default();
     if let Some(bad) = arguments.iter().find(|one| one.index > 5) {
         return Err(Error::invalid(format!(
-            "the seccomp profile compares argument {}: system calls have 0 to 5",
+            "invalid argument index {} in the seccomp profile: use 0 to 5",
             bad.index
         )));
     }
@@ -348,7 +348,7 @@ fn comparison(op: &str) -> Result<()> {
         "SCMP_CMP_NE" | "SCMP_CMP_LT" | "SCMP_CMP_LE" | "SCMP_CMP_EQ" | "SCMP_CMP_GE"
         | "SCMP_CMP_GT" | "SCMP_CMP_MASKED_EQ" => Ok(()),
         other => Err(Error::invalid(format!(
-            "the seccomp profile compares by `{}`: use SCMP_CMP_NE, LT, LE, EQ, GE, GT or MASKED_EQ",
+            "invalid operator `{}` in the seccomp profile: use SCMP_CMP_NE, LT, LE, EQ, GE, GT or MASKED_EQ",
             other.escape_default()
         ))),
     }
