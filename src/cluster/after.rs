@@ -49,7 +49,7 @@ struct Awaited<'a> {
 impl fmt::Display for Awaited<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (service, what) = match self.point {
-            Point::Started => (self.service, "to run"),
+            Point::Started => (self.service, "to start"),
             Point::Healthy => (self.service, "to be healthy"),
             Point::Completed => (self.service, "to complete successfully"),
         };

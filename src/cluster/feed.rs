@@ -87,7 +87,7 @@ fn rows() -> impl Iterator<Item = &'static ObjectKind> {
 /// The row of a kind.
 pub(crate) fn row_of(kind: Kind) -> Result<&'static ObjectKind> {
     kinds::by_kind(&kind.api_version(), kind.name)
-        .ok_or_else(|| Error::internal(format!("{} is no kind of this cluster", kind.name)))
+        .ok_or_else(|| Error::internal(format!("unknown resource kind {}", kind.name)))
 }
 
 /// The kind of a row.

@@ -77,7 +77,7 @@ impl Notes {
         if objects.transact(lot.clone(), &options).await.is_err() {
             for write in lot {
                 if let Err(refused) = objects.transact(vec![write], &options).await {
-                    tracing::debug!(status = %refused.status.message(), "an event is not told");
+                    tracing::debug!(status = %refused.status.message(), "failed to record event");
                 }
             }
         }

@@ -51,11 +51,11 @@ impl<F: Fn(Vec<Manager>) -> Result<()> + Send + Sync> Answer for Receiver<F> {
             .and_then(|peer| peer.node)
             .is_none_or(|node| node.role != Role::Manager)
         {
-            return Err(Error::denied("only managers may announce managers"));
+            return Err(Error::denied("only managers may announce the manager list"));
         }
         let message = tokio::time::timeout(TIMEOUT, frame::read(&mut stream)).await;
         let message =
-            message.map_err(|_| Error::timeout("a manager connected and sent nothing"))??;
+            message.map_err(|_| Error::timeout("timed out waiting for the manager's announcement"))??;
         let received = self.0(serde_json::from_slice(&message.bytes)?);
         frame::write(&mut stream, &answer(received)).await?;
         Ok(stream.shutdown().await?)

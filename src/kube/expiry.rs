@@ -33,7 +33,7 @@ pub async fn forget_events(objects: &dyn Objects, now: Time) -> Result<()> {
             .transact(some.to_vec(), &WriteOptions::by("events"))
             .await;
         if let Err(refused) = deleted {
-            tracing::debug!(status = %refused.status, "old events stay for now");
+            tracing::debug!(status = %refused.status, "failed to delete expired events");
         }
     }
     Ok(())

@@ -12,15 +12,15 @@ pub static FIGURES: &[&dyn Figure] = &[&REQUESTS, &DURATIONS, &LASTING];
 
 static REQUESTS: Number = Number::counter(
     "apiserver_request_total",
-    "Requests to the Kubernetes API, by verb, group, resource, subresource and code.",
+    "Number of Kubernetes API requests, by verb, group, resource, subresource and code.",
 );
 static DURATIONS: Times = Times::new(
     "apiserver_request_duration_seconds",
-    "How long answers of the Kubernetes API take, by verb and resource; watches and streams are left out.",
+    "Latency of Kubernetes API requests in seconds, by verb and resource, excluding watches and streams.",
 );
 static LASTING: Number = Number::gauge(
     "apiserver_longrunning_requests",
-    "Watches that are open now, by resource.",
+    "Number of open watches, by resource.",
 );
 
 /// What stands below an object and is no [`Subresource`].

@@ -38,7 +38,7 @@ pub(crate) async fn greeted(from: &mut (impl AsyncRead + Unpin)) -> Result<NodeI
     let version = from.read_u16().await?;
     if version != VERSION {
         return Err(Error::unsupported(format!(
-            "a member speaks version {version} of the members' protocol, this one {VERSION}: update the older one"
+            "the peer uses member protocol version {version}, but this node uses version {VERSION}: upgrade the older node"
         )));
     }
     Ok(from.read_u64().await?)
@@ -51,7 +51,7 @@ pub(crate) async fn write(to: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> 
         .filter(|length| *length as usize <= MAX_MESSAGE_BYTES)
         .ok_or_else(|| {
             Error::exhausted(format!(
-                "a message of {} bytes: the limit is {MAX_MESSAGE_BYTES}",
+                "message too large: {} bytes (limit {MAX_MESSAGE_BYTES})",
                 frame.bytes.len()
             ))
         })?;
@@ -74,14 +74,14 @@ pub(crate) async fn write(to: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> 
 /// The next message. `Unavailable` when the stream has ended.
 pub(crate) async fn read(from: &mut (impl AsyncRead + Unpin)) -> Result<Frame> {
     let length = from.read_u32().await.map_err(|error| match error.kind() {
-        std::io::ErrorKind::UnexpectedEof => Error::unavailable("the other side hung up"),
+        std::io::ErrorKind::UnexpectedEof => Error::unavailable("connection closed by peer"),
         // With TLS 1.3 a refused certificate shows at the first read.
         _ => explain(error),
     })?;
     let length = length as usize;
     if length > MAX_MESSAGE_BYTES {
         return Err(Error::exhausted(format!(
-            "a message of {length} bytes: the limit is {MAX_MESSAGE_BYTES}"
+            "message too large: {length} bytes (limit {MAX_MESSAGE_BYTES})"
         )));
     }
     let number = from.read_u64().await?;
@@ -91,7 +91,7 @@ pub(crate) async fn read(from: &mut (impl AsyncRead + Unpin)) -> Result<Frame> {
     while bytes.len() < length {
         if rest.read_buf(&mut bytes).await? == 0 {
             return Err(Error::unavailable(
-                "the other side hung up within a message",
+                "connection closed by peer in the middle of a message",
             ));
         }
     }
@@ -127,7 +127,7 @@ mod tests {
             read(&mut there).await.unwrap_err().to_string()
         };
         let ((), end) = tokio::join!(send, hear);
-        assert_eq!(end, "the other side hung up");
+        assert_eq!(end, "connection closed by peer");
     }
 
     #[tokio::test]
@@ -138,7 +138,7 @@ mod tests {
         let mut short = 9_u32.to_be_bytes().to_vec();
         short.extend_from_slice(&[0; 12]);
         let error = read(&mut &short[..]).await.unwrap_err().to_string();
-        assert_eq!(error, "the other side hung up within a message");
+        assert_eq!(error, "connection closed by peer in the middle of a message");
         let error = greeted(&mut &[0, 2, 0][..]).await.unwrap_err().to_string();
         assert!(error.contains("speaks version 2"), "{error}");
     }

@@ -72,7 +72,7 @@ impl Object {
         if bytes.len() > MAX_BYTES {
             let length = bytes.len();
             return Err(Error::invalid(format!(
-                "an object of {length} bytes: the limit is {MAX_BYTES}"
+                "object too large: {length} bytes (limit {MAX_BYTES})"
             )));
         }
         Self::from_value(serde_json::from_slice(bytes)?)
@@ -82,7 +82,7 @@ impl Object {
     pub fn from_value(value: Value) -> Result<Self> {
         if depth(&value, MAX_DEPTH) > MAX_DEPTH {
             return Err(Error::invalid(format!(
-                "objects and lists lie more than {MAX_DEPTH} deep in each other"
+                "object exceeds the maximum nesting depth of {MAX_DEPTH}"
             )));
         }
         match value {
@@ -109,7 +109,7 @@ impl Object {
 
     /// A typed copy. `Invalid` when a field has another type than `T` wants.
     pub fn to<T: DeserializeOwned>(&self) -> Result<T> {
-        T::deserialize(self.as_map()).context(|| format!("read {self}"))
+        T::deserialize(self.as_map()).context(|| format!("decode {self}"))
     }
 
     /// The JSON.

@@ -96,7 +96,7 @@ pub async fn serve_only(
                 Ok(_) => continue,
                 // Out of descriptors, or gone again: neither ends the server.
                 Err(error) => {
-                    tracing::warn!("accept a connection: {error}");
+                    tracing::warn!("failed to accept a connection: {error}");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
                 }
@@ -107,7 +107,7 @@ pub async fn serve_only(
         connections.spawn(async move {
             let _permit = permit;
             if let Err(error) = enter(stream, &doors, stop).await {
-                tracing::debug!("a connection to this member ended: {error}");
+                tracing::debug!("inbound connection closed: {error}");
             }
         });
         while connections.try_join_next().is_some() {}
@@ -126,7 +126,7 @@ async fn enter(stream: TcpStream, doors: &[Door], stop: Stop) -> Result<()> {
     stream.set_nodelay(true).context(|| "set TCP_NODELAY")?;
     let (door, stream) = tokio::time::timeout(HANDSHAKE, shake_hands(stream, doors))
         .await
-        .map_err(|_| Error::timeout("the TLS handshake took too long"))??;
+        .map_err(|_| Error::timeout("TLS handshake timed out"))??;
     let certificates = stream.get_ref().1.peer_certificates();
     let first = certificates.and_then(<[_]>::first);
     let peer = first
@@ -145,7 +145,7 @@ async fn shake_hands(stream: TcpStream, doors: &[Door]) -> Result<(&Door, TlsStr
         protocols.any(|protocol| offered.contains(&protocol.as_bytes()))
     };
     let door = doors.iter().find(speaks).or_else(|| doors.first());
-    let door = door.ok_or_else(|| Error::unavailable("nobody answers here"))?;
+    let door = door.ok_or_else(|| Error::unavailable("no protocol handler on this port"))?;
     let stream = start.into_stream(door.tls.clone()).await;
     Ok((door, stream.map_err(explain)?))
 }

@@ -40,7 +40,7 @@ pub(crate) fn put(kind: &ObjectKind, object: &mut Object, scale: &Object) -> Res
         Some(value) => value.as_i64().filter(|n| i32::try_from(*n).is_ok()),
     };
     let Some(replicas) = replicas else {
-        return Err(Status::bad_request("spec.replicas must be a whole number"));
+        return Err(Status::bad_request("spec.replicas must be an integer"));
     };
     object.set(paths.wanted, replicas);
     Ok(())

@@ -59,7 +59,7 @@ impl LabelSelector {
     pub fn parse(text: &str) -> Result<Self> {
         if text.len() > MAX_BYTES {
             return Err(Error::invalid(format!(
-                "a selector of {} bytes: the limit is {MAX_BYTES}",
+                "selector too long: {} bytes (limit {MAX_BYTES})",
                 text.len()
             )));
         }
@@ -67,7 +67,7 @@ impl LabelSelector {
         for term in split(text, true) {
             if terms.len() == MAX_TERMS {
                 return Err(Error::invalid(format!(
-                    "a selector has at most {MAX_TERMS} requirements"
+                    "a selector may have at most {MAX_TERMS} requirements"
                 )));
             }
             if !term.trim().is_empty() {
@@ -300,14 +300,14 @@ impl FieldSelector {
     pub fn parse(text: &str) -> Result<Self> {
         if text.len() > MAX_BYTES {
             return Err(Error::invalid(format!(
-                "a selector of {} bytes: the limit is {MAX_BYTES}",
+                "selector too long: {} bytes (limit {MAX_BYTES})",
                 text.len()
             )));
         }
         let parts = split(text, false);
         if parts.len() > MAX_TERMS {
             return Err(Error::invalid(format!(
-                "a selector has at most {MAX_TERMS} requirements"
+                "a selector may have at most {MAX_TERMS} requirements"
             )));
         }
         parts

@@ -286,7 +286,7 @@ impl Status {
         let by_code = || Reason::ALL.into_iter().find(|reason| reason.code() == code);
         let message = match &body["message"] {
             Value::String(message) => message.clone(),
-            _ => format!("the server answered {code}"),
+            _ => format!("the server responded with status {code}"),
         };
         let causes = details["causes"].as_array().into_iter().flatten();
         Self(Box::new(Inner {

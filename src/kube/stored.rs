@@ -30,7 +30,7 @@ impl Stored {
         let outline: Outline<'_> = serde_json::from_slice(text)?;
         let metadata = outline.metadata.get();
         if !metadata.starts_with("{\"") {
-            return Err(Error::invalid("an object without metadata"));
+            return Err(Error::invalid("object has no metadata"));
         }
         Ok(Self {
             text: text.clone(),

@@ -28,7 +28,7 @@ pub(crate) async fn follow(shared: Arc<Shared>, pods: Arc<Pods>) {
     loop {
         let begun = shared.now();
         if let Err(error) = follow_once(&shared, &pods).await {
-            tracing::warn!(%error, "the cluster does not answer: pods go on as they are");
+            tracing::warn!(%error, "cannot reach the API server; existing pods keep running");
         }
         if shared.now().since(begun) > AGAIN.1 {
             pause = AGAIN.0;
@@ -76,7 +76,7 @@ impl Names {
                         (service.namespace().to_owned(), service.name().to_owned());
                     shared.set_service(&namespace, &name, Some(service));
                 }
-                Err(error) => tracing::warn!(%error, "a service that cannot be read is left out"),
+                Err(error) => tracing::warn!(%error, "ignoring a service that cannot be decoded"),
             },
             News::Gone { target, .. } if target.kind == Kind::of::<Pod>() => {
                 self.gone(shared, pods, &target);
@@ -88,7 +88,7 @@ impl Names {
     fn pod(&mut self, shared: &Shared, pods: &Pods, object: Value) {
         let wish = match Wish::read(object) {
             Ok(wish) => Arc::new(wish),
-            Err(error) => return tracing::warn!(%error, "a pod that cannot be read is left alone"),
+            Err(error) => return tracing::warn!(%error, "ignoring a pod that cannot be decoded"),
         };
         let uid = wish.pod.uid().to_owned();
         let name = (wish.pod.namespace().to_owned(), wish.pod.name().to_owned());

@@ -103,7 +103,7 @@ impl Known {
             }),
             (Some(Outcome::Broken), _) => Some(Failure {
                 reason: "InternalError",
-                error: Error::internal("a bug in orc stopped it: see the log of the node"),
+                error: Error::internal("internal error in orc: see the node's log"),
             }),
             (Some(_), _) => None,
         };

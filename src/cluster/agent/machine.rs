@@ -79,13 +79,13 @@ pub(crate) async fn follow(
                 continue;
             }
             Some(Err(error)) => error,
-            None => Error::unavailable("the machine tells no more events"),
+            None => Error::unavailable("the engine's event stream ended"),
         };
-        tracing::warn!(error = %end, "looking at the machine anew");
+        tracing::warn!(error = %end, "resyncing with the container engine");
         events = loop {
             match events_anew(&*host, &pods).await {
                 Ok(events) => break events,
-                Err(error) => tracing::warn!(%error, "the machine does not answer"),
+                Err(error) => tracing::warn!(%error, "cannot reach the container engine"),
             }
             tokio::time::sleep(AGAIN).await;
         };

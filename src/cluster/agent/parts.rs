@@ -76,7 +76,7 @@ pub trait Peers: Send + Sync {
     async fn token(&self, namespace: &str, account: &str, request: Object) -> Result<Object> {
         let _ = (namespace, account, request);
         Err(Error::unsupported(
-            "this node has nobody to ask for tokens of service accounts",
+            "this node cannot request service account tokens",
         ))
     }
 }

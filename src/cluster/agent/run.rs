@@ -43,7 +43,7 @@ impl Agent {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        let notes = notes.ok_or_else(|| Error::conflict("the agent of this node works already"))?;
+        let notes = notes.ok_or_else(|| Error::conflict("the node agent is already running"))?;
         let shared = &self.shared;
         let host = shared.parts.host.clone();
         let tasks = Tasks::default();
@@ -54,7 +54,7 @@ impl Agent {
         let (events, found) = loop {
             match self.observe().await {
                 Ok(found) => break found,
-                Err(error) => tracing::warn!(%error, "the machine does not answer"),
+                Err(error) => tracing::warn!(%error, "cannot reach the container engine"),
             }
             tokio::time::sleep(AGAIN).await;
         };

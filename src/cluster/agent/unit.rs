@@ -84,7 +84,7 @@ impl Wish {
     pub(crate) fn read(object: Value) -> Result<Self> {
         let pod = Pod::deserialize(&object).context(|| {
             let name = &object["metadata"]["name"];
-            format!("read pod {name}")
+            format!("decode pod {name}")
         })?;
         let version = pod.meta().resource_version.as_deref();
         let mut units = pod.spec.as_ref().map(units).unwrap_or_default();

@@ -166,7 +166,7 @@ impl Worker {
                 self.known.see(attempt, now);
             }
             Ok(None) => self.known.forget(id),
-            Err(error) => tracing::warn!(%error, container = id, "cannot see what became of it"),
+            Err(error) => tracing::warn!(%error, container = id, "failed to inspect the container"),
         }
     }
 
@@ -336,7 +336,7 @@ impl Worker {
         match read {
             Ok(wish) => self.want(&Arc::new(wish), now),
             Err(error) => {
-                tracing::debug!(%error, pod = %self.uid, "the cluster did not take its status");
+                tracing::debug!(%error, pod = %self.uid, "failed to update pod status");
                 self.silent = now.plus(UNTOLD);
             }
         }
@@ -352,6 +352,6 @@ async fn write(shared: Arc<Shared>, wish: Arc<Wish>, status: Value) -> Result<Ob
     let write = shared.parts.objects.patch(&target, &patch, &options);
     match tokio::time::timeout(WRITE, write).await {
         Ok(written) => Ok(written?.object),
-        Err(_) => Err(Error::timeout("the cluster does not answer")),
+        Err(_) => Err(Error::timeout("the API server did not respond")),
     }
 }

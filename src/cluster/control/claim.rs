@@ -43,13 +43,13 @@ pub(crate) fn claim<'w, T: Facts + Resource>(
             (true, false) if !owner.is_leaving() && !object.is_leaving() => {
                 decision.push(
                     release(&**object, owner),
-                    format!("no longer picked by {me}"),
+                    format!("no longer matches the selector of {me}"),
                 );
             }
             (false, true)
                 if object.controller().is_none() && !owner.is_leaving() && !object.is_leaving() =>
             {
-                decision.push(adopt(&**object, me, owner), format!("picked by {me}"));
+                decision.push(adopt(&**object, me, owner), format!("matches the selector of {me}"));
                 own.push(object);
             }
             _ => {}

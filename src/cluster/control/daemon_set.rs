@@ -165,23 +165,23 @@ impl<'w> View<'w> {
             for pod in failed {
                 let retry = pods::ended_at(pod).plus(RETRY);
                 match retry <= self.now {
-                    true => self.delete(pod, "it has ended", decision),
+                    true => self.delete(pod, "pod terminated", decision),
                     false => decision.look_again(retry),
                 }
             }
             if !there.may_stay {
                 for pod in fine {
-                    self.delete(pod, &format!("{node} is not for it"), decision);
+                    self.delete(pod, &format!("{node} is not eligible"), decision);
                 }
                 continue;
             }
             let surging = self.surge() > 0 && fine.len() == 2 && !self.is_new(fine[0]);
             for pod in fine.iter().skip(if surging { 2 } else { 1 }) {
-                self.delete(pod, &format!("{node} has another"), decision);
+                self.delete(pod, &format!("duplicate pod on {node}"), decision);
             }
             let waiting = there.pods.len() > fine.len();
             if there.should_run && fine.is_empty() && !waiting && there.leaving == 0 {
-                self.create(world, node, &format!("{node} has none"), decision);
+                self.create(world, node, &format!("no pod on {node}"), decision);
             }
         }
     }
@@ -214,11 +214,11 @@ impl<'w> View<'w> {
             .filter_map(old)
             .partition(|pod| !self.is_available(pod));
         for pod in idle {
-            self.delete(pod, "it is of an old template", decision);
+            self.delete(pod, "outdated template", decision);
         }
         let spare = self.unavailable().saturating_sub(missing);
         for pod in serving.into_iter().take(spare) {
-            self.delete(pod, "it is of an old template", decision);
+            self.delete(pod, "outdated template", decision);
         }
     }
 
@@ -233,7 +233,7 @@ impl<'w> View<'w> {
             let replaced = new.iter().any(|pod| self.is_available(pod));
             for pod in &old {
                 if replaced || new.is_empty() && !self.is_available(pod) {
-                    self.delete(pod, "it is of an old template", decision);
+                    self.delete(pod, "outdated template", decision);
                 }
             }
             if new.is_empty() && old.iter().any(|pod| self.is_available(pod)) && beside < surge {
@@ -254,7 +254,7 @@ impl<'w> View<'w> {
     fn create_beside(&self, node: &str, decision: &mut Decision) {
         let uid = format!("{}/{node}/{}", self.set.uid(), self.hash);
         let name = names::child(&self.me.name, &uid, 0);
-        self.create_named(&name, node, "its successor starts beside it", decision);
+        self.create_named(&name, node, "surge pod for a rolling update", decision);
     }
 
     fn create_named(&self, name: &str, node: &str, cause: &str, decision: &mut Decision) {
@@ -324,13 +324,13 @@ impl<'w> View<'w> {
             .position(|r| r.labels().get(HASH) == Some(&self.hash));
         let newest = own.last().map_or(0, |revision| revision.revision);
         match current {
-            None => decision.push(self.new_revision(newest + 1), "its template is new"),
+            None => decision.push(self.new_revision(newest + 1), "new template"),
             Some(at) if own[at].revision < newest => {
                 let target = Ref::to::<ControllerRevision>(&self.me.namespace, own[at].name());
                 let patch = json!({ "revision": newest + 1 });
                 decision.push(
                     Deed::patch(target, &**own[at], patch),
-                    "it was rolled back to",
+                    "rolled back to this revision",
                 );
             }
             Some(_) => {}
@@ -343,7 +343,7 @@ impl<'w> View<'w> {
         let spent: Vec<_> = own.iter().filter(|r| !used(r.labels().get(HASH))).collect();
         for revision in &spent[..spent.len().saturating_sub(limit)] {
             let target = Ref::to::<ControllerRevision>(&self.me.namespace, revision.name());
-            let cause = format!("only {limit} old revisions are kept");
+            let cause = format!("revision history limit is {limit}");
             decision.push(Deed::delete(target, &****revision), cause);
         }
     }
@@ -405,7 +405,7 @@ impl<'w> View<'w> {
         });
         if let Some(status) = difference(&self.set.status, status) {
             let deed = Deed::status(self.me.clone(), self.set, status);
-            decision.push(deed, "its pods or nodes changed");
+            decision.push(deed, "pods or nodes changed");
         }
     }
 }

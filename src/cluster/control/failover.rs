@@ -91,7 +91,7 @@ pub(crate) fn running_predecessor(world: &World, pod: &Pod) -> Option<String> {
         .filter(|other| slots::of(other) == slots::of(pod) && workload(world, other) == Some(own))
         .find_map(|other| pods::node(other))?;
     Some(format!(
-        "waiting for the previous copy to stop on node {node}"
+        "waiting for the previous task to stop on node {node}"
     ))
 }
 

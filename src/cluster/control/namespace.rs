@@ -74,7 +74,7 @@ impl Namespaces {
                     target: account,
                     object,
                 },
-                "every namespace has one",
+                "required in every namespace",
             );
         }
         if self.root_certificate.is_empty() {
@@ -96,13 +96,13 @@ impl Namespaces {
                     },
                     "data": data,
                 });
-                decision.push(Deed::Create { target, object }, "every namespace has one");
+                decision.push(Deed::Create { target, object }, "required in every namespace");
             }
             Some(there) if json!(there.data) != data => {
                 let patch = json!({ "data": data });
                 decision.push(
                     Deed::patch(target, &**there, patch),
-                    "the certificate is another",
+                    "CA certificate changed",
                 );
             }
             Some(_) => {}
@@ -115,7 +115,7 @@ fn empty(world: &World, me: &Ref, namespace: &Namespace, now: Time, decision: &m
     let inside: Vec<_> = world.inside(&me.name).collect();
     for (target, seen) in inside.iter().filter(|(_, seen)| !seen.is_leaving()) {
         let deed = Deed::delete((*target).clone(), &***seen);
-        decision.push(deed, format!("its namespace {} is deleted", me.name));
+        decision.push(deed, format!("namespace {} is being deleted", me.name));
     }
     let waiting: Vec<String> = inside
         .iter()
@@ -129,7 +129,7 @@ fn empty(world: &World, me: &Ref, namespace: &Namespace, now: Time, decision: &m
     if inside.is_empty() && holds {
         decision.push(
             Deed::Sweep { target: me.clone() },
-            "nothing else is left in it",
+            "all other content is deleted",
         );
         let rest: Vec<_> = finalizers
             .into_iter()
@@ -142,7 +142,7 @@ fn empty(world: &World, me: &Ref, namespace: &Namespace, now: Time, decision: &m
             guard: Guard::same(namespace),
             patch: json!({ "spec": { "finalizers": rest } }),
         };
-        decision.push(deed, "nothing is left in it");
+        decision.push(deed, "namespace is empty");
     }
 }
 
@@ -212,6 +212,6 @@ fn report(
             guard: Guard::same(namespace),
             patch: json!({ "status": status }),
         };
-        decision.push(deed, "it is deleted");
+        decision.push(deed, "namespace is terminating");
     }
 }

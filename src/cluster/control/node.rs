@@ -148,7 +148,7 @@ impl Nodes {
         if changed {
             let status = json!({ "conditions": conditions.to_json() });
             let deed = Deed::status(me.clone(), node, status);
-            let cause = format!("silent for {} s", now.since(*heard).as_secs());
+            let cause = format!("no heartbeat for {}s", now.since(*heard).as_secs());
             let text = format!("Node {} status is now: NodeNotReady", me.name);
             decision.push_noted(deed, cause, note(me, node, "NodeNotReady", text));
         }
@@ -306,7 +306,7 @@ fn taint(me: &Ref, node: &Node, now: Time, decision: &mut Decision) {
     }
     if kept != taints(node).count() || wanted.len() != kept {
         let patch = json!({ "spec": { "taints": wanted } });
-        decision.push(Deed::patch(me.clone(), node, patch), "its state changed");
+        decision.push(Deed::patch(me.clone(), node, patch), "node state changed");
     }
 }
 

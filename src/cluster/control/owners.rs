@@ -139,14 +139,14 @@ fn follow_owners(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) 
             patch,
         };
         if gone.is_empty() || waiting {
-            decision.push(deed, "another owner stays");
+            decision.push(deed, "another owner remains");
         } else {
             decision.push(
                 Deed::Unless {
                     gone,
                     deed: Box::new(deed),
                 },
-                "another owner stays",
+                "another owner remains",
             );
         }
         return;
@@ -156,9 +156,9 @@ fn follow_owners(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) 
             .dependents(seen.uid())
             .any(|dependent| blocks(world, dependent, seen));
     let cause = match (&gone[..], waiting) {
-        (_, true) => "its owner waits for it to go".to_owned(),
-        ([(owner, _)], _) => format!("its owner {owner} is gone"),
-        _ => "all its owners are gone".to_owned(),
+        (_, true) => "owner is waiting for its dependents to be deleted".to_owned(),
+        ([(owner, _)], _) => format!("owner {owner} was deleted"),
+        _ => "all owners were deleted".to_owned(),
     };
     let deed = Deed::Delete {
         target: me.clone(),
@@ -186,11 +186,11 @@ fn orphan(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) {
         let patch = json!({ "metadata": { "ownerReferences": others } });
         decision.push(
             Deed::patch(target.clone(), &**dependent, patch),
-            format!("{me} leaves it behind"),
+            format!("orphaned by {me}"),
         );
     }
     if decision.operations.is_empty() {
-        take_finalizer(me, seen, ORPHAN, "nothing names it any more", decision);
+        take_finalizer(me, seen, ORPHAN, "no dependents remain", decision);
     }
 }
 
@@ -201,7 +201,7 @@ fn go_last(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) {
         .filter(|dependent| blocks(world, dependent, seen));
     let holds = |dependent: &&Ref| !in_circle(world, dependent, me);
     if blocking.filter(holds).count() == 0 {
-        take_finalizer(me, seen, FOREGROUND, "nothing holds it back", decision);
+        take_finalizer(me, seen, FOREGROUND, "no blocking dependents remain", decision);
     }
 }
 

@@ -76,7 +76,7 @@ impl PodGc {
         for pod in &ended[..ended.len() - self.max_ended] {
             end(
                 pod,
-                &format!("more than {} have ended", self.max_ended),
+                &format!("more than {} terminated pods", self.max_ended),
                 decision,
             );
         }
@@ -86,10 +86,10 @@ impl PodGc {
 /// Why nobody will ever end this pod.
 fn hopeless(world: &World, pod: &Pod) -> Option<String> {
     let Some(name) = pods::node(pod) else {
-        return pod.is_leaving().then(|| "it was never placed".to_owned());
+        return pod.is_leaving().then(|| "pod was never scheduled".to_owned());
     };
     let Some(node) = world.nodes.get("", name) else {
-        return Some(format!("node {name} is gone"));
+        return Some(format!("node {name} no longer exists"));
     };
     let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_ref());
     let mut taints = taints.into_iter().flatten();

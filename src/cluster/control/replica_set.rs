@@ -158,7 +158,7 @@ fn scale(
             "SuccessfulDelete",
             format!("Deleted pod: {}", pod.name()),
         );
-        let cause = format!("{there} of {wanted} are there");
+        let cause = format!("{there} active, {wanted} desired");
         decision.push_noted(Deed::delete(target, &**pod), cause, note);
     }
 }
@@ -285,7 +285,7 @@ fn report(
         wanted["terminatingReplicas"] = leaving.into();
     }
     if let Some(status) = difference(&set.status, wanted) {
-        decision.push(Deed::status(me.clone(), set, status), "its pods changed");
+        decision.push(Deed::status(me.clone(), set, status), "pods changed");
     }
 }
 

@@ -198,11 +198,11 @@ fn slices(
         match there.get(name.as_str()) {
             None => {
                 let object = object.clone();
-                decision.push(Deed::Create { target, object }, "its pods changed");
+                decision.push(Deed::Create { target, object }, "pods changed");
             }
             Some(slice) => {
                 if let Some(patch) = changed(&json!(***slice), object, &["endpoints", "ports"]) {
-                    decision.push(Deed::patch(target, &***slice, patch), "its pods changed");
+                    decision.push(Deed::patch(target, &***slice, patch), "pods changed");
                 }
             }
         }
@@ -212,7 +212,7 @@ fn slices(
         .filter(|(name, slice)| !wanted.contains_key(**name) && !slice.is_leaving());
     for (name, slice) in superfluous {
         let target = Ref::to::<EndpointSlice>(&me.namespace, name);
-        decision.push(Deed::delete(target, &***slice), "nothing is left in it");
+        decision.push(Deed::delete(target, &***slice), "slice is no longer needed");
     }
 }
 
@@ -361,10 +361,10 @@ fn endpoints(
         "subsets": subsets,
     });
     match world.endpoints.get(&me.namespace, &me.name) {
-        None => decision.push(Deed::Create { target, object }, "its pods changed"),
+        None => decision.push(Deed::Create { target, object }, "pods changed"),
         Some(there) => {
             if let Some(patch) = changed(&json!(**there), &object, &["subsets"]) {
-                decision.push(Deed::patch(target, &**there, patch), "its pods changed");
+                decision.push(Deed::patch(target, &**there, patch), "pods changed");
             }
         }
     }

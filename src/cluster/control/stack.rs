@@ -56,8 +56,8 @@ impl Rule for Stacks {
         };
         match (is_empty(world, me), since) {
             (false, None) => {}
-            (false, Some(_)) => decision.push(mark(None), "something is in it"),
-            (true, None) => decision.push(mark(Some(now.to_string())), "nothing is left in it"),
+            (false, Some(_)) => decision.push(mark(None), "namespace is not empty"),
+            (true, None) => decision.push(mark(Some(now.to_string())), "namespace is empty"),
             (true, Some(since)) if now < since.plus(STAY) => decision.look_again(since.plus(STAY)),
             (true, Some(_)) => {
                 let deed = Deed::Delete {
@@ -67,7 +67,7 @@ impl Rule for Stacks {
                     dependents: Dependents::Background,
                     gone: Vec::new(),
                 };
-                decision.push(deed, "its stack is gone");
+                decision.push(deed, "stack was removed");
             }
         }
         decision

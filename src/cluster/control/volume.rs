@@ -150,7 +150,7 @@ impl View<'_> {
         for (volume, project) in BTreeMap::from_iter(mounted.chain(reported)) {
             if Record::find(self.world, volume, node.name()).is_none() && !self.is_missing(volume) {
                 let deed = record::put(self.world, volume, project, node, self.state(volume));
-                decision.push(deed, "the node has the volume");
+                decision.push(deed, "volume exists on the node");
             }
         }
     }
@@ -166,7 +166,7 @@ impl View<'_> {
         if next != *inventory {
             let patch = json!({ "metadata": { "annotations": { ANNOTATION: next.to_text() } } });
             let deed = Deed::patch(Ref::to::<Node>("", node.name()), node, patch);
-            decision.push(deed, "nothing waits for a missing volume");
+            decision.push(deed, "missing volume is no longer needed");
         }
     }
 
@@ -181,7 +181,7 @@ impl View<'_> {
         if self.now >= lease.expires {
             return Some((
                 record.with_move(record.state(), None),
-                "its move was interrupted",
+                "volume move was interrupted",
             ));
         }
         decision.look_again(lease.expires);
@@ -191,14 +191,14 @@ impl View<'_> {
         let users = self.users(record.volume);
         for (_, pod) in users.iter().filter(|(_, pod)| !pod.is_leaving()) {
             let target = Ref::to::<Pod>(pod.namespace(), pod.name());
-            decision.push(Deed::delete(target, *pod), "its volume is being moved");
+            decision.push(Deed::delete(target, *pod), "volume is being moved");
         }
         let stopped = Move {
             phase: Phase::Stopped,
             ..lease
         };
         let deed = record.with_move(record.state(), Some(&stopped));
-        users.is_empty().then_some((deed, "no task uses it"))
+        users.is_empty().then_some((deed, "no task uses the volume"))
     }
 
     fn update(&self, record: Record<'_>) -> Step {
@@ -220,21 +220,21 @@ impl View<'_> {
         }
         annotations.retain(|(key, value)| record.annotation(key) != *value);
         let differs = state != record.state() || !annotations.is_empty();
-        differs.then(|| (record.patch(state, &annotations), "the node has the volume"))
+        differs.then(|| (record.patch(state, &annotations), "volume exists on the node"))
     }
 
     fn forget(&self, record: Record<'_>, decision: &mut Decision) -> Step {
         let state = record.state();
         if record.node_status(self.world) == NodeStatus::Removed || self.is_missing(record.volume) {
             let is_needed = matches!(state, VolumeState::Bound | VolumeState::Available);
-            return (!is_needed).then(|| (record.delete(), "its data is lost"));
+            return (!is_needed).then(|| (record.delete(), "volume data is lost"));
         }
         let node = self.node?;
         if !self.inventory.as_ref()?.lacks(record.volume) || !self.users(record.volume).is_empty() {
             return None;
         }
         if record.is_reported() {
-            return Some((record.delete(), "it was removed on its node"));
+            return Some((record.delete(), "volume was removed on its node"));
         }
         // The node may be about to create it, or may have died before it could report it.
         let end = record.object.created().plus(RESERVATION);
@@ -260,7 +260,7 @@ impl View<'_> {
             });
             return None;
         }
-        Some((record.delete(), "it was never created"))
+        Some((record.delete(), "volume was never created"))
     }
 }
 
@@ -279,7 +279,7 @@ fn publish(world: &World, record: Record<'_>) -> Step {
         != Some(phase)
     {
         let deed = Deed::status(record.target(), object, json!({ "phase": phase }));
-        return Some((deed, "its state changed"));
+        return Some((deed, "volume state changed"));
     }
     let target = Ref::to::<PersistentVolumeClaim>(CLAIM_NAMESPACE, object.name());
     let is_bound = |claim: &PersistentVolumeClaim| {
@@ -303,5 +303,5 @@ fn publish(world: &World, record: Record<'_>) -> Step {
         (Some(claim), false) if !claim.is_leaving() => Deed::delete(target, &**claim),
         _ => return None,
     };
-    Some((deed, "the claim follows its volume"))
+    Some((deed, "sync the claim with its volume"))
 }

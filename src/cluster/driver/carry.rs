@@ -90,7 +90,7 @@ impl<'o> Carrier<'o> {
                             .extend(lot.drain(..).filter_map(|operation| operation.note));
                     }
                     Err(refused) => {
-                        tracing::debug!(status = %refused.status.message(), "a pod is not bound");
+                        tracing::debug!(status = %refused.status.message(), "failed to bind pod");
                         let mut owners = lot.iter().enumerate().flat_map(|(at, operation)| {
                             std::iter::repeat_n(at, operation.deeds.len())
                         });

@@ -187,7 +187,7 @@ impl Driver {
             Some(error) => {
                 let tries = self.queue.failed(&key);
                 figures::RETRIES.add(&labels(&[("name", name)]), 1.0);
-                tracing::debug!(rule = name, %subject, %error, tries, "decides again later");
+                tracing::debug!(rule = name, %subject, %error, tries, "reconcile failed, will retry");
                 self.queue.hold(key, now.plus(backoff(tries)));
             }
         }
@@ -287,7 +287,7 @@ fn enter(world: &mut World, kind: Kind, object: &Value, now: Time) -> Option<Cha
             Some(change)
         }
         Err(error) => {
-            tracing::warn!(%error, "an object that cannot be read is left alone");
+            tracing::warn!(%error, "ignoring an object that cannot be decoded");
             None
         }
     }

@@ -211,7 +211,7 @@ impl Placing {
                     }];
                     deeds.extend(volumes.into_iter().flatten());
                     placed.bindings.push(Operation {
-                        cause: format!("best of {} that fit", chosen.fitting),
+                        cause: format!("best of {} feasible nodes", chosen.fitting),
                         note,
                         deeds,
                     });

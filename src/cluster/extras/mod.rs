@@ -100,7 +100,7 @@ impl Extras {
         if let Some(field) = left.keys().find(|field| !FIELDS.contains(&field.as_str())) {
             let field = field.replace('_', " ");
             return Err(Error::unsupported(format!(
-                "tasks of a cluster have no `{field}`: leave it out"
+                "`{field}` is not supported for cluster tasks: remove it"
             )));
         }
         Ok(Self {
@@ -128,7 +128,7 @@ impl Extras {
     /// Reads the annotation of a pod; nothing when it has none.
     pub fn read<S: AsRef<str>>(annotations: &BTreeMap<String, S>) -> Result<Option<Self>> {
         let text = annotations.get(EXTRAS).map(AsRef::as_ref);
-        let read = |text: &str| serde_json::from_str(text).context(|| format!("read {EXTRAS}"));
+        let read = |text: &str| serde_json::from_str(text).context(|| format!("parse {EXTRAS}"));
         text.map(read).transpose()
     }
 
@@ -150,7 +150,7 @@ impl Extras {
             }
         }
         *container = serde_json::from_value(whole)
-            .context(|| format!("{EXTRAS} of the container {name}"))?;
+            .context(|| format!("apply {EXTRAS} to container {name}"))?;
         Ok(())
     }
 
@@ -170,7 +170,7 @@ impl Extras {
 fn fields(spec: &ContainerSpec) -> Result<Map<String, Value>> {
     match serde_json::to_value(spec)? {
         Value::Object(fields) => Ok(fields),
-        _ => Err(Error::internal("a container's spec is no JSON object")),
+        _ => Err(Error::internal("the container spec is not a JSON object")),
     }
 }
 

@@ -21,10 +21,10 @@ pub(crate) fn fill(text: &str, facts: &Facts) -> Result<String> {
     let mut filled = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("{{") {
-        let wrong = |why: &str| Error::invalid(format!("the template `{text}` {why}"));
+        let wrong = |why: &str| Error::invalid(format!("invalid template `{text}`: {why}"));
         let (inner, after) = after
             .split_once("}}")
-            .ok_or_else(|| wrong("has `{{` without `}}`"))?;
+            .ok_or_else(|| wrong("`{{` has no closing `}}`"))?;
         let name = name(inner);
         filled.push_str(before);
         match facts.get(&name) {
@@ -35,7 +35,7 @@ pub(crate) fn fill(text: &str, facts: &Facts) -> Result<String> {
             None => {
                 let known = OF_TASK.join(", ");
                 return Err(wrong(&format!(
-                    "asks for `{}`: known are .Service.ID, .Service.Name, .Service.Labels, {known}",
+                    "unknown placeholder `{}`: use .Service.ID, .Service.Name, .Service.Labels, {known}",
                     inner.trim()
                 )));
             }

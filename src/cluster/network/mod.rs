@@ -88,7 +88,7 @@ impl Networks {
             uid: node.uid().to_owned(),
             warning: true,
             reason: "NodePortTaken".to_owned(),
-            message: format!("{refusal}: no service answers there on this node"),
+            message: format!("{refusal}: services are unreachable on this port of the node"),
         };
         let mut notes = Notes::default();
         notes.push("kube-proxy", note, now);
@@ -100,7 +100,7 @@ fn learn(world: &mut World, news: News) {
     match news {
         News::Is(kind, object) => {
             if let Err(error) = world.set(kind, &object) {
-                tracing::warn!(%error, "an object that cannot be read is left alone");
+                tracing::warn!(%error, "ignoring an object that cannot be decoded");
             }
         }
         News::Gone { target, .. } => drop(world.remove(&target)),

@@ -68,11 +68,11 @@ impl Refusal {
         let verb = |one: &str, many: &str| if count == 1 { one } else { many }.to_owned();
         let lack = verb("lacks", "lack");
         let text = match self {
-            Self::Volume { volume, nodes } => format!("{lack} volume {volume} (it is on {nodes})"),
+            Self::Volume { volume, nodes } => format!("{lack} volume {volume} (located on {nodes})"),
             Self::Drained => format!("{} drained", verb("is", "are")),
-            Self::Taint(taint) => format!("{} taint {taint}", verb("has", "have")),
+            Self::Taint(taint) => format!("{} untolerated taint {taint}", verb("has", "have")),
             Self::Label(label) => format!("{lack} label {label}"),
-            Self::Affinity => format!("{} the node affinity", verb("misses", "miss")),
+            Self::Affinity => format!("{} the node affinity", verb("does not match", "do not match")),
             Self::OtherNode(name) => format!("{} not {name}", verb("is", "are")),
             Self::Lacks { resource, need, .. } => {
                 format!(
@@ -81,15 +81,15 @@ impl Refusal {
                     amount(resource, *need)
                 )
             }
-            Self::Full { .. } => format!("{} full", verb("is", "are")),
-            Self::Port(port) => format!("{} port {port} taken", verb("has", "have")),
-            Self::NoPeer(_) => format!("{lack} the pods it must be with"),
-            Self::Peer(_) => format!("{} a pod it must not be with", verb("has", "have")),
+            Self::Full { .. } => format!("{} at the pod limit", verb("is", "are")),
+            Self::Port(port) => format!("{} port {port} in use", verb("has", "have")),
+            Self::NoPeer(_) => format!("{} not match the pod's affinity rules", verb("does", "do")),
+            Self::Peer(_) => format!("{} not match the pod's anti-affinity rules", verb("does", "do")),
             Self::UnwantedBy(_) => {
-                format!("{} a pod that does not want it near", verb("has", "have"))
+                format!("{} with an existing pod's anti-affinity", verb("conflicts", "conflict"))
             }
             Self::Uneven { topology, .. } => {
-                format!("would make the spread over {topology} uneven")
+                format!("would violate the topology spread constraint on {topology}")
             }
             Self::NoTopology(label) => format!("{lack} label {label}"),
         };
@@ -120,17 +120,17 @@ impl Refusal {
         match self {
             Self::Volume { volume, .. } => format!("`orc volume move {volume} {node}`"),
             Self::Drained => format!("`orc node update --availability active {node}`"),
-            Self::Taint(taint) => format!("a toleration of {taint}"),
+            Self::Taint(taint) => format!("a toleration for {taint}"),
             Self::Label(label) | Self::NoTopology(label) => format!("label {label} on {node}"),
-            Self::Affinity => format!("a node affinity that {node} meets"),
-            Self::OtherNode(name) => format!("room on {name}, the only node it may run on"),
+            Self::Affinity => format!("a node affinity that matches {node}"),
+            Self::OtherNode(name) => format!("capacity on {name}, the only eligible node"),
             Self::Lacks {
                 resource,
                 need,
                 free,
                 has,
             } if need > has => format!(
-                "a node with {} {} ({node} has {} at all, {} free)",
+                "a node with {} {} ({node} has {} in total, {} free)",
                 amount(resource, *need),
                 noun(resource),
                 amount(resource, *has),
@@ -142,22 +142,22 @@ impl Refusal {
                 free,
                 ..
             } => format!(
-                "{} {} more on {node}",
+                "an additional {} {} on {node}",
                 amount(resource, need - free),
                 noun(resource)
             ),
-            Self::Full { pods } => format!("one pod fewer than {pods} on {node}"),
-            Self::Port(port) => format!("port {port} of {node} given up"),
+            Self::Full { pods } => format!("fewer than {pods} pods on {node}"),
+            Self::Port(port) => format!("port {port} free on {node}"),
             Self::NoPeer(topology) => {
-                format!("a pod it must be with, in the same {topology} as {node}")
+                format!("a pod matching its pod affinity in the same {topology} as {node}")
             }
             Self::Peer(topology) => {
-                format!("no pod it must not be with, in the same {topology} as {node}")
+                format!("no pod matching its anti-affinity in the same {topology} as {node}")
             }
             Self::UnwantedBy(topology) => {
-                format!("no pod that keeps it away, in the same {topology} as {node}")
+                format!("no pod whose anti-affinity excludes it in the same {topology} as {node}")
             }
-            Self::Uneven { topology, skew, .. } => format!("maxSkew {skew} over {topology}"),
+            Self::Uneven { topology, skew, .. } => format!("maxSkew {skew} for {topology}"),
         }
     }
 }
@@ -179,13 +179,13 @@ impl std::fmt::Display for Refusal {
                 amount(resource, (*free).max(0)),
                 amount(resource, *has)
             ),
-            Self::Full { pods } => write!(f, "is full: has {pods} pods"),
+            Self::Full { pods } => write!(f, "is at the pod limit ({pods} pods)"),
             Self::NoPeer(topology) => {
-                write!(f, "lacks the pods it must be with (same {topology})")
+                write!(f, "does not match the pod's affinity rules (topology key {topology})")
             }
-            Self::Peer(topology) => write!(f, "has a pod it must not be with (same {topology})"),
+            Self::Peer(topology) => write!(f, "does not match the pod's anti-affinity rules (topology key {topology})"),
             Self::UnwantedBy(topology) => {
-                write!(f, "has a pod that does not want it near (same {topology})")
+                write!(f, "conflicts with an existing pod's anti-affinity (topology key {topology})")
             }
             Self::Uneven {
                 topology,
@@ -193,7 +193,7 @@ impl std::fmt::Display for Refusal {
                 max_skew,
             } => write!(
                 f,
-                "would make the spread over {topology} uneven: by {skew}, may be {max_skew}"
+                "would violate the topology spread constraint on {topology}: skew {skew}, maxSkew {max_skew}"
             ),
             other => f.write_str(other.of_many(1).trim_start_matches("1 ")),
         }

@@ -71,7 +71,7 @@ impl Why {
         let fitting = self.nodes.iter().filter(|place| place.refusals.is_empty());
         let (fitting, all) = (fitting.count(), self.nodes.len());
         if all == 0 {
-            return "there are no nodes".to_owned();
+            return "no nodes available".to_owned();
         }
         let noun = if all == 1 { "node fits" } else { "nodes fit" };
         let head = format!("{fitting} of {all} {noun}");

@@ -64,7 +64,7 @@ impl Held {
         match self.keys.as_slice() {
             [key] => Ok(key),
             keys => Err(Error::invalid(format!(
-                "{}/{} has {} files, and a task can be given one: make a secret or config of each",
+                "{}/{} has {} keys, but a task can mount only one: create a separate secret or config for each key",
                 self.namespace,
                 self.name,
                 keys.len()

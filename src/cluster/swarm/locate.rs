@@ -20,7 +20,7 @@ pub async fn node_of(objects: &dyn Objects, container: &str) -> Result<Option<St
         [] => Ok(None),
         [node] => Ok(Some((*node).to_owned())),
         several => Err(Error::invalid(format!(
-            "the nodes {} each have a container {container}: ask the one that is meant",
+            "container {container} exists on multiple nodes ({}): run the command on the intended node",
             several.join(", ")
         ))),
     }

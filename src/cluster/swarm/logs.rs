@@ -290,7 +290,7 @@ fn complaint(error: &orc_base::Error) -> LogLine {
     LogLine {
         output: Output::Stderr,
         time: Time::EPOCH,
-        bytes: Bytes::from(format!("orc: this log is incomplete: {error}\n")),
+        bytes: Bytes::from(format!("orc: incomplete log stream: {error}\n")),
     }
 }
 

@@ -32,7 +32,7 @@ impl Place {
     /// Where a thing of this name and labels is. `Invalid` when it has no place.
     pub(crate) fn of(name: &str, labels: &BTreeMap<String, String>) -> Result<Self> {
         if name.is_empty() {
-            return Err(Error::invalid("it has no name"));
+            return Err(Error::invalid("name must not be empty"));
         }
         let Some(stack) = labels.get(STACK).filter(|stack| !stack.is_empty()) else {
             return Self::inside(DEFAULT, name);
@@ -43,7 +43,7 @@ impl Place {
         let namespace = label(stack);
         if namespace.starts_with("kube-") {
             return Err(Error::invalid(format!(
-                "a stack cannot be called {stack}: the cluster keeps its own things in {namespace}"
+                "invalid stack name {stack}: namespace {namespace} is reserved for the cluster"
             )));
         }
         Self::inside(&namespace, own.unwrap_or(name))
@@ -56,7 +56,7 @@ impl Place {
         };
         match place.namespace.is_empty() || place.name.is_empty() {
             true => Err(Error::invalid(format!(
-                "nothing of the name {name} can be a name in Kubernetes: use letters and digits"
+                "cannot convert {name} to a valid Kubernetes name: use letters and digits"
             ))),
             false => Ok(place),
         }

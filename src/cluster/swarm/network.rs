@@ -32,7 +32,7 @@ impl Named for Network {
 pub(crate) fn object(spec: &NetworkSpec) -> Result<Object> {
     if !matches!(spec.driver.as_str(), "" | "overlay") {
         return Err(Error::unsupported(format!(
-            "a cluster has networks of the driver `overlay`, not `{}`",
+            "unsupported driver `{}`: cluster networks must use the `overlay` driver",
             spec.driver
         )));
     }

@@ -81,7 +81,7 @@ pub(crate) fn delete(there: &Object) -> Result<Deed> {
 /// What an object is called.
 pub(crate) fn reference(object: &Object) -> Result<Ref> {
     let row = kinds::by_kind(object.api_version(), object.kind())
-        .ok_or_else(|| Error::internal(format!("{} is no kind of this cluster", object.kind())))?;
+        .ok_or_else(|| Error::internal(format!("unknown resource kind {}", object.kind())))?;
     Ok(Ref {
         kind: kind_of(row),
         namespace: object.namespace().to_owned(),

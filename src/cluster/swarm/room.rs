@@ -31,7 +31,7 @@ pub(crate) async fn enter(objects: &dyn Objects, namespace: &str) -> Result<()> 
         }
     }
     Err(Error::unavailable(format!(
-        "namespace {namespace} is on its way out and does not go: `kubectl describe namespace {namespace}` says why"
+        "namespace {namespace} is stuck terminating: run `kubectl describe namespace {namespace}` for details"
     )))
 }
 

@@ -164,7 +164,7 @@ fn with_own_tasks<'g>(groups: &'g [Group], name: &str) -> Result<&'g Group> {
     let group = find("service", name, groups)?;
     match group.service.part_of() {
         Some(main) if group.container.is_some() => Err(Error::unsupported(format!(
-            "service {} runs in the tasks of {main}: change that one",
+            "service {} is a sidecar of {main}: update that service instead",
             group.service.spec.name
         ))),
         _ => Ok(group),
@@ -233,7 +233,7 @@ fn check_name(name: &str) -> Result<()> {
     match good {
         true => Ok(()),
         false => Err(Error::invalid(format!(
-            "name must be valid as a DNS name component, and `{name}` is not: use up to 63 letters, digits, `-` and `_`, with a letter or digit at both ends"
+            "name must be valid as a DNS name component, and `{name}` is not: use up to 63 letters, digits, `-` and `_`, starting and ending with a letter or digit"
         ))),
     }
 }

@@ -104,7 +104,7 @@ fn check_name(word: &str, name: &str) -> Result<()> {
     match good {
         true => Ok(()),
         false => Err(Error::invalid(format!(
-            "`{name}` is no name of a {word}: use up to 64 letters, digits, `-`, `_` and `.`, with a letter or digit at both ends"
+            "invalid {word} name `{name}`: use up to 64 letters, digits, `-`, `_` and `.`, starting and ending with a letter or digit"
         ))),
     }
 }

@@ -139,7 +139,7 @@ pub(crate) async fn remove_network(objects: &dyn Objects, name: &str) -> Result<
 async fn create(objects: &dyn Objects, object: Object) -> Result<String> {
     room::enter(objects, object.namespace()).await?;
     let row = orc_kube::kinds::by_kind(object.api_version(), object.kind());
-    let row = row.ok_or_else(|| Error::internal("an object of no kind"))?;
+    let row = row.ok_or_else(|| Error::internal("unknown resource kind"))?;
     let scope = Scope::inside(row, object.namespace());
     let made = objects.create(&scope, object, &WriteOptions::by(BY)).await;
     Ok(crate::id::of(made.map_err(Error::from)?.object.uid()))

@@ -125,7 +125,7 @@ impl ClusterVolumes for Volumes {
         let copies = Record::named(&world, name);
         if copies.is_empty() {
             return Err(Error::not_found(format!(
-                "the cluster has no volume {name}"
+                "volume {name} not found in the cluster"
             )));
         }
         let (mut warnings, mut errors) = (Vec::new(), Vec::new());

@@ -149,7 +149,7 @@ fn begin(world: &World, volume: &str, to: &str, id: &str, now: Time) -> Result<(
         let other = Record::find(world, volume, to).filter(|other| other.node != copy.node);
         if other.is_some_and(|other| other.state() != VolumeState::Obsolete) {
             return Err(Error::conflict(format!(
-                "node {to} has another volume {volume}: remove that with `orc volume rm` on {to}"
+                "node {to} already has a different volume named {volume}: remove it with `orc volume rm` on {to}"
             )));
         }
         deeds.push(copy.with_move(VolumeState::Bound, Some(&lease)));
@@ -167,11 +167,11 @@ fn source<'w>(world: &'w World, volume: &str) -> Result<Record<'w>> {
     copies.retain(|copy| Some(copy.state()) == best && copy.state() != VolumeState::Obsolete);
     match copies[..] {
         [] => Err(Error::not_found(format!(
-            "the cluster has no volume {volume}"
+            "volume {volume} not found in the cluster"
         ))),
         [copy] => Ok(copy),
         _ => Err(Error::conflict(format!(
-            "nodes {} each have their own volume {volume}, so there is not one to move",
+            "nodes {} each have their own volume {volume}: cannot determine which one to move",
             Vec::from_iter(copies.iter().map(|copy| copy.node)).join(", ")
         ))),
     }
@@ -367,7 +367,7 @@ impl Mover<'_> {
         failpoint("move", "stopped");
         for transfer in &transfers {
             self.progress(format!(
-                "Copying the last changes of {}, and verifying",
+                "Copying final changes to {} and verifying",
                 transfer.volume.name
             ));
             self.copy(transfer, true).await?;
@@ -388,7 +388,7 @@ impl Mover<'_> {
         let volume = volume.context(|| format!("node {from}"))?;
         if !volume.options.is_empty() {
             return Err(Error::unsupported(format!(
-                "volume {name} has driver options, so its data is outside orc and cannot be moved"
+                "volume {name} has driver options, so its data is not managed by orc and cannot be moved"
             )));
         }
         self.check_containers(name, false).await?;
@@ -468,7 +468,7 @@ impl Mover<'_> {
             .find(|volume| volumes.contains(&volume.name))
         {
             return Err(Error::conflict(format!(
-                "node {to} has another volume {}",
+                "node {to} already has a different volume named {}",
                 taken.name
             )));
         }
@@ -510,7 +510,7 @@ impl Mover<'_> {
             .wait(
                 RECORDS,
                 REPORT_TIMEOUT,
-                "the target to report the volume",
+                "the target node to report the volume",
                 is_reported,
             )
             .await

@@ -19,7 +19,7 @@ use crate::volume::placement::{obstacle, sources, unreachable};
 use crate::volume::record::{self, NodeStatus, PROJECT, Record};
 use crate::world::World;
 
-const START_EMPTY: &str = "`--allow-empty-volumes` starts it without that data";
+const START_EMPTY: &str = "use `--allow-empty-volumes` to start the service without that data";
 
 /// Where a service may run, and its volumes.
 struct Service<'s> {
@@ -77,7 +77,7 @@ pub(crate) fn plan(world: &World, request: &Prepare, own: &str) -> Result<(Vec<D
     let mut deeds = Vec::new();
     for ((volume, node), (copy, why)) in released {
         deeds.push(copy.patch(VolumeState::Released, &[]));
-        let text = format!("the data of volume {volume} stays behind on node {node}, which {why}");
+        let text = format!("the data of volume {volume} remains on node {node}, which {why}");
         prepared.warnings.push(text);
     }
     if !prepared.needs_constraints {

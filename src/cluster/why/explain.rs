@@ -77,7 +77,7 @@ fn explain(world: &World, book: &mut Book, pod: &Pod, events: &[Event]) -> Answe
     let events = about(events, pod.uid());
     let (says, details, is_fine) = match node(pod) {
         None => (
-            format!("waits{}", waits(world, book, pod)),
+            format!("is waiting{}", waits(world, book, pod)),
             String::new(),
             false,
         ),
@@ -100,7 +100,7 @@ pub(crate) fn without_pods(world: &World, workload: &Ref, events: &[Event]) -> S
     let events: Vec<&Event> = all.iter().flat_map(|uid| about(events, uid)).collect();
     let warnings = warnings(&events);
     let why = match warnings.is_empty() {
-        true => ", and nothing went wrong: it wants none now",
+        true => " and no warnings: no pods are currently desired",
         false => "",
     };
     format!("{workload} has no pods{why}{warnings}")
@@ -114,10 +114,10 @@ fn waits(world: &World, book: &mut Book, pod: &Pod) -> String {
         .scheduler_name
         .filter(|name| name != placing::NAME && !name.is_empty());
     if let Some(gate) = gates.first() {
-        return format!(" until its scheduling gate {} is taken away", gate.name);
+        return format!(" for scheduling gate {} to be removed", gate.name);
     }
     if let Some(name) = other {
-        return format!(" for the scheduler {name}, which is none of orc's");
+        return format!(" for scheduler {name}, which is not part of orc");
     }
     match after::missing(world, pod) {
         Some(missing) => missing.trim_start_matches("waits").to_owned(),
@@ -140,7 +140,7 @@ fn placed(
         let ends = troubles(pod, events);
         let is_fine = phase(pod) == "Succeeded";
         return (
-            format!("has ended on {node}: {}", phase(pod)),
+            format!("terminated on {node}: {}", phase(pod)),
             trace + &ends,
             is_fine,
         );
@@ -153,8 +153,8 @@ fn placed(
     let demand = demand(world, pod).unwrap_or_else(|_| Demand::of(pod));
     let why = why::explain(book, &demand);
     book.set_pod(pod);
-    let choice = format!("\nwithout it, {}", why.to_string().trim_end());
-    (format!("runs on {node}"), trace + &choice, true)
+    let choice = format!("\nif scheduled again, {}", why.to_string().trim_end());
+    (format!("is running on {node}"), trace + &choice, true)
 }
 
 /// What its containers and its node complain of, one a line.
@@ -182,14 +182,14 @@ fn complaint(status: &ContainerStatus) -> Option<String> {
     {
         let restarts = status.restart_count;
         return Some(format!(
-            "{name} ended with {} ({restarts} restarts)",
+            "{name} exited with code {} ({restarts} restarts)",
             ended.exit_code
         ));
     }
     let waiting = state.waiting.as_ref()?;
     let reason = waiting.reason.as_deref()?;
     let message = waiting.message.as_deref().unwrap_or_default();
-    (!GETS_READY.contains(&reason)).then(|| format!("{name} waits: {reason}: {message}"))
+    (!GETS_READY.contains(&reason)).then(|| format!("{name} is waiting: {reason}: {message}"))
 }
 
 /// The last warnings, one a line.

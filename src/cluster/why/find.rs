@@ -38,7 +38,7 @@ impl<'a> Wanted<'a> {
             [row.singular, row.plural].contains(&word) || row.short_names.contains(&word)
         };
         let row = KINDS.iter().find(is_named);
-        let row = row.ok_or_else(|| Error::invalid(format!("`{kind}` is no kind of objects")))?;
+        let row = row.ok_or_else(|| Error::invalid(format!("unknown resource kind `{kind}`")))?;
         Ok(Self {
             kind: Some(row),
             name,

@@ -69,7 +69,7 @@ fn stages(pod: &Pod, events: &[&Event]) -> [Stage; 6] {
         stage(
             "seen",
             seen.map(|time| whole(time.0)),
-            "by the agent there".to_owned(),
+            "by the node agent".to_owned(),
         ),
         stage("pulled", told("Pulled"), pulled.unwrap_or_default()),
         stage(

@@ -104,10 +104,10 @@ impl Authenticator {
         match self.objects.get(&target, "0").await {
             Ok(object) if object.uid() == bound.uid => Ok(()),
             Ok(_) => Err(Error::denied(
-                "what the token is bound to is no longer there",
+                "the object that the token is bound to no longer exists",
             )),
             Err(status) if status.reason() == Reason::NotFound => Err(Error::denied(
-                "what the token is bound to is no longer there",
+                "the object that the token is bound to no longer exists",
             )),
             Err(status) => Err(status.into()),
         }

@@ -117,7 +117,7 @@ impl Keys {
     pub fn generate() -> Result<Vec<u8>> {
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let key = EcdsaKeyPair::generate_pkcs8(algorithm, &SystemRandom::new())
-            .map_err(|_| Error::internal("no key for tokens could be made"))?;
+            .map_err(|_| Error::internal("failed to generate a token signing key"))?;
         Ok(key.as_ref().to_vec())
     }
 
@@ -130,13 +130,13 @@ impl Keys {
             .map(|bytes| {
                 let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
                 let pair = EcdsaKeyPair::from_pkcs8(algorithm, bytes, &random)
-                    .map_err(|_| Error::invalid("a key for tokens cannot be read"))?;
+                    .map_err(|_| Error::invalid("invalid token signing key"))?;
                 let id = URL_SAFE_NO_PAD.encode(digest(&SHA256, pair.public_key().as_ref()));
                 Ok(Key { id, pair })
             })
             .collect::<Result<Vec<_>>>()?;
         if keys.is_empty() {
-            return Err(Error::invalid("there is no key for tokens"));
+            return Err(Error::invalid("no token signing key found"));
         }
         let known = Self::default();
         let _ = known.0.set(Arc::new(keys));
@@ -152,7 +152,7 @@ impl Keys {
 
     fn known(&self) -> Result<&[Key]> {
         let keys = self.0.get().map(|keys| keys.as_slice());
-        keys.ok_or_else(|| Error::unavailable("the keys of tokens are not known here yet"))
+        keys.ok_or_else(|| Error::unavailable("the token signing keys are not loaded yet"))
     }
 
     /// A token.
@@ -168,7 +168,7 @@ impl Keys {
         let signature = key
             .pair
             .sign(&SystemRandom::new(), signed.as_bytes())
-            .map_err(|_| Error::internal("a token could not be signed"))?;
+            .map_err(|_| Error::internal("failed to sign the token"))?;
         let signature = URL_SAFE_NO_PAD.encode(signature);
         Ok(format!("{signed}.{signature}"))
     }
@@ -177,20 +177,20 @@ impl Keys {
     /// otherwise; the text has nothing of the token in it.
     pub fn verify(&self, token: &str, audiences: &[String], now: Time) -> Result<Claims> {
         let claims = Self::claims(self.known()?, token)
-            .ok_or_else(|| Error::denied("the token is not one of this cluster's"))?;
+            .ok_or_else(|| Error::denied("the token was not issued by this cluster"))?;
         let now = now.secs();
         if now >= claims.exp {
             return Err(Error::denied("the token has expired"));
         }
         if now + LEEWAY_S < claims.nbf {
-            return Err(Error::denied("the token is not good yet"));
+            return Err(Error::denied("the token is not valid yet"));
         }
         let is_ours = |audience: &String| match audiences {
             [] => audience == ISSUER,
             wanted => wanted.contains(audience),
         };
         if claims.iss != ISSUER || !claims.aud.iter().any(is_ours) {
-            return Err(Error::denied("the token is for somebody else"));
+            return Err(Error::denied("invalid token issuer or audience"));
         }
         Ok(claims)
     }
@@ -261,7 +261,7 @@ mod tests {
             .unwrap();
         assert!(keys.verify(&token, &vault, noon()).is_ok());
         let error = keys.verify(&token, &[], noon()).unwrap_err();
-        assert_eq!(error.to_string(), "the token is for somebody else");
+        assert_eq!(error.to_string(), "invalid token issuer or audience");
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub(crate) fn decide(node: &str, wanted: &Attributes) -> Decision {
     let reads = matches!(wanted.verb.as_str(), "get" | "list" | "watch");
     let own = wanted.name == node;
     let changes = matches!(wanted.verb.as_str(), "update" | "patch");
-    let yes = Decision::Allow("a node may do what concerns itself");
+    let yes = Decision::Allow("nodes may access their own resources");
     let yes_if = |so: bool| if so { yes.clone() } else { Decision::Deny };
     let resource = wanted.resource.as_str();
     let below = wanted.subresource.as_str();
@@ -60,7 +60,7 @@ fn of_pod_reads(node: &str, wanted: &Attributes) -> Decision {
         .iter()
         .any(|(field, value)| field == "spec.nodeName" && value == node);
     if narrowed {
-        return Decision::Allow("a node may read the pods that run on it");
+        return Decision::Allow("nodes may read the pods bound to them");
     }
     on_node(node, wanted)
 }
@@ -144,7 +144,7 @@ fn names(value: &Value, keys: &[&str], field: &str, wanted: &str) -> bool {
 pub(crate) fn check_own_node(current: Option<&Object>, next: &Object) -> Result<(), String> {
     let owners = |object: &Object| !object.list(&["metadata", "ownerReferences"]).is_empty();
     if owners(next) && !current.is_some_and(owners) {
-        return Err("a node may not give itself an owner".to_owned());
+        return Err("a node may not set its own ownerReferences".to_owned());
     }
     let empty = Object::default();
     let current_or_empty = current.unwrap_or(&empty);
@@ -161,18 +161,18 @@ pub(crate) fn check_own_node(current: Option<&Object>, next: &Object) -> Result<
             .collect::<Vec<_>>()
     };
     if labels(next) != labels(current_or_empty) {
-        return Err("a node may not change the labels that others give it".to_owned());
+        return Err("a node may not modify restricted labels".to_owned());
     }
     let told = |object: &Object| {
         let annotations = object.annotations();
         TOLD.map(|key| annotations.get(key).map(|text| (*text).to_owned()))
     };
     if current.is_some() && told(next) != told(current_or_empty) {
-        return Err("a node may not change what the cluster says of it".to_owned());
+        return Err("a node may not modify annotations managed by the cluster".to_owned());
     }
     let taints = |object: &Object| object.list(&["spec", "taints"]).to_vec();
     if current.is_some() && taints(next) != taints(current_or_empty) {
-        return Err("a node may not change its own taints".to_owned());
+        return Err("a node may not modify its own taints".to_owned());
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ const SELF: &[(&str, &str)] = &[
 /// Whether `user` may do it.
 pub(crate) fn decide(user: &User, wanted: &Attributes) -> Decision {
     if user.is_in(ADMINISTRATORS) {
-        return Decision::Allow("administrators may do everything");
+        return Decision::Allow("administrators have full access");
     }
     let reads = READ.contains(&wanted.verb.as_str());
     if wanted.resource.is_empty() {
@@ -34,14 +34,14 @@ pub(crate) fn decide(user: &User, wanted: &Attributes) -> Decision {
     }
     let place = (&*wanted.resource, &*wanted.namespace, &*wanted.name);
     if wanted.verb == "get" && wanted.group.is_empty() && place == PUBLIC {
-        return Decision::Allow("everybody may ask which cluster this is");
+        return Decision::Allow("all users may read the cluster info");
     }
     if !user.is_in(AUTHENTICATED) {
         return Decision::Deny;
     }
     let asks_about_self = SELF.contains(&(wanted.group.as_str(), wanted.resource.as_str()));
     if wanted.verb == "create" && asks_about_self {
-        return Decision::Allow("everybody may ask what they may do");
+        return Decision::Allow("all users may review their own access");
     }
     if user.is_in(NODES)
         && let Some(node) = user.name.strip_prefix(NODE_PREFIX)
@@ -54,7 +54,7 @@ pub(crate) fn decide(user: &User, wanted: &Attributes) -> Decision {
         && wanted.subresource.is_empty()
         && wanted.resource != "secrets"
     {
-        return Decision::Allow("a service account may read its own namespace");
+        return Decision::Allow("service accounts have read access to their own namespace");
     }
     Decision::Deny
 }
@@ -66,10 +66,10 @@ fn of_path(user: &User, wanted: &Attributes, reads: bool) -> Decision {
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
     if reads && OPEN.contains(&path) {
-        return Decision::Allow("everybody may ask whether the server lives");
+        return Decision::Allow("all users may read the health endpoints");
     }
     if reads && user.is_in(AUTHENTICATED) && DISCOVERY.iter().any(below) {
-        return Decision::Allow("everybody who is known may look what there is");
+        return Decision::Allow("authenticated users may use API discovery");
     }
     Decision::Deny
 }

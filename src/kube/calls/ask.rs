@@ -88,14 +88,14 @@ impl Calls {
             };
             let connected = tokio::time::timeout(CONNECT, connect).await;
             let mut stream = connected.map_err(|_| {
-                Error::unavailable(format!("no answer in {} s", CONNECT.as_secs()))
+                Error::unavailable(format!("connection timed out after {}s", CONNECT.as_secs()))
             })??;
             let question = serde_json::to_vec(question)?;
             frame::write(&mut stream, &frame(INPUT, question)).await?;
             stream.flush().await?;
             Ok::<_, Error>(stream)
         };
-        ask.await.context(|| format!("ask node {node}"))
+        ask.await.context(|| format!("send request to node {node}"))
     }
 
     /// A question that is answered by a connection. The first frame says that it stands.
@@ -210,7 +210,7 @@ fn container(target: &ContainerTarget) -> Container {
 fn node_of(pod: &Object) -> Result<&str> {
     match pod.text(&["spec", "nodeName"]) {
         "" => Err(Error::unavailable(format!(
-            "pod {} has no node yet",
+            "pod {} is not assigned to a node yet",
             pod.name()
         ))),
         node => Ok(node),

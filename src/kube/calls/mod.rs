@@ -135,5 +135,5 @@ fn ended(bytes: &[u8]) -> Result<i32> {
         return Err(Status::from_json(&value, 500).into());
     }
     let code = value["code"].as_i64().and_then(|code| code.try_into().ok());
-    code.ok_or_else(|| Error::internal("the node did not say how it ended"))
+    code.ok_or_else(|| Error::internal("the node did not report an exit code"))
 }

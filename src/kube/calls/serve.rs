@@ -47,14 +47,14 @@ impl Answer for Serve {
         let Client { mut stream, peer } = client;
         let identity = peer.and_then(|peer| peer.node);
         let identity =
-            identity.ok_or_else(|| Error::denied("only nodes of the cluster may ask"))?;
+            identity.ok_or_else(|| Error::denied("a node certificate of this cluster is required"))?;
         let question = tokio::time::timeout(QUESTION, frame::read(&mut stream)).await;
-        let question = question.map_err(|_| Error::timeout("a node calls and asks nothing"))??;
+        let question = question.map_err(|_| Error::timeout("timed out waiting for the node's request"))??;
         let question: Question = match serde_json::from_slice(&question.bytes) {
             Ok(question) => question,
             Err(error) => {
                 let error = Error::unsupported(format!(
-                    "this node does not know what it is asked, since its orc is another version: {error}"
+                    "unsupported request: this node runs a different orc version: {error}"
                 ));
                 return finish(&mut stream, Err(error)).await;
             }
@@ -80,7 +80,7 @@ fn allow(who: &NodeIdentity, question: &Question) -> Result<()> {
         Question::Image { .. } => Ok(()),
         _ if who.role == Role::Manager => Ok(()),
         _ => Err(Error::denied(format!(
-            "node {} is no manager and may not reach into pods",
+            "node {} is not a manager and may not access pods",
             who.node
         ))),
     }

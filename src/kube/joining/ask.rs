@@ -53,7 +53,7 @@ pub async fn join(
     let question = Question::Join { request, place };
     let welcome: Welcome = ask(manager, name, tls, &question)
         .await
-        .context(|| format!("join by {manager}"))?;
+        .context(|| format!("join the cluster via {manager}"))?;
     join::accept(&welcome.answer, node, clock.now())?;
     Ok((welcome, key))
 }
@@ -104,14 +104,14 @@ impl Door {
                 .map_err(|error| Error::invalid(error.to_string()))?;
             match ask(manager.address, name, self.tls.clone(), question).await {
                 Err(error) if error.kind() == Kind::Unavailable => {
-                    failures.push(error.within(format!("ask manager {}", manager.node)));
+                    failures.push(error.within(format!("send request to manager {}", manager.node)));
                 }
-                other => return other.context(|| format!("ask manager {}", manager.node)),
+                other => return other.context(|| format!("send request to manager {}", manager.node)),
             }
         }
         Err(Error::all(failures)
             .err()
-            .unwrap_or_else(|| Error::unavailable("no manager of the cluster is known")))
+            .unwrap_or_else(|| Error::unavailable("no known cluster managers")))
     }
 }
 
@@ -140,7 +140,7 @@ pub(crate) async fn exchange<T: for<'de> Deserialize<'de>>(
     };
     let connected = tokio::time::timeout(CONNECT, connect).await;
     let mut stream = connected
-        .map_err(|_| Error::unavailable(format!("no answer in {} s", CONNECT.as_secs())))??;
+        .map_err(|_| Error::unavailable(format!("connection timed out after {}s", CONNECT.as_secs())))??;
     let question = Frame {
         number: 0,
         bytes: serde_json::to_vec(question)?.into(),
@@ -153,6 +153,6 @@ pub(crate) async fn exchange<T: for<'de> Deserialize<'de>>(
     };
     let answer = tokio::time::timeout(ANSWER, exchange).await;
     let answer =
-        answer.map_err(|_| Error::timeout(format!("no word in {} s", ANSWER.as_secs())))??;
+        answer.map_err(|_| Error::timeout(format!("no response after {}s", ANSWER.as_secs())))??;
     read(&answer)
 }

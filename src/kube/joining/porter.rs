@@ -41,16 +41,16 @@ impl Answer for Porter {
         let from = stream.get_ref().0.peer_addr()?.ip().to_canonical();
         let question = tokio::time::timeout(QUESTION, frame::read(&mut stream)).await;
         let question =
-            question.map_err(|_| Error::timeout("somebody knocks and says nothing"))??;
+            question.map_err(|_| Error::timeout("timed out waiting for the client's request"))??;
         let question = serde_json::from_slice::<Question>(&question.bytes).map_err(|error| {
             Error::unsupported(format!(
-                "this manager does not know what it is asked, since its orc is another version: {error}"
+                "unsupported request: this manager runs a different orc version: {error}"
             ))
         });
         let decided = async { self.decide(question?, peer.as_ref(), from).await };
         let reply = tokio::select! {
             reply = decided => answer(reply),
-            () = stop.wait() => answer(Err::<(), _>(Error::unavailable("this manager is stopping"))),
+            () = stop.wait() => answer(Err::<(), _>(Error::unavailable("this manager is shutting down"))),
         };
         frame::write(&mut stream, &reply).await?;
         stream.flush().await?;
@@ -60,7 +60,7 @@ impl Answer for Porter {
 
 impl Porter {
     async fn decide(&self, question: Question, peer: Option<&Peer>, from: IpAddr) -> Result<Value> {
-        let node = || peer.ok_or_else(|| Error::denied("only nodes of the cluster may ask that"));
+        let node = || peer.ok_or_else(|| Error::denied("this request requires a node certificate of this cluster"));
         let at = |place: Place| SocketAddr::new(place.address.unwrap_or(from), place.port);
         match question {
             Question::Join { request, place } => {
@@ -119,7 +119,7 @@ impl Porter {
         let networks = self.members.cluster().await?.networks;
         let nodes = self.members.nodes().await?;
         let own = nodes.iter().find(|(name, _)| name == node);
-        let (_, own) = own.ok_or_else(|| Error::denied(format!("node {node} was removed")))?;
+        let (_, own) = own.ok_or_else(|| Error::denied(format!("node {node} was removed from the cluster")))?;
         // The leader does it as well, a moment later.
         furnish(&*self.objects, &self.members, node, own).await?;
         let managers = nodes.iter().filter(|(_, node)| node.role == Role::Manager);
@@ -141,7 +141,7 @@ impl Porter {
     async fn seat(&self, node: &str, record: &NodeRecord) -> Result<()> {
         let member = record
             .member
-            .ok_or_else(|| Error::denied(format!("node {node} is no manager")))?;
+            .ok_or_else(|| Error::denied(format!("node {node} is not a manager")))?;
         let address = MemberAddress {
             node: node.to_owned(),
             place: record.address,
@@ -158,13 +158,13 @@ impl Porter {
 fn of_manager(peer: &Peer) -> Result<()> {
     match peer.node.as_ref().map(|node| node.role) {
         Some(Role::Manager) => Ok(()),
-        _ => Err(Error::denied("only managers may ask that")),
+        _ => Err(Error::denied("this request requires the manager role")),
     }
 }
 
 fn name(peer: &Peer) -> Result<&str> {
     let node = peer.node.as_ref().map(|node| node.node.as_str());
-    node.ok_or_else(|| Error::denied("the certificate is no node's"))
+    node.ok_or_else(|| Error::denied("the certificate is not a node certificate"))
 }
 
 /// A number that no member of the store ever had.

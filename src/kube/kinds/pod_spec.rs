@@ -173,7 +173,7 @@ fn validate_container(
                     &at,
                     causes,
                 ),
-                false => causes.forbidden(&at, "may not be set for this sort of container"),
+                false => causes.forbidden(&at, "may not be set for this type of container"),
             }
         }
     }

@@ -286,7 +286,7 @@ fn validate(service: &Object, causes: &mut Causes) {
     if holds(spec, "externalIPs") {
         causes.forbidden(
             &path.child("externalIPs"),
-            "external IPs are off in this cluster",
+            "external IPs are disabled in this cluster",
         );
     }
     for (field, kinds) in [

@@ -34,7 +34,7 @@ impl FromStr for MemberAddress {
         };
         read().ok_or_else(|| {
             Error::invalid(format!(
-                "{text:?} is not where a member is: node@address:port"
+                "invalid member address {text:?}: expected node@address:port"
             ))
         })
     }

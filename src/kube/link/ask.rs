@@ -91,7 +91,7 @@ impl Link {
         let dial = tokio::spawn(async move {
             let connect = tokio::time::timeout(CONNECT, dialer.connect(&to)).await;
             let connected = connect
-                .map_err(|_| Error::unavailable(format!("no answer in {} s", CONNECT.as_secs())));
+                .map_err(|_| Error::unavailable(format!("connection timed out after {}s", CONNECT.as_secs())));
             let made = connected
                 .and_then(|connected| connected)
                 .context(|| format!("connect to {}", to.address))?;
@@ -117,7 +117,7 @@ impl Dialer {
         let place = to.address.clone();
         tokio::spawn(async move {
             if let Err(error) = carry(stream, queue).await {
-                tracing::debug!(%error, member = %place, "the connection to a member ended");
+                tracing::debug!(%error, member = %place, "connection to raft member closed");
             }
         });
         Ok(Open {
@@ -135,10 +135,10 @@ impl Transport for Link {
         let ask = Ask { message, answer };
         // Not taken, so not sent.
         let sent = open.asks.send(ask).await;
-        sent.map_err(|_| Error::unavailable(format!("{} hung up", to.address)))?;
+        sent.map_err(|_| Error::unavailable(format!("{} closed the connection", to.address)))?;
         answered
             .await
-            .map_err(|_| Error::timeout(format!("{} hung up before it answered", to.address)))
+            .map_err(|_| Error::timeout(format!("{} closed the connection before responding", to.address)))
     }
 }
 
@@ -170,7 +170,7 @@ async fn carry(
         tokio::select! {
             frame = frame::read(&mut from) => waiting.answer(frame?),
             () = silence => {
-                return Err(Error::timeout(format!("silent for {} s", SILENCE.as_secs())));
+                return Err(Error::timeout(format!("no data received for {}s", SILENCE.as_secs())));
             }
             written = &mut writer_ended => return written.unwrap_or(Ok(())),
         }

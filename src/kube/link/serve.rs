@@ -52,7 +52,7 @@ impl Answer for Serve {
     async fn answer(&self, client: Client, mut stop: Stop) -> Result<()> {
         let identity = client.peer.and_then(|peer| peer.node);
         let identity =
-            identity.ok_or_else(|| Error::denied("only members have a part in the store"))?;
+            identity.ok_or_else(|| Error::denied("raft connections require a node certificate"))?;
         tokio::select! {
             ended = serve(client.stream, &identity, Arc::clone(&self.0)) => ended,
             () = stop.wait() => Ok(()),
@@ -75,7 +75,7 @@ async fn serve(
     let tasks = Arc::new(Tasks::default());
     tasks.spawn("member-answers", async move {
         if let Err(error) = write(tokio::io::BufWriter::new(to), queue).await {
-            tracing::debug!(%error, "answers to a member are lost");
+            tracing::debug!(%error, "failed to send responses to raft member");
         }
     });
     loop {
@@ -102,13 +102,13 @@ async fn serve(
 fn check(peer: &NodeIdentity, member: NodeId, store: &dyn Receive) -> Result<()> {
     if peer.role != Role::Manager {
         return Err(Error::denied(format!(
-            "node {} is no manager and has no part in the store",
+            "node {} is not a manager and may not take part in raft",
             peer.node
         )));
     }
     match store.node_of(member) {
         Some(node) if node != peer.node => Err(Error::denied(format!(
-            "node {} says that it is member {member}, which is node {node}",
+            "node {} claims raft member ID {member}, which belongs to node {node}",
             peer.node
         ))),
         _ => Ok(()),

@@ -47,7 +47,7 @@ pub(crate) async fn commit(planner: &Planner<'_>, writes: &[Write]) -> Result<Ve
         index: None,
         status: Status::new(
             Reason::Conflict,
-            "other writes came first again and again; try later",
+            "too many conflicts with concurrent writes; try again later",
         ),
     })
 }

@@ -33,7 +33,7 @@ pub(crate) async fn check(
         if owner.uid == new.uid() {
             let mut causes = Causes::default();
             let shown = new.at(&path).cloned().unwrap_or_default();
-            let why = "the object would belong to itself by way of its owners";
+            let why = "owner references must not form a cycle";
             causes.invalid(&Path::new("metadata").child("ownerReferences"), shown, why);
             return Err(Status::invalid(kind, new.name(), causes));
         }

@@ -251,7 +251,7 @@ impl Planner<'_> {
             .with_causes(causes.into_list()));
         }
         if target.subresource == Some(Subresource::Scale) {
-            let why = "the scale of an object is not applied; send a merge patch";
+            let why = "server-side apply is not supported for the scale subresource; use a merge patch";
             return Err(Status::new(Reason::UnsupportedMediaType, why));
         }
         let mut config = Object::from_value(config.clone()).map_err(Status::from)?;
@@ -496,7 +496,7 @@ fn wanted(object: &Object) -> Vec<(&String, &Value)> {
 fn fits(kind: &ObjectKind, object: &Object) -> Result<()> {
     let (api, name) = (object.api_version(), object.kind());
     if name.is_empty() {
-        let why = "Object 'Kind' is missing: every object says its `kind`";
+        let why = "Object 'Kind' is missing: the `kind` field is required";
         return Err(Status::bad_request(why));
     }
     if name != kind.kind {
@@ -574,7 +574,7 @@ fn bounded(kind: &ObjectKind, object: &Object) -> Result<()> {
         .any(|value| depth(value, MAX_DEPTH - 1) >= MAX_DEPTH);
     if too_deep || object.to_bytes().len() > MAX_BYTES {
         let message = format!(
-            "{} {:?} would be larger than {MAX_BYTES} bytes or deeper than {MAX_DEPTH}",
+            "{} {:?} would exceed the limit of {MAX_BYTES} bytes or {MAX_DEPTH} levels of nesting",
             kind.group_kind(),
             object.name()
         );

@@ -253,7 +253,7 @@ pub(crate) fn parse_version(version: &str) -> Result<Option<u64>> {
         "" => Ok(None),
         _ => version.parse().map(Some).map_err(|_| {
             Status::bad_request(format!(
-                "resourceVersion: Invalid value: {version:?}: must be a whole number that a list or watch has told"
+                "resourceVersion: Invalid value: {version:?}: must be an integer returned by a list or watch"
             ))
         }),
     }
@@ -271,7 +271,7 @@ impl Token {
 
     fn decode(text: &str) -> Result<Self> {
         let wrong =
-            || Status::bad_request("continue key is not valid: it is none that a list has told");
+            || Status::bad_request("continue key is not valid: it must be a token returned by a previous list");
         if text.len() > 4096 {
             return Err(wrong());
         }

@@ -53,7 +53,7 @@ impl Members {
                 None => {
                     let share = records.free_share();
                     let share = share.ok_or_else(|| {
-                        Error::exhausted("the cluster has addresses for no more nodes")
+                        Error::exhausted("the cluster's address pool has no free node subnets")
                     })?;
                     changes.push(records::put("shares", &share.to_string(), &node)?);
                     (share, Vec::new())

@@ -51,7 +51,7 @@ impl Certified {
 fn digests(pem: &str) -> Result<Vec<String>> {
     let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
     let digest = |certificate: std::result::Result<CertificateDer<'_>, _>| {
-        let certificate = certificate.map_err(|_| Error::invalid("a certificate is not PEM"))?;
+        let certificate = certificate.map_err(|_| Error::invalid("invalid certificate: not PEM-encoded"))?;
         Ok(Digest::of_certificate(&certificate)?.to_string())
     };
     certificates.map(digest).collect()
@@ -70,7 +70,7 @@ impl FromStr for Certified {
     fn from_str(text: &str) -> Result<Self> {
         let (trusts, by) = text
             .split_once('/')
-            .ok_or_else(|| Error::invalid("that is not how far a node is with the roots"))?;
+            .ok_or_else(|| Error::invalid("invalid node certificate status"))?;
         Ok(Self {
             trusts: trusts.split(',').map(str::to_owned).collect(),
             by: by.to_owned(),

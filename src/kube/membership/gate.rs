@@ -46,7 +46,7 @@ impl Known {
         tasks.spawn("members", async move {
             loop {
                 if let Err(error) = follow(&*store, &theirs, &told).await {
-                    tracing::debug!(%error, "follow the members of the cluster");
+                    tracing::debug!(%error, "failed to watch cluster membership");
                 }
                 tokio::time::sleep(PAUSE).await;
             }
@@ -86,7 +86,7 @@ fn check(records: &RwLock<Option<Records>>, peer: &Peer) -> Result<()> {
     match record.role == node.role {
         true => Ok(()),
         false => Err(Error::denied(format!(
-            "node {} is a {} now and shows the certificate of a {}: it must be renewed",
+            "node {} is now a {} but presented a {} certificate: the certificate must be renewed",
             node.node, record.role, node.role
         ))),
     }

@@ -130,7 +130,7 @@ impl Members {
     pub async fn found(&self, founding: &Founding) -> Result<()> {
         match self.store.commit(founding.beginning.clone()).await? {
             Verdict::Made { .. } => Ok(()),
-            Verdict::Refused { .. } => Err(Error::conflict("there is a cluster already")),
+            Verdict::Refused { .. } => Err(Error::conflict("the cluster is already initialized")),
         }
     }
 
@@ -143,7 +143,7 @@ impl Members {
     pub async fn set_heartbeat(&self, every: Duration) -> Result<()> {
         if every < FASTEST {
             return Err(Error::invalid(format!(
-                "a heartbeat every {every:?} is too fast: {FASTEST:?} is the least"
+                "heartbeat interval {every:?} is too short: the minimum is {FASTEST:?}"
             )));
         }
         self.change(|records, _| {
@@ -160,11 +160,11 @@ impl Members {
     pub async fn token_keys(&self) -> Result<Keys> {
         let key = key("signing", "")?;
         let found = self.store.get(&key, Read::Latest).await?.entry;
-        let entry = found.ok_or_else(|| Error::not_found("the cluster has no key for tokens"))?;
+        let entry = found.ok_or_else(|| Error::not_found("the cluster has no token signing key"))?;
         let text: String = serde_json::from_slice(&entry.value)?;
         let bytes = STANDARD
             .decode(text)
-            .map_err(|_| Error::internal("the cluster's key for tokens is not base64"))?;
+            .map_err(|_| Error::internal("the cluster's token signing key is not valid base64"))?;
         Keys::load([bytes.as_slice()])
     }
 
@@ -247,7 +247,7 @@ impl Members {
     pub async fn revoke_token(&self, id: &str) -> Result<()> {
         self.change(|records, _| {
             if !records.tokens.iter().any(|(token, _)| token.id == id) {
-                return Err(Error::not_found(format!("there is no join token {id}")));
+                return Err(Error::not_found(format!("join token {id} not found")));
             }
             Ok(((), vec![], vec![Change::Remove(key("tokens", id)?)]))
         })
@@ -265,7 +265,7 @@ impl Members {
             let networks = &records.cluster.networks;
             let share = records.free_share().ok_or_else(|| {
                 Error::exhausted(format!(
-                    "the cluster has addresses for {} nodes, and each is taken: remove a node, or begin a cluster with more",
+                    "all {} node subnets of the cluster's address pool are in use: remove a node, or create a cluster with a larger pool",
                     networks.shares()
                 ))
             })?;
@@ -327,7 +327,7 @@ impl Members {
     ) -> Result<JoinAnswer> {
         let request = STANDARD
             .decode(request)
-            .map_err(|_| Error::invalid("the certificate request is not base64"))?;
+            .map_err(|_| Error::invalid("the certificate signing request is not valid base64"))?;
         self.change(|records, now| {
             let (name, mut record) = records.node_of(peer)?;
             let identity = NodeIdentity::new(&records.cluster.id, &name, record.role)?;
@@ -445,7 +445,7 @@ impl Members {
             }
         }
         Err(Error::conflict(
-            "the members of the cluster change too fast: try again",
+            "too many concurrent changes to cluster membership: try again",
         ))
     }
 }
@@ -473,6 +473,6 @@ fn sign(
 /// The number of the certificate in an answer.
 fn serial(answer: &JoinAnswer) -> Result<String> {
     let leaf = CertificateDer::from_pem_slice(answer.chain.as_bytes())
-        .map_err(|_| Error::internal("a certificate that was just made cannot be read"))?;
+        .map_err(|_| Error::internal("failed to parse the newly issued certificate"))?;
     Ok(Peer::read(&leaf)?.serial)
 }

@@ -33,7 +33,7 @@ impl Networks {
         let (pods, length) = self.pods;
         if !(8..=28).contains(&length) || !(length..=29).contains(&self.share) {
             return Err(Error::invalid(format!(
-                "{pods}/{length} cannot be parted into /{} for each node: use such as 10.244.0.0/16 and 24",
+                "cannot split {pods}/{length} into /{} node subnets: use, for example, 10.244.0.0/16 with mask length 24",
                 self.share
             )));
         }
@@ -41,7 +41,7 @@ impl Networks {
         let within = |address: Ipv4Addr| address.to_bits() >> (32 - shorter);
         match within(self.services.0) == within(pods) {
             true => Err(Error::invalid(format!(
-                "{pods}/{length} overlaps {}/{}, the addresses of services",
+                "{pods}/{length} overlaps the service CIDR {}/{}",
                 self.services.0, self.services.1
             ))),
             false => Ok(()),

@@ -86,7 +86,7 @@ impl Records {
                 _ => {}
             }
         }
-        let none = || Error::not_found("there is no cluster yet: `orc swarm init` begins one");
+        let none = || Error::not_found("the cluster is not initialized: run `orc swarm init`");
         let (roots, roots_revision) = roots.ok_or_else(none)?;
         Ok(Self {
             cluster: cluster.ok_or_else(none)?,
@@ -107,7 +107,7 @@ impl Records {
         let found = self.nodes.get(name);
         found
             .map(|(record, _)| record.clone())
-            .ok_or_else(|| Error::not_found(format!("there is no node {name}")))
+            .ok_or_else(|| Error::not_found(format!("node {name} not found")))
     }
 
     /// The node whose certificate this is, if it still is one.
@@ -115,7 +115,7 @@ impl Records {
         let identity = peer
             .node
             .as_ref()
-            .ok_or_else(|| Error::denied("the certificate is no node's"))?;
+            .ok_or_else(|| Error::denied("the certificate is not a node certificate"))?;
         match self.node(&identity.node) {
             Ok(record) if record.certificates.contains(&peer.serial) => {
                 Ok((identity.node.clone(), record))
@@ -157,7 +157,7 @@ fn value<T: DeserializeOwned>(entry: &Entry) -> Result<T> {
 pub(super) fn key(sort: &str, name: &str) -> Result<Key> {
     match name {
         "" => Key::new(format!("{PLACE}{sort}")),
-        _ if name.contains('/') => Err(Error::invalid(format!("{name:?} is no name"))),
+        _ if name.contains('/') => Err(Error::invalid(format!("invalid name {name:?}"))),
         _ => Key::new(format!("{PLACE}{sort}/{name}")),
     }
 }

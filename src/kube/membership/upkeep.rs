@@ -74,7 +74,7 @@ pub async fn keep_up(
     let seats: BTreeSet<_> = nodes.iter().filter_map(|(_, node)| node.member).collect();
     for member in store.status().members {
         if !seats.contains(&member.peer.node) {
-            tracing::info!(member = %member.peer.address, "leaves the store");
+            tracing::info!(member = %member.peer.address, "removing member from the raft group");
             failures.extend(store.remove(member.peer.node).await.err());
         }
     }

@@ -31,7 +31,7 @@ pub(crate) fn apply(
         .map_err(|error| Status::bad_request(format!("error decoding patch: {error}")))?;
     let mut copied = 0;
     let too_deep = || {
-        let message = format!("a JSON patch goes more than {MAX_DEPTH} deep");
+        let message = format!("JSON patch exceeds the maximum nesting depth of {MAX_DEPTH}");
         Status::new(Reason::RequestEntityTooLarge, message)
     };
     for (index, operation) in patch.0.iter().enumerate() {
@@ -40,7 +40,7 @@ pub(crate) fn apply(
             if copied > MAX_BYTES {
                 return Err(Status::new(
                     Reason::RequestEntityTooLarge,
-                    format!("the copies of a JSON patch come to more than {MAX_BYTES} bytes"),
+                    format!("JSON patch copy operations exceed the limit of {MAX_BYTES} bytes"),
                 ));
             }
         }
@@ -50,7 +50,7 @@ pub(crate) fn apply(
         let one = std::slice::from_ref(operation);
         json_patch::patch(&mut value, one).map_err(|error| {
             let resource = kind.group_resource();
-            let why = format!("operation {index} of the patch: {}", error.kind);
+            let why = format!("patch operation {index}: {}", error.kind);
             Status::new(
                 Reason::Invalid,
                 format!("the server rejected our request due to an error in our request: {resource} {name:?}: {why}"),

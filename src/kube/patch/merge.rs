@@ -9,12 +9,12 @@ use crate::status::{Result, Status};
 pub(crate) fn apply(mut value: Value, patch: &Value) -> Result<Value> {
     if !patch.is_object() {
         return Err(Status::bad_request(
-            "a merge patch of an object is a JSON object",
+            "a merge patch must be a JSON object",
         ));
     }
     if depth(patch, MAX_DEPTH) > MAX_DEPTH {
         return Err(Status::bad_request(format!(
-            "the patch is more than {MAX_DEPTH} deep"
+            "patch exceeds the maximum nesting depth of {MAX_DEPTH}"
         )));
     }
     json_patch::merge(&mut value, patch);

@@ -23,10 +23,10 @@ pub(crate) fn apply(kind: &ObjectKind, object: &Object, patch: &Patch) -> Result
         Patch::Merge(patch) => merge::apply(value, patch)?,
         Patch::Strategic(patch) => strategic::apply(kind, value, patch)?,
         Patch::Apply(_) => {
-            let why = "an apply is not a patch of what is there";
+            let why = "an apply patch cannot be handled as a regular patch";
             return Err(Status::new(Reason::InternalError, why));
         }
     };
     Object::from_value(patched)
-        .map_err(|error| Status::bad_request(format!("the patched object is refused: {error}")))
+        .map_err(|error| Status::bad_request(format!("the patched object is invalid: {error}")))
 }

@@ -19,12 +19,12 @@ const RETAIN: &str = "$retainKeys";
 pub(crate) fn apply(kind: &ObjectKind, value: Value, patch: &Value) -> Result<Value> {
     if depth(patch, MAX_DEPTH) > MAX_DEPTH {
         return Err(Status::bad_request(format!(
-            "the patch is more than {MAX_DEPTH} deep"
+            "patch exceeds the maximum nesting depth of {MAX_DEPTH}"
         )));
     }
     let (Value::Object(value), Value::Object(patch)) = (value, patch) else {
         return Err(Status::bad_request(
-            "a strategic merge patch is a JSON object",
+            "a strategic merge patch must be a JSON object",
         ));
     };
     let shapes = shapes();
@@ -153,7 +153,7 @@ impl Merge {
         for item in patch {
             let Value::Object(item) = item else {
                 return Err(Status::bad_request(format!(
-                    "expected an object with {key:?} in a list of the patch"
+                    "list items in the patch must be objects with merge key {key:?}"
                 )));
             };
             let Some(wanted) = item.get(key) else {
@@ -241,7 +241,7 @@ fn directive(patch: &Map<String, Value>) -> Result<Option<&str>> {
             Ok(Some(word))
         }
         Some(other) => Err(Status::bad_request(format!(
-            "unknown patch type found: {other}: `$patch` is replace, delete or merge"
+            "unknown patch type found: {other}: `$patch` must be replace, delete or merge"
         ))),
     }
 }
@@ -267,7 +267,7 @@ fn list_directive<'p>(
 /// Keeps only the named keys; the patch may name no other.
 fn retain(value: &mut Map<String, Value>, kept: &Value, patch: &Map<String, Value>) -> Result<()> {
     let Value::Array(kept) = kept else {
-        return Err(Status::bad_request("`$retainKeys` must be a list of names"));
+        return Err(Status::bad_request("`$retainKeys` must be a list of field names"));
     };
     let stays = |name: &String| kept.iter().any(|one| one == name.as_str());
     let outside = patch
@@ -275,7 +275,7 @@ fn retain(value: &mut Map<String, Value>, kept: &Value, patch: &Map<String, Valu
         .find(|(name, change)| !name.starts_with('$') && !change.is_null() && !stays(name));
     if let Some((name, _)) = outside {
         return Err(Status::bad_request(format!(
-            "`$retainKeys` does not name {name:?}, which the patch sets"
+            "the patch sets {name:?}, which is not listed in `$retainKeys`"
         )));
     }
     value.retain(|name, _| stays(name));

@@ -65,9 +65,9 @@ impl Authority {
     /// What [`Authority::certificate`] and [`Authority::key`] gave. `Invalid` when it is not that.
     pub fn load(certificate: &str, key: &str) -> Result<Self> {
         let certificate = CertificateDer::from_pem_slice(certificate.as_bytes())
-            .map_err(|_| Error::invalid("the authority's certificate is not PEM"))?;
+            .map_err(|_| Error::invalid("invalid CA certificate: not PEM-encoded"))?;
         let key = KeyPair::from_pem(key)
-            .map_err(|_| Error::invalid("the authority's key is not a PEM private key"))?;
+            .map_err(|_| Error::invalid("invalid CA key: not a PEM-encoded private key"))?;
         let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(|error| failed(&error))?;
         let authority = Self {
             certificate,
@@ -76,7 +76,7 @@ impl Authority {
         let info = authority.issuer.key().subject_public_key_info();
         if Digest::of(&info) != authority.digest()? {
             return Err(Error::invalid(
-                "the authority's key is not the one of its certificate",
+                "the CA key does not match the CA certificate",
             ));
         }
         Ok(authority)
@@ -113,14 +113,14 @@ impl Authority {
     ) -> Result<String> {
         if request.len() > MAX_REQUEST {
             return Err(Error::invalid(format!(
-                "a certificate request of more than {MAX_REQUEST} bytes"
+                "the certificate signing request exceeds {MAX_REQUEST} bytes"
             )));
         }
         let request = CertificateSigningRequestParams::from_der(&request.into())
-            .map_err(|error| Error::invalid(format!("the certificate request: {error}")))?;
+            .map_err(|error| Error::invalid(format!("invalid certificate signing request: {error}")))?;
         if request.public_key.algorithm() != &PKCS_ECDSA_P256_SHA256 {
             return Err(Error::invalid(
-                "the certificate request: only ECDSA keys on P-256 are signed",
+                "invalid certificate signing request: only ECDSA P-256 keys are supported",
             ));
         }
         self.certify(&request.public_key, subject, now, life)
@@ -139,7 +139,7 @@ impl Authority {
     /// one signs: a rotation's bridge.
     pub fn cross_sign(&self, other: &Self, now: Time) -> Result<String> {
         let (_, parsed) = x509_parser::parse_x509_certificate(&other.certificate)
-            .map_err(|_| Error::internal("the other authority's certificate cannot be read"))?;
+            .map_err(|_| Error::internal("failed to parse the CA certificate to cross-sign"))?;
         let name = parsed
             .subject()
             .iter_common_name()
@@ -164,9 +164,9 @@ impl Authority {
         life: Duration,
     ) -> Result<String> {
         if life < MIN_LIFE {
-            return Err(Error::invalid("a certificate lives for an hour at least"));
+            return Err(Error::invalid("certificate validity must be at least 1 hour"));
         }
-        let mut params = leaf(subject, now, life).context(|| "make a certificate")?;
+        let mut params = leaf(subject, now, life).context(|| "create certificate")?;
         params.serial_number = Some(SerialNumber::from_slice(&serial()));
         params.use_authority_key_identifier_extension = true;
         let signed = params
@@ -230,7 +230,7 @@ fn leaf(subject: &Subject, now: Time, life: Duration) -> Result<CertificateParam
         Subject::User { name, groups } => {
             // rcgen writes one value of a kind into a name.
             if groups.len() > 1 {
-                return Err(Error::unsupported("a certificate with more than one group"));
+                return Err(Error::unsupported("certificates with more than one group are not supported"));
             }
             let mut params = params(name, now, life);
             for group in groups {
@@ -270,7 +270,7 @@ fn serial() -> [u8; 16] {
 
 fn ascii(text: &str) -> Result<rcgen::string::Ia5String> {
     text.try_into()
-        .map_err(|_| Error::invalid(format!("{text:?} cannot stand in a certificate")))
+        .map_err(|_| Error::invalid(format!("{text:?} is not allowed in a certificate: only ASCII characters are supported")))
 }
 
 fn failed(error: &rcgen::Error) -> Error {

@@ -53,7 +53,7 @@ impl FromStr for Role {
         match text {
             "manager" => Ok(Self::Manager),
             "worker" => Ok(Self::Worker),
-            _ => Err(Error::invalid("a role is `manager` or `worker`")),
+            _ => Err(Error::invalid("invalid role: must be `manager` or `worker`")),
         }
     }
 }
@@ -75,12 +75,12 @@ impl NodeIdentity {
     pub fn new(cluster: &str, node: &str, role: Role) -> Result<Self> {
         if !is_name(cluster) || cluster.contains('.') {
             return Err(Error::invalid(
-                "a cluster's id has lower-case letters, digits and dashes, 63 at most",
+                "invalid cluster ID: use up to 63 lowercase letters, digits and dashes",
             ));
         }
         if !is_name(node) {
             return Err(Error::invalid(format!(
-                "{node:?} is no name of a node: lower-case letters, digits, dashes and dots, 63 at most"
+                "invalid node name {node:?}: use up to 63 lowercase letters, digits, dashes and dots"
             )));
         }
         Ok(Self {
@@ -99,7 +99,7 @@ impl NodeIdentity {
             let whole = word == "node" && parts.next().is_none();
             whole.then(|| Self::new(cluster, node, role).ok())?
         };
-        read().ok_or_else(|| Error::invalid("the certificate names no node of a cluster"))
+        read().ok_or_else(|| Error::invalid("the certificate does not identify a cluster node"))
     }
 
     /// The name by which a client asks for this machine, so that no other one can answer for it.

@@ -93,12 +93,12 @@ pub fn admit(
     if cluster.nodes.contains(&request.node) {
         let node = &request.node;
         return Err(Error::conflict(format!(
-            "a node named {node} is in the cluster already: give this machine another name, or remove the old one with `orc node rm {node}`"
+            "node {node} already exists in the cluster: use a different node name, or remove the old node with `orc node rm {node}`"
         )));
     }
     let bytes = STANDARD
         .decode(&request.request)
-        .map_err(|_| Error::invalid("the certificate request is not base64"))?;
+        .map_err(|_| Error::invalid("the certificate signing request is not valid base64"))?;
     let subject = Subject::Node {
         identity,
         names: served_names(used.role, address, cluster.api),
@@ -117,18 +117,18 @@ pub fn admit(
 /// The machine's side, second half: whether the answer is what was asked for.
 pub fn accept(answer: &JoinAnswer, node: &str, now: Time) -> Result<NodeIdentity> {
     let leaf = CertificateDer::from_pem_slice(answer.chain.as_bytes())
-        .map_err(|_| Error::invalid("the cluster answered with no certificate"))?;
+        .map_err(|_| Error::invalid("the join response contains no certificate"))?;
     let peer = Peer::read(&leaf)?;
     if now < peer.not_before || now >= peer.not_after {
         let (begin, end) = (peer.not_before, peer.not_after);
         return Err(Error::invalid(format!(
-            "the cluster's certificate for this machine is good from {begin} to {end}, and its clock says {now}: set the clock"
+            "the certificate issued to this node is valid from {begin} to {end}, but the local time is {now}: correct the system clock"
         )));
     }
     let identity = NodeIdentity::new(&answer.cluster, node, answer.role)?;
     if peer.node.as_ref() != Some(&identity) {
         return Err(Error::invalid(
-            "the cluster answered with the certificate of another machine",
+            "the join response contains a certificate for a different node",
         ));
     }
     Ok(identity)
@@ -139,11 +139,11 @@ fn check_clock(theirs: Time, ours: Time) -> Result<()> {
     if apart <= MAX_SKEW {
         return Ok(());
     }
-    let word = if theirs > ours { "ahead" } else { "behind" };
+    let word = if theirs > ours { "ahead of" } else { "behind" };
     let hours = apart.as_secs() / 3600;
     let minutes = apart.as_secs() / 60 % 60;
     Err(Error::invalid(format!(
-        "this machine's clock is {hours} h {minutes} min {word} of the cluster's ({ours}): set it, then join again"
+        "this host's clock is {hours}h {minutes}m {word} the cluster's ({ours}): correct the clock, then join again"
     )))
 }
 

@@ -56,14 +56,14 @@ impl ResolvesClientCert for Live {
 fn read(chain: &str, key: &str) -> Result<Arc<CertifiedKey>> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(chain.as_bytes())
         .collect::<Result<_, _>>()
-        .map_err(|_| Error::invalid("the certificate is not PEM"))?;
+        .map_err(|_| Error::invalid("invalid certificate: not PEM-encoded"))?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
-        .map_err(|_| Error::invalid("the private key is not PEM"))?;
+        .map_err(|_| Error::invalid("invalid private key: not PEM-encoded"))?;
     let key = rustls::crypto::ring::sign::any_supported_type(&key)
-        .map_err(|error| Error::invalid(format!("the private key: {error}")))?;
+        .map_err(|error| Error::invalid(format!("invalid private key: {error}")))?;
     let certified = CertifiedKey::new(chain, key);
     certified
         .keys_match()
-        .map_err(|error| Error::invalid(format!("the certificate and its key: {error}")))?;
+        .map_err(|error| Error::invalid(format!("invalid certificate and key pair: {error}")))?;
     Ok(Arc::new(certified))
 }

@@ -28,7 +28,7 @@ impl Peer {
     /// Reads a certificate. `Invalid` when it is none, or has a URI that names no machine of ours.
     pub fn read(certificate: &[u8]) -> Result<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
-            .map_err(|_| Error::invalid("the certificate cannot be read"))?;
+            .map_err(|_| Error::invalid("failed to parse the certificate"))?;
         let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| {
             value.as_str().map(str::to_owned).unwrap_or_default()
         };
@@ -51,7 +51,7 @@ impl Peer {
 fn uri(certificate: &x509_parser::certificate::X509Certificate<'_>) -> Result<Option<String>> {
     let names = certificate
         .subject_alternative_name()
-        .map_err(|_| Error::invalid("the certificate names its subject twice"))?;
+        .map_err(|_| Error::invalid("the certificate has more than one subjectAltName extension"))?;
     let Some(names) = names else {
         return Ok(None);
     };
@@ -65,7 +65,7 @@ fn uri(certificate: &x509_parser::certificate::X509Certificate<'_>) -> Result<Op
         });
     let first = uris.next();
     match uris.next() {
-        Some(_) => Err(Error::invalid("the certificate has more than one URI")),
+        Some(_) => Err(Error::invalid("the certificate has more than one URI SAN")),
         None => Ok(first),
     }
 }

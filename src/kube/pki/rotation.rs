@@ -81,7 +81,7 @@ impl Roots {
     pub fn begin(&self, cluster: &str, now: Time) -> Result<Self> {
         let Self::Stable { root: old } = self else {
             return Err(Error::conflict(
-                "the cluster's root certificate is being rotated already",
+                "a root CA rotation is already in progress",
             ));
         };
         let new = Authority::create(cluster, now)?;

@@ -121,26 +121,26 @@ fn explain_tls(error: &rustls::Error) -> Error {
         rustls::Error::InvalidCertificate(Bad::NotValidYetContext { time, not_before }) => {
             let off = not_before.as_secs().saturating_sub(time.as_secs());
             Error::denied(format!(
-                "the other side's certificate begins {} from now by this machine's clock: the clock is probably slow; set it and try again",
+                "the peer's certificate is not valid for another {}: this host's clock is probably behind; correct it and try again",
                 span(off)
             ))
         }
         rustls::Error::InvalidCertificate(Bad::ExpiredContext { time, not_after }) => {
             let off = time.as_secs().saturating_sub(not_after.as_secs());
             Error::denied(format!(
-                "the other side's certificate ended {} ago by this machine's clock: the clock is fast, or the certificate was not renewed",
+                "the peer's certificate expired {} ago: this host's clock is ahead, or the certificate was not renewed",
                 span(off)
             ))
         }
         rustls::Error::InvalidCertificate(Bad::UnknownIssuer | Bad::BadSignature) => {
-            Error::denied("the other side's certificate is not of this cluster")
+            Error::denied("the peer's certificate is not signed by this cluster's CA")
         }
         rustls::Error::InvalidCertificate(
             Bad::NotValidForName | Bad::NotValidForNameContext { .. },
-        ) => Error::denied("the other side's certificate is that of another machine"),
+        ) => Error::denied("the peer's certificate was issued for a different node"),
         rustls::Error::AlertReceived(alert) => refused(*alert),
         rustls::Error::NoCertificatesPresented => {
-            Error::denied("the other side showed no certificate")
+            Error::denied("the peer presented no certificate")
         }
         _ => Error::denied(format!("TLS: {error}")),
     }
@@ -150,25 +150,25 @@ fn explain_tls(error: &rustls::Error) -> Error {
 fn refused(alert: AlertDescription) -> Error {
     let why = match alert {
         AlertDescription::CertificateExpired => {
-            "the other side finds this machine's certificate expired or not begun: one of the two clocks is wrong, or the certificate was not renewed"
+            "the peer rejected this node's certificate as expired or not yet valid: one of the two clocks is wrong, or the certificate was not renewed"
         }
         AlertDescription::UnknownCA => {
-            "the other side is of another cluster, or this machine's certificate is"
+            "the peer does not trust this node's CA: the peer or this node's certificate belongs to a different cluster"
         }
-        AlertDescription::CertificateRequired => "the other side asks for a certificate",
+        AlertDescription::CertificateRequired => "the peer requires a client certificate",
         AlertDescription::CertificateUnknown | AlertDescription::CertificateRevoked => {
-            "the other side refuses this machine's certificate: it was removed from the cluster, or has another role"
+            "the peer rejected this node's certificate: the node was removed from the cluster, or its role changed"
         }
         AlertDescription::ProtocolVersion => {
-            "the two sides have no version of TLS in common: members of a cluster speak TLS 1.3 only"
+            "no TLS version in common with the peer: cluster nodes support only TLS 1.3"
         }
         AlertDescription::NoApplicationProtocol => {
             // A worker listens as well: whoever hears this asks the next one.
             return Error::unavailable(
-                "it is no manager, or its orc is much older or newer: `orc node ls` on a manager lists them",
+                "the peer is not a manager, or runs an incompatible orc version: run `orc node ls` on a manager to list the managers",
             );
         }
-        other => return Error::denied(format!("the other side ended the connection: {other:?}")),
+        other => return Error::denied(format!("the peer closed the connection with TLS alert {other:?}")),
     };
     Error::denied(why)
 }
@@ -337,8 +337,8 @@ mod tests {
         let server = serving(&roots, open_gate(), noon());
         let client = client(None, trust(&roots), open_gate(), &["h2"], clock(noon())).unwrap();
         let (heard, served) = meet(server, client).await;
-        assert_eq!(heard, "the other side asks for a certificate");
-        assert_eq!(served, "the other side showed no certificate");
+        assert_eq!(heard, "the peer requires a client certificate");
+        assert_eq!(served, "the peer presented no certificate");
     }
 
     #[tokio::test]
@@ -348,7 +348,7 @@ mod tests {
         let server = serving(&ours, open_gate(), noon());
         let member = asking_as(&theirs, "m2", Role::Manager, noon());
         let (heard, _) = meet(server, member).await;
-        assert_eq!(heard, "the other side's certificate is not of this cluster");
+        assert_eq!(heard, "the peer's certificate is not signed by this cluster's CA");
         // A client that believes us but has their certificate.
         let server = serving(&ours, open_gate(), noon());
         let shown = Some(live(&theirs, "m2", Role::Manager));
@@ -357,7 +357,7 @@ mod tests {
         assert!(heard.contains("of another cluster"), "{heard}");
         assert_eq!(
             served,
-            "the other side's certificate is not of this cluster"
+            "the peer's certificate is not signed by this cluster's CA"
         );
     }
 

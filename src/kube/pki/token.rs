@@ -38,7 +38,7 @@ impl Digest {
     /// Of the public key of a certificate. `Invalid` when it is no certificate.
     pub fn of_certificate(certificate: &[u8]) -> Result<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
-            .map_err(|_| Error::invalid("the certificate cannot be read"))?;
+            .map_err(|_| Error::invalid("failed to parse the certificate"))?;
         Ok(Self::of(parsed.public_key().raw))
     }
 }
@@ -103,7 +103,7 @@ impl FromStr for JoinToken {
         };
         read().ok_or_else(|| {
             Error::invalid(
-                "that is no join token: it begins with ORCJOIN-1- and is three words more; `orc swarm join-token worker` prints one",
+                "invalid join token: expected ORCJOIN-1-<digest>-<id>-<secret>; run `orc swarm join-token worker` to print one",
             )
         })
     }
@@ -153,19 +153,19 @@ pub fn admit(records: &[TokenRecord], id: &str, secret: &str, now: Time) -> Resu
     let same = hmac::verify(&key(id), secret.as_bytes(), &hash).is_ok();
     let Some(record) = record.filter(|_| same) else {
         return Err(Error::denied(
-            "the join token is not one of this cluster's: it is wrong or was rotated; `orc swarm join-token` on a manager prints the current one",
+            "the join token is not valid for this cluster: it is incorrect or was rotated; run `orc swarm join-token` on a manager to print the current one",
         ));
     };
     if now >= record.expires {
         let (expires, id) = (record.expires, &record.id);
         return Err(Error::denied(format!(
-            "the join token {id} expired at {expires}; `orc swarm join-token` on a manager makes a new one"
+            "join token {id} expired at {expires}; run `orc swarm join-token` on a manager to create a new one"
         )));
     }
     let mut used = record.clone();
     match &mut used.uses_left {
         Some(0) => Err(Error::denied(format!(
-            "the join token {id} has been used up; `orc swarm join-token` on a manager makes a new one"
+            "join token {id} has no uses left; run `orc swarm join-token` on a manager to create a new one"
         ))),
         Some(left) => {
             *left -= 1;

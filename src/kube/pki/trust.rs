@@ -60,14 +60,14 @@ fn read<'c>(roots: impl IntoIterator<Item = &'c str>) -> Result<Arc<RootCertStor
     for root in roots {
         for certificate in CertificateDer::pem_slice_iter(root.as_bytes()) {
             let certificate =
-                certificate.map_err(|_| Error::invalid("the root certificate is not PEM"))?;
+                certificate.map_err(|_| Error::invalid("invalid root CA certificate: not PEM-encoded"))?;
             store
                 .add(certificate)
-                .map_err(|error| Error::invalid(format!("the root certificate: {error}")))?;
+                .map_err(|error| Error::invalid(format!("invalid root CA certificate: {error}")))?;
         }
     }
     if store.is_empty() {
-        return Err(Error::invalid("there is no root certificate"));
+        return Err(Error::invalid("no root CA certificate found"));
     }
     Ok(Arc::new(store))
 }
@@ -212,7 +212,7 @@ fn pinned(digest: Digest, shown: &[CertificateDer<'_>]) -> Result<RootCertStore,
         .find(|der| Digest::of_certificate(der).is_ok_and(|found| found == digest))
         .ok_or_else(|| {
             refusal(Error::denied(
-                "the cluster's root certificate is not the one the join token names: the token is of another cluster, the root was rotated since, or somebody stands in between; nothing of the token was sent",
+                "the cluster's root CA does not match the join token: the token is for a different cluster, the CA was rotated, or the connection is being intercepted; the token was not sent",
             ))
         })?;
     let mut roots = RootCertStore::empty();

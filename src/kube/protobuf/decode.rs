@@ -23,7 +23,7 @@ const MAX_VALUES: usize = 300_000;
 /// `Unsupported` for a type that is not in the table.
 pub fn object(body: &[u8]) -> Result<Value> {
     let unknown = body.strip_prefix(MAGIC).ok_or_else(|| {
-        Error::invalid("the body does not begin with `k8s` and a zero byte, as protobuf does")
+        Error::invalid("invalid protobuf body: missing the magic prefix (`k8s` and a zero byte)")
     })?;
     let Envelope {
         api_version,
@@ -33,7 +33,7 @@ pub fn object(body: &[u8]) -> Result<Value> {
     let name = name_of(&api_version, &kind);
     let found = message(&name).ok_or_else(|| {
         Error::unsupported(format!(
-            "no protobuf message is known for {api_version:?}, kind {kind:?}: send JSON"
+            "protobuf is not supported for apiVersion {api_version:?}, kind {kind:?}: use JSON"
         ))
     })?;
     let mut object = Map::new();
@@ -77,7 +77,7 @@ fn envelope(bytes: &[u8]) -> Result<Envelope<'_>> {
             }
             (2, Raw::Bytes(raw)) => envelope.raw = raw,
             (3, Raw::Bytes(encoding)) if !encoding.is_empty() => {
-                return Err(Error::unsupported("protobuf: the message is encoded again"));
+                return Err(Error::unsupported("protobuf: contentEncoding is not supported"));
             }
             _ => {}
         }
@@ -111,7 +111,7 @@ impl Decoder {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return Err(Error::invalid(format!(
-                "protobuf: more than {MAX_DEPTH} messages inside each other"
+                "protobuf: message exceeds the maximum nesting depth of {MAX_DEPTH}"
             )));
         }
         let mut fields = Fields::of(bytes);
@@ -204,7 +204,7 @@ impl Decoder {
         self.values += 1;
         if self.values > MAX_VALUES {
             return Err(Error::invalid(format!(
-                "protobuf: more than {MAX_VALUES} values"
+                "protobuf: message has more than {MAX_VALUES} values"
             )));
         }
         let value = match (typ, raw) {
@@ -250,7 +250,7 @@ fn is_zero(value: &Value) -> bool {
 }
 
 fn mismatch() -> Error {
-    Error::invalid("protobuf: the field has another type on the wire than in Kubernetes")
+    Error::invalid("protobuf: the field's wire type does not match the Kubernetes schema")
 }
 
 #[cfg(test)]

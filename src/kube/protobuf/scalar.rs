@@ -83,7 +83,7 @@ pub(super) fn integer(value: u64) -> i64 {
 
 pub(super) fn utf8(bytes: &[u8]) -> Result<String> {
     let text = std::str::from_utf8(bytes)
-        .map_err(|_| Error::invalid("protobuf: a text is not valid UTF-8"))?;
+        .map_err(|_| Error::invalid("protobuf: string is not valid UTF-8"))?;
     Ok(text.to_owned())
 }
 
@@ -115,7 +115,7 @@ fn moment(bytes: &[u8]) -> Result<Option<(i64, i64)>> {
     }
     if !(0..=9_200_000_000).contains(&secs) || !(0..1_000_000_000).contains(&nanos) {
         return Err(Error::invalid(format!(
-            "protobuf: no time has {secs} seconds and {nanos} nanoseconds since 1970"
+            "protobuf: timestamp out of range: {secs} seconds, {nanos} nanoseconds"
         )));
     }
     Ok(Some((secs, nanos)))

@@ -35,7 +35,7 @@ impl<'b> Fields<'b> {
         let number = u32::try_from(tag >> 3)
             .ok()
             .filter(|number| *number > 0)
-            .ok_or_else(|| Error::invalid("protobuf: a field number is out of range"))?;
+            .ok_or_else(|| Error::invalid("protobuf: field number out of range"))?;
         let raw = match tag & 7 {
             0 => Raw::Varint(self.varint()?),
             1 => Raw::Fixed64(u64::from_le_bytes(self.array()?)),
@@ -47,7 +47,7 @@ impl<'b> Fields<'b> {
             5 => Raw::Fixed32(u32::from_le_bytes(self.array()?)),
             other => {
                 return Err(Error::invalid(format!(
-                    "protobuf: field {number} has wire type {other}, which Kubernetes does not use"
+                    "protobuf: field {number} has unsupported wire type {other}"
                 )));
             }
         };
@@ -64,7 +64,7 @@ impl<'b> Fields<'b> {
                 return Ok(value);
             }
         }
-        Err(Error::invalid("protobuf: a number does not end"))
+        Err(Error::invalid("protobuf: unterminated varint"))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -75,7 +75,7 @@ impl<'b> Fields<'b> {
         let (taken, rest) = self.0.split_at_checked(length).ok_or_else(|| {
             let left = self.0.len();
             Error::invalid(format!(
-                "protobuf: a field of {length} bytes where {left} are left"
+                "protobuf: field length {length} exceeds the remaining {left} bytes"
             ))
         })?;
         self.0 = rest;

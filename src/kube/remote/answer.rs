@@ -53,7 +53,7 @@ impl Answer {
     async fn json(self) -> Result<Value> {
         let body = Limited::new(self.body, MAX_BYTES).collect().await;
         let body = body.map_err(|error| broken(&error.to_string()))?.to_bytes();
-        serde_json::from_slice(&body).map_err(|error| broken(&format!("no JSON: {error}")))
+        serde_json::from_slice(&body).map_err(|error| broken(&format!("invalid JSON: {error}")))
     }
 
     pub(super) async fn object(self) -> Result<Object> {
@@ -65,7 +65,7 @@ impl Answer {
         let metadata = body["metadata"].take();
         let text = |key: &str| metadata[key].as_str().unwrap_or_default().to_owned();
         let Value::Array(items) = body["items"].take() else {
-            return Err(broken("a list without items"));
+            return Err(broken("list has no items field"));
         };
         // The items of a list do not say what they are.
         let whole = |mut item: Value| {
@@ -115,6 +115,6 @@ impl Answer {
 pub(super) fn broken(why: &str) -> Status {
     Status::new(
         Reason::ServiceUnavailable,
-        format!("a member of the cluster answered badly: {why}"),
+        format!("bad response from the API server: {why}"),
     )
 }

@@ -85,7 +85,7 @@ impl Connections {
     /// Shows a bearer token with each call. `Invalid` when it is none.
     pub(super) fn with_token(mut self, token: &str) -> orc_base::Result<Self> {
         let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
-            .map_err(|_| Error::invalid("the token has characters that no token has"))?;
+            .map_err(|_| Error::invalid("the bearer token contains invalid characters"))?;
         value.set_sensitive(true);
         self.authorization = Some(value);
         Ok(self)
@@ -113,7 +113,7 @@ impl Connections {
         let tries = self.members().len() + 1;
         let mut last = Status::new(
             Reason::ServiceUnavailable,
-            "no member of the cluster is known",
+            "no known cluster managers",
         );
         for _ in 0..tries {
             let open = self.open().await?;
@@ -161,13 +161,13 @@ impl Connections {
                 Err(match failed.take_message() {
                     Some(_) => Failed::Unsent(Status::new(
                         Reason::ServiceUnavailable,
-                        format!("ask {address}: {why}"),
+                        format!("send request to {address}: {why}"),
                     )),
-                    None => Failed::Unknown(unknown(call, &format!("ask {address}: {why}"))),
+                    None => Failed::Unknown(unknown(call, &format!("send request to {address}: {why}"))),
                 })
             }
             Err(_) => {
-                let why = format!("{address} did not answer in {} s", ANSWER.as_secs());
+                let why = format!("{address} did not respond within {}s", ANSWER.as_secs());
                 Err(Failed::Unknown(unknown(call, &why)))
             }
         }
@@ -202,12 +202,12 @@ impl Connections {
         let told = failures.iter().find(|error| error.kind() == Kind::Denied);
         match (told, failures.is_empty()) {
             (Some(told), _) => Err(told.clone().into()),
-            (None, true) => Err(Error::unavailable("no member of the cluster is known").into()),
+            (None, true) => Err(Error::unavailable("no known cluster managers").into()),
             (None, false) => {
                 let all = Error::all(failures).err();
                 let all = all.map(|error| error.with_kind(Kind::Unavailable));
                 Err(all
-                    .unwrap_or_else(|| Error::unavailable("no answer"))
+                    .unwrap_or_else(|| Error::unavailable("no response"))
                     .into())
             }
         }
@@ -231,13 +231,13 @@ impl Connections {
         };
         let made = tokio::time::timeout(CONNECT, connect).await;
         let made =
-            made.map_err(|_| Error::timeout(format!("no answer in {} s", CONNECT.as_secs())));
+            made.map_err(|_| Error::timeout(format!("connection timed out after {}s", CONNECT.as_secs())));
         let (sender, connection) = made.and_then(|made| made).context(context)?;
         let address = member.address;
         // Ends with the last sender.
         tokio::spawn(async move {
             if let Err(error) = connection.await {
-                tracing::debug!(%error, %address, "a connection to a member ended");
+                tracing::debug!(%error, %address, "connection to the API server closed");
             }
         });
         Ok(Open {
@@ -275,7 +275,7 @@ fn unknown(call: &Call, why: &str) -> Status {
         true => Status::new(Reason::ServiceUnavailable, why),
         false => Status::new(
             Reason::Timeout,
-            format!("{why}: it is not known whether it was done; look before you try again"),
+            format!("{why}: the request may or may not have been applied; check before retrying"),
         ),
     }
 }

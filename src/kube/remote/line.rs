@@ -54,7 +54,7 @@ impl Lines {
             }
             self.searched = self.buffer.len();
             if self.searched > MAX_LINE {
-                return Err(broken(&format!("a line of more than {MAX_LINE} bytes")));
+                return Err(broken(&format!("watch event exceeds {MAX_LINE} bytes")));
             }
             match self.body.frame().await {
                 Some(Ok(frame)) => {
@@ -62,9 +62,9 @@ impl Lines {
                         self.buffer.extend_from_slice(&data);
                     }
                 }
-                Some(Err(error)) => return Err(broken(&format!("a watch broke off: {error}"))),
+                Some(Err(error)) => return Err(broken(&format!("watch interrupted: {error}"))),
                 None if self.buffer.is_empty() => return Ok(None),
-                None => return Err(broken("a watch ended within a line")),
+                None => return Err(broken("watch ended in the middle of an event")),
             }
         }
     }
@@ -72,7 +72,7 @@ impl Lines {
 
 fn event(line: &[u8]) -> Result<WatchEvent> {
     let mut event: Value =
-        serde_json::from_slice(line).map_err(|error| broken(&format!("no JSON: {error}")))?;
+        serde_json::from_slice(line).map_err(|error| broken(&format!("invalid JSON: {error}")))?;
     let object = event["object"].take();
     let kind = event["type"].as_str().unwrap_or_default();
     if kind == "ERROR" {
@@ -84,6 +84,6 @@ fn event(line: &[u8]) -> Result<WatchEvent> {
         "MODIFIED" => Ok(WatchEvent::Modified(object)),
         "DELETED" => Ok(WatchEvent::Deleted(object)),
         "BOOKMARK" => Ok(WatchEvent::Bookmark(object)),
-        other => Err(broken(&format!("an event of the unknown type {other:?}"))),
+        other => Err(broken(&format!("unknown watch event type {other:?}"))),
     }
 }

@@ -151,7 +151,7 @@ impl Objects for RemoteObjects {
         if !writes.is_empty() {
             let status = Status::new(
                 Reason::MethodNotAllowed,
-                "several writes at once are a manager's to make",
+                "transactions with multiple writes are only supported on a manager",
             );
             return Err(refused(None, status));
         }

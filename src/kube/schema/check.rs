@@ -129,7 +129,7 @@ impl Place {
             Value::Object(_) => "object",
         };
         let quotes = match (wanted, value) {
-            ("string", Value::Number(_) | Value::Bool(_)) => ": write it in quotes",
+            ("string", Value::Number(_) | Value::Bool(_)) => ": quote the value",
             _ => "",
         };
         let mut wrong = self.wrong(format!(
@@ -137,7 +137,7 @@ impl Place {
             self.owner, self.path
         ));
         wrong.plain = Some(format!(
-            "this is a {found}, and a {wanted} is wanted{quotes}"
+            "expected {wanted}, got {found}{quotes}"
         ));
         wrong
     }

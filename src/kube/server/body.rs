@@ -23,14 +23,14 @@ where
 {
     let whole = tokio::time::timeout(PATIENCE, Limited::new(body, MAX_BYTES).collect())
         .await
-        .map_err(|_| Status::new(Reason::Timeout, "the request's body did not come"))?;
+        .map_err(|_| Status::new(Reason::Timeout, "timed out reading the request body"))?;
     match whole {
         Ok(whole) => Ok(whole.to_bytes()),
         Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(Status::new(
             Reason::RequestEntityTooLarge,
             format!("Request entity too large: limit is {MAX_BYTES}"),
         )),
-        Err(error) => Err(Status::bad_request(format!("the request's body: {error}"))),
+        Err(error) => Err(Status::bad_request(format!("failed to read the request body: {error}"))),
     }
 }
 
@@ -89,7 +89,7 @@ fn json(body: &[u8]) -> Result<Value> {
     serde_json::from_slice(body).map_err(|error| {
         // The place, not the text: it could be a secret's.
         Status::bad_request(format!(
-            "the body is not valid JSON at line {} column {}",
+            "the request body is not valid JSON at line {} column {}",
             error.line(),
             error.column()
         ))
@@ -102,13 +102,13 @@ fn yaml(body: &[u8]) -> Result<Value> {
         return Ok(value);
     }
     let text = std::str::from_utf8(body)
-        .map_err(|_| Status::bad_request("the body is not valid UTF-8"))?;
+        .map_err(|_| Status::bad_request("the request body is not valid UTF-8"))?;
     let options = serde_saphyr::options! { legacy_octal_numbers: true };
     serde_saphyr::from_str_with_options(text, options).map_err(|error| {
         let place = error.location().map_or_else(String::new, |location| {
             format!(" at line {} column {}", location.line(), location.column())
         });
-        Status::bad_request(format!("the body is not valid YAML{place}"))
+        Status::bad_request(format!("the request body is not valid YAML{place}"))
     })
 }
 

@@ -18,7 +18,7 @@ pub(super) async fn check(
     let allowed = match rules::decide(user, wanted) {
         Decision::Allow(why) => Some(why),
         Decision::Ask(question) if holds(objects, &question).await? => {
-            Some("a node may do what concerns its pods")
+            Some("nodes may access resources related to their pods")
         }
         Decision::Ask(_) | Decision::Deny => None,
     };
@@ -88,7 +88,7 @@ pub(super) async fn check_write(
     };
     let is_own_kind = target.kind == &NODE || target.kind == &LEASE;
     if is_own_kind && target.name != own {
-        return Err(forbidden(wanted, "a node may write only itself"));
+        return Err(forbidden(wanted, "a node may only modify its own Node and Lease"));
     }
     if target.kind != &NODE {
         return Ok(());
@@ -105,7 +105,7 @@ pub(super) async fn check_write(
         NodeWrite::Patch(Patch::Json(_)) => {
             return Err(forbidden(
                 wanted,
-                "a node may not use JSON patches on itself",
+                "a node may not use JSON patch on its own objects",
             ));
         }
         NodeWrite::Patch(patch) => {
@@ -119,7 +119,7 @@ pub(super) async fn check_write(
         }
     };
     if next.name() != own {
-        return Err(forbidden(wanted, "a node may write only itself"));
+        return Err(forbidden(wanted, "a node may only modify its own Node and Lease"));
     }
     node::check_own_node(current.as_ref(), next).map_err(|why| forbidden(wanted, &why))
 }

@@ -52,7 +52,7 @@ fn version_match(query: &Query) -> Result<VersionMatch> {
         "Exact" => Ok(VersionMatch::Exact),
         "NotOlderThan" => Ok(VersionMatch::NotOlderThan),
         other => Err(Status::bad_request(format!(
-            "resourceVersionMatch is \"Exact\" or \"NotOlderThan\", not {other:?}"
+            "resourceVersionMatch must be \"Exact\" or \"NotOlderThan\", not {other:?}"
         ))),
     }
 }
@@ -66,7 +66,7 @@ pub(super) fn write(query: &Query, agent: &str) -> Result<WriteOptions> {
     let manager: String = manager.chars().filter(|c| !c.is_control()).collect();
     if manager.chars().count() > MAX_MANAGER {
         return Err(Status::bad_request(format!(
-            "fieldManager may have {MAX_MANAGER} characters"
+            "fieldManager must be no more than {MAX_MANAGER} characters"
         )));
     }
     let validation = match query.text("fieldValidation") {
@@ -97,12 +97,12 @@ pub(super) fn delete(query: &Query, body: Option<&Value>) -> Result<DeleteOption
         None => match query.text("gracePeriodSeconds") {
             "" => None,
             text => Some(text.parse().map_err(|_| {
-                Status::bad_request("gracePeriodSeconds is a whole number".to_owned())
+                Status::bad_request("gracePeriodSeconds must be an integer".to_owned())
             })?),
         },
     };
     if grace.is_some_and(|grace| grace < 0) {
-        return Err(Status::bad_request("gracePeriodSeconds is not negative"));
+        return Err(Status::bad_request("gracePeriodSeconds must not be negative"));
     }
     let policy = match text(body.get("propagationPolicy")) {
         Some(policy) => policy,

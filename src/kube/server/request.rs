@@ -18,7 +18,7 @@ impl Query {
     pub(super) fn parse(text: &str) -> Result<Self> {
         if text.len() > MAX_LENGTH {
             return Err(Status::bad_request(format!(
-                "a query of more than {MAX_LENGTH} bytes"
+                "the query string exceeds {MAX_LENGTH} bytes"
             )));
         }
         let pairs = text.split('&').filter(|pair| !pair.is_empty());
@@ -59,7 +59,7 @@ impl Query {
             "" => Ok(Some(true)),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Some(false)),
             _ => Err(Status::bad_request(format!(
-                "the parameter {key:?} is true or false, not {text:?}"
+                "parameter {key:?} must be true or false, not {text:?}"
             ))),
         }
     }
@@ -70,7 +70,7 @@ impl Query {
             "" => Ok(None),
             text => text.parse().map(Some).map_err(|_| {
                 Status::bad_request(format!(
-                    "the parameter {key:?} is a whole number, not {text:?}"
+                    "parameter {key:?} must be a non-negative integer, not {text:?}"
                 ))
             }),
         }
@@ -108,7 +108,7 @@ pub(super) enum Place {
 /// resource has.
 pub(super) fn place(path: &str) -> Result<Place> {
     if path.len() > MAX_LENGTH {
-        return Err(Status::bad_request("the path is too long"));
+        return Err(Status::bad_request("the request path is too long"));
     }
     let parts: Vec<String> = path
         .trim_matches('/')
@@ -191,7 +191,7 @@ fn part(text: &str) -> Result<String> {
         || decoded.chars().any(char::is_control);
     if misleading {
         return Err(Status::bad_request(format!(
-            "invalid path: the part {text:?} may not contain '/', '%' or be '.' or '..'"
+            "invalid path: segment {text:?} may not contain '/' or '%', or be '.' or '..'"
         )));
     }
     Ok(decoded)
@@ -199,7 +199,7 @@ fn part(text: &str) -> Result<String> {
 
 /// Percent-decoding (RFC 3986, section 2.1); `+` is a space in queries.
 fn decode(text: &str, plus: bool) -> Result<String> {
-    let bad = || Status::bad_request(format!("{text:?} is not encoded as a URL is"));
+    let bad = || Status::bad_request(format!("invalid URL encoding in {text:?}"));
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {

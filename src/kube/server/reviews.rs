@@ -199,7 +199,7 @@ pub(super) async fn token_request(service: &State, call: &Call, body: &Bytes) ->
 /// A machine gets tokens for the pods that run on it, and no others.
 async fn only_for_own_pod(service: &State, node: &str, binding: &Binding) -> Result<()> {
     let refused = || {
-        let text = format!("node {node} may have tokens for the pods that run on it alone");
+        let text = format!("node {node} may only request tokens for pods bound to it");
         Status::new(Reason::Forbidden, text)
     };
     let pod = binding.pod.as_ref().ok_or_else(refused)?;
@@ -219,7 +219,7 @@ async fn bind(service: &State, object: &Object, binding: &mut Binding) -> Result
         "Secret" => &SECRET,
         other => {
             return Err(Status::bad_request(format!(
-                "spec.boundObjectRef: a token is bound to a Pod or a Secret, not {other:?}"
+                "spec.boundObjectRef: a token must be bound to a Pod or a Secret, not {other:?}"
             )));
         }
     };

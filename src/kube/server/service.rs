@@ -267,11 +267,11 @@ impl Service {
 fn refuse_strangers(headers: &HeaderMap) -> Result<()> {
     let refuse = |why: &str| Err(Status::new(Reason::Forbidden, why));
     if headers.contains_key(ORIGIN) {
-        return refuse("the API is not for browsers: an Origin header was sent");
+        return refuse("browser requests are not allowed: the request has an Origin header");
     }
     let acts_as = |name: &HeaderName| name.as_str().starts_with("impersonate-");
     if headers.keys().any(acts_as) {
-        return refuse("impersonation (`--as`) is not offered");
+        return refuse("impersonation (`--as`) is not supported");
     }
     Ok(())
 }

@@ -178,7 +178,7 @@ impl State {
 
 fn permit(of: &Arc<Semaphore>, what: &str) -> Result<OwnedSemaphorePermit> {
     of.clone().try_acquire_owned().map_err(|_| {
-        let text = format!("too many {what} at once, please try again later");
+        let text = format!("too many concurrent {what}, please try again later");
         Status::new(Reason::TooManyRequests, text).retry_after(1)
     })
 }

@@ -115,7 +115,7 @@ fn run(
 /// A stream that broke was told to the client, or the client is gone.
 fn told(ended: orc_base::Result<()>) {
     if let Err(error) = ended {
-        tracing::debug!("a stream ended: {error}");
+        tracing::debug!("stream closed: {error}");
     }
 }
 
@@ -144,7 +144,7 @@ async fn logs(service: &Arc<State>, call: Call, pod: Object) -> Result<Reply> {
         .take_until(refused)
         .take_while(|bytes| {
             if let Err(error) = bytes {
-                tracing::debug!("a log ended: {error}");
+                tracing::debug!("log stream closed: {error}");
             }
             std::future::ready(bytes.is_ok())
         })
@@ -200,7 +200,7 @@ fn switch(
         (asks, word("sec-websocket-version", "13"), key, upgrade)
     else {
         return Err(Status::bad_request(
-            "Upgrade request required: this is a WebSocket (RFC 6455, version 13)",
+            "Upgrade request required: this endpoint uses WebSocket (RFC 6455, version 13)",
         ));
     };
     let protocol = protocols
@@ -212,7 +212,7 @@ fn switch(
         })
         .ok_or_else(|| {
             let known = protocols.join(", ");
-            Status::bad_request(format!("the WebSocket's protocol must be one of: {known}"))
+            Status::bad_request(format!("the WebSocket subprotocol must be one of: {known}"))
         })?;
     let mut reply = Response::new(Empty::<Bytes>::new().boxed_unsync());
     *reply.status_mut() = StatusCode::SWITCHING_PROTOCOLS;

@@ -189,7 +189,7 @@ impl Request<'_> {
         let node = binding.text(&["target", "name"]);
         if node.is_empty() || !matches!(kind, "" | "Node") {
             return Err(Status::bad_request(
-                "target: Required value: the name of a node",
+                "target: Required value: must specify a node name",
             ));
         }
         let target = self.target();
@@ -265,7 +265,7 @@ impl Request<'_> {
         match value.get("kind").and_then(Value::as_str) {
             None | Some("DeleteOptions") => Ok(Some(value)),
             Some(other) => Err(Status::bad_request(format!(
-                "the body of a deletion is DeleteOptions, not {other:?}"
+                "the body of a delete request must be DeleteOptions, not {other:?}"
             ))),
         }
     }

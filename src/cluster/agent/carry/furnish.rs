@@ -165,7 +165,7 @@ async fn token_for(
     }))?;
     let peers = &job.shared.parts.peers;
     let answer = peers.token(pod.namespace(), account, request).await;
-    let answer = answer.context(|| format!("ask for a token of service account {account:?}"))?;
+    let answer = answer.context(|| format!("request a token for service account {account:?}"))?;
     let token = answer.text(&["status", "token"]).as_bytes().to_vec();
     let life = answer.time(&["status", "expirationTimestamp"]);
     let life = life.map_or(Duration::from_secs(600), |end| end.since(now));

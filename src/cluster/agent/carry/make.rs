@@ -205,7 +205,7 @@ async fn make(
         shared.note(&wish.pod, false, "Started", text);
     }
     let attempt = see(&*shared.parts.host, &job.uid, &id, Some(wish)).await;
-    let gone = || Error::not_found("the container was removed meanwhile");
+    let gone = || Error::not_found("the container was removed while starting");
     let attempt = attempt.and_then(|attempt| attempt.ok_or_else(gone));
     let attempt = attempt.map_err(Failure::because("CreateContainerError"))?;
     Ok((
@@ -282,7 +282,7 @@ async fn create(job: &Job, name: &str, spec: &ContainerSpec) -> Result<String> {
         tracing::debug!(
             container = name,
             warning,
-            "the machine does not do all of it"
+            "container created with a warning"
         );
     }
     Ok(created.id)
@@ -311,7 +311,7 @@ async fn after_start(
         .note(&wish.pod, true, "FailedPostStartHook", text);
     let killed = host.kill_container(&attempt.id, None).await;
     if let Err(error) = killed {
-        tracing::debug!(%error, "a container whose hook failed has ended already");
+        tracing::debug!(%error, "failed to kill the container after its postStart hook failed");
     }
     let failed = Err(error).context(|| "run the postStart hook");
     failed.map_err(Failure::because("PostStartHookError"))

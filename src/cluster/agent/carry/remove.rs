@@ -71,6 +71,6 @@ pub(crate) async fn object(job: &Job) -> Option<Result<bool>> {
         Ok(Deleted::Marked(_)) => Ok(false),
         // Another pod has the name by now, or none.
         Err(status) if matches!(status.reason(), Reason::NotFound | Reason::Conflict) => Ok(true),
-        Err(status) => Err(status).context(|| "delete the pod's object"),
+        Err(status) => Err(status).context(|| "delete the Pod object"),
     })
 }

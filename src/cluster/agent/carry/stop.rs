@@ -57,7 +57,7 @@ async fn before_stop(job: &Job, unit: &str, id: &str, left: Duration) -> bool {
         container: &unit.container,
     };
     let ran = tokio::time::timeout(left, hooks.run(asked)).await;
-    let ran = ran.unwrap_or_else(|_| Err(Error::timeout("it took all the time there was")));
+    let ran = ran.unwrap_or_else(|_| Err(Error::timeout("the termination grace period expired")));
     if let Err(error) = ran {
         let text = format!("PreStopHook failed: {error}");
         job.shared.note(&wish.pod, true, "FailedPreStopHook", text);
@@ -100,6 +100,6 @@ pub(crate) async fn probe(job: &Job, unit: &str, id: &str, purpose: Purpose) -> 
     let looked = tokio::time::timeout(patience, ask(asked, question)).await;
     Some(looked.unwrap_or_else(|_| {
         let seconds = patience.as_secs();
-        Err(Error::timeout(format!("no answer within {seconds} s")))
+        Err(Error::timeout(format!("timed out after {seconds}s")))
     }))
 }

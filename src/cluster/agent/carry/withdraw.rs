@@ -32,7 +32,7 @@ pub(crate) async fn withdrawn(job: &Job, wish: &Wish, at_most: Duration) {
                 Ok(Some(false)) => return tokio::time::sleep(SPREAD).await,
                 Ok(Some(true)) => {}
                 // Other nodes may be as cut off from the news as this one.
-                Err(error) => tracing::debug!(%error, "cannot list the endpoints of a pod"),
+                Err(error) => tracing::debug!(%error, "failed to list the pod's endpoints"),
             }
             tokio::time::sleep(LOOK).await;
         }

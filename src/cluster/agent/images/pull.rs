@@ -103,7 +103,7 @@ impl Images {
         });
         let work = work.map(|ended| match ended {
             Ok(result) => result,
-            Err(_) => Err(Error::internal("the transfer of the image was cut off")),
+            Err(_) => Err(Error::internal("the image transfer was interrupted")),
         });
         work.boxed().shared()
     }
@@ -140,7 +140,7 @@ async fn bring(parts: &Parts, asked: &Asked) -> Result<Got> {
     }
     Err(Error::all(errors)
         .err()
-        .unwrap_or_else(|| Error::not_found(format!("nobody has image {name}"))))
+        .unwrap_or_else(|| Error::not_found(format!("image {name} not found"))))
 }
 
 /// What the other nodes say that they have. Nobody is known to have anything when the cluster cannot be asked.
@@ -181,11 +181,11 @@ async fn fetch(
         Source::Here => {}
         Source::Node(node) => {
             let tar = parts.peers.image(node, name).await;
-            let tar = tar.context(|| format!("ask node {node} for it"))?;
+            let tar = tar.context(|| format!("request the image from node {node}"))?;
             let loaded = parts.host.load_images(tar).await?;
             arrive(loaded)
                 .await
-                .context(|| format!("take it from node {node}"))?;
+                .context(|| format!("load the image from node {node}"))?;
         }
         Source::Registry => pull(parts, name, accounts).await?,
     }
@@ -198,7 +198,7 @@ async fn pull(parts: &Parts, name: &str, accounts: &[Credentials]) -> Result<()>
     if accounts.is_empty() {
         accounts.push(None);
     }
-    let mut refused = Error::denied("no account");
+    let mut refused = Error::denied("no registry credentials");
     for account in accounts {
         let pulled = match parts.host.pull_image(name, None, account).await {
             Ok(progress) => arrive(progress).await,
@@ -221,7 +221,7 @@ async fn arrive(mut progress: Stream<Progress>) -> Result<()> {
             Ok(Err(error)) => return Err(error),
             Err(_) => {
                 let seconds = STALLED.as_secs();
-                return Err(Error::timeout(format!("nothing came for {seconds} s")));
+                return Err(Error::timeout(format!("no progress for {seconds}s")));
             }
         }
     }

@@ -58,7 +58,7 @@ pub(crate) fn sources(
     let sources: Vec<Source> = nodes.chain(registry).collect();
     match sources.is_empty() {
         true => Err(Error::not_found(format!(
-            "no node of the cluster has image {wanted}"
+            "image {wanted} not found on any node in the cluster"
         ))),
         false => Ok(sources),
     }

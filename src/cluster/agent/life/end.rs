@@ -22,7 +22,7 @@ pub(crate) fn rest(known: &Known, wish: &Wish, now: Time, decision: &mut Decisio
     // Its address and its ports are free for others.
     match known.waits(&Place::Sandbox, now) {
         Some(until) => decision.look_again(until),
-        None => decision.push(Operation::Release, "all of it has ended"),
+        None => decision.push(Operation::Release, "all containers have exited"),
     }
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn leave(known: &Known, wish: &Wish, now: Time, decision: &mut Decisi
     }
     match known.waits(&Place::Object, now) {
         Some(until) => decision.look_again(until),
-        None => decision.push(Operation::Delete, "nothing of it is left here"),
+        None => decision.push(Operation::Delete, "the pod's resources are cleaned up"),
     }
 }
 
@@ -91,7 +91,7 @@ fn stop_one(known: &Known, attempt: &Attempt, until: Time, now: Time, decision: 
                     until,
                     again: false,
                 };
-                decision.push(stop, "the pod ends");
+                decision.push(stop, "the pod is terminating");
             }
         };
     };
@@ -104,7 +104,7 @@ fn stop_one(known: &Known, attempt: &Attempt, until: Time, now: Time, decision: 
     if late && until > now {
         decision.look_again(until);
     } else if late && !known.is_busy(&kill.place()) {
-        decision.push(kill, "its time is over");
+        decision.push(kill, "grace period expired");
     }
 }
 
@@ -118,7 +118,7 @@ fn clear(known: &Known, now: Time, decision: &mut Decision) -> bool {
     }
     match known.waits(&Place::Sandbox, now) {
         Some(until) => decision.look_again(until),
-        None => decision.push(Operation::Clear, "all of it has ended"),
+        None => decision.push(Operation::Clear, "all containers have exited"),
     }
     false
 }

@@ -57,7 +57,7 @@ fn make_sandbox(known: &Known, now: Time, decision: &mut Decision) {
     }
     match known.waits(&Place::Sandbox, now) {
         Some(until) => decision.look_again(until),
-        None => decision.push(Operation::MakeSandbox, "it has none"),
+        None => decision.push(Operation::MakeSandbox, "the pod has no sandbox"),
     }
 }
 
@@ -71,8 +71,8 @@ fn furnish(known: &Known, wish: &Wish, now: Time, decision: &mut Decision) -> bo
     let whole = done.is_some_and(|done| used.all(|volume| done.volumes.contains(&volume.name)));
     let next = done.and_then(|done| done.next);
     let (due, cause) = match (whole, next) {
-        (false, _) => (now, "it has volumes"),
-        (true, Some(next)) => (next, "what is in them may have changed"),
+        (false, _) => (now, "volumes are not set up"),
+        (true, Some(next)) => (next, "volume contents may have changed"),
         (true, None) => return true,
     };
     if known.is_busy(&Place::Volumes) {
@@ -131,7 +131,7 @@ fn fetch(known: &Known, wish: &Wish, unit: &Unit, now: Time, decision: &mut Deci
         Some(until) => decision.look_again(until),
         None => {
             let unit = unit.name().to_owned();
-            decision.push(Operation::Fetch { unit }, "it is to start");
+            decision.push(Operation::Fetch { unit }, "needed to start the container");
         }
     }
 }
@@ -202,8 +202,8 @@ fn begin(known: &Known, wish: &Wish, unit: &Unit, now: Time, decision: &mut Deci
         return known.waits(&Place::Image(name), now).is_some();
     }
     let cause = match known.last(&name).and_then(Attempt::exit) {
-        Some(exit) => format!("it ended with {}", exit.code),
-        None => "it is its turn".to_owned(),
+        Some(exit) => format!("exited with code {}", exit.code),
+        None => "next in start order".to_owned(),
     };
     let unit = name;
     decision.push(Operation::Start { unit, number, wait }, cause);
@@ -240,8 +240,8 @@ fn watch_over(
             again: true,
         };
         let cause = match failed {
-            Some(purpose) => format!("its {} probe failed", purpose.name().to_lowercase()),
-            None => "its image has changed".to_owned(),
+            Some(purpose) => format!("{} probe failed", purpose.name().to_lowercase()),
+            None => "image changed".to_owned(),
         };
         return decision.push(stop, cause);
     }
@@ -256,7 +256,7 @@ fn watch_over(
             purpose,
         };
         match (at <= now, known.is_busy(&probe.place())) {
-            (true, false) => decision.push(probe, "it is time"),
+            (true, false) => decision.push(probe, "probe is due"),
             (true, true) => {}
             (false, _) => decision.look_again(at),
         }
@@ -274,7 +274,7 @@ fn tidy(known: &Known, unit: &Unit, decision: &mut Decision) {
             id: attempt.id.clone(),
         };
         if !known.is_busy(&remove.place()) {
-            decision.push(remove, "newer ones are there");
+            decision.push(remove, "superseded by newer containers");
         }
     }
 }

@@ -91,13 +91,13 @@ impl Operation {
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::MakeSandbox => f.write_str("make sandbox"),
-            Self::Fetch { unit } => write!(f, "fetch image of {unit}"),
+            Self::MakeSandbox => f.write_str("create sandbox"),
+            Self::Fetch { unit } => write!(f, "pull image for {unit}"),
             Self::Start { unit, number, wait } => {
                 write!(f, "start {unit} #{number}")?;
                 match wait.as_secs() {
                     0 => Ok(()),
-                    seconds => write!(f, ", then wait {seconds} s"),
+                    seconds => write!(f, ", restart delay {seconds}s"),
                 }
             }
             Self::Stop { unit, again, .. } => {
@@ -109,10 +109,10 @@ impl fmt::Display for Operation {
                 write!(f, "probe {unit} {}", purpose.name().to_lowercase())
             }
             Self::Remove { unit, number, .. } => write!(f, "remove {unit} #{number}"),
-            Self::Furnish => f.write_str("furnish volumes"),
+            Self::Furnish => f.write_str("set up volumes"),
             Self::Release => f.write_str("release sandbox"),
-            Self::Clear => f.write_str("clear away"),
-            Self::Delete => f.write_str("delete object"),
+            Self::Clear => f.write_str("clean up pod"),
+            Self::Delete => f.write_str("delete Pod object"),
         }
     }
 }

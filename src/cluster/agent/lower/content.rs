@@ -213,12 +213,12 @@ fn written(
             }
             Part::Token(token) => {
                 let found = tokens.get(&wish_of(token)).cloned();
-                let found = found.ok_or_else(|| Error::not_found("the token is not there yet"))?;
+                let found = found.ok_or_else(|| Error::not_found("the service account token is not available yet"))?;
                 files.push(file(&token.path, found, secret(wish, group)));
             }
             Part::Unknown => {
                 return Err(Error::unsupported(
-                    "a projected source is not supported: use configMap, secret, downwardAPI or serviceAccountToken",
+                    "unsupported projected volume source: use configMap, secret, downwardAPI or serviceAccountToken",
                 ));
             }
         }
@@ -284,9 +284,9 @@ fn downward(wish: &Wish, item: &DownwardAPIVolumeFile, given: &Given) -> Result<
     }
     let selector = item.resource_field_ref.as_ref();
     let selector =
-        selector.ok_or_else(|| Error::invalid(format!("file {} has no source", item.path)))?;
+        selector.ok_or_else(|| Error::invalid(format!("downwardAPI file {} has no fieldRef or resourceFieldRef", item.path)))?;
     let name = selector.container_name.as_deref().unwrap_or_default();
     let unit = wish.units.iter().find(|unit| unit.name() == name);
-    let unit = unit.ok_or_else(|| Error::invalid(format!("the pod has no container {name:?}")))?;
+    let unit = unit.ok_or_else(|| Error::invalid(format!("container {name:?} not found in the pod")))?;
     fields::resource(&unit.container, selector, given)
 }

@@ -115,7 +115,7 @@ fn found(wish: &Wish, unit: &Unit, variable: &EnvVar, given: &Given) -> Result<O
                 .map(|unit| &unit.container),
         };
         let container = container.ok_or_else(|| {
-            Error::invalid(format!("variable {}: no such container", variable.name))
+            Error::invalid(format!("environment variable {}: no such container", variable.name))
         })?;
         return fields::resource(container, selector, given).map(Some);
     }
@@ -124,7 +124,7 @@ fn found(wish: &Wish, unit: &Unit, variable: &EnvVar, given: &Given) -> Result<O
         (None, Some(secret)) => (Sort::Secret, &secret.name, &secret.key, secret.optional),
         (None, None) => {
             return Err(Error::unsupported(format!(
-                "variable {}: its source is not supported: use fieldRef, resourceFieldRef, configMapKeyRef or secretKeyRef",
+                "environment variable {}: unsupported source: use fieldRef, resourceFieldRef, configMapKeyRef or secretKeyRef",
                 variable.name
             )));
         }

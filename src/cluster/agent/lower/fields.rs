@@ -76,7 +76,7 @@ pub(crate) fn resource(
     };
     let read = |text: &str| {
         let amount: Result<Quantity> = text.parse();
-        amount.context(|| format!("read {path}"))
+        amount.context(|| format!("parse {path}"))
     };
     let nanos = match (amounts.and_then(|amounts| amounts.get(name)), list, name) {
         (Some(amount), ..) => read(&amount.0)?.nanos(),

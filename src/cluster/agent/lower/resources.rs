@@ -31,7 +31,7 @@ pub(crate) fn resources(unit: &Unit, warnings: &mut Vec<String>) -> Result<Resou
     for name in limits.into_iter().flat_map(BTreeMap::keys) {
         if !matches!(name.as_str(), "cpu" | "memory") {
             warnings.push(format!(
-                "container {}: the limit of {name} is not enforced here",
+                "container {}: the {name} limit is not enforced",
                 unit.name()
             ));
         }
@@ -45,7 +45,7 @@ fn amount(amounts: Option<&BTreeMap<String, Text>>, name: &str) -> Result<Option
     };
     let amount: Result<Quantity> = text.0.parse();
     amount
-        .context(|| format!("read amount of {name}"))
+        .context(|| format!("parse the {name} quantity"))
         .map(Some)
 }
 

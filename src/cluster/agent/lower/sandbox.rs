@@ -22,7 +22,7 @@ pub(crate) fn sandbox(wish: &Wish, node: &str, settings: &Settings) -> Result<Sa
     let (pod, spec) = (&wish.pod, wish.spec());
     if spec.host_ipc == Some(true) {
         return Err(Error::unsupported(
-            "hostIPC is not supported: the containers of a pod share an IPC namespace of their own",
+            "hostIPC is not supported: each pod has its own IPC namespace",
         ));
     }
     let on_host = spec.host_network == Some(true);
@@ -98,14 +98,14 @@ fn ports(spec: &PodSpec) -> Result<Vec<PortBinding>> {
     published
         .map(|(port, host)| {
             let number = |number: i32| {
-                u16::try_from(number).map_err(|_| Error::invalid(format!("{number} is no port")))
+                u16::try_from(number).map_err(|_| Error::invalid(format!("invalid port {number}")))
             };
             let protocol: Protocol = port.protocol.as_deref().unwrap_or("TCP").parse()?;
             let address = port.host_ip.as_deref().filter(|ip| !ip.is_empty());
             let address: Option<IpAddr> = address
                 .map(|text| {
                     text.parse()
-                        .map_err(|_| Error::invalid(format!("hostIP {text} is no address")))
+                        .map_err(|_| Error::invalid(format!("invalid hostIP {text}")))
                 })
                 .transpose()?;
             let host = number(host)?;

@@ -59,13 +59,13 @@ pub(crate) fn confine(
     spec.seccomp_unconfined = is_unconfined(profile)?;
     if own.proc_mount.as_deref() == Some("Unmasked") {
         return Err(Error::unsupported(
-            "securityContext.procMount Unmasked is not supported: leave it out, or run the container privileged",
+            "securityContext.procMount Unmasked is not supported: remove it, or run the container as privileged",
         ));
     }
     if own.se_linux_options.is_some() || pod.se_linux_options.is_some() {
         let name = unit.name();
         warnings.push(format!(
-            "container {name}: seLinuxOptions have no effect here"
+            "container {name}: seLinuxOptions are ignored"
         ));
     }
     Ok(())

@@ -72,7 +72,7 @@ pub(crate) fn backing(wish: &Wish, volume: &Volume) -> Result<Backing> {
             "" | "DirectoryOrCreate" => true,
             "FileOrCreate" => {
                 return Err(Error::unsupported(format!(
-                    "volume {}: hostPath of type FileOrCreate is not supported: make the file, and use File",
+                    "volume {}: hostPath type FileOrCreate is not supported: create the file and use type File",
                     volume.name
                 )));
             }
@@ -106,7 +106,7 @@ pub(crate) fn backing(wish: &Wish, volume: &Volume) -> Result<Backing> {
             claim.claim_name
         ),
         None => format!(
-            "volume {name}: its type is not supported: use emptyDir, hostPath, configMap, secret, projected, downwardAPI, nfs or image"
+            "volume {name}: unsupported volume type: use emptyDir, hostPath, configMap, secret, projected, downwardAPI, nfs or image"
         ),
     }))
 }
@@ -122,7 +122,7 @@ fn empty_dir(wish: &Wish, empty: &EmptyDirVolumeSource) -> Result<Options> {
             Ok(memory(size, access.mode, access.gid))
         }
         medium => Err(Error::unsupported(format!(
-            "emptyDir of medium {medium} is not supported: use Memory, or leave it out"
+            "emptyDir medium {medium} is not supported: use Memory, or omit the medium"
         ))),
     }
 }
@@ -191,7 +191,7 @@ pub(crate) fn mounts(wish: &Wish, unit: &Unit, variables: &Variables) -> Result<
         let mut volumes = wish.spec().volumes.iter().flatten();
         let volume = volumes.find(|volume| volume.name == mount.name);
         let volume = volume
-            .ok_or_else(|| Error::invalid(format!("the pod has no volume {:?}", mount.name)))?;
+            .ok_or_else(|| Error::invalid(format!("volume {:?} not found in the pod", mount.name)))?;
         let backing = backing(wish, volume)?;
         let subpath = subpath(mount, variables)?;
         let mounted = one(wish, mount, backing, subpath, &mut all.directories)?;
@@ -270,7 +270,7 @@ fn subpath(mount: &VolumeMount, variables: &Variables) -> Result<Option<String>>
     match inside && !path.is_empty() && !path.contains("$(") {
         true => Ok(Some(path)),
         false => Err(Error::invalid(format!(
-            "subPathExpr {wanted:?} makes no path below volume {:?}",
+            "subPathExpr {wanted:?} does not expand to a path inside volume {:?}",
             mount.name
         ))),
     }

@@ -18,8 +18,8 @@ pub(crate) async fn renew(shared: Arc<Shared>) {
         let next = Instant::now() + period;
         match tokio::time::timeout(period, renew_once(&shared)).await {
             Ok(Ok(())) => {}
-            Ok(Err(status)) => tracing::debug!(why = status.message(), "lease not renewed"),
-            Err(_) => tracing::debug!("lease not renewed: no answer"),
+            Ok(Err(status)) => tracing::debug!(why = status.message(), "failed to renew the node lease"),
+            Err(_) => tracing::debug!("failed to renew the node lease: timed out"),
         }
         tokio::select! {
             () = tokio::time::sleep_until(next) => {}

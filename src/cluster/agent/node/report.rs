@@ -26,7 +26,7 @@ pub(crate) async fn report(shared: Arc<Shared>, changed: Arc<Notify>) {
     let mut is_first = true;
     loop {
         if let Err(error) = follow(&shared, &changed, &mut is_first).await {
-            tracing::debug!(%error, "the cluster does not know how this node is");
+            tracing::debug!(%error, "failed to report node status");
         }
         tokio::time::sleep(AGAIN).await;
     }
@@ -74,7 +74,7 @@ fn learn(node: &mut Option<Value>, news: News) {
 /// Looks at the machine.
 pub(crate) async fn observe(shared: &Shared) -> Result<Seen> {
     let (host, settings) = (&shared.parts.host, &shared.parts.settings);
-    let info = host.info().await.context(|| "look at the machine")?;
+    let info = host.info().await.context(|| "get host info")?;
     shared.set_capacity(status::capacity(&info));
     let network = match host.inspect_network(&settings.network).await {
         Ok(_) => true,
@@ -124,8 +124,8 @@ async fn write(shared: &Shared, target: &Target, patch: &Patch) -> Result<Value>
     let options = WriteOptions::by("kubelet");
     let write = shared.parts.objects.patch(target, patch, &options);
     let written = tokio::time::timeout(Duration::from_secs(10), write).await;
-    let written = written.map_err(|_| Error::timeout("the cluster does not answer"))?;
-    let written = written.context(|| format!("tell how node {} is", target.name))?;
+    let written = written.map_err(|_| Error::timeout("the API server did not respond"))?;
+    let written = written.context(|| format!("update the status of node {}", target.name))?;
     Ok(plain(written.object))
 }
 

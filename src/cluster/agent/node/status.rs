@@ -86,11 +86,11 @@ pub(crate) fn architecture(name: &str) -> &str {
 
 fn conditions(seen: &Seen, old: &Value, now: Time) -> Vec<Value> {
     let ready = match seen.network {
-        true => ("True", "KubeletReady", "orc runs pods"),
+        true => ("True", "KubeletReady", "orc is ready to run pods"),
         false => (
             "False",
             "KubeletNotReady",
-            "the network of the pods is not there yet",
+            "the pod network is not ready",
         ),
     };
     let pressure = seen.info.pressure;

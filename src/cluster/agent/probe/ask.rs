@@ -145,7 +145,7 @@ pub(crate) async fn run(asked: Asked<'_>, spec: &ExecSpec) -> Result<()> {
             let command = spec.command.join(" ");
             let said = said.trim();
             Err(Error::internal(match said {
-                "" => format!("`{command}` exited with {code}"),
+                "" => format!("`{command}` exited with code {code}"),
                 said => said.to_owned(),
             }))
         }
@@ -164,7 +164,7 @@ pub(crate) async fn exit_code(host: &dyn Host, exec: &str) -> Result<i32> {
     };
     let ended = tokio::time::timeout(SETTLES, ended).await;
     ended
-        .map_err(|_| Error::timeout("the program closed its output and goes on"))
+        .map_err(|_| Error::timeout("the process closed its output but did not exit"))
         .flatten()
-        .context(|| "see how the program ended")
+        .context(|| "get the exit code")
 }

@@ -26,7 +26,7 @@ pub(crate) async fn check(connection: Box<dyn Connection>, service: &str) -> Res
         let answer = sender.send_request(request).await;
         let (head, body) = answer.map_err(|error| failed(&error))?.into_parts();
         let body = Limited::new(body, MAX_ANSWER).collect().await;
-        let body = body.map_err(|error| Error::invalid(format!("read the answer: {error}")))?;
+        let body = body.map_err(|error| Error::invalid(format!("read the response: {error}")))?;
         // A refusal has no body, and its code in the head.
         let code = body.trailers().and_then(|all| all.get("grpc-status"));
         let code = code.or_else(|| head.headers.get("grpc-status"));
@@ -36,12 +36,12 @@ pub(crate) async fn check(connection: Box<dyn Connection>, service: &str) -> Res
     };
     tokio::select! {
         said = exchange => said,
-        _ = connection => Err(Error::unavailable("the connection ended without an answer")),
+        _ = connection => Err(Error::unavailable("the connection closed without a response")),
     }
 }
 
 fn failed(error: &hyper::Error) -> Error {
-    Error::unavailable(format!("it does not speak gRPC: {error}"))
+    Error::unavailable(format!("gRPC request failed: {error}"))
 }
 
 /// `HealthCheckRequest { service }` behind its prefix.
@@ -67,7 +67,7 @@ fn question(service: &str) -> Bytes {
 fn says(code: &str, body: &[u8]) -> Result<()> {
     if code != "0" {
         return Err(Error::internal(format!(
-            "the health check ended with gRPC code {code}"
+            "the health check failed with gRPC status code {code}"
         )));
     }
     let status = match body.get(PREFIX..).unwrap_or_default() {

@@ -27,7 +27,7 @@ pub(crate) async fn get(
         match connection
             .read(&mut buffer)
             .await
-            .context(|| "read the answer")?
+            .context(|| "read the response")?
         {
             0 => break,
             length => answer.extend_from_slice(&buffer[..length]),
@@ -38,7 +38,7 @@ pub(crate) async fn get(
         Some(code) => Err(Error::internal(format!(
             "HTTP probe failed with statuscode: {code}"
         ))),
-        None => Err(Error::invalid("the answer is no HTTP")),
+        None => Err(Error::invalid("malformed HTTP response")),
     }
 }
 
@@ -79,7 +79,7 @@ fn request(get: &HTTPGetAction, port: u16) -> Result<String> {
     let plain = |line: &String| !line.contains(['\r', '\n']);
     if !lines.iter().all(plain) || path.contains(' ') {
         return Err(Error::invalid(
-            "the path or a header of the probe has a blank or a line end",
+            "invalid probe: the path or a header contains a space or line break",
         ));
     }
     Ok(lines.join("\r\n") + "\r\n\r\n")

@@ -28,7 +28,7 @@ static CONNECTOR: LazyLock<TlsConnector> = LazyLock::new(|| {
 pub(crate) async fn over(connection: Box<dyn Connection>) -> Result<Box<dyn Connection>> {
     let name = ServerName::try_from("localhost").expect("a name");
     let connected = CONNECTOR.connect(name, connection).await;
-    let connected = connected.context(|| "begin TLS")?;
+    let connected = connected.context(|| "perform the TLS handshake")?;
     Ok(Box::new(connected))
 }
 

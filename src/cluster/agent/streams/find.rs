@@ -42,7 +42,7 @@ pub(crate) async fn started(host: &dyn Host, target: &ContainerTarget) -> Result
 fn absent(target: &ContainerTarget) -> Error {
     let (container, pod) = (&target.container, target.pod.name());
     Error::not_found(format!(
-        "container {container:?} of pod {pod:?} does not run"
+        "container {container:?} in pod {pod:?} is not running"
     ))
 }
 
@@ -52,5 +52,5 @@ pub(crate) async fn sandbox(host: &dyn Host, pod: &Object) -> Result<Sandbox> {
     let all = host.list_sandboxes().await?;
     let mut all = all.into_iter();
     all.find(|sandbox| sandbox.spec.name == name)
-        .ok_or_else(|| Error::not_found(format!("pod {:?} does not run", pod.name())))
+        .ok_or_else(|| Error::not_found(format!("pod {:?} is not running", pod.name())))
 }

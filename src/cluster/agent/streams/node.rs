@@ -80,7 +80,7 @@ impl NodeStreams for Agent {
         let host = self.host();
         let sandbox = find::sandbox(&**host, pod).await?;
         let connection = host.connect_to_sandbox(&sandbox.id, port).await;
-        let connection = connection.context(|| format!("reach pod {:?}", pod.name()))?;
+        let connection = connection.context(|| format!("connect to pod {:?}", pod.name()))?;
         Ok(Box::new(connection))
     }
 }

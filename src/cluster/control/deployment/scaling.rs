@@ -173,7 +173,7 @@ fn resize(family: &Family<'_>, set: &Arc<ReplicaSet>, size: i32, decision: &mut 
         let patch = json!({ "metadata": { "annotations": told } });
         decision.push(
             Deed::patch(target, &**set, patch),
-            "the size of the whole changed",
+            "deployment replica count changed",
         );
         return;
     }
@@ -183,6 +183,6 @@ fn resize(family: &Family<'_>, set: &Arc<ReplicaSet>, size: i32, decision: &mut 
         "Scaled {way} replica set {} from {before} to {size}",
         set.name()
     );
-    let cause = format!("from {before} to {size} of {}", family.wanted());
+    let cause = format!("scale from {before} to {size}, {} desired", family.wanted());
     decision.push_noted(Deed::patch(target, &**set, patch), cause, family.note(text));
 }

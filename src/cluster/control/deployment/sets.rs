@@ -138,7 +138,7 @@ impl<'w> Family<'w> {
         if !patch.is_empty() {
             decision.push(
                 Deed::patch(target, &**new, patch.into()),
-                "it is the newest revision",
+                "latest revision",
             );
             return;
         }
@@ -146,7 +146,7 @@ impl<'w> Family<'w> {
         if self.deployment.annotations().get(REVISION) != Some(&revision) {
             let patch = json!({ "metadata": { "annotations": { REVISION: revision } } });
             let deed = Deed::patch(self.me.clone(), self.deployment, patch);
-            decision.push(deed, format!("{} is its newest replica set", new.name()));
+            decision.push(deed, format!("{} is the newest replica set", new.name()));
         }
     }
 
@@ -162,13 +162,13 @@ impl<'w> Family<'w> {
         if world.replica_sets.get(&self.me.namespace, &name).is_some() {
             let status = json!({ "collisionCount": collisions.unwrap_or(0) + 1 });
             let deed = Deed::status(self.me.clone(), self.deployment, status);
-            decision.push(deed, format!("another replica set is called {name}"));
+            decision.push(deed, format!("name collision with replica set {name}"));
             return;
         }
         let target = Ref::to::<ReplicaSet>(&self.me.namespace, &name);
         let object = self.set_object(&name, &hash, size);
         let note = self.note(format!("Scaled up replica set {name} from 0 to {size}"));
-        let cause = "its template is new";
+        let cause = "new template";
         decision.push_noted(Deed::Create { target, object }, cause, note);
     }
 
@@ -222,7 +222,7 @@ impl<'w> Family<'w> {
             let target = Ref::to::<ReplicaSet>(set.namespace(), set.name());
             decision.push(
                 Deed::delete(target, &****set),
-                format!("only {limit} old revisions are kept"),
+                format!("revision history limit is {limit}"),
             );
         }
     }

@@ -32,7 +32,7 @@ pub(crate) fn report(family: &Family<'_>, now: Time, decision: &mut Decision) {
     });
     if let Some(status) = difference(old, wanted) {
         let deed = Deed::status(family.me.clone(), family.deployment, status);
-        decision.push(deed, "its replica sets changed");
+        decision.push(deed, "replica sets changed");
     }
 }
 

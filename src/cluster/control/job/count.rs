@@ -105,7 +105,7 @@ pub(crate) fn let_orphans_go(world: &World, me: &Ref, uid: Option<&str>, decisio
                 && Some(owner.uid.as_str()) != uid
         });
         if orphan && pod.has_finalizer(TRACKING) {
-            decision.push(let_go(pod), "its job is gone");
+            decision.push(let_go(pod), "job was deleted");
         }
     }
 }

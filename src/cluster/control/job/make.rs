@@ -28,7 +28,7 @@ pub(crate) fn adjust(world: &World, view: &View<'_>, tally: &Tally<'_>, decision
         .copied()
         .partition(|pod| pod.has_finalizer(TRACKING));
     for pod in lost {
-        count::give_up(pod, "it cannot be counted", decision);
+        count::give_up(pod, "tracking finalizer is missing", decision);
     }
     let wanted = wanted(view, tally, tracked.len());
     let mut surplus = tracked.clone();
@@ -36,7 +36,7 @@ pub(crate) fn adjust(world: &World, view: &View<'_>, tally: &Tally<'_>, decision
     for pod in surplus.iter().take(tracked.len().saturating_sub(wanted)) {
         count::give_up(
             pod,
-            &format!("{} of {wanted} are there", tracked.len()),
+            &format!("{} active, {wanted} desired", tracked.len()),
             decision,
         );
     }

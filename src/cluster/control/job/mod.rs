@@ -101,7 +101,7 @@ impl View<'_> {
         deeds.extend(tally.counted.iter().map(|pod| count::let_go(pod)));
         decision.operations.push(Operation {
             deeds,
-            cause: format!("{} pods have ended", tally.counted.len()),
+            cause: format!("{} pods finished", tally.counted.len()),
             note: None,
         });
     }
@@ -111,7 +111,7 @@ impl View<'_> {
         if let Some(field) = self.unsupported() {
             return Some(End::failed(
                 "UnsupportedField",
-                format!("orc does not do spec.{field} of jobs"),
+                format!("spec.{field} is not supported for jobs"),
             ));
         }
         let limit = self.spec.backoff_limit.unwrap_or(6);
@@ -182,7 +182,7 @@ impl View<'_> {
             dependents: Dependents::Foreground,
             gone: Vec::new(),
         };
-        decision.push(deed, "ttlSecondsAfterFinished is over");
+        decision.push(deed, "ttlSecondsAfterFinished expired");
     }
 
     fn finished_at(&self) -> Time {
@@ -196,7 +196,7 @@ impl View<'_> {
     fn let_all_go(&self, decision: &mut Decision) {
         let kept = self.active.iter().chain(&self.uncounted);
         for pod in kept.filter(|pod| pod.has_finalizer(TRACKING)) {
-            decision.push(count::let_go(pod), "its job is over");
+            decision.push(count::let_go(pod), "job finished");
         }
     }
 
@@ -204,7 +204,7 @@ impl View<'_> {
         if let Some(status) = difference(&self.status, self.status_of(tally, end)) {
             let deed = Deed::status(self.me.clone(), self.job, status);
             match end {
-                None => decision.push(deed, "its pods changed"),
+                None => decision.push(deed, "pods changed"),
                 Some(end) => decision.push_noted(deed, end.reason, self.told(end)),
             }
         }

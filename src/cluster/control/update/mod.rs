@@ -218,7 +218,7 @@ impl Affair<'_> {
             Ok(deeds) if !deeds.is_empty() => deeds,
             Ok(_) => return,
             Err(error) => {
-                tracing::warn!(service = %self.me, %error, "an update is left as it is");
+                tracing::warn!(service = %self.me, %error, "failed to advance the service update");
                 return;
             }
         };

@@ -238,7 +238,7 @@ pub(super) fn pod(left: &mut Left, notes: &mut Notes) -> Map<String, Value> {
     put(&mut all, "dnsConfig", dns(left));
     put(&mut all, "securityContext", pod_security(left));
     if !std::mem::take(&mut left.ports).is_empty() || std::mem::take(&mut left.publish_all) {
-        notes.say("ports of the container are not published: say them as ports of the service");
+        notes.say("container ports are not published: publish them on the service instead");
     }
     // Known ports say nothing that counts.
     left.exposed_ports.clear();

@@ -182,7 +182,7 @@ fn aliases(spec: &ServiceSpec, notes: &mut Notes) -> BTreeSet<String> {
     for alias in places.iter().flat_map(|place| &place.aliases) {
         match !alias.is_empty() && alias.chars().all(inner) {
             true => drop(all.insert(alias.to_ascii_lowercase())),
-            false => notes.say(format!("the alias {alias} is left out: it is no name")),
+            false => notes.say(format!("ignoring invalid network alias {alias}")),
         }
     }
     all

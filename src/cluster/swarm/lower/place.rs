@@ -45,14 +45,14 @@ enum Term {
 
 /// `node.labels.zone == a`, `node.role != manager`.
 fn constraint(text: &str, nodes: &BTreeMap<String, String>) -> Result<Term> {
-    let wrong = |why: &str| Error::invalid(format!("the constraint `{text}` {why}"));
+    let wrong = |why: &str| Error::invalid(format!("invalid constraint `{text}`: {why}"));
     let (left, value, is) = match (text.split_once("=="), text.split_once("!=")) {
         (Some((left, value)), _) => (left.trim(), value.trim(), true),
         (None, Some((left, value))) => (left.trim(), value.trim(), false),
-        (None, None) => return Err(wrong("has neither `==` nor `!=`")),
+        (None, None) => return Err(wrong("expected operator `==` or `!=`")),
     };
     if left.is_empty() || value.is_empty() {
-        return Err(wrong("lacks a side"));
+        return Err(wrong("missing key or value"));
     }
     let operator = if is { "In" } else { "NotIn" };
     let label = |key: &str, value: &str| {
@@ -71,7 +71,7 @@ fn constraint(text: &str, nodes: &BTreeMap<String, String>) -> Result<Term> {
             let manager = match value {
                 "manager" => is,
                 "worker" => !is,
-                _ => return Err(wrong("names no role: there are `manager` and `worker`")),
+                _ => return Err(wrong("the role must be `manager` or `worker`")),
             };
             let operator = if manager { "Exists" } else { "DoesNotExist" };
             Term::Label(json!({ "key": MANAGER, "operator": operator }))
@@ -79,8 +79,7 @@ fn constraint(text: &str, nodes: &BTreeMap<String, String>) -> Result<Term> {
         _ => {
             let key = label_of(left).ok_or_else(|| {
                 wrong(
-                    "asks for what nodes do not say: known are node.id, node.hostname, node.role, \
-                     node.platform.os, node.platform.arch, node.labels and engine.labels",
+                    "unknown key: use node.id, node.hostname, node.role, node.platform.os, node.platform.arch, node.labels or engine.labels",
                 )
             })?;
             check(key, value).map_err(|why| wrong(&why))?;
@@ -102,7 +101,7 @@ fn check(key: &str, value: &str) -> Result<(), String> {
     let keys = orc_kube::names::qualified(key);
     let values = orc_kube::names::label_value(value);
     match keys.into_iter().chain(values).next() {
-        Some(why) => Err(format!("can be met by no label of a node: {why}")),
+        Some(why) => Err(format!("invalid node label: {why}")),
         None => Ok(()),
     }
 }
@@ -138,7 +137,7 @@ pub(super) fn spread(task: &TaskSpec, selector: &Value) -> Result<Vec<Value>> {
             "node.platform.os" => OS,
             text => label_of(text).ok_or_else(|| {
                 Error::invalid(format!(
-                    "tasks are not spread over `{text}`: say a label of nodes, `node.labels.zone`"
+                    "invalid spread preference `{text}`: use a node label, such as `node.labels.zone`"
                 ))
             })?,
         };

@@ -34,7 +34,7 @@ pub(super) fn of_container(spec: &ServiceSpec, notes: &mut Notes) -> Vec<Value> 
     for port in &spec.ports {
         if port.on_host && port.published.is_none() {
             notes.say(format!(
-                "port {} is not published on the nodes of its tasks: say which port there",
+                "port {} is not published: host mode requires an explicit published port",
                 port.target
             ));
         }

@@ -30,7 +30,7 @@ pub(super) fn template(
     let task = &spec.task;
     if spec.mode.is_job() && !task.beside.is_empty() {
         return Err(Error::unsupported(
-            "nothing runs beside the container of a job, which would never end",
+            "jobs cannot have sidecars: the job would never complete",
         ));
     }
     let facts = of_service(&me.id, &me.name, &spec.labels);
@@ -155,7 +155,7 @@ impl Part {
         let hostname = match (left.hostname.take(), left.domainname.take()) {
             (Some(host), Some(domain)) => Some(format!("{host}.{domain}")),
             (host, None) => host,
-            (None, Some(_)) => return Err(Error::invalid("a domain name needs a host name")),
+            (None, Some(_)) => return Err(Error::invalid("a domain name requires a hostname")),
         };
         let extra_hosts = std::mem::take(&mut left.extra_hosts);
         left.labels.extend(labels(me));
@@ -192,7 +192,7 @@ fn leave_places(left: &mut Left, known: &Known, notes: &mut Notes) -> Result<()>
         let fixed = place.ipv4.is_some() || place.ipv6.is_some() || place.mac.is_some();
         if fixed || !place.links.is_empty() || !place.link_local.is_empty() {
             notes.say(format!(
-                "tasks have no addresses or links of their own choice on network {name}"
+                "ignoring static addresses and links on network {name}: not supported for tasks"
             ));
         }
     }
@@ -249,11 +249,11 @@ fn is_at_most_one(spec: &ServiceSpec) -> Result<bool> {
     match spec.labels.get(AT_MOST_ONE).map(String::as_str) {
         None | Some("false") => Ok(false),
         Some("true") if policies.any(|policy| policy.start_first) => Err(Error::invalid(format!(
-            "the label {AT_MOST_ONE} conflicts with the order start-first: use stop-first"
+            "label {AT_MOST_ONE} conflicts with order start-first: use stop-first"
         ))),
         Some("true") => Ok(true),
         Some(other) => Err(Error::invalid(format!(
-            "the label {AT_MOST_ONE} must be true or false, not {other:?}"
+            "label {AT_MOST_ONE} must be true or false, not {other:?}"
         ))),
     }
 }

@@ -84,7 +84,7 @@ where
     let exit = tokio::select! {
         exit = ended => exit,
         gone = incoming => return gone,
-        () = valid => Err(Error::denied("the credentials are no longer good")),
+        () = valid => Err(Error::denied("the credentials are no longer valid")),
         never = beat(&writer) => return never,
     };
     let status = status(&exit).to_string();

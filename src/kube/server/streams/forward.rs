@@ -54,7 +54,7 @@ where
     };
     tokio::select! {
         done = session.run(reader) => done,
-        () = valid => Err(Error::denied("the credentials are no longer good")),
+        () = valid => Err(Error::denied("the credentials are no longer valid")),
     }
     // Dropping the session ends its connections.
 }

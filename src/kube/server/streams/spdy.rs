@@ -102,7 +102,7 @@ impl Decoder {
         let length = usize::from(head[5]) << 16 | usize::from(head[6]) << 8 | usize::from(head[7]);
         if length > MAX_FRAME {
             return Err(Error::invalid(format!(
-                "SPDY: a frame of {length} bytes: the limit is {MAX_FRAME}"
+                "SPDY: frame too large: {length} bytes (limit {MAX_FRAME})"
             )));
         }
         if self.buffer.len() < 8 + length {
@@ -119,7 +119,7 @@ impl Decoder {
             }));
         }
         if word >> 16 & 0x7fff != 3 {
-            return Err(Error::invalid("SPDY: only version 3 is spoken"));
+            return Err(Error::invalid("SPDY: only version 3 is supported"));
         }
         self.control(word as u16, is_last, payload).map(Some)
     }
@@ -129,14 +129,14 @@ impl Decoder {
             payload
                 .try_get_u32()
                 .map(|number| number & 0x7fff_ffff)
-                .map_err(|_| Error::invalid("SPDY: a frame is too short"))
+                .map_err(|_| Error::invalid("SPDY: frame too short"))
         };
         Ok(match kind {
             1 => {
                 let stream = number(&mut payload)?;
                 number(&mut payload)?;
                 if payload.len() < 2 {
-                    return Err(Error::invalid("SPDY: a frame is too short"));
+                    return Err(Error::invalid("SPDY: frame too short"));
                 }
                 payload.advance(2);
                 let headers = self.headers(&payload)?;
@@ -158,7 +158,7 @@ impl Decoder {
             6 => Frame::Ping {
                 id: payload
                     .try_get_u32()
-                    .map_err(|_| Error::invalid("SPDY: a frame is too short"))?,
+                    .map_err(|_| Error::invalid("SPDY: frame too short"))?,
             },
             7 => Frame::GoAway,
             _ => Frame::Other,
@@ -167,7 +167,7 @@ impl Decoder {
 
     fn headers(&mut self, packed: &[u8]) -> Result<Vec<(String, String)>> {
         let mut block = Bytes::from(self.unpack(packed)?);
-        let short = || Error::invalid("SPDY: the headers are cut off");
+        let short = || Error::invalid("SPDY: truncated header block");
         let count = block.try_get_u32().map_err(|_| short())?;
         if count > MAX_PAIRS {
             return Err(Error::invalid(format!(
@@ -181,13 +181,13 @@ impl Decoder {
             }
             let bytes = block.split_to(length);
             String::from_utf8(bytes.to_vec())
-                .map_err(|_| Error::invalid("SPDY: a header is not valid UTF-8"))
+                .map_err(|_| Error::invalid("SPDY: header is not valid UTF-8"))
         };
         (0..count).map(|_| Ok((text()?, text()?))).collect()
     }
 
     fn unpack(&mut self, packed: &[u8]) -> Result<Vec<u8>> {
-        let bad = || Error::invalid("SPDY: the headers cannot be unpacked");
+        let bad = || Error::invalid("SPDY: failed to decompress headers");
         let mut block = Vec::with_capacity(MAX_HEADERS);
         let begin = self.inflate.total_in();
         loop {
@@ -210,7 +210,7 @@ impl Decoder {
             let taken = usize::try_from(self.inflate.total_in() - begin).map_err(|_| bad())?;
             if block.len() == block.capacity() {
                 return Err(Error::invalid(format!(
-                    "SPDY: headers of more than {MAX_HEADERS} bytes"
+                    "SPDY: headers exceed {MAX_HEADERS} bytes"
                 )));
             }
             if taken == packed.len() {
@@ -245,7 +245,7 @@ impl Encoder {
     }
 
     fn pack(&mut self, block: &[u8]) -> Result<Vec<u8>> {
-        let bad = |_| Error::internal("SPDY: headers could not be packed");
+        let bad = |_| Error::internal("SPDY: failed to compress headers");
         if !self.has_dictionary {
             self.deflate.set_dictionary(&dictionary()).map_err(bad)?;
             self.has_dictionary = true;
