@@ -130,7 +130,7 @@ fn included(
         ));
     }
     if including.len() > MAX_DEPTH {
-        let text = format!("more than {MAX_DEPTH} files include one another");
+        let text = format!("includes are nested more than {MAX_DEPTH} levels deep");
         return Err(trail.error(&item.span, text).with_kind(Kind::Exhausted));
     }
     let directory = match item.get("project_directory").and_then(Node::text) {

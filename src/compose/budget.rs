@@ -26,7 +26,7 @@ impl Budget {
         self.values = self.values.saturating_add(more);
         match self.values > MAX_VALUES {
             true => Err(Error::exhausted(format!(
-                "the project has more than {MAX_VALUES} values"
+                "project exceeds the limit of {MAX_VALUES} values"
             ))),
             false => Ok(()),
         }
@@ -37,7 +37,7 @@ impl Budget {
         self.bytes = self.bytes.saturating_add(more);
         match self.bytes > MAX_BYTES {
             true => Err(Error::exhausted(format!(
-                "the project has more than {} MiB of text",
+                "project exceeds the limit of {} MiB of text",
                 MAX_BYTES >> 20
             ))),
             false => Ok(()),

@@ -299,11 +299,11 @@ fn unknown(
         .is_some();
     let hint = match (spelling::nearest(key, known), belongs(key, fields)) {
         (Some(near), _) => format!("did you mean `{near}`?"),
-        (None, Some(field)) => format!("it belongs in `{field}`"),
+        (None, Some(field)) => format!("it belongs under `{field}`"),
         (None, None) if trail.is_root() && is_service => {
-            "services stand below `services:`".to_owned()
+            "services must be defined under `services:`".to_owned()
         }
-        (None, None) => "keys of your own begin with `x-`".to_owned(),
+        (None, None) => "extension keys must start with `x-`".to_owned(),
     };
     trail.error(
         &entry.key,
@@ -344,22 +344,22 @@ fn check_name(key: &str, entry: &Entry, trail: &Trail<'_>) -> Result<()> {
     Err(trail.error(
         &entry.key,
         format!(
-            "`{shown}` is not a valid name: use letters, digits, `.`, `_` and `-`, at most 200"
+            "invalid name `{shown}`: use at most 200 letters, digits, `.`, `_` or `-`"
         ),
     ))
 }
 
 fn mismatch(node: &Node, wanted: &str, trail: &Trail<'_>) -> orc_base::Error {
     let found = match node.is_null() {
-        true => "nothing: give it a value or take the key away",
+        true => "null: set a value or remove the key",
         false => node.kind(),
     };
     if trail.is_root() {
         return trail.error(&node.span, "top-level object must be a mapping");
     }
     let hint = match (wanted, &node.value) {
-        ("a string", Value::Int(_) | Value::Float(_) | Value::Bool(_)) => ": put it in quotes",
-        ("a list", Value::Text(_)) => ": write `- ` before each item",
+        ("a string", Value::Int(_) | Value::Float(_) | Value::Bool(_)) => ": quote the value",
+        ("a list", Value::Text(_)) => ": start each item with `- `",
         _ => "",
     };
     trail.error(&node.span, format!("must be {wanted}, not {found}{hint}"))
@@ -398,7 +398,7 @@ fn bytes(node: Node, least: i128, trail: &Trail<'_>) -> Result<Node> {
         true => Ok(node.with(bytes.to_string())),
         false => Err(trail.error(
             &node.span,
-            format!("must be greater than or equal to {least}, and a size that exists"),
+            format!("must be greater than or equal to {least} and fit in a signed 64-bit integer"),
         )),
     }
 }
@@ -482,7 +482,7 @@ fn pair_value(node: &Node, bare: Bare, trail: &Trail<'_>) -> Result<Value> {
 fn pair(item: &Node, bare: Bare, trail: &Trail<'_>) -> Result<(String, Value)> {
     let Some(text) = item.text() else {
         let hint = match &item.value {
-            Value::Map(_) => ": write `name=value`, or all of them without the hyphens",
+            Value::Map(_) => ": use `name=value`, or remove the hyphens to make it a mapping",
             _ => "",
         };
         let text = format!("must be a string, not {}{hint}", item.kind());

@@ -180,7 +180,7 @@ async fn walk(plan: &Plan, world: &World<'_>, changes: &Changes) -> Outcome {
         let operation = &operations[id];
         let verdict = match ran {
             Some(done) => trials.judge(operation, done),
-            None => Verdict::Forgiven(Error::conflict("left out")),
+            None => Verdict::Forgiven(Error::conflict("skipped")),
         };
         match verdict {
             Verdict::Failed(error) => {
@@ -285,7 +285,7 @@ impl<'a> Step<'a> {
                     biased;
                     done = work => done,
                     _ = given_up.wait_for(|given_up| *given_up) => {
-                        Err(Error::new(Kind::Unavailable, "given up because another step failed"))
+                        Err(Error::new(Kind::Unavailable, "canceled because another step failed"))
                     }
                 },
             };
@@ -454,7 +454,7 @@ impl<'a> Step<'a> {
     fn keep(&self, put: impl FnOnce(&mut Provided) -> bool) {
         let given = self.world.given.lock();
         let new = put(&mut given.unwrap_or_else(PoisonError::into_inner));
-        debug_assert!(new, "a program runs once in a plan");
+        debug_assert!(new, "a provider runs only once per plan");
     }
 
     async fn build(&self, build: &ImageBuild) -> Result<()> {

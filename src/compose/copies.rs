@@ -52,12 +52,12 @@ impl Copies {
         }
         if self.copies.len() == MAX_COPIES {
             return Err(Error::exhausted(format!(
-                "more than {MAX_COPIES} files from elsewhere"
+                "too many remote files (limit {MAX_COPIES})"
             )));
         }
         let Some(remotes) = remotes else {
             return Err(Error::unsupported(format!(
-                "{}: files from elsewhere are not read here",
+                "{}: remote files are not supported here",
                 address.shown()
             )));
         };
@@ -94,7 +94,7 @@ impl Copies {
     pub(crate) fn check(&self, path: &Path, files: &dyn Files) -> Result<()> {
         match self.held(path) {
             Some(held) if !real(files, path).starts_with(&held.fetched.root) => Err(Error::denied(
-                format!("{} leads out of what was fetched", held.shown(path)),
+                format!("{} resolves to a path outside the remote project", held.shown(path)),
             )),
             _ => Ok(()),
         }

@@ -46,7 +46,7 @@ pub(crate) fn find(wanted: &Wanted<'_>, reader: &mut Reader<'_>) -> Result<Place
     let mut place = look(wanted, reader)?;
     if place.files.is_empty() {
         return Err(Error::not_found(
-            "no configuration file provided: not found: write a compose.yaml, or name a file with `-f`",
+            "no configuration file provided: not found: create a compose.yaml or specify a file with `-f`",
         ));
     }
     if let Some(missing) = place
@@ -298,7 +298,7 @@ pub(crate) fn project_name(
     let name = normalise(&base.to_string_lossy());
     match name.is_empty() {
         true => Err(Error::invalid(format!(
-            "project name must not be empty: {} gives none, use `-p`",
+            "project name must not be empty: cannot derive one from {}, use `-p`",
             place.namesake.display()
         ))),
         false => Ok(name),

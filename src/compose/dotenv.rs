@@ -84,7 +84,7 @@ impl<'a> Reader<'a> {
                 None => (line, self.outer.get(line).cloned()),
             };
             if key.is_empty() || key.contains(char::is_whitespace) {
-                let error = Error::invalid(format!("`{key}` is not a variable's name"));
+                let error = Error::invalid(format!("invalid variable name `{key}`"));
                 return Err(self.at(index + 1, line, &error));
             }
             if let Some(value) = value {
@@ -178,7 +178,7 @@ impl<'a> Reader<'a> {
         self.set.insert(key.to_owned(), value);
         match self.set.len() > MAX_VARIABLES {
             true => Err(Error::exhausted(format!(
-                "more than {MAX_VARIABLES} variables"
+                "too many variables (limit {MAX_VARIABLES})"
             ))),
             false => Ok(()),
         }
@@ -238,7 +238,7 @@ fn check_key(key: &str) -> Result<()> {
         Some(c) => Err(Error::invalid(format!(
             "unexpected character {c:?} in variable name `{key}`"
         ))),
-        None if key.is_empty() => Err(Error::invalid("a variable has no name")),
+        None if key.is_empty() => Err(Error::invalid("empty variable name")),
         None => Ok(()),
     }
 }

@@ -20,11 +20,11 @@ struct Kind {
 
 const ENV_FILE: Kind = Kind {
     name: "env file",
-    hint: "make it, or say `required: false`",
+    hint: "create it or set `required: false`",
 };
 const LABEL_FILE: Kind = Kind {
     name: "label file",
-    hint: "make it",
+    hint: "create it",
 };
 
 /// What is around the services of a project.

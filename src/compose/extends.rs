@@ -140,7 +140,7 @@ impl Search<'_, '_> {
             return Err(trail.error(&extends.key, text));
         }
         if self.chain.len() == MAX_CHAIN {
-            let text = format!("more than {MAX_CHAIN} services extend one another");
+            let text = format!("extends chain is longer than {MAX_CHAIN} services");
             let error = trail.error(&extends.key, text);
             return Err(error.with_kind(Kind::Exhausted));
         }

@@ -80,7 +80,7 @@ pub(crate) fn decode(path: &Path, bytes: Vec<u8>) -> Result<String> {
         )));
     }
     let text = String::from_utf8(bytes)
-        .map_err(|_| Error::invalid(format!("{} is not UTF-8 text", path.display())))?;
+        .map_err(|_| Error::invalid(format!("{} is not valid UTF-8", path.display())))?;
     Ok(match text.strip_prefix('\u{feff}') {
         Some(rest) => rest.to_owned(),
         None => text,
@@ -135,14 +135,14 @@ pub(crate) fn identity(directory: &Path) -> Result<(u64, u64)> {
     let shown = directory.display();
     let meta = std::fs::metadata(directory).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => {
-            Error::not_found(format!("the context {shown} does not exist"))
+            Error::not_found(format!("build context {shown} does not exist"))
         }
-        _ => Error::from(error).within(format!("look at the context {shown}")),
+        _ => Error::from(error).within(format!("stat build context {shown}")),
     })?;
     match meta.is_dir() {
         true => Ok((meta.dev(), meta.ino())),
         false => Err(Error::invalid(format!(
-            "the context {shown} is not a directory"
+            "build context {shown} is not a directory"
         ))),
     }
 }

@@ -130,7 +130,7 @@ impl Fence<'_> {
 /// Why a path is not for a file from elsewhere.
 pub(crate) fn outside(path: &Path, origin: &str) -> String {
     format!(
-        "{} is not among the files of {origin}, which may name no others: take it away, or copy the files here and use those",
+        "{} is outside the remote project {origin}, which may only reference its own files: remove the reference, or use a local copy of the project",
         path.display()
     )
 }

@@ -108,7 +108,7 @@ impl Generating {
                     if is_random(volume) {
                         let target = mount.target();
                         self.warnings.push(format!(
-                            "{name}: the volume at {target} has no name of its own: the new container gets another one"
+                            "{name}: the volume at {target} is anonymous: the new container gets a new volume"
                         ));
                     } else {
                         let key = key(volume);
@@ -202,18 +202,18 @@ impl Generating {
         for (key, there) in [
             ("volumes_from", !spec.volumes_from.is_empty()),
             (
-                "a seccomp profile of its own",
+                "custom seccomp profile",
                 spec.seccomp_profile.is_some(),
             ),
-            ("rules for devices", !spec.device_rules.is_empty()),
+            ("device cgroup rules", !spec.device_rules.is_empty()),
             (
-                "its files in memory (secrets and configs)",
+                "in-memory files (secrets and configs)",
                 !spec.files.is_empty(),
             ),
-            ("all its ports published", spec.publish_all),
+            ("publishing of all exposed ports", spec.publish_all),
         ] {
             if there {
-                self.warnings.push(format!("{name}: left out: {key}"));
+                self.warnings.push(format!("{name}: omitted: {key}"));
             }
         }
     }

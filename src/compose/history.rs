@@ -111,7 +111,7 @@ impl Revision {
             ..LoadOptions::default()
         };
         let mut project = load(&options)
-            .map_err(|error| error.within(format!("read revision {} again", self.number)))?
+            .map_err(|error| error.within(format!("load revision {}", self.number)))?
             .project;
         project.files.clone_from(&self.files);
         for (name, service) in &mut project.services {
@@ -138,7 +138,7 @@ impl Revision {
         let elsewhere = || ran.digests.first();
         known.or_else(elsewhere).cloned().ok_or_else(|| {
             Error::not_found(format!(
-                "the image {} that {service} ran in revision {} is gone, and no registry is known to have it: build or load it first",
+                "image {} used by {service} in revision {} no longer exists and has no known registry source: build or load it first",
                 ran.image_id, self.number
             ))
         })
@@ -206,7 +206,7 @@ impl History {
             return before
                 .and_then(|index| self.revisions.get(index))
                 .ok_or_else(|| {
-                    Error::not_found("there is no revision before this one to go back to")
+                    Error::not_found("no previous revision to roll back to")
                 });
         };
         let found = self.revisions.iter().find(|one| one.number == number);
@@ -214,9 +214,9 @@ impl History {
             let numbers = self.revisions.iter().map(|one| one.number.to_string());
             let numbers: Vec<_> = numbers.collect();
             Error::not_found(match numbers.is_empty() {
-                true => format!("there is no revision {number}: none is known"),
+                true => format!("revision {number} not found: no revisions are recorded"),
                 false => format!(
-                    "there is no revision {number}: the known ones are {}",
+                    "revision {number} not found: available revisions are {}",
                     numbers.join(", ")
                 ),
             })

@@ -22,13 +22,13 @@ pub(crate) async fn run(
     match attempt(host, container, process, tell).await {
         Ok((0, _)) => Ok(()),
         Ok((code, last)) => Err(Error::conflict(match last.is_empty() {
-            true => format!("it exited with code {code}"),
-            false => format!("it exited with code {code}: {last}"),
+            true => format!("exited with code {code}"),
+            false => format!("exited with code {code}: {last}"),
         })),
         Err(error)
             if when == When::PreStop && matches!(error.kind(), Kind::NotFound | Kind::Conflict) =>
         {
-            tracing::debug!(%error, container, "no hook before the stop");
+            tracing::debug!(%error, container, "skipping pre_stop hook");
             Ok(())
         }
         Err(error) => Err(error),
@@ -56,7 +56,7 @@ async fn attempt(
     let exec = host.inspect_exec(&id).await?;
     let code = exec
         .exit_code
-        .ok_or_else(|| Error::unavailable("nobody knows how it ended"))?;
+        .ok_or_else(|| Error::unavailable("exit code is unknown"))?;
     Ok((code, lines.last))
 }
 

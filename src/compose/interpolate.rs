@@ -97,7 +97,7 @@ impl<'a> Interpolation<'a> {
     fn expand(&mut self, text: &str, out: &mut String, depth: usize) -> Result<()> {
         if depth > MAX_DEPTH {
             return Err(Error::exhausted(format!(
-                "more than {MAX_DEPTH} variables are nested in one another"
+                "variable interpolation is nested more than {MAX_DEPTH} levels deep"
             )));
         }
         let mut rest = text;
@@ -121,7 +121,7 @@ impl<'a> Interpolation<'a> {
             }
             if out.len() > MAX_VALUE_BYTES {
                 return Err(Error::exhausted(format!(
-                    "the value grows beyond {} MiB",
+                    "interpolated value exceeds {} MiB",
                     MAX_VALUE_BYTES >> 20
                 )));
             }
@@ -173,7 +173,7 @@ impl<'a> Interpolation<'a> {
     fn warn(&mut self, span: &Span, trail: &Trail<'_>) {
         for name in std::mem::take(&mut self.missed) {
             if self.warnings.len() == MAX_WARNINGS {
-                let text = "more variables are not set".to_owned();
+                let text = "further warnings about unset variables are omitted".to_owned();
                 self.warnings.push(trail.sentence(span, text));
             }
             if self.warnings.len() > MAX_WARNINGS {
@@ -242,7 +242,7 @@ pub(crate) fn closing_brace(text: &str) -> Option<usize> {
 fn invalid(text: &str) -> Error {
     let shown: String = text.chars().take(120).collect();
     Error::invalid(format!(
-        "invalid interpolation format: \"{shown}\": a literal `$` is written `$$`"
+        "invalid interpolation format: \"{shown}\": escape a literal `$` as `$$`"
     ))
 }
 

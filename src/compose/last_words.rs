@@ -29,7 +29,7 @@ pub(crate) async fn with_last_words(host: &dyn Host, container: &Container, erro
         false => Error::new(
             error.kind(),
             format!(
-                "{error}\nlast lines of {}:\n| {}",
+                "{error}\nlast log lines of {}:\n| {}",
                 container.name,
                 lines.join("\n| ")
             ),

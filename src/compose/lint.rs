@@ -169,8 +169,8 @@ fn rules(report: &mut Report, node: &Node, path: &str) -> Vec<Rule> {
             Rule::UnknownRule,
             &settings.span,
             path,
-            "there is no list of rules",
-            format!("write `{SETTINGS}: {{ignore: [rule, …]}}`"),
+            "expected a list of rules",
+            format!("use `{SETTINGS}: {{ignore: [rule, …]}}`"),
         );
         return Vec::new();
     };
@@ -190,7 +190,7 @@ fn rules(report: &mut Report, node: &Node, path: &str) -> Vec<Rule> {
                     Rule::UnknownRule,
                     &item.span,
                     path,
-                    format!("`{name}` is no rule"),
+                    format!("unknown rule `{name}`"),
                     fix,
                 );
             }

@@ -151,7 +151,7 @@ pub(crate) fn network(project: &Project, key: &str, network: &Network) -> Result
         .map(|pool| {
             let address = |text: &String| -> Result<_> {
                 text.parse()
-                    .map_err(|_| Error::invalid(format!("`{text}` is not an address")))
+                    .map_err(|_| Error::invalid(format!("invalid IP address `{text}`")))
             };
             Ok(AddressPool {
                 subnet: pool.subnet.clone(),
@@ -361,7 +361,7 @@ fn network_mode(service: &Service, at: &Circumstances<'_>) -> Result<NetworkMode
         Some("host") => NetworkMode::Host,
         Some(mode) => match shared(mode, at)? {
             Some(container) => NetworkMode::Container(container),
-            None => return Err(Error::unsupported(format!("network_mode `{mode}`"))),
+            None => return Err(Error::unsupported(format!("unsupported network_mode `{mode}`"))),
         },
     })
 }
@@ -372,7 +372,7 @@ fn namespace(mode: Option<&str>, at: &Circumstances<'_>) -> Result<NamespaceMode
         Some("host") => NamespaceMode::Host,
         Some(mode) => match shared(mode, at)? {
             Some(container) => NamespaceMode::Container(container),
-            None => return Err(Error::unsupported(format!("namespace `{mode}`"))),
+            None => return Err(Error::unsupported(format!("unsupported namespace mode `{mode}`"))),
         },
     })
 }

@@ -54,7 +54,7 @@ impl Mistakes {
             return Ok(());
         }
         if self.found.len() == MAX_TOLD {
-            return Err(Error::invalid("there is more: mend these first"));
+            return Err(Error::invalid("too many errors; fix these first"));
         }
         if let Some(file) = &span.file
             && !self.files.contains(file)

@@ -29,11 +29,11 @@ pub(crate) fn restart(text: &str) -> Result<RestartPolicy> {
                 max_retries: Some(count),
             }),
             Err(_) => Err(Error::invalid(format!(
-                "`{count}` is not a number of restarts"
+                "invalid restart count `{count}`"
             ))),
         },
         _ => Err(Error::invalid(format!(
-            "`{text}` is not a restart policy: use no, always, on-failure[:n] or unless-stopped"
+            "invalid restart policy `{text}`: use no, always, on-failure[:n] or unless-stopped"
         ))),
     }
 }
@@ -70,7 +70,7 @@ pub(crate) fn pull_policy(text: &str, after: Option<&str>) -> Result<PullWhen> {
             Some(every) => PullWhen::Older(age(every)?),
             None => {
                 return Err(Error::invalid(format!(
-                    "`{text}` is not a policy: use always, missing, never, build, daily, weekly or every_ and a time such as every_12h"
+                    "invalid pull policy `{text}`: use always, missing, never, build, daily, weekly or every_DURATION, such as every_12h"
                 )));
             }
         },
@@ -81,7 +81,7 @@ pub(crate) fn pull_policy(text: &str, after: Option<&str>) -> Result<PullWhen> {
 fn age(text: &str) -> Result<Duration> {
     let fail = || {
         Error::invalid(format!(
-            "`{text}` is not a time such as 12h or 1d12h: use numbers with w, d, h, m or s"
+            "invalid duration `{text}`: use numbers with the units w, d, h, m or s, such as 12h or 1d12h"
         ))
     };
     let (mut total, mut digits) = (0u64, String::new());
@@ -134,7 +134,7 @@ pub(crate) fn tmpfs(line: &str) -> Result<Mount> {
             Some(("mode", text)) => {
                 let octal = u32::from_str_radix(text, 8);
                 mode = Some(octal.map_err(|_| {
-                    Error::invalid(format!("`{text}` is not octal permissions such as 1770"))
+                    Error::invalid(format!("invalid mode `{text}`: use octal permissions such as 1770"))
                 })?);
             }
             _ => others.push(option.to_owned()),
@@ -151,24 +151,24 @@ pub(crate) fn tmpfs(line: &str) -> Result<Mount> {
 /// `172.20.0.5`.
 pub(crate) fn ipv4(text: &str) -> Result<Ipv4Addr> {
     text.parse()
-        .map_err(|_| Error::invalid(format!("`{text}` is not an IPv4 address")))
+        .map_err(|_| Error::invalid(format!("invalid IPv4 address `{text}`")))
 }
 
 /// `fd00::5`.
 pub(crate) fn ipv6(text: &str) -> Result<std::net::Ipv6Addr> {
     text.parse()
-        .map_err(|_| Error::invalid(format!("`{text}` is not an IPv6 address")))
+        .map_err(|_| Error::invalid(format!("invalid IPv6 address `{text}`")))
 }
 
 /// An address of either family.
 pub(crate) fn address(text: &str) -> Result<std::net::IpAddr> {
     text.parse()
-        .map_err(|_| Error::invalid(format!("`{text}` is not an address")))
+        .map_err(|_| Error::invalid(format!("invalid IP address `{text}`")))
 }
 
 /// `172.20.0.0/16`.
 pub(crate) fn subnet(text: &str) -> Result<()> {
-    let invalid = || Error::invalid(format!("`{text}` is not a subnet such as 172.20.0.0/16"));
+    let invalid = || Error::invalid(format!("invalid subnet `{text}`: use CIDR notation such as 172.20.0.0/16"));
     let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
     let address: std::net::IpAddr = address.parse().map_err(|_| invalid())?;
     let most = if address.is_ipv4() { 32 } else { 128 };

@@ -175,7 +175,7 @@ pub async fn observe(host: &dyn Host, project: &str) -> Result<Observed> {
         host.list_images(),
     )
     .await
-    .context(|| format!("look at project {project}"))?;
+    .context(|| format!("inspect project {project}"))?;
     containers.retain(|container| container.spec.sandbox.is_none());
     Ok(Observed {
         at: SystemClock.now(),

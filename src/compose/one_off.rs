@@ -81,7 +81,7 @@ pub fn one_off(
     };
     if let Some(provider) = &service.provider {
         return Err(Error::invalid(format!(
-            "service {} has no containers to run a command in: the provider {} stands for it",
+            "cannot run a command in service {}: it is managed by provider {} and has no containers",
             service.name, provider.program
         )));
     }

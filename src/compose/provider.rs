@@ -41,7 +41,7 @@ impl Programs for NoPrograms {
         call: &'a Call,
         _: &'a mut (dyn FnMut(&str) -> Result<()> + Send),
     ) -> BoxFuture<'a, Result<()>> {
-        let text = format!("`{}` is a program, and none are run here", call.program);
+        let text = format!("cannot run `{}`: external commands are not supported here", call.program);
         Box::pin(async { Err(Error::unsupported(text)) })
     }
 }

@@ -98,12 +98,12 @@ fn usable(project: &Project, with_env: bool) -> Result<()> {
     for (name, service) in services(project) {
         if service.get("image").is_none() && service.get("build").is_some() {
             return Err(Error::invalid(format!(
-                "service {name} is built and has no `image`: give it a name that others can pull"
+                "service {name} has `build` but no `image`: set an image name that others can pull"
             )));
         }
         if service.get("env_file").is_some() && !with_env {
             return Err(Error::invalid(format!(
-                "service {name} has an `env_file`, which readers would miss: say `--with-env` to send its content, or take it away"
+                "service {name} has an `env_file` that would not be published: use `--with-env` to include its content, or remove it"
             )));
         }
     }
@@ -128,14 +128,14 @@ fn concerns(project: &Project, with_env: bool) -> Vec<String> {
             ));
         }
         if service.get("env_file").is_some() {
-            concerns.push(format!("service {name}: the content of its env_file"));
+            concerns.push(format!("service {name}: content of its env_file"));
         }
         let mounts = service.get("volumes").and_then(Node::list);
         for mount in mounts.unwrap_or_default() {
             let of_host = mount.get("type").and_then(Node::text) == Some("bind");
             if let Some(source) = mount.get("source").and_then(Node::text).filter(|_| of_host) {
                 concerns.push(format!(
-                    "service {name}: a path of the machine, {source} (the path, not what is there)"
+                    "service {name}: host path {source} (the path only, not its content)"
                 ));
             }
         }
@@ -144,7 +144,7 @@ fn concerns(project: &Project, with_env: bool) -> Vec<String> {
         let things = project.tree.get(section).and_then(Node::map);
         for (name, entry) in things.into_iter().flat_map(Map::iter) {
             if entry.node.get("content").is_some() {
-                concerns.push(format!("{section}.{name}: its content"));
+                concerns.push(format!("{section}.{name}: inline content"));
             }
         }
     }

@@ -111,12 +111,12 @@ impl<'a> Reader<'a> {
         self.read += 1;
         if self.read > MAX_FILES {
             return Err(Error::exhausted(format!(
-                "more than {MAX_FILES} Compose files"
+                "too many Compose files (limit {MAX_FILES})"
             )));
         }
         let (text, name) = match (path.as_os_str() == "-", self.stdin) {
             (true, Some(text)) => (text.to_owned(), "(stdin)".to_owned()),
-            (true, None) => return Err(Error::invalid("nothing came on standard input")),
+            (true, None) => return Err(Error::invalid("no Compose file on standard input")),
             _ => (self.text(path)?, self.display(path)),
         };
         let source = Arc::new(Source::new(name, text).of(self.copies.origin(path)));

@@ -83,14 +83,14 @@ impl Address {
             return Ok(None);
         }
         if text.len() > MAX_ADDRESS_BYTES {
-            return wrong("is too long for an address");
+            return wrong("is too long for a URL");
         }
         if text.contains(|c: char| c.is_control() || c.is_whitespace()) {
-            return wrong("has characters that no address has");
+            return wrong("contains whitespace or control characters");
         }
         if let Some(name) = text.strip_prefix(ARTIFACT) {
             return match name.is_empty() || name.starts_with('-') {
-                true => wrong("names no artefact: use oci://REGISTRY/NAME:TAG"),
+                true => wrong("is not a valid OCI artifact reference: use oci://REGISTRY/NAME:TAG"),
                 false => Ok(Some(Self::Artifact(name.to_owned()))),
             };
         }
@@ -141,12 +141,12 @@ impl Repository {
                 "http" | "https" if plain.starts_with(GITHUB) || rest.ends_with(".git") => {}
                 "http" | "https" => {
                     return Err(wrong(
-                        "is no repository, whose address would end in `.git`: fetch the file, and name that",
+                        "is not a Git repository URL (it must end in `.git`): download the file and use its local path",
                     ));
                 }
                 _ => {
                     return Err(wrong(
-                        "is none of the addresses that files are fetched from: oci://, https://, http://, ssh:// and git://",
+                        "has an unsupported scheme: use oci://, https://, http://, ssh:// or git://",
                     ));
                 }
             }
@@ -162,12 +162,12 @@ impl Repository {
             None => (fragment, ""),
         };
         if !is_reference(reference) {
-            return Err(wrong("names no branch, tag or commit after `#`"));
+            return Err(wrong("has an invalid branch, tag or commit after `#`"));
         }
         let is_inside = !path.starts_with('/') && path.split('/').all(|part| part != "..");
         if !is_inside {
             return Err(wrong(
-                "names a path that is not in the repository: use one without `..` after `#ref:`",
+                "points outside the repository: use a relative path without `..` after `#ref:`",
             ));
         }
         let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());

@@ -45,7 +45,7 @@ pub fn render(
 /// Any document as YAML, as docker compose writes it.
 pub fn document(document: &Json) -> Result<String> {
     serde_saphyr::to_string_with_options(document, layout())
-        .map_err(|error| Error::internal(format!("print the project as YAML: {error}")))
+        .map_err(|error| Error::internal(format!("serialize the project as YAML: {error}")))
 }
 
 /// Lists are indented, and nothing is folded: as docker compose writes.

@@ -227,7 +227,7 @@ pub(crate) fn ulimit(node: &mut Node, _: &Paths<'_>, trail: &Trail<'_>) -> Resul
         }
         return match (map.contains("soft"), map.contains("hard")) {
             (true, true) => Ok(()),
-            _ => Err(trail.error(&node.span, "needs both soft and hard")),
+            _ => Err(trail.error(&node.span, "must set both soft and hard")),
         };
     }
     node.value = int(node, trail)?.into();
@@ -273,7 +273,7 @@ pub(crate) fn external(node: &mut Node, _: &Paths<'_>, trail: &Trail<'_>) -> Res
                 .get("name")
                 .is_some_and(|other| other.scalar() != name.scalar());
             if differs {
-                return Err(trail.error(&name.span, "name and external.name conflict: keep `name`"));
+                return Err(trail.error(&name.span, "name and external.name conflict: use only `name`"));
             }
             map.set("name", name);
         }

@@ -38,7 +38,7 @@ pub(crate) async fn stop(
         Err(error) if error.kind() == Kind::NotFound => Ok(None),
         // It is stopped, which is what was asked for.
         Err(error) => {
-            tracing::debug!(%error, name, "how it ended is not known");
+            tracing::debug!(%error, name, "cannot determine the exit status");
             Ok(None)
         }
     }
@@ -59,8 +59,8 @@ fn deaf(container: &Container, timeout: Option<Duration>, took: Duration) -> Opt
         return None;
     }
     let hint = match container.spec.init {
-        true => "set `stop_signal` to one that it handles",
-        false => "set `init: true`, or `stop_signal` to one that it handles",
+        true => "set `stop_signal` to a signal that it handles",
+        false => "set `init: true`, or set `stop_signal` to a signal that it handles",
     };
     Some(format!(
         "{} ignored {signal} for {} and was killed: {hint}",

@@ -143,7 +143,7 @@ fn build(report: &mut Report, node: &Node, trail: &Trail<'_>) {
             !asks_for_nothing(node) && !matches!(node.text(), Some("" | "false" | "mode=min"))
         });
         if let Some(node) = wanted {
-            report.warn(node, &trail.key(key), "ignored: attestations are not made");
+            report.warn(node, &trail.key(key), "ignored: orc does not generate attestations");
         }
     }
     if let Some(isolation) = node.get("isolation")
@@ -157,7 +157,7 @@ fn build(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         report.warn(
             platforms,
             &trail.key("platforms"),
-            "only the one of the service, or of this machine, is built",
+            "only the service's platform, or the host's, is built",
         );
     }
     if let Some(privileged) = node.get("privileged")
@@ -166,7 +166,7 @@ fn build(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         report.warn(
             privileged,
             &trail.key("privileged"),
-            "only steps that say `RUN --security=insecure` have all privileges",
+            "only `RUN --security=insecure` steps run privileged",
         );
     }
 }
@@ -205,17 +205,17 @@ fn service(report: &mut Report, tree: &Node, node: &Node, trail: &Trail<'_>, fil
         (
             "userns_mode",
             &["host"][..],
-            "not supported: containers of orc share the machine's users: take it away, or say host",
+            "not supported: containers use the host's user namespace: remove it or set it to host",
         ),
         (
             "runtime",
             &["runc", "io.containerd.runc.v2", "orc"],
-            "not supported: orc has one runtime, its own: take it away (for GPUs, name the device nodes by `devices`)",
+            "not supported: orc only uses its built-in runtime: remove it (for GPUs, list the device nodes under `devices`)",
         ),
         (
             "isolation",
             &["default"],
-            "not supported: it means something on Windows only: take it away, or say default",
+            "not supported: only applies to Windows: remove it or set it to default",
         ),
     ] {
         if let Some(node) = node.get(key)
@@ -232,7 +232,7 @@ fn service(report: &mut Report, tree: &Node, node: &Node, trail: &Trail<'_>, fil
         report.warn(
             socket,
             &trail.key("use_api_socket"),
-            "its programs can do everything on this machine; registry credentials are not given to them",
+            "the container gets full control of the host; registry credentials are not passed to it",
         );
     }
     provider(report, node, trail);
@@ -277,7 +277,7 @@ fn pull_policy(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         Ok(PullWhen::Build) if node.get("build").is_none() => report.refuse(
             policy,
             &trail,
-            "the policy is `build`, and there is no `build` section",
+            "pull policy `build` requires a `build` section",
         ),
         Ok(_) => {}
         Err(error) => report.refuse(policy, &trail, &error.to_string()),
@@ -295,7 +295,7 @@ fn logging(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         report.warn(
             driver,
             &trail.key("driver"),
-            &format!("`{name}` is not built: the log goes to orc's own files"),
+            &format!("logging driver `{name}` is not supported: logs are written to orc's own log files"),
         );
         return;
     }
@@ -307,7 +307,7 @@ fn logging(report: &mut Report, node: &Node, trail: &Trail<'_>) {
             key if LOG_ATTRIBUTES.contains(&key) => report.warn(
                 &entry.node,
                 &trail,
-                "ignored: lines of orc's logs have no further attributes",
+                "ignored: orc does not add attributes to log entries",
             ),
             key if LOG_OPTIONS.contains(&key) => {}
             _ => report.refuse(
@@ -339,13 +339,13 @@ fn security(report: &mut Report, node: &Node, trail: &Trail<'_>) {
                 report.warn(
                     item,
                     &trail,
-                    "ignored: orc sets no SELinux labels and no AppArmor profiles",
+                    "ignored: orc does not set SELinux labels or AppArmor profiles",
                 );
             }
             _ => report.refuse(
                 item,
                 &trail,
-                "not supported: use no-new-privileges, seccomp=unconfined or seccomp= and a file",
+                "not supported: use no-new-privileges, seccomp=unconfined or seccomp=FILE",
             ),
         }
     }
@@ -360,7 +360,7 @@ fn devices(report: &mut Report, node: &Node, trail: &Trail<'_>) {
             report.refuse(
                 item,
                 &trail.index(index),
-                "not supported: CDI devices are not built, name a path below /dev",
+                "not supported: CDI devices: use a path under /dev",
             );
         }
     }
@@ -375,7 +375,7 @@ fn deploy(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         report.warn(
             replicas,
             &trail.key("replicas"),
-            "ignored: `mode` says one container on each machine",
+            "ignored: a global `mode` runs one container per host",
         );
     }
     if let Some(mode) = node.at(&["deploy", "endpoint_mode"])
@@ -384,7 +384,7 @@ fn deploy(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         report.warn(
             mode,
             &trail.key("endpoint_mode"),
-            "ignored: a service's name leads to all its containers in turn (dnsrr)",
+            "ignored: service names resolve by DNS round-robin (dnsrr)",
         );
         report.only_here();
     }
@@ -406,7 +406,7 @@ fn ports(report: &mut Report, node: &Node, trail: &Trail<'_>) {
             report.refuse(
                 item,
                 &trail.index(index),
-                "not supported: sctp, use tcp or udp",
+                "not supported: sctp: use tcp or udp",
             );
         }
     }
@@ -415,7 +415,7 @@ fn ports(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         report.warn(
             first,
             &trail,
-            &format!("ignored: `network_mode: {mode}` publishes nothing"),
+            &format!("ignored: ports are not published with `network_mode: {mode}`"),
         );
     }
 }
@@ -431,7 +431,7 @@ fn volumes_of(report: &mut Report, node: &Node, trail: &Trail<'_>, files: &dyn F
             report.refuse(
                 item,
                 &trail,
-                &format!("`{target}` is not an absolute path in the container"),
+                &format!("mount target `{target}` must be an absolute path"),
             );
         }
         match kind {
@@ -446,18 +446,18 @@ fn volumes_of(report: &mut Report, node: &Node, trail: &Trail<'_>, files: &dyn F
                 report.refuse(
                     item,
                     &trail,
-                    "a mount of an image must name one in `source`",
+                    "an image mount requires an image in `source`",
                 );
             }
             "cluster" => report.refuse(
                 item,
                 &trail,
-                "not supported: volumes of type `cluster` belong to a cluster, use type volume",
+                "not supported: volumes of type `cluster`: use type volume",
             ),
             "npipe" => report.refuse(
                 item,
                 &trail,
-                "not supported: named pipes exist on Windows only, use type bind",
+                "not supported: named pipes only exist on Windows: use type bind",
             ),
             _ => {}
         }
@@ -495,8 +495,8 @@ fn bind(report: &mut Report, item: &Node, trail: &Trail<'_>, files: &dyn Files) 
         != Some(&Value::Bool(false));
     let why = match (may_create, looks_like_file(path)) {
         (true, false) => return,
-        (false, _) => "make it, or take `create_host_path: false` away",
-        (true, true) => "its name looks like a file's, so no directory is made: make it first",
+        (false, _) => "create it or remove `create_host_path: false`",
+        (true, true) => "it looks like a file name, so no directory is created: create it first",
     };
     report.add(
         Severity::Missing,
@@ -533,12 +533,12 @@ fn grants(report: &mut Report, tree: &Node, node: &Node, trail: &Trail<'_>) {
             if external {
                 let real = source.get("name").and_then(Node::text).unwrap_or(name);
                 let text = format!(
-                    "unsupported external {what} {real}: one machine has no store of {section}: {way_out}"
+                    "unsupported external {what} {real}: a standalone host does not store {section}: {way_out}"
                 );
                 report.refuse(item, &trail, &text);
                 report.only_here();
             } else if let Some(driver) = source.get("driver") {
-                let text = format!("not supported: drivers of {section}: {way_out}");
+                let text = format!("not supported: drivers for {section}: {way_out}");
                 report.refuse(
                     driver,
                     &Trail::ROOT.key(section).key(name).key("driver"),
@@ -602,7 +602,7 @@ fn networks(report: &mut Report, tree: &Node) {
             report.refuse(
                 driver,
                 &trail.key("driver"),
-                "not supported: orc makes `bridge` networks",
+                "not supported: use the `bridge` driver",
             );
         }
         options(report, node, &trail, &OPTIONS);
@@ -643,7 +643,7 @@ fn pools(report: &mut Report, node: &Node, trail: &Trail<'_>) {
             report.refuse(
                 pool,
                 &trail.index(index),
-                "not supported: a network has one range of IPv4 and one of IPv6",
+                "not supported: a network can have only one IPv4 and one IPv6 subnet",
             );
         }
     }
@@ -658,7 +658,7 @@ fn options(report: &mut Report, node: &Node, trail: &Trail<'_>, known: &[&str]) 
             report.warn(
                 &entry.node,
                 &trail.key(option),
-                "ignored: orc knows no such option",
+                "ignored: unknown driver option",
             );
         }
     }
@@ -694,7 +694,7 @@ fn volumes(report: &mut Report, tree: &Node) {
             report.refuse(
                 driver,
                 &section.key(name).key("driver"),
-                "not supported: orc makes `local` volumes",
+                "not supported: use the `local` driver",
             );
         }
     }

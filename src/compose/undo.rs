@@ -65,7 +65,7 @@ pub(crate) async fn remove(host: &dyn Host, container: &str) -> bool {
     };
     let removed = host.remove_container(container, options).await;
     removed
-        .inspect_err(|error| tracing::warn!(%error, container, "remove an unused replacement"))
+        .inspect_err(|error| tracing::warn!(%error, container, "failed to remove an unused replacement container"))
         .is_ok()
 }
 
@@ -76,7 +76,7 @@ pub(crate) async fn restore_networks(plan: &Plan, host: &dyn Host) {
         if found.is_err_and(|error| error.kind() == Kind::NotFound)
             && let Err(error) = host.create_network(spec).await
         {
-            tracing::warn!(%error, network = spec.name, "restore a network");
+            tracing::warn!(%error, network = spec.name, "failed to restore a network");
         }
     }
 }

@@ -66,7 +66,7 @@ fn address(text: &str) -> Result<()> {
     match text.parse::<IpAddr>() {
         Ok(_) => Ok(()),
         Err(_) => Err(orc_base::Error::invalid(format!(
-            "`{text}` is not an address"
+            "invalid IP address `{text}`"
         ))),
     }
 }
@@ -128,7 +128,7 @@ fn counts(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()>
     }) = cpus
         && !(0.0..=1_000_000.0).contains(cpus)
     {
-        mistakes.note(&trail.key("cpus"), span, "must be a number of processors")?;
+        mistakes.note(&trail.key("cpus"), span, "must be a valid number of CPUs")?;
     }
     Ok(())
 }

@@ -40,7 +40,7 @@ impl Changes {
         let mut events = match host.events(filter).await {
             Ok(events) => events,
             Err(error) => {
-                tracing::debug!(%error, "no events: looking from time to time");
+                tracing::debug!(%error, "cannot subscribe to events; polling instead");
                 return;
             }
         };
@@ -134,7 +134,7 @@ pub(crate) async fn prove(
         let restarts = *restarts.get_or_insert(container.restart_count);
         let text = match verdict(&container, Until::Ready) {
             _ if container.restart_count > restarts => {
-                let error = Error::conflict(format!("{name} ended and was started again"));
+                let error = Error::conflict(format!("{name} exited and was restarted"));
                 return Err(explained(host, &container, error).await);
             }
             Verdict::Failed(error) => return Err(explained(host, &container, error).await),
@@ -200,7 +200,7 @@ fn verdict(container: &Container, until: Until) -> Verdict {
         (State::Exited { exit }, _) => Verdict::Failed(Error::conflict(match exit.code {
             0 if ends_for_good(container.spec.restart) => {
                 format!(
-                    "{name} has ended (exit code 0) and will never be {}",
+                    "{name} exited with code 0 and will never be {}",
                     until.as_str()
                 )
             }
@@ -228,7 +228,7 @@ fn health_verdict(container: &Container, until: Until) -> Verdict {
         }
         (None, Until::Healthy) if container.healthcheck.is_none() => {
             Verdict::Failed(Error::invalid(format!(
-                "{} has no healthcheck: give its service one, or wait for service_started",
+                "{} has no healthcheck: add one to its service, or use the condition service_started",
                 container.name
             )))
         }
@@ -253,7 +253,7 @@ fn probes(container: &Container) -> String {
         .filter(|retries| *retries > 0)
         .unwrap_or(RETRIES);
     let which = match health.failing_streak {
-        0 => "probe in the start period".to_owned(),
+        0 => "probe during the start period".to_owned(),
         streak => format!("probe {streak} of {retries}"),
     };
     match words(&probe.output) {

@@ -59,7 +59,7 @@ impl<'a> Composer<'a> {
                 Event::StreamEnd => return Ok(documents),
                 Event::DocumentStart(..) => {
                     if documents.len() == MAX_DOCUMENTS {
-                        let text = format!("more than {MAX_DOCUMENTS} documents in one file");
+                        let text = format!("too many YAML documents in one file (limit {MAX_DOCUMENTS})");
                         let error = Trail::ROOT.error(&span, text);
                         return Err(error.with_kind(Kind::Exhausted));
                     }
@@ -80,7 +80,7 @@ impl<'a> Composer<'a> {
             Some(Err(error)) => {
                 let span = self.span(error.marker());
                 let (info, hint) = (error.info(), hint(&error.info()));
-                Err(Trail::ROOT.error(&span, format!("not valid YAML: {info}{hint}")))
+                Err(Trail::ROOT.error(&span, format!("invalid YAML: {info}{hint}")))
             }
             None => Ok((Event::StreamEnd, Span::default())),
         }
@@ -96,7 +96,7 @@ impl<'a> Composer<'a> {
 
     fn odd(&self, span: &Span, event: &Event<'_>) -> Error {
         Trail::ROOT
-            .error(span, format!("the YAML parser said {event:?} here"))
+            .error(span, format!("unexpected YAML parser event {event:?}"))
             .with_kind(Kind::Internal)
     }
 
@@ -160,8 +160,8 @@ impl<'a> Composer<'a> {
                 })?;
                 Ok(node.clone())
             }
-            Some(None) => Err(trail.error(span, "cycle: this alias is inside its own anchor")),
-            None => Err(trail.error(span, "this alias has no anchor")),
+            Some(None) => Err(trail.error(span, "cycle detected: alias is used inside its own anchor")),
+            None => Err(trail.error(span, "alias refers to an undefined anchor")),
         }
     }
 
@@ -200,7 +200,7 @@ impl<'a> Composer<'a> {
             if is_merge {
                 if merged.replace(node).is_some() {
                     let text =
-                        "mapping key \"<<\" is already defined: give it a list, `<<: [*a, *b]`";
+                        "mapping key \"<<\" is already defined: use a list, `<<: [*a, *b]`";
                     self.ledger.mistakes.note(trail, &key_span, text)?;
                 }
                 continue;
@@ -245,8 +245,8 @@ impl<'a> Composer<'a> {
             false => format!("in {trail}"),
         };
         let hint = match node.scalar() {
-            Some(text) => format!(": write it in quotes, \"{text}\""),
-            None if node.is_null() => ": write it in quotes".to_owned(),
+            Some(text) => format!(": quote it as \"{text}\""),
+            None if node.is_null() => ": quote it".to_owned(),
             None => String::new(),
         };
         let text = format!("non-string key {place}: {shown}{hint}");
@@ -260,25 +260,25 @@ fn hint(info: &str) -> &'static str {
     const HINTS: [(&str, &str); 9] = [
         (
             "recursion limit",
-            ": more than 200 values are nested in one another",
+            ": values are nested more than 200 levels deep",
         ),
         ("tab", ": indent with spaces"),
         (
             "mapping values are not allowed",
-            ": check the indentation and for a missing blank behind a colon, or put a value with `: ` in quotes",
+            ": check the indentation and that each colon is followed by a space, or quote values that contain `: `",
         ),
         (
             "did not find expected key",
-            ": keys of one mapping begin in the same column",
+            ": keys of a mapping must have the same indentation",
         ),
         (
             "unknown anchor",
-            ": `*` begins an alias: say `&name` before it, or put the value in quotes",
+            ": `*` starts an alias: define `&name` first, or quote the value",
         ),
-        ("unexpected character", ": put the value in quotes"),
-        ("illegal placement of ':'", ": is a bracket open above?"),
-        ("multiline quoted scalar", ": is a quote open above?"),
-        ("block scalar", ": put the value in quotes"),
+        ("unexpected character", ": quote the value"),
+        ("illegal placement of ':'", ": check for an unclosed bracket above"),
+        ("multiline quoted scalar", ": check for an unclosed quote above"),
+        ("block scalar", ": quote the value"),
     ];
     let found = HINTS.iter().find(|(part, _)| info.contains(part));
     found.map_or("", |(_, hint)| hint)
@@ -335,7 +335,7 @@ fn scalar(
             };
             match resolve(&text).filter(fits) {
                 Some(value) => Ok(value),
-                None => Err(trail.error(span, format!("`{text}` is not a YAML !!{suffix}"))),
+                None => Err(trail.error(span, format!("`{text}` is not a valid YAML !!{suffix}"))),
             }
         }
         _ if style == ScalarStyle::Plain => Ok(resolve(&text).unwrap_or(Value::Text(text))),

@@ -40,8 +40,8 @@ pub(crate) fn check(report: &mut Report, name: &str, text: &str) {
                 Rule::UnusedAnchor,
                 span,
                 format!("&{name}"),
-                "no alias names this anchor",
-                format!("take `&{name}` away, or use it with `*{name}`"),
+                "anchor is never referenced",
+                format!("remove `&{name}`, or reference it with `*{name}`"),
             );
         }
     }
@@ -221,18 +221,18 @@ fn one_map<'r>(
             continue;
         }
         let how = match own.value {
-            RawValue::Map(_) => "merge inside it, too (`<<: *…`)",
-            _ => "repeat what is wanted of it",
+            RawValue::Map(_) => "add a nested merge (`<<: *…`)",
+            _ => "repeat the entries you need",
         };
         report.add(
             Rule::ShadowedMerge,
             span,
             dotted(path, key),
             format!(
-                "this hides the {count} {} of the `{key}` that `<<` brings",
+                "overrides the {count} {} of `{key}` merged by `<<`",
                 if count == 1 { "entry" } else { "entries" }
             ),
-            format!("{how}, or take `{key}` out of what is merged"),
+            format!("{how}, or remove `{key}` from the merged mapping"),
         );
     }
     let mut seen: BTreeMap<&str, &Raw> = BTreeMap::new();
@@ -246,8 +246,8 @@ fn one_map<'r>(
                     Rule::ShadowedMerge,
                     place,
                     dotted(path, key),
-                    format!("two of the merged mappings have `{key}`: the first one counts"),
-                    format!("say `{key}` here, or take it out of one of them"),
+                    format!("two merged mappings define `{key}`: the first takes precedence"),
+                    format!("set `{key}` here, or remove it from one of them"),
                 ),
                 Some(_) => {}
                 None => {

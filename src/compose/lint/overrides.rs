@@ -25,7 +25,7 @@ pub(crate) fn versions(report: &mut Report, files: &[(&str, &str)]) {
                     &version.key,
                     "version",
                     "the attribute is obsolete",
-                    "take the line away",
+                    "remove the line",
                 );
             }
         }
@@ -96,8 +96,8 @@ fn say(report: &mut Report, path: &[&str], place: &Span, before: &Node) {
         Rule::RepeatedOverride,
         place,
         path.join("."),
-        format!("{} says the same", before.span),
-        "take it out of this file",
+        format!("same value as in {}", before.span),
+        "remove it from this file",
     );
 }
 

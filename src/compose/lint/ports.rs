@@ -59,8 +59,8 @@ pub(crate) fn check(report: &mut Report, tree: &Node, project: &Project) {
                     Rule::DuplicatePort,
                     &port.span,
                     trail,
-                    format!("{replicas} replicas want port {number}/{protocol} of the machine"),
-                    "publish a range (`8000-8010:80`), leave the number out, or put a proxy before them",
+                    format!("{replicas} replicas publish host port {number}/{protocol}"),
+                    "publish a range (`8000-8010:80`), omit the host port, or put a proxy in front of the replicas",
                 );
             }
             let holders = taken.entry((number, protocol.clone())).or_default();
@@ -73,10 +73,10 @@ pub(crate) fn check(report: &mut Report, tree: &Node, project: &Project) {
                     &port.span,
                     trail,
                     format!(
-                        "port {number}/{protocol} of the machine is `{}`'s already ({})",
+                        "host port {number}/{protocol} is already published by `{}` ({})",
                         other.service, other.span
                     ),
-                    "give one of them another port, or leave the number out for a free one",
+                    "change one of the ports, or omit the host port to get an ephemeral one",
                 );
             }
             holders.push(holder);
@@ -92,15 +92,15 @@ fn is_open(port: &Node) -> bool {
 fn open_port(report: &mut Report, port: &Node, trail: &Trail<'_>) {
     let (published, target) = (text_of(port, "published"), text_of(port, "target"));
     let what = match published.as_str() {
-        "" => format!("a free port for {target} is open on every address of this machine"),
-        published => format!("port {published} is open on every address of this machine"),
+        "" => format!("container port {target} is published on an ephemeral port on all host addresses"),
+        published => format!("port {published} is published on all host addresses"),
     };
     report.add(
         Rule::OpenPort,
         &port.span,
         trail,
         what,
-        format!("write `127.0.0.1:{published}:{target}` when only this machine needs it; else ignore the rule in `x-orc-lint`"),
+        format!("use `127.0.0.1:{published}:{target}` if only local access is needed; otherwise ignore the rule in `x-orc-lint`"),
     );
 }
 

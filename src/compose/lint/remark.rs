@@ -88,43 +88,43 @@ impl Rule {
     /// Why it is a rule.
     pub fn why(self) -> &'static str {
         match self {
-            Self::UnusedAnchor => "nothing uses it, so changing it changes nothing",
+            Self::UnusedAnchor => "the anchor is never referenced, so editing it has no effect",
             Self::ShadowedMerge => {
-                "`<<` merges one level deep: a key that is there hides the whole value that the alias brings"
+                "`<<` is a shallow merge: a local key replaces the entire value from the alias"
             }
             Self::RepeatedOverride => {
-                "the earlier file says so already; when one of the two is changed, the other is forgotten"
+                "an earlier file sets the same value; it is easy to change one and forget the other"
             }
             Self::ShadowedVariable => {
-                "only one of the values counts, and whoever edits the other one sees no effect"
+                "only one value takes effect, so editing the other does nothing"
             }
             Self::OpenPort => {
-                "whoever reaches this machine reaches the port, past most firewalls' own rules"
+                "anyone who can reach the host can reach the port, which bypasses most host firewall rules"
             }
             Self::DuplicatePort => {
-                "a port of the machine leads to one container; the second one does not start"
+                "only one container can bind a host port; the second fails to start"
             }
             Self::FloatingTag => {
-                "what it names changes over time, so two machines may run different programs"
+                "the tag moves over time, so two hosts may run different images"
             }
             Self::MissingHealthcheck => {
-                "without a check nothing ever becomes healthy, and whoever waits for it does not start"
+                "without a healthcheck the service never becomes healthy, so its dependents never start"
             }
-            Self::StartedJob => "the other one may start before the job has done its work",
+            Self::StartedJob => "the dependent service may start before the job has completed",
             Self::EndlessJob => {
-                "a service that always starts again never completes, so whoever waits for it never starts"
+                "a service that always restarts never completes, so its dependents never start"
             }
             Self::FixedName => {
-                "two containers cannot have one name, so the service can never have a second replica"
+                "container names must be unique, so the service cannot scale beyond one replica"
             }
-            Self::ObsoleteVersion => "`version` has no meaning any more and is ignored",
+            Self::ObsoleteVersion => "`version` is obsolete and ignored",
             Self::MissingBind => {
-                "what is not there is made as an empty directory of root, or refused"
+                "a missing source path is either created as an empty root-owned directory or rejected"
             }
             Self::PlainSecret => {
-                "whoever reads the file, its history or `inspect` of the container reads the secret"
+                "anyone who can read the file or its history, or `inspect` the container, can read the secret"
             }
-            Self::UnknownRule => "a rule that there is not ignores nothing",
+            Self::UnknownRule => "ignoring an unknown rule has no effect",
         }
     }
 

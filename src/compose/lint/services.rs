@@ -48,8 +48,8 @@ fn image(report: &mut Report, node: &Node, trail: &Trail<'_>) {
     let last = name.rsplit('/').next().unwrap_or_default();
     let what = match last.split_once(':') {
         _ if name.is_empty() || name.contains('@') || name.starts_with("sha256:") => return,
-        None => format!("`{name}` has no tag, which means `latest`"),
-        Some((_, "latest")) => format!("`{name}` names whatever is newest"),
+        None => format!("`{name}` has no tag and defaults to `latest`"),
+        Some((_, "latest")) => format!("`{name}` uses a floating tag"),
         Some(_) => return,
     };
     report.add(
@@ -57,7 +57,7 @@ fn image(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         &image.span,
         trail.key("image"),
         what,
-        "name a version (`name:1.2`) or a digest (`name@sha256:…`)",
+        "pin a version (`name:1.2`) or a digest (`name@sha256:…`)",
     );
 }
 
@@ -74,8 +74,8 @@ fn fixed_name(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         Rule::FixedName,
         &name.span,
         trail.key("container_name"),
-        format!("the name is fixed, and there is `{key}`"),
-        format!("take `container_name` away: the service's name works in the network; or take `{key}` away"),
+        format!("a fixed container name is combined with `{key}`"),
+        format!("remove `container_name` (the service name resolves on the network), or remove `{key}`"),
     );
 }
 
@@ -93,7 +93,7 @@ fn binds(report: &mut Report, node: &Node, trail: &Trail<'_>, files: &dyn Files)
                 &mount.span,
                 trail.index(index),
                 format!("{source} does not exist"),
-                "make it, or mend the path",
+                "create it or fix the path",
             );
         }
     }
@@ -129,17 +129,17 @@ fn healthy(report: &mut Report, target: &Service, span: &Span, trail: &Trail<'_>
     let name = &target.name;
     let what = match &target.healthcheck {
         Some(check) if check.disable || check.test.first().is_some_and(|word| word == "NONE") => {
-            format!("`{name}` switches its health check off")
+            format!("`{name}` disables its healthcheck")
         }
         Some(check) if !check.test.is_empty() => return,
-        _ => format!("`{name}` has no health check in the file, so it must come with the image"),
+        _ => format!("`{name}` has no healthcheck in the Compose file, so its image must define one"),
     };
     report.add(
         Rule::MissingHealthcheck,
         span,
         trail,
         what,
-        format!("give `{name}` a `healthcheck` with a `test`, or wait for `service_started`"),
+        format!("add a `healthcheck` with a `test` to `{name}`, or use `service_started`"),
     );
 }
 
@@ -158,10 +158,10 @@ fn started(
         span,
         trail,
         format!(
-            "`{}` looks like a job ({why}), and only its start is waited for",
+            "`{}` looks like a job ({why}), but the dependency only waits for it to start",
             target.name
         ),
-        "say `condition: service_completed_successfully`",
+        "set `condition: service_completed_successfully`",
     );
 }
 
@@ -181,7 +181,7 @@ fn job(project: &Project, service: &Service) -> Option<String> {
         })
     });
     if let Some(other) = waiting {
-        return Some(format!("`{}` waits for its end", other.name));
+        return Some(format!("`{}` waits for it to complete", other.name));
     }
     let word = service
         .name
@@ -189,7 +189,7 @@ fn job(project: &Project, service: &Service) -> Option<String> {
         .find(|word| JOBS.contains(word))?;
     let serves =
         restarts(service).is_some() || !service.ports.is_empty() || service.healthcheck.is_some();
-    (!serves).then(|| format!("it is called `{word}`"))
+    (!serves).then(|| format!("its name contains `{word}`"))
 }
 
 fn completed(report: &mut Report, target: &Service, span: &Span, trail: &Trail<'_>) {
@@ -201,10 +201,10 @@ fn completed(report: &mut Report, target: &Service, span: &Span, trail: &Trail<'
         span,
         trail,
         format!(
-            "`{}` has `{policy}`, and its end is waited for",
+            "`{}` has `{policy}`, but the dependency waits for it to complete",
             target.name
         ),
-        "say `restart: \"no\"` or `on-failure` there",
+        "set `restart: \"no\"` or `on-failure` on that service",
     );
 }
 

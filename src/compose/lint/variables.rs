@@ -47,8 +47,8 @@ pub(crate) fn twice(
                     Rule::ShadowedVariable,
                     &place(&file, line),
                     &name,
-                    "the environment of this process has another value, which counts",
-                    format!("unset {name} in the shell, or take the line away"),
+                    "overridden by a different value in the shell environment",
+                    format!("unset {name} in the shell, or remove the line"),
                 );
             }
             own.insert(name, (value, file.clone(), line));
@@ -70,8 +70,8 @@ pub(crate) fn twice(
                     Rule::ShadowedVariable,
                     &entry.key,
                     trail.key(name),
-                    format!("{file}:{line} sets it, too; `environment` counts"),
-                    "keep one of the two",
+                    format!("also set in {file}:{line}; `environment` takes precedence"),
+                    "remove one of the two definitions",
                 );
             } else if let Some((other, file, line)) = own.get(name)
                 && other != value
@@ -81,8 +81,8 @@ pub(crate) fn twice(
                     Rule::ShadowedVariable,
                     &entry.key,
                     trail.key(name),
-                    format!("{file}:{line} sets it to another value, which only `${{{name}}}` would bring here"),
-                    format!("write `{name}: ${{{name}}}`, or take one of the two away"),
+                    format!("{file}:{line} sets a different value, which only applies here through `${{{name}}}`"),
+                    format!("use `{name}: ${{{name}}}`, or remove one of the two definitions"),
                 );
             }
         }
@@ -123,8 +123,8 @@ fn env_files(
                     Rule::ShadowedVariable,
                     &place(&file, line),
                     format!("{}: {name}", trail.index(index)),
-                    format!("{other}:{before} sets it, too; the later file counts"),
-                    "keep one of the two",
+                    format!("also set in {other}:{before}; the later file takes precedence"),
+                    "remove one of the two definitions",
                 );
             }
         }
@@ -157,19 +157,19 @@ pub(crate) fn secrets(report: &mut Report, tree: &Node, sources: &Sources) {
             (
                 service.get("environment"),
                 trail.key("environment"),
-                "give it as a secret (`secrets:`, read from /run/secrets), or as `${…}` from a file that is not committed",
+                "use a secret (`secrets:`, read from /run/secrets), or `${…}` with a file that is not committed",
             ),
             (
                 service.at(&["build", "args"]),
                 build.key("args"),
-                "give it to the build as a secret (`build.secrets`, `RUN --mount=type=secret`): arguments stay in the image",
+                "use a build secret (`build.secrets`, `RUN --mount=type=secret`): build arguments persist in the image",
             ),
         ] {
             for (key, entry) in pairs.and_then(Node::map).into_iter().flat_map(Map::iter) {
                 let value = entry.node.text().unwrap_or_default();
                 let what = match () {
-                    () if names_secret(key) && is_secret(value) => "a secret stands in the file",
-                    () if has_password(value) => "an address with a password stands in the file",
+                    () if names_secret(key) && is_secret(value) => "plaintext secret in the file",
+                    () if has_password(value) => "URL with a plaintext password in the file",
                     () => continue,
                 };
                 if sources.is_literal(&entry.node.span, key, value) {

@@ -161,14 +161,14 @@ fn secrets(project: &Project, build: &Build) -> Result<Secrets> {
             (None, None, Some(variable)) => {
                 project.environment.get(variable).cloned().ok_or_else(|| {
                     Error::invalid(format!(
-                        "secret {} takes its value from {variable}, which is not set",
+                        "secret {} requires environment variable {variable}, which is not set",
                         grant.source
                     ))
                 })?
             }
             (None, None, None) => {
                 return Err(Error::unsupported(format!(
-                    "secret {} is kept elsewhere",
+                    "secret {} is stored externally, which is not supported",
                     grant.source
                 )));
             }
@@ -201,7 +201,7 @@ fn agents(project: &Project, build: &Build, over: &Overrides) -> Result<Vec<SshA
         match socket.or_else(usual) {
             Some(socket) => Ok(SshAgent { id, socket }),
             None => Err(Error::not_found(format!(
-                "ssh agent {id}: no agent runs here (SSH_AUTH_SOCK is not set)"
+                "ssh agent {id}: no agent available (SSH_AUTH_SOCK is not set)"
             ))),
         }
     };
@@ -213,7 +213,7 @@ fn network(build: &Build) -> Result<Option<String>> {
         None | Some("" | "default" | "bridge") => Ok(None),
         Some(mode @ ("none" | "host")) => Ok(Some(mode.into())),
         Some(other) => Err(Error::unsupported(format!(
-            "network `{other}`: steps of a build have default, none or host"
+            "unsupported build network `{other}`: use default, none or host"
         ))),
     }
 }

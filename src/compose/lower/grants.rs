@@ -35,7 +35,7 @@ pub(crate) fn given(project: &Project, service: &Service) -> Result<Vec<GivenFil
     match total <= MAX_GIVEN_CONTENT {
         true => Ok(files),
         false => Err(Error::invalid(format!(
-            "its secrets and configs have more than {} KiB together: put some of them into files",
+            "secrets and configs exceed {} KiB in total: move some of them to files",
             MAX_GIVEN_CONTENT >> 10
         ))),
     }
@@ -186,16 +186,16 @@ impl<'a> Granted<'a> {
             && !project.environment.contains_key(variable)
         {
             return Err(Error::invalid(format!(
-                "{kind} {name} takes its value from {variable}, which is not set"
+                "{kind} {name} requires environment variable {variable}, which is not set"
             )));
         }
         let content = self
             .content(project)
-            .ok_or_else(|| Error::unsupported(format!("{kind} {name} is kept elsewhere")))?;
+            .ok_or_else(|| Error::unsupported(format!("{kind} {name} is stored externally, which is not supported")))?;
         match content.len() <= MAX_GIVEN_FILE {
             true => Ok(content.as_bytes().to_vec()),
             false => Err(Error::invalid(format!(
-                "{kind} {name} is larger than {} KiB: put it into a file",
+                "{kind} {name} is larger than {} KiB: move it to a file",
                 MAX_GIVEN_FILE >> 10
             ))),
         }
@@ -221,7 +221,7 @@ impl<'a> Granted<'a> {
             .filter(|mode| *mode <= 0o7777)
             .ok_or_else(|| {
                 Error::invalid(format!(
-                    "{} {}: mode `{text}` is not a mode such as 0440",
+                    "{} {}: invalid mode `{text}`: use octal permissions such as 0440",
                     self.kind, self.grant.source
                 ))
             })

@@ -80,7 +80,7 @@ fn mount(project: &Project, volume: &ServiceVolume) -> Result<Mount> {
                 },
             })
         }
-        other => Err(Error::unsupported(format!("mounts of type `{other}`"))),
+        other => Err(Error::unsupported(format!("unsupported mount type `{other}`"))),
     }
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn volumes_from(
                 read_only: mode == "ro",
             }),
             _ => Err(Error::invalid(format!(
-                "volumes_from `{text}`: the mode is ro or rw"
+                "volumes_from `{text}`: mode must be ro or rw"
             ))),
         }
     };

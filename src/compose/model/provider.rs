@@ -82,7 +82,7 @@ fn options<'de, D: Deserializer<'de>>(
         Value::Number(number) => Ok(number.to_string()),
         Value::Bool(value) => Ok(value.to_string()),
         Value::Null | Value::Array(_) | Value::Object(_) => Err(de::Error::custom(format!(
-            "provider.options.{name}: text, a number, a boolean or a list of these is expected"
+            "provider.options.{name}: must be a string, number, boolean or a list of these"
         ))),
     };
     Option::<BTreeMap<String, Value>>::deserialize(deserializer)?

@@ -271,7 +271,7 @@ impl Service {
             .filter_map(|hook| hook.image.as_deref());
         mounted
             .map(|image| (image, "mounted image is missing"))
-            .chain(before.map(|image| (image, "image of pre_start is missing")))
+            .chain(before.map(|image| (image, "pre_start image is missing")))
             .filter(|(image, _)| !image.is_empty() && self.image.as_deref() != Some(image))
     }
 

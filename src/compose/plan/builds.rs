@@ -51,7 +51,7 @@ impl<'a> Builds<'a> {
         }
         if self.path.contains(&service.name) {
             return Err(Error::invalid(format!(
-                "the builds of {} need each other",
+                "build dependency cycle detected among {}",
                 self.path.join(", ")
             )));
         }
@@ -65,7 +65,7 @@ impl<'a> Builds<'a> {
             let name = other.image_name(&self.project.name);
             let there = self.observed.image(&name).is_some();
             if !there || self.steps.contains_key(&name) {
-                let cause = format!("the build of {} takes files of it", service.name);
+                let cause = format!("build context of {}", service.name);
                 after.extend(self.add(plan, other, &cause)?);
             }
         }
@@ -98,10 +98,10 @@ pub(super) fn plan(project: &Project, observed: &Observed, options: &Build) -> R
         collect(project, name, &scope, &mut ordered, 0)?;
     }
     for service in ordered {
-        builds.add(&mut plan, service, "asked for")?;
+        builds.add(&mut plan, service, "requested")?;
     }
     if plan.is_empty() {
-        plan.warn("no service to build: none of them has a `build` section");
+        plan.warn("no services to build: none has a `build` section");
     }
     Ok(plan)
 }
@@ -119,7 +119,7 @@ fn collect<'p>(
     };
     if depth > project.services.len() + project.disabled.len() {
         return Err(Error::invalid(format!(
-            "the build of {name} needs itself through `service:` contexts"
+            "build of {name} depends on itself through `service:` contexts"
         )));
     }
     if ordered.iter().any(|other| other.name == name) {

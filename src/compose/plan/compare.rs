@@ -24,7 +24,7 @@ pub(crate) fn divergence(
     // Whoever made it without the label knew of no inputs.
     let inputs = label(container, labels::INPUTS).unwrap_or(&wanted);
     if given::knows_all(project, service) && inputs != wanted {
-        return Some("what it is given changed");
+        return Some("secret, config, seccomp profile or provider variable changed");
     }
     let image = observed.image(&service.image_name(&project.name));
     if image.is_some_and(|image| image.id != container.image_id) {

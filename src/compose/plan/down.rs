@@ -119,7 +119,7 @@ fn networks(
         });
         if let Some(endpoint) = stays {
             plan.warn(format!(
-                "network {} stays: container {} is on it",
+                "network {} not removed: still in use by container {}",
                 network.spec.name, endpoint.name
             ));
             continue;
@@ -168,7 +168,7 @@ fn volumes(plan: &mut Plan, project: &Project, observed: &Observed, removed: &[u
             let action = Action::RemoveVolume {
                 name: volume.name.clone(),
             };
-            plan.add(None, action, "down with volumes", removed.to_vec());
+            plan.add(None, action, "down --volumes", removed.to_vec());
         }
     }
 }
@@ -190,7 +190,7 @@ fn images(
         plan.add(
             None,
             Action::RemoveImage { image },
-            "down with images",
+            "down --rmi",
             removed.to_vec(),
         );
     }

@@ -11,7 +11,7 @@ use crate::observe::number;
 use crate::plan::compare::is_up;
 
 /// Why one of two containers with the same replica number is removed.
-pub(super) const DUPLICATE: &str = "another container has its place";
+pub(super) const DUPLICATE: &str = "duplicate replica";
 
 /// What happens to one replica.
 #[derive(Debug)]

@@ -75,8 +75,8 @@ fn add(
             process: Box::new(process(project, hook)),
         };
         let cause = match when {
-            When::PostStart => "after its start",
-            When::PreStop => "before its stop",
+            When::PostStart => "after start",
+            When::PreStop => "before stop",
         };
         after = vec![plan.add(Some(&service.name), action, cause, after)];
     }

@@ -52,7 +52,7 @@ pub(super) fn pull(project: &Project, observed: &Observed, options: &Pull) -> Re
         let image = service.image_name(&project.name);
         if service.image.is_none() {
             plan.warn(format!(
-                "service {} has no image to pull: it is to be built",
+                "service {} has no image to pull: it must be built",
                 service.name
             ));
             continue;
@@ -69,7 +69,7 @@ pub(super) fn pull(project: &Project, observed: &Observed, options: &Pull) -> Re
             Some(PullPolicy::Always) | None => true,
         };
         if wanted && seen.insert(image) {
-            add(&mut plan, project, service, "asked for");
+            add(&mut plan, project, service, "requested");
         }
     }
     Ok(plan)
@@ -80,8 +80,8 @@ fn build_each_time(service: &Service, options: &Up) -> Option<&'static str> {
     service.build.as_ref()?;
     match (options.build, service.pull_policy.as_deref()) {
         (BuildPolicy::Never, _) => None,
-        (BuildPolicy::Always, _) => Some("asked to build"),
-        (BuildPolicy::Missing, Some("build")) => Some("policy is build"),
+        (BuildPolicy::Always, _) => Some("build requested"),
+        (BuildPolicy::Missing, Some("build")) => Some("pull policy is build"),
         (BuildPolicy::Missing, _) => None,
     }
 }
@@ -110,7 +110,7 @@ pub(super) fn provide(
         return match (there, options.build) {
             (true, _) => Ok(None),
             (false, BuildPolicy::Never) => Err(Error::not_found(format!(
-                "service {}: image {image} is not there, and it is not to be built: build or load it first",
+                "service {}: image {image} not found and building is disabled: build or load it first",
                 service.name
             ))),
             (false, _) => builds.add(plan, service, "image is missing"),
@@ -125,7 +125,7 @@ pub(super) fn provide(
         }
         PullPolicy::Never if !there => {
             return Err(Error::not_found(format!(
-                "service {}: image {image} is not there and its pull policy is `never`: pull or load it first",
+                "service {}: image {image} not found and the pull policy is `never`: pull or load it first",
                 service.name
             )));
         }
@@ -157,13 +157,13 @@ pub(super) fn provide_further(
         let all = project.services.values().chain(project.disabled.values());
         let mut makers = all.filter(|other| other.build.is_some());
         if let Some(maker) = makers.find(|other| other.image_name(&project.name) == image) {
-            let cause = format!("{} needs it", service.name);
+            let cause = format!("required by {}", service.name);
             steps.extend(builds.add(plan, maker, &cause)?);
             continue;
         }
         if options.pull == Some(PullPolicy::Never) {
             return Err(Error::not_found(format!(
-                "service {}: image {image}, which it needs, is not there, and images are not to be pulled: pull or load it first",
+                "service {}: required image {image} not found and pulling is disabled: pull or load it first",
                 service.name
             )));
         }
@@ -194,7 +194,7 @@ fn policy(
     over: Option<PullPolicy>,
 ) -> Result<(PullPolicy, String)> {
     match over {
-        Some(policy) => Ok((policy, "policy is always".into())),
+        Some(policy) => Ok((policy, "pull policy is always".into())),
         None => own_policy(project, service, observed),
     }
 }
@@ -218,15 +218,15 @@ fn own_policy(
                 None => (PullPolicy::Missing, String::new()),
                 Some(None) => (
                     PullPolicy::Always,
-                    format!("policy is {text}, image was never pulled"),
+                    format!("pull policy is {text}, image was never pulled"),
                 ),
                 Some(Some(pulled)) if observed.at.since(pulled) > limit => (
                     PullPolicy::Always,
-                    format!("policy is {text}, image was pulled {pulled}"),
+                    format!("pull policy is {text}, image was last pulled {pulled}"),
                 ),
                 Some(Some(_)) => (PullPolicy::Missing, String::new()),
             });
         }
     };
-    Ok((policy, "policy is always".into()))
+    Ok((policy, "pull policy is always".into()))
 }

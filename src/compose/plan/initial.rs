@@ -83,7 +83,7 @@ fn run(
     let mut left = what.observed.containers.iter();
     if let Some(left) = left.find(|container| container.name == name) {
         let removal = Removal {
-            cause: "left by an earlier attempt",
+            cause: "left over from an earlier attempt",
             timeout: None,
             volumes: true,
         };

@@ -28,7 +28,7 @@ pub(super) fn start(project: &Project, observed: &Observed, options: &Start) -> 
         let containers = replicas(observed, &name);
         if containers.is_empty() && options.services.contains(&name) {
             return Err(Error::not_found(format!(
-                "service \"{name}\" has no container to start: make it with `orc up`"
+                "service \"{name}\" has no container to start: create it with `orc up`"
             )));
         }
         let Some(service) = project.service(&name) else {
@@ -107,7 +107,7 @@ pub(super) fn start(project: &Project, observed: &Observed, options: &Start) -> 
                     required: true,
                     timeout: options.wait_timeout,
                 };
-                plan.add(Some(name), action, "asked to wait", started);
+                plan.add(Some(name), action, "wait requested", started);
             }
         }
     }

@@ -198,7 +198,7 @@ impl<'a> Planner<'a> {
             Recreate::Diverged => divergence(self.project, service, self.observed, container)
                 .or_else(|| {
                     self.shares_renewed(service)
-                        .then_some("a service it shares with was renewed")
+                        .then_some("shares a namespace with a recreated or restarted service")
                 }),
         }
     }

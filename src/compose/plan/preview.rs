@@ -26,7 +26,7 @@ pub(super) fn preview(project: &Project, observed: &Observed, options: &Up) -> R
     for image in first.operations.iter().filter_map(provided) {
         if observed.image(image).is_some() {
             whole.warn(format!(
-                "image {image} is renewed: containers of it are replaced when it has changed"
+                "image {image} will be pulled or rebuilt: its containers are recreated if it changes"
             ));
         }
     }

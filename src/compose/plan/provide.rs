@@ -74,7 +74,7 @@ fn is_unknown(project: &Project, name: &str) -> bool {
 pub(super) fn check_scale(service: &Service) -> Result<()> {
     match &service.provider {
         Some(provider) => Err(Error::invalid(format!(
-            "service {} cannot be scaled: the provider {} stands for it",
+            "cannot scale service {}: it is managed by provider {}",
             service.name, provider.program
         ))),
         None => Ok(()),
@@ -105,7 +105,7 @@ pub(super) fn end(
         }
         Err(error) => {
             plan.warn(format!(
-                "what provides {} stays as it is: {error}",
+                "skipping the provider of service {}: {error}",
                 service.name
             ));
             None
@@ -135,7 +135,7 @@ impl<'a> Planner<'a> {
             verb: Verb::Up,
             call: Box::new(call),
         };
-        let cause = "asked each time";
+        let cause = "providers always run";
         let step = self.plan.add(Some(&service.name), action, cause, after);
         self.starts.insert(service.name.clone(), vec![step]);
         Ok(())
@@ -172,7 +172,7 @@ impl<'a> Planner<'a> {
                 model: Box::new(model.clone()),
                 call: Box::new(models::call(self.project, Vec::new())),
             };
-            let cause = format!("{} uses it", service.name);
+            let cause = format!("used by {}", service.name);
             let step = self.plan.add(None, action, cause, Vec::new());
             self.models.insert(key.clone(), step);
             steps.push(step);
@@ -200,14 +200,14 @@ impl<'a> Planner<'a> {
         let name = &service.name;
         match (asked, exists) {
             (true, true) => self.plan.warn(format!(
-                "containers of {name} are replaced when what its providers give has changed, which is known when they have run"
+                "containers of {name} are recreated if the variables from its providers change, which is only known after the providers run"
             )),
             (true, false) => {}
             (false, true) => self.plan.warn(format!(
-                "what {name} depends on is left alone, its providers too: containers of {name} keep the variables that they have, and new ones get none"
+                "dependencies of {name} are skipped, including its providers: existing containers of {name} keep their provider variables, and new ones get none"
             )),
             (false, false) => self.plan.warn(format!(
-                "what {name} depends on is left alone, its providers too: containers of {name} get no variables of theirs"
+                "dependencies of {name} are skipped, including its providers: containers of {name} get no provider variables"
             )),
         }
     }
@@ -215,7 +215,7 @@ impl<'a> Planner<'a> {
 
 fn no_models(service: &str) -> Error {
     Error::not_found(format!(
-        "service {service} uses models, which the Docker plug-in `{0}` runs, and it is not on this machine: install it, or run a model server as a service and give its address by `environment`",
+        "service {service} uses models, but the Docker plugin `{0}` is not installed: install it, or run a model server as a service and pass its address in `environment`",
         models::PROGRAM
     ))
 }

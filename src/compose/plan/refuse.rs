@@ -43,7 +43,7 @@ impl Refusals {
         let told = self.0.iter().take(MAX_TOLD).map(ToString::to_string);
         let mut texts: Vec<String> = told.collect();
         if more > 0 {
-            texts.push(format!("and {more} more: mend these first"));
+            texts.push(format!("and {more} more errors; fix these first"));
         }
         Err(Error::new(kind, texts.join("\n")))
     }
@@ -118,7 +118,7 @@ pub(crate) fn numbers(
         };
         if *count > MAX_REPLICAS {
             let text =
-                format!("{count} replicas are more than the {MAX_REPLICAS} that one machine takes");
+                format!("{count} replicas exceed the limit of {MAX_REPLICAS} per host");
             let text = placed(project, name, None, None, &text);
             refusals.add(Error::exhausted(text));
         }
@@ -126,7 +126,7 @@ pub(crate) fn numbers(
             && let Some(fixed) = &service.container_name
         {
             let text =
-                format!("{count} replicas cannot all be called {fixed}: take container_name away");
+                format!("{count} replicas cannot share the container name {fixed}: remove container_name");
             let text = placed(project, name, Some("container_name"), None, &text);
             refusals.add(Error::invalid(text));
         }
@@ -136,12 +136,12 @@ pub(crate) fn numbers(
     }
     if containers > MAX_CONTAINERS {
         refusals.add(Error::exhausted(format!(
-            "{containers} containers are more than the {MAX_CONTAINERS} that one machine takes"
+            "{containers} containers exceed the limit of {MAX_CONTAINERS} per host"
         )));
     }
     if ports > MAX_PORTS {
         refusals.add(Error::exhausted(format!(
-            "{ports} published ports are more than the {MAX_PORTS} that one machine takes"
+            "{ports} published ports exceed the limit of {MAX_PORTS} per host"
         )));
     }
 }
@@ -204,7 +204,7 @@ pub(crate) fn ports(
             let (first, last) = range(published)?;
             if u64::from(last - first) + 1 < *count {
                 refuse(&format!(
-                    "{count} replicas cannot all publish port {published} of this machine: publish a range as wide, or no host port"
+                    "{count} replicas cannot all publish host port {published}: use a range with a port for each replica, or omit the host port"
                 ));
                 continue;
             }
@@ -216,7 +216,7 @@ pub(crate) fn ports(
             let others = taken.entry((first, protocol.clone())).or_default();
             if let Some((_, other)) = others.iter().find(|(other, _)| overlap(*other, ip)) {
                 refuse(&format!(
-                    "services {other} and {name} both publish port {first}/{protocol} of this machine: change one"
+                    "services {other} and {name} both publish host port {first}/{protocol}: change one of them"
                 ));
                 continue;
             }

@@ -198,7 +198,7 @@ pub(super) fn provide(
                 Some(_) => continue,
                 None => {
                     return Err(Error::not_found(format!(
-                        "network {} declared as external, but could not be found: make it with `orc network create {}`",
+                        "network {} declared as external, but could not be found: create it with `orc network create {}`",
                         network.name, network.name
                     )));
                 }
@@ -211,7 +211,7 @@ pub(super) fn provide(
                 let owner = existing.spec.labels.get(labels::PROJECT);
                 if owner != Some(&project.name) {
                     return Err(Error::conflict(format!(
-                        "a network with name {} exists but was not created for project {}: set `external: true` to use it, or another `name`",
+                        "a network with name {} exists but was not created for project {}: set `external: true` to use it, or choose a different `name`",
                         network.name, project.name
                     )));
                 }
@@ -243,7 +243,7 @@ pub(super) fn provide(
         match observed.volumes.get(&volume.name) {
             None if volume.external => {
                 return Err(Error::not_found(format!(
-                    "volume {} declared as external, but could not be found: make it with `orc volume create {}`",
+                    "volume {} declared as external, but could not be found: create it with `orc volume create {}`",
                     volume.name, volume.name
                 )));
             }
@@ -256,7 +256,7 @@ pub(super) fn provide(
             Some(existing) => {
                 if existing.labels.get(labels::PROJECT) != Some(&project.name) {
                     plan.warn(format!(
-                        "volume {} already exists but was not made for project {}: use `external: true` to say that this is meant",
+                        "volume {} already exists but was not created for project {}: set `external: true` to use an existing volume",
                         volume.name, project.name
                     ));
                     continue;
@@ -272,7 +272,7 @@ pub(super) fn provide(
                     resources.volumes.insert(key.clone(), step);
                 } else {
                     plan.warn(format!(
-                        "volume {} is as it was made, not as the file says now: `orc up -y` makes it anew, without its data",
+                        "volume {} does not match the Compose file: `orc up -y` recreates it and deletes its data",
                         volume.name
                     ));
                 }
@@ -351,7 +351,7 @@ fn remove_volume(
         let known = service.is_some_and(|service| project.services.contains_key(service));
         if !known || is_one_off(container) {
             return Err(Error::conflict(format!(
-                "volume {name} changed and cannot be replaced: container {} mounts it, remove that first",
+                "volume {name} changed but cannot be recreated: it is in use by container {}; remove the container first",
                 container.name
             )));
         }
@@ -383,7 +383,7 @@ fn remove_with_volume(
             spec: Box::new(spec),
         };
         let service = label(container, labels::SERVICE);
-        after = vec![plan.add(service, action, "keeps anonymous volumes", pulls.to_vec())];
+        after = vec![plan.add(service, action, "preserves anonymous volumes", pulls.to_vec())];
         name
     });
     let removal = Removal {
@@ -398,6 +398,6 @@ fn remove_with_volume(
 
 fn in_the_way(network: &str, container: &str) -> Error {
     Error::conflict(format!(
-        "network {network} changed and cannot be replaced: container {container} is on it, remove that first"
+        "network {network} changed but cannot be recreated: it is in use by container {container}; remove the container first"
     ))
 }

@@ -79,7 +79,7 @@ pub(super) fn check(service: &Service) -> Result<()> {
     match service.mode() {
         "replicated" | "global" | "replicated-job" | "global-job" => Ok(()),
         other => Err(Error::invalid(format!(
-            "service {}: deploy.mode: `{other}`: use replicated, global, replicated-job or global-job",
+            "service {}: deploy.mode: invalid value `{other}`: use replicated, global, replicated-job or global-job",
             service.name
         ))),
     }
@@ -91,7 +91,7 @@ fn on_failure(config: &UpdateConfig, back: bool) -> Result<OnFailure> {
         Some("continue") => Ok(OnFailure::Continue),
         Some("rollback") if !back => Ok(OnFailure::RollBack),
         Some(other) => Err(Error::invalid(format!(
-            "failure_action: `{other}`: use pause, continue{}",
+            "failure_action: invalid value `{other}`: use pause, continue{}",
             if back { "" } else { " or rollback" }
         ))),
     }
@@ -102,7 +102,7 @@ fn allowed(config: &UpdateConfig, total: usize) -> Result<usize> {
     let ratio = config.max_failure_ratio.unwrap_or(0.0);
     if !(0.0..=1.0).contains(&ratio) {
         return Err(Error::invalid(format!(
-            "max_failure_ratio: `{ratio}` is not between 0 and 1"
+            "max_failure_ratio: must be between 0 and 1, not `{ratio}`"
         )));
     }
     // A ratio like 0.3 of 10 is 3, whatever binary fractions say.
@@ -134,10 +134,10 @@ pub(super) fn obstacle(
         (u64::from(last - first) + 1 < together).then_some(published)
     });
     if let Some(port) = port {
-        return Some(format!("both would publish port {port} of this machine"));
+        return Some(format!("both would publish host port {port}"));
     }
     if service.network_mode.as_deref() == Some("host") {
-        return Some("both would use the machine's own network".into());
+        return Some("both would use the host network".into());
     }
     let fixed = |network: &crate::model::service::ServiceNetwork| {
         network.ipv4_address.is_some() || network.mac_address.is_some()

@@ -105,8 +105,8 @@ impl<'a> Planner<'a> {
                 }
                 Fate::Start(container) => {
                     let cause = match compare::has_completed(container) {
-                        true => "has ended",
-                        false => "does not run",
+                        true => "exited",
+                        false => "not running",
                     };
                     let (name, mut after) = self.right_name(service, container);
                     after.extend(self.resources.of(service));
@@ -164,7 +164,7 @@ impl<'a> Planner<'a> {
             name: container.name.clone(),
             timeout: self.options.timeout,
         };
-        let cause = format!("{other} was renewed");
+        let cause = format!("{other} was recreated or restarted");
         let step = self.plan.add(Some(&service.name), action, cause, after);
         let name = &container.name;
         let step = hooks::after_start(&mut self.plan, self.project, service, name, step);
@@ -180,14 +180,14 @@ impl<'a> Planner<'a> {
         let mut after = self.resources.of(service);
         after.extend(pull);
         let made = self.make(service, number, &name, None, after, "does not exist")?;
-        self.start(service, number, &name, "does not run", &[made])?;
+        self.start(service, number, &name, "not running", &[made])?;
         Ok(name)
     }
 
     fn wait_for_all(&mut self) {
         for name in self.order.clone() {
             let containers = self.containers.get(&name).cloned().unwrap_or_default();
-            self.wait(&name, containers, Until::Ready, true, "asked to wait");
+            self.wait(&name, containers, Until::Ready, true, "wait requested");
         }
     }
 

@@ -55,7 +55,7 @@ impl<'a> Planner<'a> {
         };
         if replaced().any(|old| self.resources.interrupts(old)) {
             self.plan.warn(format!(
-                "service {} is replaced all at once: its network or volume is recreated",
+                "service {}: all replicas are recreated at once because a network or volume it uses is recreated",
                 service.name
             ));
             return Ok(None);
@@ -65,7 +65,7 @@ impl<'a> Planner<'a> {
             && let Some(why) = rolling::obstacle(self.project, service, replicas, course.at_once)
         {
             self.plan.warn(format!(
-                "service {}: the old container stops before the new one starts, although `order` is start-first: {why}",
+                "service {}: stopping the old container before starting the new one, although `order` is start-first: {why}",
                 service.name
             ));
             course.start_first = false;
@@ -172,7 +172,7 @@ impl<'a> Planner<'a> {
             },
         };
         let cause = match update.replaced {
-            0 => format!("update of {} goes on", service.name),
+            0 => format!("resuming update of {}", service.name),
             replaced => format!("update of {}, {replaced} of {}", service.name, update.total),
         };
         self.plan

@@ -53,7 +53,7 @@ pub(crate) fn call(
     for parameter in known.iter().flat_map(|known| known.iter()) {
         if parameter.required && !provider.options.contains_key(&parameter.name) {
             return Err(Error::invalid(format!(
-                "provider {} needs the option `{}`: say it in `provider.options`",
+                "provider {} requires option `{}`: set it in `provider.options`",
                 provider.program, parameter.name
             )));
         }
@@ -99,10 +99,10 @@ pub(crate) fn environment(project: &Project) -> BTreeMap<String, String> {
 /// Refuses a name that would be a path or a flag, and `compose`, which is no provider.
 pub(crate) fn check_name(program: &str) -> Result<()> {
     let text = match program {
-        "" => "say which program provides it by `type`".to_owned(),
-        "compose" => "`compose` is no provider".to_owned(),
+        "" => "missing provider name: set `type`".to_owned(),
+        "compose" => "`compose` is not a valid provider".to_owned(),
         name if name.contains('/') || name.starts_with(['-', '.']) => format!(
-            "`{name}` is no name of a program: put the program into a directory of `PATH`, and say its name alone"
+            "invalid provider name `{name}`: install the executable in a `PATH` directory and specify only its name"
         ),
         _ => return Ok(()),
     };
@@ -111,6 +111,6 @@ pub(crate) fn check_name(program: &str) -> Result<()> {
 
 fn missing(program: &str) -> Error {
     Error::not_found(format!(
-        "the provider `{program}` is not on this machine: install the Docker plug-in `docker-{program}`, or a program `{program}` in a directory of `PATH`"
+        "provider `{program}` not found: install the Docker plugin `docker-{program}`, or an executable `{program}` in `PATH`"
     ))
 }

@@ -88,7 +88,7 @@ fn overridden(project: &Project, service: &Service) -> Vec<String> {
             let own = service.environment.get(key);
             if own.is_some_and(|own| own.as_ref() != Some(value)) {
                 told.push(format!(
-                    "provider {name} gives {key} another value than service {} has in its file",
+                    "provider {name} overrides the value of {key} that service {} sets in the Compose file",
                     service.name
                 ));
             }

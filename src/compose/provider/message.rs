@@ -45,7 +45,7 @@ impl Message {
             Some((name, value)) if !name.is_empty() && !text.contains('\0') => {
                 Ok((name.to_owned(), value.to_owned()))
             }
-            _ => Err(not_understood(line, "`NAME=value` in a variable's message")),
+            _ => Err(not_understood(line, "`NAME=value` in a setenv or rawsetenv message")),
         };
         Ok(Some(match kind.as_str() {
             "info" => Self::Info(first_line(&message)),
@@ -58,7 +58,7 @@ impl Message {
             _ => {
                 return Err(not_understood(
                     line,
-                    "the type info, error, debug, setenv or rawsetenv",
+                    "type info, error, debug, setenv or rawsetenv",
                 ));
             }
         }))
@@ -76,7 +76,7 @@ fn not_understood(line: &str, wanted: &str) -> Error {
         false => "",
     };
     Error::invalid(format!(
-        "it printed what is no answer of a provider, `{}{more}`: {wanted} is expected",
+        "invalid provider message `{}{more}`: expected {wanted}",
         shown.escape_debug()
     ))
 }

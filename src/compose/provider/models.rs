@@ -88,7 +88,7 @@ pub(crate) fn takes_flags(metadata: &str) -> bool {
 fn read<'t, T: Deserialize<'t>>(question: &str, answer: &'t str) -> Result<T> {
     serde_json::from_str(answer).map_err(|error| {
         Error::invalid(format!(
-            "`{PROGRAM} {question}` printed no JSON that is understood: {error}"
+            "invalid JSON output from `{PROGRAM} {question}`: {error}"
         ))
     })
 }

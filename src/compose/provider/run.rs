@@ -42,7 +42,7 @@ pub(crate) async fn provider(
         }
         match given.prefixed.len() + given.raw.len() > MAX_VARIABLES {
             true => Err(Error::invalid(format!(
-                "it gives more than {MAX_VARIABLES} variables"
+                "too many variables (limit {MAX_VARIABLES})"
             ))),
             false => Ok(()),
         }
@@ -76,7 +76,7 @@ pub(crate) async fn model(
         if !models::takes_flags(&answer(programs, &about).await?) {
             model.runtime_flags.clear();
             tell(Said::Warning(format!(
-                "runtime_flags of {} are ignored: this version of `{}` takes none",
+                "runtime_flags of {} are ignored: this version of `{}` does not support them",
                 model.model,
                 models::PROGRAM
             )));
@@ -95,7 +95,7 @@ async fn answer(programs: &dyn Programs, call: &Call) -> Result<String> {
     let mut heard = |line: &str| {
         if all.len() + line.len() > MAX_ANSWER_BYTES {
             return Err(Error::invalid(format!(
-                "it prints more than {MAX_ANSWER_BYTES} bytes"
+                "output exceeds {MAX_ANSWER_BYTES} bytes"
             )));
         }
         all.push_str(line);

@@ -19,7 +19,7 @@ pub(crate) fn spread(node: Node, trail: &Trail<'_>) -> Result<Vec<Node>> {
             return Err(trail.error(
                 &node.span,
                 match &node.value {
-                    Value::Float(_) => "must be a port: put it in quotes".to_owned(),
+                    Value::Float(_) => "must be a port: quote the value".to_owned(),
                     _ => format!("must be a number, string or mapping, not {}", node.kind()),
                 },
             ));
@@ -43,7 +43,7 @@ pub(crate) fn finish(node: &mut Node, _: &Paths<'_>, trail: &Trail<'_>) -> Resul
     };
     match map.get("target").map(|target| &target.value) {
         Some(Value::Int(1..=65_535)) | Some(Value::Text(_)) => {}
-        Some(_) => return Err(trail.error(&node.span, "target must be from 1 to 65535")),
+        Some(_) => return Err(trail.error(&node.span, "target must be between 1 and 65535")),
         None => return Err(trail.error(&node.span, "missing property 'target'")),
     }
     if let Some(published) = map.get("published").filter(|node| node.text().is_some()) {
@@ -132,7 +132,7 @@ fn parse(text: &str) -> Result<Vec<Short>> {
     let count = usize::from(last - first) + 1;
     if count > MAX_PORTS {
         return Err(Error::exhausted(format!(
-            "`{text}`: more than {MAX_PORTS} ports: `network_mode: host` needs none published"
+            "`{text}`: too many ports (limit {MAX_PORTS}): with `network_mode: host`, ports need not be published"
         )));
     }
     let published = match published {

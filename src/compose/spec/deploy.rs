@@ -7,10 +7,10 @@ use crate::spec::{Bare, Field, Shape, key};
 pub(crate) const DEPLOY: Shape = Shape::Object(FIELDS);
 
 /// Why device requests are refused, and what to do instead.
-pub(crate) const NO_GPUS: &str = "orc hands out no devices by driver and count: name the device nodes by `devices` (such as /dev/dri or /dev/nvidia0), and mount the libraries that go with them";
+pub(crate) const NO_GPUS: &str = "GPU and device requests by driver and count: list the device nodes under `devices` (such as /dev/dri or /dev/nvidia0) and mount the driver libraries";
 
 /// Why some keys are ignored on one machine.
-pub(crate) const CLUSTER: &str = "it means something on a cluster only";
+pub(crate) const CLUSTER: &str = "only applies to a cluster";
 
 static FIELDS: &[Field] = &[
     key("mode", Shape::Text),

@@ -43,7 +43,7 @@ static NETWORK_FIELDS: &[Field] = &[
 static IPAM: &[Field] = &[
     key("driver", Shape::Text),
     key("config", Shape::List(&Shape::Object(IPAM_POOL))).keyed(subnet),
-    key("options", Shape::Dict(&Shape::Scalar)).ignored("orc's address plan has no options"),
+    key("options", Shape::Dict(&Shape::Scalar)).ignored("orc's IPAM driver has no options"),
 ];
 static IPAM_POOL: &[Field] = &[
     key("subnet", Shape::Text),

@@ -9,10 +9,10 @@ use crate::spec::{Bare, Field, Shape, itself, key, target, text_of};
 /// A service.
 pub(crate) static SERVICE: Shape = Shape::Object(FIELDS);
 
-const WINDOWS: &str = "it means something on Windows only";
+const WINDOWS: &str = "only applies to Windows";
 const CREDENTIALS: &str =
-    "credential specs are for accounts of Windows: take it away, and give files by `secrets`";
-const NO_QUOTA: &str = "the layers of orc's containers have no quota: take it away, and put what grows on a `tmpfs` with a size or on a volume";
+    "credential specs only apply to Windows accounts: remove it and pass files with `secrets`";
+const NO_QUOTA: &str = "container layers have no storage quota: remove it and write growing data to a size-limited `tmpfs` or a volume";
 
 static FIELDS: &[Field] = &[
     key("annotations", Shape::Pairs(Bare::Empty)),
@@ -299,7 +299,7 @@ static BIND: &[Field] = &[
         "recursive",
         Shape::Word(&["enabled", "disabled", "writable", "readonly"]),
     ),
-    key("selinux", Shape::Word(&["z", "Z"])).ignored("orc sets no SELinux labels"),
+    key("selinux", Shape::Word(&["z", "Z"])).ignored("orc does not set SELinux labels"),
 ];
 static VOLUME_OPTIONS: &[Field] = &[
     key("labels", Shape::Pairs(Bare::Empty)),

@@ -72,7 +72,7 @@ pub(super) fn awaited<'p>(project: &'p Project, service: &'p Service) -> Result<
         let ends = condition == Condition::ServiceCompletedSuccessfully;
         if ends && (is_inside || main.name != other.name) {
             return Err(Error::unsupported(format!(
-                "depends_on: `{name}` runs in the tasks of `{}`, and nobody can wait for its end alone",
+                "depends_on: cannot wait for `{name}` to complete on its own: it runs in the tasks of `{}`",
                 main.name
             )));
         }
@@ -129,7 +129,7 @@ pub(super) fn check_order(project: &Project) -> Result<()> {
         if free.is_empty() {
             let names: Vec<&str> = open.into_keys().collect();
             return Err(Error::unsupported(format!(
-                "depends_on: the tasks of {} wait for each other, since services with `network_mode: service:…` begin together",
+                "depends_on: dependency cycle between the tasks of {}: services with `network_mode: service:…` start together",
                 names.join(" and ")
             )));
         }

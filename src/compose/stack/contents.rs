@@ -75,12 +75,12 @@ fn content(project: &Project, source: &FileSource) -> Result<Vec<u8>> {
         let value = project.environment.get(name).cloned();
         return value
             .map(String::into_bytes)
-            .ok_or_else(|| Error::not_found(format!("the variable {name} is not set: set it")));
+            .ok_or_else(|| Error::not_found(format!("environment variable {name} must be set")));
     }
     let path = source.file.as_deref().unwrap_or(Path::new(""));
     files::read_bytes(path, MAX_BYTES).map_err(|error| match error.kind() {
         Kind::Exhausted => Error::exhausted(format!(
-            "{} has more than 1 MiB, which a cluster does not keep: put it on a volume",
+            "{} exceeds the cluster's limit of 1 MiB: put it on a volume",
             path.display()
         )),
         _ => error,

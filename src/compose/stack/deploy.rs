@@ -62,7 +62,7 @@ pub async fn end(names: &[String], services: &dyn Services, observer: &dyn Obser
     for name in names.iter().filter(|name| !goes_with_another(name)) {
         let step = Step {
             change: Change::RemoveService(name.clone()),
-            cause: "somebody ends it".to_owned(),
+            cause: "removal requested".to_owned(),
         };
         carry_out(&step, services, &mut teller).await?;
     }
@@ -222,7 +222,7 @@ async fn keep(
             Ok(()) => return Ok(name),
             Err(error) if error.kind() == Kind::Invalid && source.is_fixed => {
                 return Err(error).context(|| {
-                    format!("{name} has another content in the cluster, and the file fixes its name: change `name`, or leave it out")
+                    format!("{name} already exists in the cluster with different content, and the Compose file sets a fixed name: change or remove `name`")
                 });
             }
             Err(error) if error.kind() == Kind::Invalid => {}

@@ -32,7 +32,7 @@ impl Job {
         let place = specs.position(|spec| spec.name == of_service);
         let (Some(place), Some(service)) = (place, project.service(&self.service)) else {
             return Err(Error::invalid(format!(
-                "service {} has no tasks to run a command in",
+                "cannot run a command in service {}: it has no tasks",
                 self.service
             )));
         };

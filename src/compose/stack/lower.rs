@@ -59,7 +59,7 @@ pub fn lower(project: &Project, given: Given<'_>) -> Result<Stack> {
         let main = stack.services.iter_mut().find(|one| one.name == main);
         let main = main.ok_or_else(|| {
             Error::invalid(format!(
-                "{}: it shares the network of no service",
+                "{}: the service whose network it shares was not found",
                 spec.name
             ))
         })?;
@@ -184,7 +184,7 @@ fn networks(project: &Project, stack: &mut Stack) {
         }
         if network.ipam.is_some() || !network.driver_opts.is_empty() {
             let text = format!(
-                "networks.{key}: its addresses and options are left out: the cluster decides"
+                "networks.{key}: `ipam` and `driver_opts` are ignored: the cluster manages these settings"
             );
             stack.warnings.push(text);
         }

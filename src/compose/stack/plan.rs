@@ -70,7 +70,7 @@ impl fmt::Display for Step {
         let verb = match &self.change {
             Change::Create(_) => "create",
             Change::Update { .. } => "update",
-            Change::Leave(_) => "leave",
+            Change::Leave(_) => "keep",
             _ => "remove",
         };
         write!(f, "{verb} {}  ({})", self.change.subject(), self.cause)
@@ -96,7 +96,7 @@ pub fn services(wanted: &[ServiceSpec], seen: &[Service], anew: bool) -> Vec<Ste
     for spec in wanted {
         let mut spec_now = spec.clone();
         let step = match found(&spec.name) {
-            None => step(Change::Create(spec_now), "it is missing"),
+            None => step(Change::Create(spec_now), "does not exist"),
             Some(service) => {
                 // Somebody else's wish to replace all tasks is none of the files'.
                 spec_now.task.force_update = service.spec.task.force_update + u64::from(anew);
@@ -108,8 +108,8 @@ pub fn services(wanted: &[ServiceSpec], seen: &[Service], anew: bool) -> Vec<Ste
                     changed.insert(spec.name.as_str());
                 }
                 let refresh = spec.task.credentials.is_some();
-                match difference.or(refresh.then_some("its registry credentials are refreshed")) {
-                    None => step(Change::Leave(spec.name.clone()), "it is as the files say"),
+                match difference.or(refresh.then_some("refreshing registry credentials")) {
+                    None => step(Change::Leave(spec.name.clone()), "up to date"),
                     Some(cause) => {
                         let change = Change::Update {
                             version: service.version,
@@ -133,7 +133,7 @@ pub fn services(wanted: &[ServiceSpec], seen: &[Service], anew: bool) -> Vec<Ste
             version: service.version,
             spec: again,
         };
-        let cause = format!("it restarts with {other}");
+        let cause = format!("restarts with {other}");
         steps.insert(&spec.name, step(change, &cause));
     }
     // Who gives a container away comes first: its name is free then.
@@ -149,7 +149,7 @@ pub fn services(wanted: &[ServiceSpec], seen: &[Service], anew: bool) -> Vec<Ste
     for spec in wanted {
         let moved = spec.task.beside.iter().map(|one| &one.name);
         all.extend(moved.filter(|name| found(name).is_some()).map(|name| {
-            let cause = format!("it runs in the tasks of {} now", spec.name);
+            let cause = format!("now runs in the tasks of {}", spec.name);
             step(Change::RemoveService(name.clone()), &cause)
         }));
         all.extend(steps.remove(spec.name.as_str()));
@@ -165,9 +165,9 @@ fn difference(seen: &ServiceSpec, wanted: &ServiceSpec) -> Option<&'static str> 
     };
     match seen == wanted {
         true => None,
-        false if seen.task.container.image != wanted.task.container.image => Some("another image"),
-        false if same != *wanted => Some("it is published, scaled or updated otherwise"),
-        false => Some("its tasks are others"),
+        false if seen.task.container.image != wanted.task.container.image => Some("image changed"),
+        false if same != *wanted => Some("ports, scale or update settings changed"),
+        false => Some("task template changed"),
     }
 }
 
@@ -194,7 +194,7 @@ pub fn leftovers(
     let is_own =
         |labels: &BTreeMap<String, String>| labels.get(STACK).is_some_and(|own| own == stack);
     let is_wanted = |name: &str| wanted.iter().any(|spec| spec.name == name);
-    let cause = "it is not in the files any more";
+    let cause = "no longer in the Compose files";
     let (gone, stay): (Vec<&Service>, Vec<&Service>) = services
         .iter()
         .filter(|one| one.part_of().is_none())
@@ -220,7 +220,7 @@ pub fn leftovers(
     for (kind, source) in sources {
         if is_own(&source.spec.labels) && !uses(*kind, &source.spec.name) {
             let change = Change::RemoveSource(*kind, source.spec.name.clone());
-            steps.push(step(change, "nobody uses it any more"));
+            steps.push(step(change, "no longer in use"));
         }
     }
     let joins = |network: &Network| {
@@ -231,7 +231,7 @@ pub fn leftovers(
     for network in networks {
         if is_own(&network.spec.labels) && !joins(network) {
             let change = Change::RemoveNetwork(network.spec.name.clone());
-            steps.push(step(change, "nobody is on it any more"));
+            steps.push(step(change, "no longer in use"));
         }
     }
     steps

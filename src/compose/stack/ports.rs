@@ -25,7 +25,7 @@ pub(super) fn published(
         }
         let published = binding.host_ports.map(|(first, last)| {
             if first != last {
-                let text = format!("of the ports {first}-{last} only {first} is published");
+                let text = format!("only port {first} of the range {first}-{last} is published");
                 note("ports", &text);
             }
             first

@@ -189,28 +189,28 @@ fn left_out(service: &Service, stack: &mut Stack) {
         (
             "cgroup_parent",
             service.cgroup_parent.is_some(),
-            "the node decides",
+            "the node chooses the cgroup",
         ),
         (
             "use_api_socket",
             service.use_api_socket,
-            "programs of a cluster have no engine to speak to",
+            "the engine API socket is not available to cluster tasks",
         ),
         (
             "pre_start",
             !service.pre_start.is_empty(),
-            "nothing runs before the tasks of a cluster: make it a service, and wait for its end by `depends_on`",
+            "pre_start hooks do not run on a cluster: define a separate service and wait for it to complete with `depends_on`",
         ),
     ] {
         if is_there {
-            stack.warn(&service.name, key, &format!("left out: {why}"));
+            stack.warn(&service.name, key, &format!("ignored: {why}"));
         }
     }
 }
 
 fn apart(key: &str, with: &str) -> Error {
     Error::unsupported(format!(
-        "{key}: `{with}`: tasks of a cluster may be on different nodes, and share nothing; with `network_mode: service:…` a service runs in the tasks of another"
+        "{key}: `{with}`: cluster tasks may run on different nodes and cannot share resources; use `network_mode: service:…` to run a service in the tasks of another"
     ))
 }
 
@@ -247,7 +247,7 @@ fn container_labels(project: &Project, service: &Service) -> Result<BTreeMap<Str
 fn networks(project: &Project, service: &Service, stack: &mut Stack) -> Vec<EndpointSpec> {
     let aliased = service.links.iter().any(|link| link.contains(':'));
     if aliased || !service.external_links.is_empty() {
-        let text = "names of one's own for others are left out: services are found by their names and aliases";
+        let text = "link aliases and external links are ignored: services resolve by their names and network aliases";
         stack.warn(&service.name, "links", text);
     }
     let place = |(key, options): (&String, &Option<crate::model::service::ServiceNetwork>)| {
@@ -264,7 +264,7 @@ fn networks(project: &Project, service: &Service, stack: &mut Stack) -> Vec<Endp
         .filter(|place| place.ipv4_address.is_some() || place.ipv6_address.is_some())
         .count();
     if fixed > 0 {
-        let text = "fixed addresses are left out: the cluster gives each task its own";
+        let text = "static addresses are ignored: the cluster assigns an address to each task";
         stack.warn(&service.name, "networks", text);
     }
     service.networks.iter().map(place).collect()
@@ -326,14 +326,14 @@ fn mounts(
                     mode: file.mode,
                 });
                 let text = format!(
-                    "{} is sent along as it is now: deploy again when it has changed",
+                    "{} is uploaded with its current content: redeploy after changing it",
                     source.display()
                 );
                 stack.warn_apart(&service.name, "volumes", &text);
                 continue;
             }
             Mount::Bind { source, .. } => {
-                let text = format!("{} is that of whichever node it runs on", source.display());
+                let text = format!("bind source {} refers to a path on whichever node runs the task", source.display());
                 stack.warn_apart(&service.name, "volumes", &text);
             }
             Mount::Volume {

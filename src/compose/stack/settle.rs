@@ -41,7 +41,7 @@ pub fn progress(service: &Service, tasks: &[Task], until: Until) -> Progress {
     if let (Some(UpdateState::Paused | UpdateState::RollbackPaused), Some(update)) =
         (state, &service.update)
     {
-        return Progress::Failed(format!("its update is paused: {}", update.message));
+        return Progress::Failed(format!("update paused: {}", update.message));
     }
     let is_updating = matches!(
         state,
@@ -57,7 +57,7 @@ pub fn progress(service: &Service, tasks: &[Task], until: Until) -> Progress {
         ServiceMode::Global | ServiceMode::GlobalJob
     );
     if is_global && own.is_empty() {
-        return Progress::Waits("no node has a task of it".to_owned());
+        return Progress::Waits("no tasks on any node".to_owned());
     }
     let wanted = service.wanted;
     let is_job = service.spec.mode.is_job();
@@ -73,7 +73,7 @@ pub fn progress(service: &Service, tasks: &[Task], until: Until) -> Progress {
                 (false, Some(task)) if task.desired >= TaskState::Complete => {
                     Progress::Failed(words(task))
                 }
-                (false, _) => waits(&own, format!("{} of {total} done", service.completed)),
+                (false, _) => waits(&own, format!("{} of {total} completed", service.completed)),
             };
         }
         (Until::Started, false) => {
@@ -102,11 +102,11 @@ fn outcome(service: &Service, tasks: &[Task], until: Until) -> Progress {
     let update = service.update.as_ref();
     let taken_back = update.filter(|update| update.state == UpdateState::RollbackCompleted);
     match taken_back {
-        Some(update) => Progress::Failed(format!("it was taken back: {}", update.message)),
+        Some(update) => Progress::Failed(format!("update rolled back: {}", update.message)),
         None => match progress(service, tasks, until) {
             Progress::There if until == Until::Steady => match leaving(service, tasks) {
                 0 => Progress::There,
-                count => Progress::Waits(format!("{count} to end")),
+                count => Progress::Waits(format!("{count} shutting down")),
             },
             other => other,
         },
@@ -162,7 +162,7 @@ pub async fn settle(
             let found = all.iter().find(|service| service.spec.name == *name);
             let now = match found {
                 Some(service) => outcome(service, &tasks, until),
-                None => Progress::Failed("somebody has removed it".into()),
+                None => Progress::Failed("removed while waiting".into()),
             };
             if told.as_ref() != Some(&now) {
                 observer.event(event(id, name, &now));
@@ -185,7 +185,7 @@ pub async fn settle(
             return Ok(());
         }
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-            let text = format!("not all runs in time: {}", open.join("; "));
+            let text = format!("timed out waiting for services: {}", open.join("; "));
             return Err(Error::timeout(text));
         }
         tokio::time::sleep(BETWEEN_LOOKS).await;

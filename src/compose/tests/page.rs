@@ -12,18 +12,22 @@ use crate::spec::root::ROOT;
 use crate::spec::{Field, Merge, Shape, Support};
 
 const HEAD: &str = "\
-# Compose files
+# Compose file reference
 
-What orc does with each attribute of the Compose Specification. Written from the program's own tables by
-`BLESS=1 cargo test -p orc-compose page`; do not edit.
+This page lists the attributes of the Compose Specification and how orc handles each one. It is generated from orc's
+schema tables by `BLESS=1 cargo test -p orc-compose page`; do not edit it.
 
-- **built**: orc does what it asks for. Some values are an exception: see [Where the value decides](#where-the-value-decides).
-- **ignored**: orc does something else, says so in a warning, and goes on.
-- **refused**: `up` does not make the service, and says why. `config` prints it all the same.
+The *Status* column has one of three values:
 
-Every mapping also takes keys that begin with `x-`, which are kept and never acted upon. *Merge* is what a later
-file's value does to an earlier one's, when neither `!reset` nor `!override` says otherwise. Variables are put into
-all values, and into no keys.
+- **supported**: orc implements the attribute. For exceptions, see [Value-dependent support](#value-dependent-support).
+- **ignored**: orc does not apply the attribute as written. It prints a warning and continues.
+- **rejected**: `up` does not create the service and reports the reason. `config` still prints the attribute.
+
+The *Merge* column shows how a value in a later file is combined with the value in an earlier file, unless it is
+tagged `!reset` or `!override`.
+
+Every mapping accepts extension keys that start with `x-`. orc preserves them but does not act on them, except for
+`x-orc-lint` (see [Lint rules](#lint-rules)). Variables are interpolated in all values, but not in keys.
 ";
 
 /// The sections of the page: the key at the top of a file, and a title.
@@ -35,7 +39,7 @@ const SECTIONS: [(&str, &str); 8] = [
     ("configs", "Configs"),
     ("models", "Models"),
     ("include", "Include"),
-    ("", "The top level"),
+    ("", "Top-level attributes"),
 ];
 
 /// Values that decide: a name, lines of a service `a`, and lines at the top level.
@@ -51,22 +55,22 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "",
     ),
     (
-        "networks.*.external: {name: n}, the older form",
+        "networks.*.external: {name: n} (legacy syntax)",
         "",
         "networks: {n: {external: {name: n}}}",
     ),
     (
-        "volumes.*.external: {name: v}, the older form",
+        "volumes.*.external: {name: v} (legacy syntax)",
         "",
         "volumes: {v: {external: {name: v}}}",
     ),
     (
-        "secrets.*.external: {name: s}, the older form",
+        "secrets.*.external: {name: s} (legacy syntax)",
         "secrets: [s]",
         "secrets: {s: {external: {name: s}}}",
     ),
     (
-        "configs.*.external: {name: s}, the older form",
+        "configs.*.external: {name: s} (legacy syntax)",
         "configs: [s]",
         "configs: {s: {external: {name: s}}}",
     ),
@@ -133,7 +137,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "",
     ),
     (
-        "logging.options.* that nobody knows",
+        "logging.options.* with an unknown option",
         "logging: {options: {max-speed: '1'}}",
         "",
     ),
@@ -164,7 +168,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "",
     ),
     (
-        "ports beside network_mode: host",
+        "ports with network_mode: host",
         "ports: ['80:80']\n    network_mode: host",
         "",
     ),
@@ -189,7 +193,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "",
     ),
     (
-        "a bind of a file that is not there",
+        "bind mount of a missing file",
         "volumes: ['/not-there.conf:/etc/x.conf']",
         "",
     ),
@@ -219,7 +223,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "networks: {n: {enable_ipv4: false}}",
     ),
     (
-        "networks.*.ipam.config with two ranges of a family",
+        "networks.*.ipam.config with two subnets of one address family",
         "",
         "networks: {n: {ipam: {config: [{subnet: 10.1.0.0/24}, {subnet: 10.2.0.0/24}]}}}",
     ),
@@ -240,7 +244,7 @@ fn page_of_attributes() {
     let then = std::fs::read_to_string(&file).unwrap_or_default();
     assert!(
         now == then,
-        "docs/compose.md is not what orc does: run `BLESS=1 cargo test -p orc-compose page`"
+        "docs/compose.md is out of date: run `BLESS=1 cargo test -p orc-compose page`"
     );
 }
 
@@ -273,12 +277,12 @@ fn page() -> String {
     let mut text = HEAD.to_owned();
     for (section, title) in SECTIONS {
         text += &format!(
-            "\n## {title}\n\n| Attribute | Form | Merge | What orc does |\n|---|---|---|---|\n"
+            "\n## {title}\n\n| Attribute | Type | Merge | Status |\n|---|---|---|---|\n"
         );
         for row in rows.iter().filter(|row| row.section() == section) {
-            let decides = row.does == "built" && decided_by_value(&row.path);
+            let decides = row.does == "supported" && decided_by_value(&row.path);
             let note = if decides {
-                ", [but not with every value](#where-the-value-decides)"
+                ", [depending on the value](#value-dependent-support)"
             } else {
                 ""
             };
@@ -291,11 +295,11 @@ fn page() -> String {
             );
         }
     }
-    text += "\n## Where the value decides\n\n| Value | What orc does |\n|---|---|\n";
+    text += "\n## Value-dependent support\n\n| Example | Status |\n|---|---|\n";
     for &(name, service, top) in SAMPLES {
         text += &format!("| `{name}` | {} |\n", cell(&said(service, top)));
     }
-    text += "\n## Rules of `orc compose lint`\n\nA file leaves rules out by `x-orc-lint: {ignore: [rule, …]}`, at its top or in a service.\n\n| Rule | Why |\n|---|---|\n";
+    text += "\n## Lint rules\n\n`orc compose lint` checks these rules. To disable a rule, set `x-orc-lint: {ignore: [rule, …]}` at the top level of a file or in a service.\n\n| Rule | Rationale |\n|---|---|\n";
     for rule in Rule::ALL {
         text += &format!("| `{}` | {} |\n", rule.as_str(), cell(rule.why()));
     }
@@ -335,11 +339,11 @@ fn walk(shape: &'static Shape, path: &str, above: Option<&str>, rows: &mut Vec<R
                 };
                 let does = match (above, field.support) {
                     (Some(above), _) => above.to_owned(),
-                    (None, Support::Built) => "built".to_owned(),
+                    (None, Support::Built) => "supported".to_owned(),
                     (None, Support::Ignored(why)) => format!("**ignored**: {}", cell(why)),
-                    (None, Support::Refused(why)) => format!("**refused**: {}", cell(why)),
+                    (None, Support::Refused(why)) => format!("**rejected**: {}", cell(why)),
                 };
-                let above = (does != "built").then_some(does.as_str());
+                let above = (does != "supported").then_some(does.as_str());
                 let mut below = Vec::new();
                 walk(&field.shape, &path, above, &mut below);
                 rows.push(Row {
@@ -364,20 +368,20 @@ fn walk(shape: &'static Shape, path: &str, above: Option<&str>, rows: &mut Vec<R
 
 fn form(shape: &Shape) -> String {
     let plain = match shape {
-        Shape::Any => "anything",
-        Shape::Text => "text",
-        Shape::Scalar => "text, number or boolean",
+        Shape::Any => "any",
+        Shape::Text => "string",
+        Shape::Scalar => "string, number or boolean",
         Shape::Bool => "boolean",
-        Shape::Int => "whole number",
+        Shape::Int => "integer",
         Shape::Float => "number",
-        Shape::Bytes => "size",
-        Shape::BytesOrUnlimited => "size, or -1",
+        Shape::Bytes => "byte size",
+        Shape::BytesOrUnlimited => "byte size or -1",
         Shape::Duration => "duration",
         Shape::Mode => "octal permissions",
         Shape::Path => "path",
-        Shape::PathOrUrl => "path or address",
-        Shape::Command => "line or list of words",
-        Shape::Texts => "text or list of texts",
+        Shape::PathOrUrl => "path or URL",
+        Shape::Command => "command string or list of arguments",
+        Shape::Texts => "string or list of strings",
         Shape::Pairs(_) => "mapping, or list of `name=value`",
         Shape::Object(_) => "mapping",
         Shape::Word(words) => {
@@ -388,12 +392,12 @@ fn form(shape: &Shape) -> String {
                 .join(", ");
         }
         Shape::List(item) => return format!("list: {}", form(item)),
-        Shape::Spread(_, item) => return format!("list: text or {}", form(item)),
+        Shape::Spread(_, item) => return format!("list: string or {}", form(item)),
         Shape::Dict(item) | Shape::Named(item) => {
-            return format!("mapping of names: {}", form(item));
+            return format!("mapping: name to {}", form(item));
         }
-        Shape::NullOr(shape) => return format!("{}, or nothing", form(shape)),
-        Shape::Short(_, shape) => return format!("short form, or {}", form(shape)),
+        Shape::NullOr(shape) => return format!("{}, or null", form(shape)),
+        Shape::Short(_, shape) => return format!("short syntax, or {}", form(shape)),
         Shape::Then(shape, _) => return form(shape),
     };
     plain.to_owned()
@@ -401,11 +405,11 @@ fn form(shape: &Shape) -> String {
 
 fn merge(field: &Field) -> &'static str {
     match field.merge {
-        Merge::Replace => "replaces",
-        Merge::Pairs => "name by name",
-        Merge::Unique(_) => "appended, the same thing once",
-        Merge::Keyed(_) => "appended, the same thing merged",
-        Merge::Driver => "key by key; another driver replaces all",
+        Merge::Replace => "replaced",
+        Merge::Pairs => "merged by name",
+        Merge::Unique(_) => "appended, duplicates removed",
+        Merge::Keyed(_) => "appended, matching entries merged",
+        Merge::Driver => "merged by key; replaced if the driver differs",
         Merge::Deep => deep(&field.shape),
     }
 }
@@ -413,9 +417,9 @@ fn merge(field: &Field) -> &'static str {
 fn deep(shape: &Shape) -> &'static str {
     match shape {
         Shape::List(_) | Shape::Spread(..) | Shape::Texts => "appended",
-        Shape::Object(_) | Shape::Dict(_) | Shape::Named(_) | Shape::Pairs(_) => "key by key",
+        Shape::Object(_) | Shape::Dict(_) | Shape::Named(_) | Shape::Pairs(_) => "merged by key",
         Shape::NullOr(shape) | Shape::Short(_, shape) | Shape::Then(shape, _) => deep(shape),
-        _ => "replaces",
+        _ => "replaced",
     }
 }
 
@@ -423,7 +427,7 @@ fn deep(shape: &Shape) -> &'static str {
 fn decided_by_value(path: &str) -> bool {
     SAMPLES.iter().any(|(name, service, top)| {
         let attribute = name.split(": ").next().unwrap_or_default();
-        attribute == shown(path) && said(service, top) != "built"
+        attribute == shown(path) && said(service, top) != "supported"
     })
 }
 
@@ -439,11 +443,11 @@ fn said(service: &str, top: &str) -> String {
     options.environment.insert("S".into(), "s".into());
     let findings = match load_with(&text, &[], &options) {
         Ok(loaded) => loaded.project.findings,
-        Err(error) => return format!("**refused**: {}", after_path(&error.to_string())),
+        Err(error) => return format!("**rejected**: {}", after_path(&error.to_string())),
     };
     let said: Vec<String> = findings.iter().map(sentence).collect();
     match said.is_empty() {
-        true => "built".to_owned(),
+        true => "supported".to_owned(),
         false => said.join("; "),
     }
 }
@@ -452,8 +456,8 @@ fn sentence(finding: &Finding) -> String {
     let text = after_path(&finding.text);
     let (word, prefix) = match finding.severity {
         Severity::Warning => ("ignored", "ignored: "),
-        Severity::Unsupported => ("refused", "not supported: "),
-        Severity::Missing => ("refused", ""),
+        Severity::Unsupported => ("rejected", "not supported: "),
+        Severity::Missing => ("rejected", ""),
     };
     let text = text.strip_prefix(prefix).unwrap_or(text);
     match text {

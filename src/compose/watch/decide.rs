@@ -107,7 +107,7 @@ pub fn renew(rules: &[Rule], service: &str, there: &[Change], sent: &Sync) -> Op
         files,
     };
     let cause = match first {
-        0 => "its container is new, and was sent these before",
+        0 => "new container, replaying earlier syncs",
         _ => "initial_sync",
     };
     (!sync.is_empty()).then(|| Operation {
@@ -254,7 +254,7 @@ impl fmt::Display for Cause {
         let first = first.display();
         match (self.0.len() - 1, now) {
             (0, Now::There) => write!(f, "{first} changed"),
-            (0, Now::Gone) => write!(f, "{first} is gone"),
+            (0, Now::Gone) => write!(f, "{first} was removed"),
             (more, _) => write!(f, "{first} and {more} more changed"),
         }
     }

@@ -38,7 +38,7 @@ pub fn rules(project: &Project, services: &[String]) -> Result<Watched> {
     match configured {
         true => Ok(watched),
         false => Err(Error::invalid(
-            "none of the selected services is configured for watch: give one a `develop` section with `watch`",
+            "none of the selected services is configured for watch: add a `develop` section with `watch`",
         )),
     }
 }
@@ -61,21 +61,21 @@ fn add(
     };
     if !wanted.action.syncs() {
         if wanted.target.is_some() {
-            note("`target` means nothing: this action sends no files".into());
+            note("`target` is ignored: this action does not sync files".into());
         }
         if wanted.initial_sync {
-            note("`initial_sync` means nothing: this action sends no files".into());
+            note("`initial_sync` is ignored: this action does not sync files".into());
         }
     }
     if wanted.action == WatchAction::Rebuild && is_outside(service, &wanted.path) {
-        note("it is in no build context of the service, so the image will be the same".into());
+        note("path is outside the service's build contexts, so a rebuild will not change the image".into());
     }
     if let Some(why) = obstacle(service, &rule) {
         if wanted.action == WatchAction::Sync {
             note(format!("not watched: {why}"));
             return Ok(());
         }
-        note(format!("no files are sent: {why}"));
+        note(format!("files are not synced: {why}"));
         rule.target = None;
         rule.initial_sync = false;
     }
@@ -87,13 +87,13 @@ fn add(
 fn whole(project: &Project, service: &Service, wanted: &WatchRule) -> Result<Rule> {
     if wanted.action == WatchAction::Rebuild && service.build.is_none() {
         return Err(Error::invalid(
-            "the action rebuild needs a `build` section: there is nothing to build",
+            "action rebuild requires a `build` section",
         ));
     }
     let exec = wanted.exec.as_ref().filter(|exec| !exec.command.is_empty());
     if wanted.action == WatchAction::SyncExec && exec.is_none() {
         return Err(Error::invalid(
-            "the action sync+exec needs `exec` with a `command`: there is nothing to run",
+            "action sync+exec requires `exec` with a `command`",
         ));
     }
     Ok(Rule {
@@ -176,11 +176,11 @@ fn obstacle(service: &Service, rule: &Rule) -> Option<String> {
             let there = join(Path::new(source), &below.to_string_lossy());
             Some(match there == rule.path {
                 true => format!(
-                    "{source} is mounted at {}, so the files are there",
+                    "{source} is already bind-mounted at {}",
                     mount.target
                 ),
                 false => format!(
-                    "{} is {} of this machine by a bind mount, and would be written",
+                    "{} is a bind mount, so syncing would write to {} on the host",
                     target,
                     there.display()
                 ),
@@ -189,7 +189,7 @@ fn obstacle(service: &Service, rule: &Rule) -> Option<String> {
         Some(_) => None,
         None if is_memory(service, target) => None,
         None if service.read_only => Some(
-            "the service is `read_only`, and nothing that can be written is mounted there".into(),
+            "the service is `read_only` and the target is not on a writable mount".into(),
         ),
         None => None,
     }
