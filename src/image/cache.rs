@@ -184,7 +184,7 @@ impl Records {
     pub(crate) fn reopened(mut self, boot: &str) -> Result<Self> {
         if self.version != VERSION {
             return Err(Error::unsupported(format!(
-                "the build cache was written in format {}, this orc knows {VERSION}",
+                "unsupported build cache format {}: this version of orc supports format {VERSION}",
                 self.version
             )));
         }

@@ -93,7 +93,7 @@ impl CacheMounts {
     /// Opens the cache directories at `directory`.
     pub(crate) fn open(directory: &Path) -> Result<Self> {
         fs::create_dir_all(directory, 0o700)
-            .context(|| format!("make the cache directories {}", directory.display()))?;
+            .context(|| format!("create cache mount directory {}", directory.display()))?;
         Ok(Self(Arc::new(Inner {
             directory: directory.to_owned(),
             taken: Mutex::default(),
@@ -136,7 +136,7 @@ impl CacheMounts {
                 Some(_) => {}
             }
         }
-        unreachable!("as many builds as numbers")
+        unreachable!("cache mount indexes exhausted")
     }
 
     fn mount(&self, name: String, fresh: bool) -> CacheMount {
@@ -149,7 +149,7 @@ impl CacheMounts {
 
     fn make(&self, name: &str) -> Result<bool> {
         let path = self.0.directory.join(name);
-        fs::create_dir_all(&path, 0o755).context(|| format!("make {}", path.display()))?;
+        fs::create_dir_all(&path, 0o755).context(|| format!("create {}", path.display()))?;
         Ok(std::fs::read_dir(&path)?.next().is_none())
     }
 

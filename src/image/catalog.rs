@@ -183,7 +183,7 @@ impl Catalog {
         match self.version {
             VERSION => Ok(()),
             newer => Err(Error::unsupported(format!(
-                "the images were written in format {newer}, this orc knows {VERSION}: use a newer orc"
+                "unsupported image store format {newer}: this version of orc supports format {VERSION}; upgrade orc"
             ))),
         }
     }
@@ -399,7 +399,7 @@ impl Catalog {
             (None, _) => Ok(None),
             (Some(id), None) => Ok(Some(Found::Id(id.clone()))),
             (Some(_), Some(_)) => Err(Error::invalid(format!(
-                "image id `{short}` is ambiguous: give more of its digits"
+                "image ID `{short}` is ambiguous: use a longer prefix"
             ))),
         }
     }

@@ -203,7 +203,7 @@ impl<'a> Check<'a> {
             name: name.into(),
             problem: problem.into(),
             images: Vec::new(),
-            outcome: Outcome::Left("`orc system check --repair` mends it".into()),
+            outcome: Outcome::Left("run `orc system check --repair` to fix it".into()),
         });
         self.report.findings.last_mut().expect("it was just pushed")
     }
@@ -216,12 +216,12 @@ impl<'a> Check<'a> {
             if repair {
                 orc_base::fs::remove_file(&path)?;
             }
-            let problem = "the list of images was damaged when the daemon started, and was made anew from its copy or the blobs";
+            let problem = "the image catalog was corrupt at daemon startup and was rebuilt from its backup or from the blobs";
             let finding = self.found(Part::Catalog, path.display().to_string(), problem);
             finding.outcome = match repair {
-                true => Outcome::Dropped("the damaged file was removed".into()),
+                true => Outcome::Dropped("the corrupt file was removed".into()),
                 false => {
-                    Outcome::Left("`orc system check --repair` removes the damaged file".into())
+                    Outcome::Left("run `orc system check --repair` to remove the corrupt file".into())
                 }
             };
         }
@@ -229,7 +229,7 @@ impl<'a> Check<'a> {
             let repair = self.options.repair;
             let finding = self.found(Part::Catalog, problem.0, problem.1);
             if repair {
-                finding.outcome = Outcome::Mended("written anew".into());
+                finding.outcome = Outcome::Mended("rewritten".into());
             }
         }
         Ok(())
@@ -262,10 +262,10 @@ impl<'a> Check<'a> {
         match hash(self.store, digest) {
             Ok((found, bytes)) => {
                 self.report.bytes += bytes;
-                (found != *digest).then(|| format!("its {bytes} bytes have the digest {found}"))
+                (found != *digest).then(|| format!("digest mismatch: got {found} ({bytes} bytes)"))
             }
             Err(error) if error.kind() == Kind::NotFound => Some("missing".to_owned()),
-            Err(error) => Some(format!("it cannot be read: {error}")),
+            Err(error) => Some(format!("unreadable: {error}")),
         }
     }
 
@@ -279,20 +279,20 @@ impl<'a> Check<'a> {
         let needed: BTreeSet<Digest> = needs.map(|need| need.blob).collect();
         for blob in bad {
             let outcome = match (&blob.fetched, self.options.repair) {
-                (Ok(()), _) => Outcome::Mended("fetched again from its registry".into()),
+                (Ok(()), _) => Outcome::Mended("downloaded again from the registry".into()),
                 (Err(_), false) => Outcome::Left(
-                    "`orc system check --repair` fetches it again where a registry has it".into(),
+                    "run `orc system check --repair` to download it again if a registry has it".into(),
                 ),
                 (Err(error), true) if !needed.contains(&blob.digest) => {
                     self.store.content().remove(&blob.digest)?;
                     Outcome::Dropped(format!(
-                        "with the manifest that needed it: the image has another one, which is whole ({error})"
+                        "along with the manifest that referenced it; the image has another, intact manifest ({error})"
                     ))
                 }
                 (Err(error), true) if blob.part == Role::Blob => {
                     self.store.content().remove(&blob.digest)?;
                     Outcome::Dropped(format!(
-                        "the image runs, and cannot be pushed or saved until it is pulled again ({error})"
+                        "the image can still run, but cannot be pushed or saved until it is pulled again ({error})"
                     ))
                 }
                 (Err(error), true) => Outcome::Left(format!("pull the image again ({error})")),
@@ -355,12 +355,12 @@ impl<'a> Check<'a> {
         let layers: Vec<_> = image.layers.iter().map(|layer| &layer.diff_id).collect();
         if !config.diff_ids.iter().eq(layers) {
             return Err(Error::invalid(
-                "its layers are not those of the list of images",
+                "layers do not match the image catalog",
             ));
         }
         let manifest = content.read(&image.manifest, MAX_DOCUMENT_BYTES)?;
         let Document::Manifest(manifest) = Document::parse(&manifest, &[])? else {
-            return Err(Error::invalid("its manifest is a list of manifests"));
+            return Err(Error::invalid("expected an image manifest, found an index"));
         };
         let blobs = image.manifests.get(&image.manifest);
         let same =
@@ -368,7 +368,7 @@ impl<'a> Check<'a> {
         match same && manifest.config.digest == image.id {
             true => Ok(()),
             false => Err(Error::invalid(
-                "its manifest is not that of the list of images",
+                "manifest does not match the image catalog",
             )),
         }
     }
@@ -416,13 +416,13 @@ impl<'a> Check<'a> {
     ) -> Option<(String, Outcome)> {
         let layers = self.store.layers();
         let shallow = match layers.contains(diff_id) {
-            false => Some("its directory is missing".to_owned()),
+            false => Some("layer directory is missing".to_owned()),
             true => layers.facts(diff_id).err().map(|error| error.to_string()),
         };
         if self.options.quick && shallow.is_none() {
             return None;
         }
-        let hint = "`orc system check --repair` unpacks it again from its blob";
+        let hint = "run `orc system check --repair` to unpack it again from its blob";
         let Some(blob) = blobs.first() else {
             // Without its blob nobody can say what its files should be.
             let problem = shallow?;
@@ -432,7 +432,7 @@ impl<'a> Check<'a> {
             return Some((shallow?, Outcome::Left(hint.into())));
         }
         let (problem, staged) = match self.unpack_again(diff_id, blob) {
-            Err(error) => (format!("it could not be compared: {error}"), None),
+            Err(error) => (format!("cannot verify: {error}"), None),
             Ok((differences, staged)) => match (shallow, differences.is_empty()) {
                 (None, true) => return None,
                 (Some(problem), _) => (problem, Some(staged)),
@@ -440,15 +440,15 @@ impl<'a> Check<'a> {
             },
         };
         let outcome = match staged {
-            None => Outcome::Left("see what hinders it and check again".into()),
+            None => Outcome::Left("fix the error and run the check again".into()),
             Some(_) if !self.options.repair => Outcome::Left(hint.into()),
             Some(staged) => match self.busy(images).filter(|_| layers.contains(diff_id)) {
                 Some(name) => Outcome::Left(format!(
-                    "container {name} runs on it: stop it, then repair again"
+                    "in use by running container {name}: stop it, then repair again"
                 )),
                 None => match layers.replace(staged) {
                     Ok(()) => Outcome::Mended("unpacked again from its blob".into()),
-                    Err(error) => Outcome::Left(format!("it could not be replaced: {error}")),
+                    Err(error) => Outcome::Left(format!("cannot replace the layer: {error}")),
                 },
             },
         };
@@ -470,7 +470,7 @@ impl<'a> Check<'a> {
             let (wanted, found) = (staged.facts()?, layers.facts(diff_id));
             self.report.bytes += wanted.size_bytes;
             if found.is_ok_and(|found| found != wanted) {
-                differences.push("facts.json: other facts".into());
+                differences.push("facts.json: metadata differs".into());
             }
         }
         Ok((differences, staged))
@@ -501,12 +501,12 @@ impl<'a> Check<'a> {
             let (id, name, names) = (image.id.as_str(), image.name(), image.names());
             let outcome = match user {
                 Some(user) => Outcome::Left(format!(
-                    "container {} is of image {name}: remove it, then repair again or pull the image",
+                    "container {} uses image {name}: remove the container, then repair again or pull the image",
                     user.name
                 )),
                 None => {
                     self.store.remove(id, true, &|_| None)?;
-                    Outcome::Dropped(format!("image {name} was removed: it could not be mended"))
+                    Outcome::Dropped(format!("image {name} could not be repaired and was removed"))
                 }
             };
             let findings = self.report.findings.iter_mut();
@@ -537,10 +537,10 @@ impl<'a> Check<'a> {
             if whole || record.kind == CacheKind::Mount {
                 continue;
             }
-            let problem = format!("the files of step `{}` are gone", record.description);
+            let problem = format!("the cached files of step `{}` are missing", record.description);
             let finding = self.found(Part::Cache, record.key.as_str(), problem);
             if repair {
-                finding.outcome = Outcome::Dropped("the step runs again in the next build".into());
+                finding.outcome = Outcome::Dropped("the step will run again in the next build".into());
                 lost.push(record.key);
             }
         }
@@ -550,7 +550,7 @@ impl<'a> Check<'a> {
             if self.forgotten.contains(&name) {
                 continue;
             }
-            let finding = self.found(part_of(part), name, "nothing needs it");
+            let finding = self.found(part_of(part), name, "unreferenced");
             if repair {
                 finding.outcome = Outcome::Dropped("removed".into());
             }
@@ -571,7 +571,7 @@ fn bad_blob(digest: Digest, problem: String, needs: Vec<(Need, Parts)>) -> BadBl
         images: Vec::new(),
         manifests: BTreeSet::new(),
         names: BTreeSet::new(),
-        fetched: Err(Error::unavailable("not tried")),
+        fetched: Err(Error::unavailable("not attempted")),
     };
     for (need, image) in needs {
         bad.names.insert(match &need.manifest {

@@ -93,7 +93,7 @@ impl Comparison {
     fn directory(&mut self, pair: &Pair) -> Result<()> {
         if self.path.len() >= MAX_DEPTH {
             return Err(Error::exhausted(format!(
-                "its directories are more than {MAX_DEPTH} deep"
+                "directories are nested more than {MAX_DEPTH} levels deep"
             )));
         }
         self.attributes(pair.wanted.as_fd(), pair.found.as_fd())?;
@@ -140,7 +140,7 @@ impl Comparison {
             FileType::Symlink => {
                 let target = |directory| rustix::fs::readlinkat(directory, name, Vec::new());
                 if target(&pair.wanted)? != target(&pair.found)? {
-                    self.tell("leads elsewhere");
+                    self.tell("symlink target differs");
                 }
                 Ok(())
             }
@@ -161,14 +161,14 @@ impl Comparison {
             }
         };
         if differs {
-            self.tell("other bytes");
+            self.tell("content differs");
         }
         Ok(())
     }
 
     fn attributes(&mut self, wanted: BorrowedFd<'_>, found: BorrowedFd<'_>) -> Result<()> {
         if attributes_of(wanted)? != attributes_of(found)? {
-            self.tell("other extended attributes");
+            self.tell("extended attributes differ");
         }
         Ok(())
     }
@@ -180,28 +180,28 @@ fn described(wanted: &Stat, found: &Stat) -> Option<&'static str> {
     let differs = |what, differs: bool| differs.then_some(what);
     let whiteout = kind == FileType::CharacterDevice && wanted.st_rdev == 0;
     differs(
-        "another type",
+        "file type differs",
         kind != FileType::from_raw_mode(found.st_mode),
     )
-    .or(differs("another device", wanted.st_rdev != found.st_rdev))
+    .or(differs("device number differs", wanted.st_rdev != found.st_rdev))
     .or(differs(
-        "another owner",
+        "owner differs",
         (wanted.st_uid, wanted.st_gid) != (found.st_uid, found.st_gid),
     ))
     .or(differs(
-        "another mode",
+        "mode differs",
         !whiteout && wanted.st_mode != found.st_mode,
     ))
     .or(differs(
-        "another size",
+        "size differs",
         kind == FileType::RegularFile && wanted.st_size != found.st_size,
     ))
     .or(differs(
-        "another number of names",
+        "hard link count differs",
         kind == FileType::RegularFile && wanted.st_nlink != found.st_nlink,
     ))
     .or(differs(
-        "another time",
+        "modification time differs",
         kind != FileType::Directory && !whiteout && wanted.st_mtime != found.st_mtime,
     ))
 }

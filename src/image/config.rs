@@ -109,7 +109,7 @@ impl ConfigFile {
     pub fn parse(bytes: &[u8]) -> Result<Self> {
         if bytes.len() as u64 > MAX_CONFIG_BYTES {
             return Err(Error::exhausted(format!(
-                "the image config is larger than {MAX_CONFIG_BYTES} bytes"
+                "the image config exceeds {MAX_CONFIG_BYTES} bytes"
             )));
         }
         let wire: wire::File =
@@ -127,13 +127,13 @@ impl ConfigFile {
     fn check(&self) -> Result<()> {
         if self.diff_ids.len() > MAX_LAYERS {
             return Err(Error::exhausted(format!(
-                "the image has {} layers, but the kernel stacks at most {MAX_LAYERS}",
+                "the image has {} layers, but overlayfs supports at most {MAX_LAYERS}",
                 self.diff_ids.len()
             )));
         }
         if self.history.len() > MAX_HISTORY {
             return Err(Error::exhausted(format!(
-                "the image config has more than {MAX_HISTORY} lines of history"
+                "the image config has more than {MAX_HISTORY} history entries"
             )));
         }
         self.config.check()
@@ -151,7 +151,7 @@ fn not_valid(error: &serde_json::Error) -> Error {
     }
     .iter()
     .collect();
-    Error::invalid(format!("the image config is not valid: {shown}"))
+    Error::invalid(format!("invalid image config: {shown}"))
 }
 
 impl ImageConfig {
@@ -167,7 +167,7 @@ impl ImageConfig {
         let texts = words().chain([&self.user, &self.working_dir]);
         if words().count() > MAX_WORDS {
             return Err(Error::exhausted(format!(
-                "the image config has more than {MAX_WORDS} words"
+                "the image config has more than {MAX_WORDS} entries in Env, Entrypoint, Cmd, Volumes, Shell and OnBuild combined"
             )));
         }
         for text in texts {
@@ -314,7 +314,7 @@ mod wire {
                 .filter(|kind| !matches!(*kind, "layers" | ""))
             {
                 return Err(Error::unsupported(format!(
-                    "the image has a root file system of type `{}`, only `layers` is known",
+                    "unsupported rootfs type `{}` in the image config: expected `layers`",
                     kind.escape_default().take(80).collect::<String>()
                 )));
             }

@@ -35,7 +35,7 @@ impl Content {
     pub fn open(directory: &Path) -> Result<Self> {
         for child in ["sha256", "sha512", "partial"] {
             fs::create_dir_all(&directory.join(child), 0o700)
-                .context(|| format!("make the content store {}", directory.display()))?;
+                .context(|| format!("create content store {}", directory.display()))?;
         }
         Ok(Self {
             directory: directory.into(),
@@ -75,12 +75,12 @@ impl Content {
             .context(|| format!("read blob {digest}"))?;
         if bytes.len() as u64 > limit {
             return Err(Error::exhausted(format!(
-                "blob {digest} is larger than {limit} bytes"
+                "blob {digest} exceeds {limit} bytes"
             )));
         }
         if !digest.matches(&bytes) {
             return Err(Error::internal(format!(
-                "blob {digest} is damaged on disk: remove the image and pull it again"
+                "blob {digest} is corrupt on disk: remove the image and pull it again"
             )));
         }
         Ok(bytes)
@@ -105,14 +105,14 @@ impl Content {
     pub fn write_whole(&self, digest: &Digest, bytes: &[u8]) -> Result<()> {
         if !digest.matches(bytes) {
             return Err(Error::invalid(format!(
-                "the bytes of blob {digest} have another digest"
+                "digest mismatch for blob {digest}"
             )));
         }
         if self.contains(digest) {
             return Ok(());
         }
         fs::write_atomic(&self.path(digest), bytes, fs::Durability::Process)
-            .context(|| format!("keep blob {digest}"))
+            .context(|| format!("store blob {digest}"))
     }
 
     /// Goes on with the download of a blob, or begins it. Reads what is there already to rebuild the
@@ -161,7 +161,7 @@ impl Content {
     /// Makes a whole blob partial again: its digest is compared before anyone relies on it.
     pub fn demote(&self, digest: &Digest) -> Result<()> {
         std::fs::rename(self.path(digest), self.partial_path(digest))
-            .context(|| format!("doubt blob {digest}"))
+            .context(|| format!("mark blob {digest} as unverified"))
     }
 
     /// Puts a blob whose bytes are bad where nobody sees it; fine when it is missing.
@@ -265,7 +265,7 @@ impl Aside {
 fn missing(error: std::io::Error, digest: &Digest) -> Error {
     let error = Error::from(error);
     match error.kind() {
-        Kind::NotFound => Error::not_found(format!("blob {digest} is not here")),
+        Kind::NotFound => Error::not_found(format!("blob {digest} not found")),
         _ => error.within(format!("open blob {digest}")),
     }
 }

@@ -40,7 +40,7 @@ pub(crate) async fn get(program: &Program, server: &str) -> Result<Option<Creden
         return Ok(None);
     };
     let reply: Reply = serde_json::from_slice(&output)
-        .map_err(|_| Error::invalid("the answer is not the JSON of a credential helper"))?;
+        .map_err(|_| Error::invalid("the credential helper returned invalid JSON"))?;
     Ok(Some(match reply.username.as_str() {
         TOKEN => Credentials {
             identity_token: reply.secret,
@@ -97,11 +97,11 @@ async fn run(
     let answer = tokio::time::timeout(HELPER_TIMEOUT, work).await;
     let answer = answer.unwrap_or_else(|_| {
         Err(Error::timeout(format!(
-            "did not answer within {} s",
+            "timed out after {}s",
             HELPER_TIMEOUT.as_secs()
         )))
     });
-    answer.context(|| format!("ask {}", path.display()))
+    answer.context(|| format!("run {}", path.display()))
 }
 
 async fn converse(
@@ -151,7 +151,7 @@ async fn converse(
         return Ok(None);
     }
     Err(Error::denied(match clean(&message, secrets).as_str() {
-        "" => format!("it failed with {status}"),
+        "" => format!("failed with {status}"),
         message => format!("{message} ({status})"),
     }))
 }
@@ -165,7 +165,7 @@ async fn wait(mut child: tokio::process::Child) -> Result<(ExitStatus, Vec<u8>)>
     }
     if output.len() as u64 > MAX_HELPER_BYTES {
         return Err(Error::exhausted(format!(
-            "it answers with more than {MAX_HELPER_BYTES} bytes"
+            "output exceeds {MAX_HELPER_BYTES} bytes"
         )));
     }
     Ok((child.wait().await?, output))

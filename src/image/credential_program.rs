@@ -41,7 +41,7 @@ impl Program {
             Self::Named(name, directories) => search(name, directories),
             Self::At(path) if path.is_absolute() => check(path, true).map(|()| path.clone()),
             Self::At(path) => Err(Error::denied(format!(
-                "{} is not run: a credential helper is named by an absolute path",
+                "refusing to run credential helper {}: the path must be absolute",
                 path.display()
             ))),
         }
@@ -52,7 +52,7 @@ fn search(name: &str, directories: &[PathBuf]) -> Result<PathBuf> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     if !name.bytes().all(plain) || name.len() > 64 {
         return Err(Error::invalid(
-            "the credential helper's name has other characters than letters, digits, `-`, `_` and `.`",
+            "invalid credential helper name: use only letters, digits, `-`, `_` and `.`",
         ));
     }
     let file = format!("docker-credential-{name}");
@@ -79,7 +79,7 @@ fn search(name: &str, directories: &[PathBuf]) -> Result<PathBuf> {
     }
     Err(refusal.unwrap_or_else(|| {
         Error::unsupported(format!(
-            "the credential helper `{file}` is not in PATH: install it, or remove it from `credsStore` or `credHelpers`"
+            "credential helper `{file}` not found in PATH: install it, or remove it from `credsStore` or `credHelpers`"
         ))
     }))
 }
@@ -87,7 +87,7 @@ fn search(name: &str, directories: &[PathBuf]) -> Result<PathBuf> {
 /// Refuses a path that another user can change or replace. At a place that the administrator chose
 /// (`system`), directories may be group-writable, as Debian's `/usr/local` is for `staff`.
 fn check(path: &Path, system: bool) -> Result<()> {
-    let what = || format!("look for the credential helper {}", path.display());
+    let what = || format!("locate credential helper {}", path.display());
     for (depth, part) in path.canonicalize().context(what)?.ancestors().enumerate() {
         let metadata = part.metadata().context(what)?;
         let owned = [0, geteuid().as_raw()].contains(&metadata.uid());

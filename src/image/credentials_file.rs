@@ -76,7 +76,7 @@ async fn save_with(
     if let Some(name) = &helper {
         helper::store(&program(name), server_of(registry), credentials)
             .await
-            .context(|| format!("keep the login to {registry}"))?;
+            .context(|| format!("store credentials for {registry}"))?;
     }
     let auths = auths(&mut whole);
     auths.retain(|key, _| !same_registry(key, registry));
@@ -114,7 +114,7 @@ async fn remove_with(
     if let Some(name) = config.helper(registry) {
         helper::erase(&program(name), server_of(registry))
             .await
-            .context(|| format!("forget the login to {registry}"))?;
+            .context(|| format!("erase credentials for {registry}"))?;
     }
     Ok(known)
 }
@@ -322,7 +322,7 @@ impl Entry {
         };
         if let Some(auth) = self.auth.as_deref().filter(|auth| !auth.is_empty()) {
             let (username, password) = decode(auth).ok_or_else(|| {
-                Error::invalid("`auth` is not the base64 text of `name:password`: log in again")
+                Error::invalid("`auth` is not a base64-encoded `username:password`: log in again")
             })?;
             credentials.username = username;
             credentials.password = password;

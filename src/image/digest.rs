@@ -69,7 +69,7 @@ impl Digest {
         match algorithm_of(text) {
             Ok(_) => Ok(Self(text.into())),
             Err(why) => Err(Error::invalid(format!(
-                "`{}` is not a digest: {why}",
+                "invalid digest `{}`: {why}",
                 shown(text)
             ))),
         }
@@ -118,13 +118,13 @@ impl Digest {
 fn algorithm_of(text: &str) -> std::result::Result<Algorithm, String> {
     let (name, hex) = text
         .split_once(':')
-        .ok_or("write it as sha256:<64 hexadecimal digits>")?;
+        .ok_or("expected sha256:<64 hexadecimal digits>")?;
     let algorithm =
-        Algorithm::from_name(name).ok_or("the algorithm is not known; sha256 and sha512 are")?;
+        Algorithm::from_name(name).ok_or("unsupported algorithm, expected sha256 or sha512")?;
     let lower_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     if hex.len() != algorithm.digits() || !hex.bytes().all(lower_hex) {
         return Err(format!(
-            "{name} needs {} lower-case hexadecimal digits",
+            "{name} requires {} lowercase hexadecimal digits",
             algorithm.digits()
         ));
     }

@@ -23,7 +23,7 @@ pub async fn download(url: &str, limit: u64) -> Result<Vec<u8>> {
         while let Some(piece) = fetch::next(&mut response).await? {
             bytes.extend_from_slice(&piece);
             if bytes.len() as u64 > limit {
-                return Err(Error::exhausted(format!("more than {limit} bytes")));
+                return Err(Error::exhausted(format!("download exceeds {limit} bytes")));
             }
         }
         Ok(bytes)

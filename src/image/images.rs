@@ -194,7 +194,7 @@ impl Images {
                 .await
         };
         list.await
-            .context(|| format!("list the tags of {}", reference.familiar_name()))
+            .context(|| format!("list tags of {}", reference.familiar_name()))
     }
 
     /// What a name leads to on its registry.
@@ -396,7 +396,7 @@ impl Images {
     pub fn snapshot(&self, container: &Id, image: &Digest) -> Result<Snapshot> {
         if !self.0.snapshots.contains(container) {
             return Err(Error::not_found(format!(
-                "container {} has no root file system",
+                "container {} has no root filesystem",
                 container.short()
             )));
         }

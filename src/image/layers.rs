@@ -88,7 +88,7 @@ impl Drop for Stage {
     fn drop(&mut self) {
         // After the rename nothing is here.
         if let Err(error) = removal::remove_tree(&self.0) {
-            tracing::warn!(%error, "part of a layer stays until the next start");
+            tracing::warn!(%error, "cannot remove temporary layer files; they will be removed at the next start");
         }
     }
 }
@@ -97,7 +97,7 @@ impl Layers {
     /// Opens the layers at `directory` and makes it when it is missing.
     pub fn open(directory: &Path) -> Result<Self> {
         fs::create_dir_all(directory, 0o700)
-            .context(|| format!("make the layer store {}", directory.display()))?;
+            .context(|| format!("create layer store {}", directory.display()))?;
         Ok(Self {
             directory: directory.into(),
             flights: Arc::default(),
@@ -172,7 +172,7 @@ impl Layers {
         let (stage, unpacked) = self.stage(source, &mut options)?;
         if unpacked.passed.digest != *diff_id {
             return Err(Error::invalid(format!(
-                "the layer has the diff id {}, its config says {diff_id}",
+                "layer diff ID mismatch: got {}, but the image config lists {diff_id}",
                 unpacked.passed.digest
             )));
         }
@@ -234,7 +234,7 @@ impl Layers {
         let stage = Stage(self.unique(NEW));
         fs::create_dir_all(&stage.0, 0o700)?;
         let tree = stage.0.join("fs");
-        std::fs::rename(upper, &tree).context(|| format!("take over {}", upper.display()))?;
+        std::fs::rename(upper, &tree).context(|| format!("move {} into the layer store", upper.display()))?;
         adopt::settle(&tree, clamp)?;
         let facts = Facts {
             size_bytes: packed.file_bytes,
@@ -265,7 +265,7 @@ impl Layers {
         let tree = stage.0.join("fs");
         fs::create_dir_all(&stage.0, 0o700)
             .and_then(|()| fs::create_dir_all(&tree, 0o755))
-            .context(|| format!("make {}", tree.display()))?;
+            .context(|| format!("create {}", tree.display()))?;
         let unpacked = unpack(source, &tree, options)?;
         let facts = Facts {
             size_bytes: unpacked.written.file_bytes,
@@ -280,7 +280,7 @@ impl Layers {
         let target = self.directory.join(diff_id.hex());
         match std::fs::rename(&stage.0, &target) {
             Err(_) if self.contains(diff_id) => Ok(()),
-            other => other.context(|| format!("keep layer {diff_id}")),
+            other => other.context(|| format!("store layer {diff_id}")),
         }
     }
 

@@ -58,7 +58,7 @@ impl Ledger {
         }
         match read(&self.copy) {
             Ok(catalog) => {
-                tracing::warn!(%error, "the catalog of the images is taken from its copy");
+                tracing::warn!(%error, "restoring the image catalog from its backup");
                 Ok(Found::Copy(catalog))
             }
             Err(other) if other.kind() == error.kind() && error.kind() == Kind::NotFound => {
@@ -66,7 +66,7 @@ impl Ledger {
             }
             Err(other) if !matches!(other.kind(), Kind::Invalid | Kind::NotFound) => Err(other),
             Err(_) => {
-                tracing::error!(%error, "the catalog of the images and its copy are damaged");
+                tracing::error!(%error, "the image catalog and its backup are corrupt");
                 Ok(Found::Lost)
             }
         }
@@ -77,7 +77,7 @@ impl Ledger {
         let problem = |path: &PathBuf| {
             let problem = match read(path) {
                 Ok(found) if found == *catalog => return None,
-                Ok(_) => "it is not the list of images that the daemon has".to_owned(),
+                Ok(_) => "does not match the daemon's in-memory image catalog".to_owned(),
                 Err(error) if error.kind() == Kind::NotFound => "missing".to_owned(),
                 Err(error) => error.to_string(),
             };
@@ -102,7 +102,7 @@ impl Ledger {
     /// The file is what counts: without the copy there is only no way back from a damaged one.
     pub(crate) fn write_copy(&self, catalog: &Catalog) {
         if let Err(error) = fs::write_json(&self.copy, catalog, Durability::Process) {
-            tracing::debug!(%error, "the catalog of the images has no copy");
+            tracing::debug!(%error, "cannot back up the image catalog");
         }
     }
 
@@ -110,7 +110,7 @@ impl Ledger {
     pub(crate) fn set_aside(&self) -> Result<()> {
         match std::fs::rename(&self.file, self.damaged()).map_err(Error::from) {
             Err(error) if error.kind() != Kind::NotFound => {
-                Err(error).context(|| format!("set {} aside", self.file.display()))
+                Err(error).context(|| format!("move {} aside", self.file.display()))
             }
             _ => Ok(()),
         }

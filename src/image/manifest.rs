@@ -142,7 +142,7 @@ impl Document {
     pub fn parse(bytes: &[u8], announced: &[&str]) -> Result<Self> {
         if bytes.len() as u64 > MAX_DOCUMENT_BYTES {
             return Err(Error::exhausted(format!(
-                "the manifest is larger than {MAX_DOCUMENT_BYTES} bytes"
+                "the manifest exceeds {MAX_DOCUMENT_BYTES} bytes"
             )));
         }
         for media_type in announced {
@@ -189,14 +189,14 @@ impl Raw {
             return Err(schema_1());
         }
         if self.schema_version != Some(2) {
-            return Err(Error::invalid("a manifest needs `schemaVersion` 2"));
+            return Err(Error::invalid("invalid manifest: `schemaVersion` must be 2"));
         }
         let media_type = one_type(own, announced)?;
         match (self.config, self.layers, self.manifests) {
             (Some(config), Some(layers), None) => manifest(media_type, config, layers),
             (None, None, Some(manifests)) => index(media_type, manifests),
             (_, Some(_), Some(_)) | (Some(_), _, Some(_)) => Err(Error::invalid(
-                "the document has both `layers` and `manifests`: it could be taken for a manifest and for an index, and is refused",
+                "ambiguous manifest: it has both `layers` and `manifests`, so it could be an image manifest or an index",
             )),
             _ => Err(Error::invalid(
                 "the document is neither a manifest (`config` and `layers`) nor an index (`manifests`)",
@@ -212,12 +212,12 @@ fn manifest(
 ) -> Result<Document> {
     let media_type = media_type.unwrap_or(OCI_MANIFEST);
     if !is_manifest(media_type) {
-        return Err(contradiction(media_type, "is a manifest"));
+        return Err(contradiction(media_type, "an image manifest"));
     }
     limit_entries(layers.len(), "layers")?;
     if config.size > MAX_CONFIG_BYTES {
         return Err(Error::exhausted(format!(
-            "the image's config is {} bytes, more than {MAX_CONFIG_BYTES}",
+            "the image config is too large: {} bytes (limit {MAX_CONFIG_BYTES})",
             config.size
         )));
     }
@@ -232,7 +232,7 @@ fn manifest(
 fn index(media_type: Option<&str>, manifests: Vec<Descriptor>) -> Result<Document> {
     let media_type = media_type.unwrap_or(OCI_INDEX);
     if !is_index(media_type) {
-        return Err(contradiction(media_type, "is an index"));
+        return Err(contradiction(media_type, "an image index"));
     }
     limit_entries(manifests.len(), "manifests")?;
     Ok(Document::Index(Index {
@@ -252,14 +252,14 @@ fn one_type<'a>(own: Option<&'a str>, announced: &[&'a str]) -> Result<Option<&'
     for media_type in said {
         if !is_manifest(media_type) && !is_index(media_type) {
             return Err(Error::invalid(format!(
-                "the registry answers with `{}`, which is not an image manifest",
+                "the registry returned media type `{}`, which is not an image manifest",
                 shown(media_type)
             )));
         }
         match agreed {
             Some(other) if other != media_type => {
                 return Err(Error::invalid(format!(
-                    "the manifest is announced as `{other}`, but says it is `{media_type}`"
+                    "manifest media type mismatch: expected `{other}`, got `{media_type}`"
                 )));
             }
             _ => agreed = Some(media_type),
@@ -276,7 +276,7 @@ pub fn require_image(manifest: &Manifest) -> Result<()> {
         |media_type: &str| matches!(media_type, "" | "text/html") || VAGUE.contains(&media_type);
     if ![OCI_CONFIG, DOCKER_CONFIG].contains(&config) && !unspecific(config) {
         return Err(Error::unsupported(format!(
-            "it is not a container image but `{}`",
+            "not a container image: the config media type is `{}`",
             shown(config)
         )));
     }
@@ -287,7 +287,7 @@ pub fn require_image(manifest: &Manifest) -> Result<()> {
     match strange {
         None => Ok(()),
         Some(layer) => Err(Error::unsupported(format!(
-            "layer {} is `{}`, which orc cannot unpack",
+            "layer {} has unsupported media type `{}`",
             layer.digest.short(),
             shown(&layer.media_type)
         ))),
@@ -316,20 +316,20 @@ fn refuse_schema_1(media_type: &str) -> Result<()> {
 
 fn schema_1() -> Error {
     Error::unsupported(
-        "the image has a manifest of Docker's schema 1, which was given up in 2017; push it again with a newer Docker",
+        "the image uses a Docker schema 1 manifest, deprecated since 2017; push it again with a newer version of Docker",
     )
 }
 
 fn contradiction(media_type: &str, shape: &str) -> Error {
     Error::invalid(format!(
-        "the document says it is `{media_type}`, but its shape {shape}"
+        "the document has media type `{media_type}`, but its content is {shape}"
     ))
 }
 
 fn limit_entries(count: usize, what: &str) -> Result<()> {
     match count > MAX_ENTRIES {
         true => Err(Error::exhausted(format!(
-            "{count} {what} are more than the {MAX_ENTRIES} that orc reads"
+            "too many {what}: {count} (limit {MAX_ENTRIES})"
         ))),
         false => Ok(()),
     }
@@ -338,10 +338,10 @@ fn limit_entries(count: usize, what: &str) -> Result<()> {
 fn not_json(bytes: &[u8], error: &serde_json::Error) -> Error {
     match bytes.trim_ascii_start().first() {
         Some(b'<') => Error::invalid(
-            "the registry answers with a web page instead of a manifest: is it a registry, and is there a proxy or a login page in between?",
+            "the registry returned an HTML page instead of a manifest: check the registry address, and whether a proxy or login page intercepts the request",
         ),
         _ => Error::invalid(format!(
-            "the manifest cannot be read: {}",
+            "invalid manifest: {}",
             shown(&error.to_string())
         )),
     }

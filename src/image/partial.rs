@@ -46,7 +46,7 @@ impl Partial {
             .custom_flags(libc::O_NOFOLLOW)
             .open(&path)?;
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)
-            .map_err(|_| Error::conflict("someone else is writing it"))?;
+            .map_err(|_| Error::conflict("locked by another writer"))?;
         let offset = file.seek(SeekFrom::End(0))?;
         Ok(Self {
             digest: digest.clone(),
@@ -66,7 +66,7 @@ impl Partial {
         let options = options.read(true).custom_flags(libc::O_NOFOLLOW);
         options
             .open(&self.path)
-            .context(|| format!("read blob {} as it comes", self.digest))
+            .context(|| format!("read partial blob {}", self.digest))
     }
 
     /// How many bytes are here. It may be all of them: then [`Partial::finish`] at once.
@@ -98,7 +98,7 @@ impl Partial {
             let count = buffer.len().min((self.offset - self.hashed) as usize);
             self.file
                 .read_exact_at(&mut buffer[..count], self.hashed)
-                .context(|| format!("read what is here of blob {}", self.digest))?;
+                .context(|| format!("read partial blob {}", self.digest))?;
             self.hasher.update(&buffer[..count]);
             self.hashed += count as u64;
         }
@@ -110,7 +110,7 @@ impl Partial {
         self.file
             .set_len(0)
             .and_then(|()| self.file.seek(SeekFrom::Start(0)))
-            .context(|| format!("begin blob {} anew", self.digest))?;
+            .context(|| format!("truncate partial blob {}", self.digest))?;
         self.hasher = self.digest.hasher();
         self.hashed = 0;
         self.offset = 0;
@@ -126,7 +126,7 @@ impl Partial {
             self.discard()?;
             return Err(error);
         }
-        std::fs::rename(&self.path, &self.target).context(|| format!("keep blob {}", self.digest))
+        std::fs::rename(&self.path, &self.target).context(|| format!("store blob {}", self.digest))
     }
 
     /// Removes what is here.
@@ -137,14 +137,14 @@ impl Partial {
     fn verdict(&self, expected_size: u64) -> Result<()> {
         if self.offset != expected_size {
             return Err(Error::invalid(format!(
-                "blob {} has {} bytes, but {expected_size} were announced",
+                "size mismatch for blob {}: got {} bytes, expected {expected_size}",
                 self.digest, self.offset
             )));
         }
         let digest = self.hasher.clone().finish();
         if digest != self.digest {
             return Err(Error::invalid(format!(
-                "blob {} has the digest {digest}: its bytes are not what was announced",
+                "digest mismatch for blob {}: got {digest}",
                 self.digest
             )));
         }
@@ -170,7 +170,7 @@ impl Incoming {
             .create_new(true)
             .mode(0o600)
             .open(&path)
-            .context(|| format!("make {}", path.display()))?;
+            .context(|| format!("create {}", path.display()))?;
         Ok(Self {
             file,
             path,
@@ -201,7 +201,7 @@ impl Incoming {
     }
 
     pub(crate) fn rename(self, target: &Path) -> Result<()> {
-        std::fs::rename(&self.path, target).context(|| format!("keep {}", target.display()))
+        std::fs::rename(&self.path, target).context(|| format!("store {}", target.display()))
     }
 }
 

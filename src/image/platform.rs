@@ -161,7 +161,7 @@ pub fn choose(wanted: &Platform, offered: &[Option<Platform>]) -> Result<usize> 
         return Ok(index);
     }
     Err(Error::not_found(format!(
-        "there is no image for {wanted}; {}",
+        "no matching manifest for {wanted}; {}",
         list(offered)
     )))
 }
@@ -179,9 +179,9 @@ fn list(offered: &[Option<Platform>]) -> String {
     let more = names.len().saturating_sub(MAX_NAMED);
     names.truncate(MAX_NAMED);
     match (names.is_empty(), more) {
-        (true, _) => "the index names no platform".into(),
-        (false, 0) => format!("there are {}", names.join(", ")),
-        (false, more) => format!("there are {} and {more} more", names.join(", ")),
+        (true, _) => "the index lists no platforms".into(),
+        (false, 0) => format!("available platforms: {}", names.join(", ")),
+        (false, more) => format!("available platforms: {} and {more} more", names.join(", ")),
     }
 }
 
@@ -204,7 +204,7 @@ impl FromStr for Platform {
             (true, [os, architecture]) => Ok(Self::new(os, architecture, "")),
             (true, [os, architecture, variant]) => Ok(Self::new(os, architecture, variant)),
             _ => Err(Error::invalid(format!(
-                "`{}` is not a platform such as linux/amd64 or linux/arm/v7",
+                "invalid platform `{}`: expected a value such as linux/amd64 or linux/arm/v7",
                 text.chars()
                     .take(80)
                     .flat_map(char::escape_default)

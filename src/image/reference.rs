@@ -45,7 +45,7 @@ impl Reference {
                 .take(80)
                 .flat_map(char::escape_default)
                 .collect();
-            Error::invalid(format!("`{shown}` is not an image name: {why}"))
+            Error::invalid(format!("invalid image reference `{shown}`: {why}"))
         })
     }
 
@@ -140,14 +140,14 @@ impl Reference {
 
 fn parse(text: &str) -> std::result::Result<Reference, String> {
     if text.is_empty() {
-        return Err("it is empty".into());
+        return Err("the name is empty".into());
     }
     if text.len() > MAX_TEXT {
-        return Err(format!("it is longer than {MAX_TEXT} bytes"));
+        return Err(format!("longer than {MAX_TEXT} bytes"));
     }
     let is_id = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     if is_id {
-        return Err("64 hexadecimal digits are an image id, not a name".into());
+        return Err("a 64-digit hexadecimal string is an image ID, not a name".into());
     }
     let (rest, digest) = match text.split_once('@') {
         Some((rest, digest)) => (
@@ -174,7 +174,7 @@ fn parse(text: &str) -> std::result::Result<Reference, String> {
     };
     if repository.len() > MAX_REPOSITORY {
         return Err(format!(
-            "the repository is longer than {MAX_REPOSITORY} characters"
+            "repository name must not exceed {MAX_REPOSITORY} characters"
         ));
     }
     let tag = match (tag, &digest) {
@@ -207,19 +207,19 @@ fn looks_like_host(part: &str) -> bool {
 
 fn check_registry(registry: &str) -> std::result::Result<(), String> {
     if registry.len() > MAX_REGISTRY {
-        return Err("the registry's name is too long".into());
+        return Err("registry name is too long".into());
     }
     let (host, port) = match registry.strip_prefix('[') {
         Some(rest) => {
             let (address, after) = rest
                 .split_once(']')
-                .ok_or("an IPv6 address needs a closing `]`")?;
+                .ok_or("missing `]` after the IPv6 address")?;
             address
                 .parse::<std::net::Ipv6Addr>()
-                .map_err(|_| "what stands in [] is not an IPv6 address")?;
+                .map_err(|_| "invalid IPv6 address in []")?;
             let port = match after {
                 "" => None,
-                after => Some(after.strip_prefix(':').ok_or("after `]` comes `:port`")?),
+                after => Some(after.strip_prefix(':').ok_or("expected `:port` after `]`")?),
             };
             (None, port)
         }
@@ -231,14 +231,14 @@ fn check_registry(registry: &str) -> std::result::Result<(), String> {
     if let Some(host) = host
         && !host.split('.').all(is_host_label)
     {
-        return Err("the part before the first `/` is not a host name".into());
+        return Err("invalid registry hostname before the first `/`".into());
     }
     let port_is_good = |port: &str| {
         port.bytes().all(|byte| byte.is_ascii_digit())
             && port.parse::<u16>().is_ok_and(|port| port > 0)
     };
     if port.is_some_and(|port| !port_is_good(port)) {
-        return Err("the port is not a number from 1 to 65535".into());
+        return Err("port must be a number from 1 to 65535".into());
     }
     Ok(())
 }
@@ -256,13 +256,13 @@ fn check_repository(path: &str) -> std::result::Result<(), String> {
     if path.bytes().any(|byte| byte.is_ascii_uppercase()) {
         let lower = path.to_ascii_lowercase();
         return Err(match check_repository(&lower) {
-            Ok(()) => format!("the repository must be lower case; did you mean `{lower}`?"),
-            Err(_) => "the repository must be lower case".into(),
+            Ok(()) => format!("repository name must be lowercase; did you mean `{lower}`?"),
+            Err(_) => "repository name must be lowercase".into(),
         });
     }
     if !path.split('/').all(is_path_component) {
         return Err(
-            "write it as [registry/]name[:tag][@digest]; a name is lower-case letters and digits, joined by `.`, `_`, `__`, `-` or `/`"
+            "expected [registry/]name[:tag][@digest], where name consists of lowercase letters and digits separated by `.`, `_`, `__`, `-` or `/`"
                 .into(),
         );
     }
@@ -288,7 +288,7 @@ fn check_tag(tag: &str) -> std::result::Result<(), String> {
     match valid {
         true => Ok(()),
         false => Err(format!(
-            "a tag is letters, digits, `_`, `.` and `-`, does not begin with `.` or `-`, and has at most {MAX_TAG} characters"
+            "a tag must contain only letters, digits, `_`, `.` and `-`, must not start with `.` or `-`, and must not exceed {MAX_TAG} characters"
         )),
     }
 }

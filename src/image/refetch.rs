@@ -61,7 +61,7 @@ pub(crate) async fn fetch_again(
 }
 
 async fn fetch(http: &Arc<Http>, store: &Store, blob: &BadBlob) -> Result<()> {
-    let mut failure = Error::not_found("no registry is known to have it");
+    let mut failure = Error::not_found("no known registry has this blob");
     for image in &blob.images {
         let others = |name: &&Reference| {
             let digest = name.digest();
@@ -76,7 +76,7 @@ async fn fetch(http: &Arc<Http>, store: &Store, blob: &BadBlob) -> Result<()> {
                 ..PullOptions::default()
             };
             match pull::pull(http, store, name, &options, &Silent).await {
-                Ok(_) => failure = Error::not_found("the registry has another image by now"),
+                Ok(_) => failure = Error::not_found("the registry now serves a different image"),
                 Err(error) => failure = error,
             }
         }

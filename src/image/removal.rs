@@ -21,7 +21,7 @@ const MAX_OPEN: usize = 32;
 pub(crate) fn remove_tree(path: &Path) -> Result<()> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(Error::invalid(format!(
-            "`{}` does not end in a name",
+            "path `{}` has no file name",
             path.display()
         )));
     };
@@ -37,7 +37,7 @@ pub(crate) fn remove_tree(path: &Path) -> Result<()> {
 /// Removes `name` and all below it. Deep parts are moved into `parent` under names of their own.
 pub(crate) fn remove_at(parent: BorrowedFd<'_>, name: &OsStr) -> Result<()> {
     let name = CString::new(name.as_bytes())
-        .map_err(|_| Error::new(Kind::Invalid, "a name with a NUL byte"))?;
+        .map_err(|_| Error::new(Kind::Invalid, "name contains a NUL byte"))?;
     let mut trees = vec![name];
     while let Some(tree) = trees.pop() {
         remove_one(parent, &tree, &mut trees)?;

@@ -29,14 +29,14 @@ impl Reserve {
         }
         let bytes = vec![0; usize::try_from(wanted).unwrap_or(0)];
         if let Err(error) = fs::write_atomic(&self.0, &bytes, Durability::Process) {
-            tracing::debug!(%error, "no space to set aside");
+            tracing::debug!(%error, "cannot reserve disk space");
         }
     }
 
     /// Gives the space back.
     pub(crate) fn spend(&self) {
         if let Err(error) = fs::remove_file(&self.0) {
-            tracing::warn!(%error, "the space set aside stays");
+            tracing::warn!(%error, "cannot release the reserved disk space");
         }
     }
 }

@@ -44,7 +44,7 @@ impl Snapshots {
     /// Opens the snapshots at `directory`, and removes what a crash left half made or half removed.
     pub(crate) fn open(directory: &Path) -> Result<Self> {
         fs::create_dir_all(directory, 0o700)
-            .context(|| format!("make the snapshot store {}", directory.display()))?;
+            .context(|| format!("create snapshot store {}", directory.display()))?;
         let snapshots = Self {
             directory: directory.to_owned(),
         };
@@ -69,14 +69,14 @@ impl Snapshots {
         let stage = self.unique(NEW);
         let made = make(&stage, layers, diff_ids).and_then(|()| {
             std::fs::rename(&stage, &target).map_err(|error| match target.exists() {
-                true => Error::conflict("it exists already"),
+                true => Error::conflict("already exists"),
                 false => error.into(),
             })
         });
         if made.is_err() {
             let _ = removal::remove_tree(&stage);
         }
-        made.context(|| format!("make the root file system of {}", container.short()))?;
+        made.context(|| format!("create the root filesystem of container {}", container.short()))?;
         Ok(snapshot)
     }
 
@@ -111,7 +111,7 @@ impl Snapshots {
             other => other,
         }
         .and_then(|()| removal::remove_tree(&gone))
-        .context(|| format!("remove the root file system of {}", container.short()))
+        .context(|| format!("remove the root filesystem of container {}", container.short()))
     }
 
     /// How much space the directories of `container` take; none when they are not made.

@@ -111,7 +111,7 @@ impl Store {
         limits: Limits,
     ) -> Result<Self> {
         fs::create_dir_all(directory, 0o700)
-            .context(|| format!("make the image store {}", directory.display()))?;
+            .context(|| format!("create image store {}", directory.display()))?;
         let content = Content::open(&directory.join("blobs"))?;
         let mut layers = Layers::open(&directory.join("layers"))?;
         layers.limits = limits;
@@ -187,7 +187,7 @@ impl Store {
             match self.image(&id) {
                 Ok(image) => images.push(image),
                 Err(error) if error.kind() == Kind::NotFound => {}
-                Err(error) => tracing::warn!(image = %id, %error, "an image cannot be read"),
+                Err(error) => tracing::warn!(image = %id, %error, "cannot read image"),
             }
         }
         Ok(images)
@@ -278,7 +278,7 @@ impl Store {
         let (mut removals, orphans) = self.change(|catalog| {
             if *catalog.find(name)?.id() != id {
                 return Err(Error::conflict(format!(
-                    "`{name}` became another image meanwhile: try again"
+                    "`{name}` now refers to a different image: try again"
                 )));
             }
             let before = catalog.used().1;
@@ -311,14 +311,14 @@ impl Store {
         let config = ConfigFile::parse(&content.read(commit.config, MAX_CONFIG_BYTES)?)?;
         if config.diff_ids.len() != commit.blobs.len() {
             return Err(Error::invalid(format!(
-                "the manifest has {} layers, the config {}",
+                "the manifest has {} layers, but the image config lists {}",
                 commit.blobs.len(),
                 config.diff_ids.len()
             )));
         }
         for blob in commit.blobs.iter().chain([commit.manifest]) {
             if !content.contains(blob) {
-                return Err(Error::not_found(format!("blob {blob} is not here")));
+                return Err(Error::not_found(format!("blob {blob} not found")));
             }
         }
         let layers = config.diff_ids.iter().map(|id| self.0.layers.describe(id));
@@ -449,7 +449,7 @@ impl Store {
             .name("image-recover".into())
             .spawn(move || {
                 if let Err(error) = layers.remove_gone() {
-                    tracing::warn!(%error, "parts of removed layers stay until the next start");
+                    tracing::warn!(%error, "cannot delete the files of removed layers; they will be deleted at the next start");
                 }
             })?;
         Ok(())
@@ -536,7 +536,7 @@ impl Drop for IngestGuard {
             self.store.note(Sweep::KeepDownloads);
         }
         if let Err(error) = self.store.end_of_ingest() {
-            tracing::warn!(%error, "what a failed image left could not be removed");
+            tracing::warn!(%error, "cannot clean up after an incomplete image");
         }
     }
 }

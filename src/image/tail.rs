@@ -111,7 +111,7 @@ impl Tail {
 
 impl Drop for Tail {
     fn drop(&mut self) {
-        self.over(Err(Error::unavailable("the download was given up")));
+        self.over(Err(Error::unavailable("the download was aborted")));
     }
 }
 

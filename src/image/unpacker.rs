@@ -68,7 +68,7 @@ impl Unpacking {
     pub(crate) async fn wait(&mut self) -> Result<Staged> {
         (&mut self.task)
             .await
-            .map_err(|error| Error::internal(format!("the unpacking was lost: {error}")))?
+            .map_err(|error| Error::internal(format!("unpack task failed: {error}")))?
     }
 }
 

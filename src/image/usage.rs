@@ -76,7 +76,7 @@ impl Usage {
             }
             Ok(counter.usage)
         };
-        count().context(|| format!("count the space of {}", path.display()))
+        count().context(|| format!("calculate disk usage of {}", path.display()))
     }
 }
 

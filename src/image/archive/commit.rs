@@ -49,12 +49,12 @@ pub(crate) fn commit(
     let (_, manifest) = store.find_manifest(parent.as_str())?;
     let below = Document::parse(&content.read(&manifest, MAX_DOCUMENT_BYTES)?, &[])?;
     let Document::Manifest(below) = below else {
-        return Err(Error::internal("the manifest of the image is an index"));
+        return Err(Error::internal("expected an image manifest, found an index"));
     };
     let file = ConfigFile::parse(&content.read(&below.config.digest, MAX_CONFIG_BYTES)?)?;
     if file.diff_ids.len() >= MAX_LAYERS {
         return Err(Error::exhausted(format!(
-            "the image has {MAX_LAYERS} layers, and the kernel stacks no more: export the container and import it"
+            "the image has {MAX_LAYERS} layers, the overlayfs maximum: export the container and import it to flatten it"
         )));
     }
     let pack = PackOptions {
@@ -62,7 +62,7 @@ pub(crate) fn commit(
         root: Some(store.layers().root_look(&file.diff_ids)?),
     };
     let layer = blob::blob_without(content, upper, Compression::Gzip, &pack, Some(leftovers))
-        .context(|| "take the container's files")?;
+        .context(|| "create a layer from the container's changes")?;
     // Read back rather than copied: what others will pull is what is used here.
     let source = content.open_blob(&layer.blob.digest)?;
     let layers = store.layers();

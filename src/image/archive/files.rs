@@ -97,7 +97,7 @@ pub(super) fn extract(tree: Tree, limits: &Limits, tar: impl std::io::Read + Sen
         }
         if !reader.has_end_marker() {
             return Err(Error::invalid(
-                "the archive has no end: it is truncated, or no tar archive at all",
+                "missing end-of-archive marker: the input is truncated or not a tar archive",
             ));
         }
         tree.finish()

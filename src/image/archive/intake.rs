@@ -67,7 +67,7 @@ fn keep(ingest: &Ingest, source: impl Read + Send, compression: Compression) -> 
             .unpack_unknown(tee, &Watch::default(), &mut |_| ());
         let kept = keeper
             .join()
-            .map_err(|_| Error::internal("the thread that keeps a layer panicked"))?;
+            .map_err(|_| Error::internal("the layer writer thread panicked"))?;
         // When the keeper fails the reader only sees that nobody listens.
         let incoming = kept?;
         let diff_id = unpacked?.passed.digest;
@@ -97,7 +97,7 @@ impl<R: Read> Read for Tee<R> {
         let count = self.source.read(buffer)?;
         if count > 0 && self.chunks.send(buffer[..count].to_vec()).is_err() {
             return Err(io::Error::other(Error::internal(
-                "the layer could not be kept",
+                "failed to store the layer",
             )));
         }
         Ok(count)

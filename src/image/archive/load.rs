@@ -94,11 +94,11 @@ fn read(content: &Content, tar: impl Read + Send, limits: Limits) -> Result<File
                 )));
             }
             let kept = keep(content, &mut files, &entry.name, &entry.kind, &mut reader);
-            kept.context(|| format!("the entry {}", path::shown(&entry.name)))?;
+            kept.context(|| format!("archive entry {}", path::shown(&entry.name)))?;
         }
         match reader.has_end_marker() {
             true => Ok(files),
-            false => Err(Error::invalid("the archive has no end: it is truncated")),
+            false => Err(Error::invalid("missing end-of-archive marker: the archive is truncated")),
         }
     })?;
     Ok(files)
@@ -114,7 +114,7 @@ fn keep(
     let path = match path::place(name)? {
         Place::File(path) => path.into_os_string().into_encoded_bytes(),
         Place::Root if *kind == EntryKind::Directory => return Ok(()),
-        _ => return Err(Error::invalid("is no file of an image archive")),
+        _ => return Err(Error::invalid("unexpected entry in an image archive")),
     };
     match kind {
         EntryKind::Directory => Ok(()),
@@ -143,7 +143,7 @@ fn keep(
             files.links.insert(path, target);
             Ok(())
         }
-        _ => Err(Error::invalid("is no file of an image archive")),
+        _ => Err(Error::invalid("unexpected entry in an image archive")),
     }
 }
 
@@ -156,7 +156,7 @@ fn document_name(path: &[u8]) -> Option<&'static str> {
 fn read_document(size: u64, reader: &mut Reader<impl std::io::BufRead>) -> Result<Vec<u8>> {
     if size > MAX_DOCUMENT_BYTES {
         return Err(Error::exhausted(format!(
-            "is larger than {MAX_DOCUMENT_BYTES} bytes"
+            "file exceeds {MAX_DOCUMENT_BYTES} bytes"
         )));
     }
     let mut bytes = Vec::new();
@@ -188,7 +188,7 @@ fn beside(path: &[u8], target: &[u8]) -> Result<Vec<u8>> {
             b"" | b"." => {}
             b".." => {
                 let left = parts.pop();
-                left.ok_or_else(|| Error::invalid("is a link out of the archive"))?;
+                left.ok_or_else(|| Error::invalid("link target is outside the archive"))?;
             }
             _ => parts.push(part),
         }
@@ -201,7 +201,7 @@ impl Files {
     fn blob(&self, path: &str) -> Result<&(Digest, u64)> {
         let missing = || {
             Error::invalid(format!(
-                "{} is not in the archive",
+                "{} not found in the archive",
                 path::shown(path.as_bytes())
             ))
         };
@@ -244,7 +244,7 @@ fn describe(content: &Content, files: &Files) -> Result<Vec<Described>> {
         return from_docker(content, files, manifest);
     }
     Err(Error::invalid(
-        "it has neither a manifest.json nor an index.json, so it holds no images; `import` makes one of a root file system",
+        "not an image archive: no manifest.json or index.json found; use `import` to create an image from a root filesystem",
     ))
 }
 
@@ -252,7 +252,7 @@ fn describe(content: &Content, files: &Files) -> Result<Vec<Described>> {
 fn from_index(content: &Content, bytes: &[u8]) -> Result<Vec<Described>> {
     let document = Document::parse(bytes, &[]).context(|| OCI_INDEX)?;
     let Document::Index(index) = document else {
-        return Err(Error::invalid(format!("{OCI_INDEX} is not an index")));
+        return Err(Error::invalid(format!("{OCI_INDEX} is not an image index")));
     };
     let names: Annotated = serde_json::from_slice(bytes).context(|| OCI_INDEX)?;
     let mut images: Vec<Described> = Vec::new();
@@ -291,7 +291,7 @@ fn descend(content: &Content, descriptor: &Descriptor) -> Result<(Digest, Manife
         }
     }
     Err(Error::invalid(format!(
-        "its indexes are nested deeper than {MAX_DEPTH}"
+        "image indexes are nested more than {MAX_DEPTH} levels deep"
     )))
 }
 
@@ -347,7 +347,7 @@ fn media_type(content: &Content, layer: &Digest) -> Result<&'static str> {
         other if other.is_of_layers() => other.media_type(),
         other => {
             return Err(Error::unsupported(format!(
-                "layer {} is compressed with {}, which no registry takes: gzip, zstd and plain tar are supported",
+                "layer {} uses {} compression, which registries do not accept: gzip, zstd and plain tar are supported",
                 layer.short(),
                 other.name()
             )));
@@ -366,7 +366,7 @@ fn described(
     let config = ConfigFile::parse(&bytes)?;
     if config.diff_ids.len() != manifest.layers.len() {
         return Err(Error::invalid(format!(
-            "image {} has {} layers, its config says {}",
+            "image {} has {} layers, but its config lists {}",
             id.short(),
             manifest.layers.len(),
             config.diff_ids.len()
@@ -386,7 +386,7 @@ fn tag(name: &str) -> Result<Reference> {
     match (reference.tag(), reference.digest()) {
         (Some(_), None) => Ok(reference),
         _ => Err(Error::invalid(format!(
-            "`{}` is not a name with a tag",
+            "invalid tag `{}`: expected name:tag",
             reference.familiar()
         ))),
     }

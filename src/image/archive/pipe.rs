@@ -31,7 +31,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let joined = tokio::task::spawn_blocking(work).await;
-    joined.map_err(|error| Error::internal(format!("a working thread was lost: {error}")))?
+    joined.map_err(|error| Error::internal(format!("worker thread failed: {error}")))?
 }
 
 /// Runs `work` on a thread with what `source` gives, and reports what it sends.
@@ -99,7 +99,7 @@ impl Read for PipeReader {
                 None => {
                     return Err(io::Error::other(Error::new(
                         Kind::Unavailable,
-                        "whoever sent the archive went away",
+                        "the client disconnected while sending the archive",
                     )));
                 }
             }
@@ -131,7 +131,7 @@ pub(crate) async fn drain(
     drop(queue);
     let worked = work
         .await
-        .map_err(|error| Error::internal(format!("a working thread was lost: {error}")))?;
+        .map_err(|error| Error::internal(format!("worker thread failed: {error}")))?;
     // The thread only fails to write because the copy has failed before.
     copied.context(|| "write the archive")?;
     worked

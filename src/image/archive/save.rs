@@ -78,7 +78,7 @@ impl Saving {
 /// Decides what to write for `names`; an image that several of them name is written once.
 fn plan(store: &Store, names: &[String]) -> Result<Plan> {
     if names.is_empty() {
-        return Err(Error::invalid("name at least one image to save"));
+        return Err(Error::invalid("specify at least one image to save"));
     }
     let mut plan = Plan {
         blobs: BTreeMap::new(),
@@ -116,7 +116,7 @@ fn describe(
     let document = Document::parse(&bytes, &[])?;
     let media_type = document.media_type().to_owned();
     let Document::Manifest(parts) = document else {
-        return Err(Error::internal("its manifest is an index"));
+        return Err(Error::internal("expected an image manifest, found an index"));
     };
     Ok(Saved {
         manifest: Descriptor {
@@ -289,14 +289,14 @@ fn blob(
 fn lost(error: Error, digest: &Digest) -> Error {
     match error.kind() {
         Kind::NotFound => Error::not_found(format!(
-            "blob {digest} is not on this machine any more: pull the image again"
+            "blob {digest} is missing from the local store: pull the image again"
         )),
         _ => error,
     }
 }
 
 fn damaged() -> Error {
-    Error::internal("it is damaged on disk: remove the image and pull it again")
+    Error::internal("corrupt on disk: remove the image and pull it again")
 }
 
 fn written(error: io::Error) -> Error {

@@ -45,7 +45,7 @@ pub(crate) fn unpack(
             tree.put(&entry, &mut |sink| reader.data(sink))?;
         }
         if !reader.has_end_marker() {
-            return Err(Error::invalid("the archive has no end: it is truncated"));
+            return Err(Error::invalid("missing end-of-archive marker: the archive is truncated"));
         }
         tree.finish()
     })?;
@@ -56,7 +56,7 @@ fn check(entry: &Entry) -> Result<()> {
     match path::place(&entry.name) {
         Ok(Place::Whiteout(_) | Place::Opaque(_) | Place::AufsLink(_) | Place::Ignored) => {
             Err(Error::invalid(format!(
-                "the entry {}: a name that begins with `.wh.` cannot be in an image",
+                "archive entry {}: names starting with `.wh.` are reserved for whiteouts",
                 path::shown(&entry.name)
             )))
         }
@@ -79,7 +79,7 @@ pub(crate) fn is_archive(mut file: &File) -> Result<bool> {
         Ok(matches!(Reader::new(stream).next_entry(), Ok(Some(_))))
     };
     let decoder = compression.decoder(BufReader::new(file));
-    let mut decoder = decoder.context(|| "look whether it is an archive")?;
+    let mut decoder = decoder.context(|| "detect the archive format")?;
     let is_archive = first(&mut decoder)?;
     drop(decoder);
     file.rewind()?;

@@ -68,7 +68,7 @@ impl Blobs {
             None => return Ok(None),
             Some(State::Known(blob)) => blob,
             Some(State::Packing(work)) => work.await.map_err(|error| {
-                Error::internal(format!("a packing thread was lost: {error}"))
+                Error::internal(format!("layer export thread failed: {error}"))
             })??,
         };
         self.know(diff_id, blob.clone());
@@ -93,11 +93,11 @@ fn pack(
     };
     let directory = store.layers().path(diff_id);
     let packed = blob::blob(store.content(), &directory, packing.compression, &options)
-        .context(|| format!("pack layer {}", diff_id.short()))?;
+        .context(|| format!("export layer {}", diff_id.short()))?;
     match packed.diff_id == *diff_id {
         true => Ok(packed.blob),
         false => Err(Error::internal(format!(
-            "layer {} is not what it was when it was made: `orc system check` says more",
+            "layer {} has changed since it was created: run `orc system check` for details",
             diff_id.short()
         ))),
     }

@@ -139,7 +139,7 @@ fn packing(options: &BuildOptions) -> Result<Packing> {
         Some("uncompressed") => Compression::None,
         Some(other) => {
             return Err(Error::invalid(format!(
-                "`{other}` is no way to compress layers; gzip, zstd and uncompressed are"
+                "invalid layer compression `{other}`: expected gzip, zstd or uncompressed"
             )));
         }
     };
@@ -149,7 +149,7 @@ fn packing(options: &BuildOptions) -> Result<Packing> {
         let seconds = seconds.filter(|seconds| *seconds >= 0);
         seconds.map(Time::from_secs).ok_or_else(|| {
             Error::invalid(format!(
-                "SOURCE_DATE_EPOCH is `{text}`, and should be seconds since 1970"
+                "invalid SOURCE_DATE_EPOCH `{text}`: expected a Unix timestamp in seconds"
             ))
         })
     });
@@ -171,7 +171,7 @@ async fn open_cache(
     match RemoteCache::open(http, store, &spec, &options.credentials).await {
         Ok(cache) => Ok(Some(cache)),
         Err(error) => {
-            let why = format!("the cache `{text}` is not used: {error}");
+            let why = format!("skipping cache import from `{text}`: {error}");
             events.report(BuildEvent::Warning(why));
             Ok(None)
         }
@@ -191,7 +191,7 @@ async fn run(
         Opened::Dockerfile(text) => (Root::open(&shared.empty)?, Some(text)),
         Opened::Image(_) | Opened::Layout { .. } => {
             return Err(Error::invalid(
-                "the main context is a directory, an archive or a repository; give an image as a further context",
+                "the main build context must be a directory, an archive or a Git repository; pass an image as a named context",
             ));
         }
     };
@@ -276,14 +276,14 @@ fn plan_options(options: &BuildOptions, ignore: &Ignore) -> Result<PlanOptions> 
         Some("host") => Network::Host,
         Some(other) => {
             return Err(Error::invalid(format!(
-                "`{other}` is no network for a build; default, none and host are"
+                "invalid build network mode `{other}`: expected default, none or host"
             )));
         }
     };
     for what in &options.allow {
         if !["network.host", "security.insecure"].contains(&what.as_str()) {
             return Err(Error::invalid(format!(
-                "`{what}` cannot be allowed; network.host and security.insecure can"
+                "invalid entitlement `{what}`: expected network.host or security.insecure"
             )));
         }
     }
@@ -323,7 +323,7 @@ fn can_run(plan: &Plan) -> Result<()> {
     match std::path::Path::new(&handler).exists() {
         true => Ok(()),
         false => Err(Error::unsupported(format!(
-            "this machine is {host} and cannot run programs for {platform}: register an emulator (binfmt_misc, such as the package qemu-user-static), or build without RUN"
+            "cannot run {platform} binaries on this {host} host: register a binfmt_misc emulator (for example, install qemu-user-static), or build without RUN"
         ))),
     }
 }

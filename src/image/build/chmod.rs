@@ -38,7 +38,7 @@ impl Chmod {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let wrong = || {
             Error::invalid(format!(
-                "`{}` is no mode; write octal digits or words such as u=rwx,go=rX",
+                "invalid mode `{}`: use octal or symbolic notation such as u=rwx,go=rX",
                 text.escape_debug()
             ))
         };

@@ -62,21 +62,21 @@ pub(crate) async fn open(
         }
         ContextSource::Archive => {
             let archive = archive.ok_or_else(|| {
-                Error::invalid("the context is an archive, but no archive comes with the request")
+                Error::invalid("the request has no build context archive")
             })?;
             let opened = take(shared, archive).await;
-            opened.context(|| "read the archive of the context")
+            opened.context(|| "read the build context archive")
         }
         ContextSource::Remote(url) if git::is_repository(url) => {
             let directory = shared.place.directory("repository")?;
             let tree =
                 git::check_out(url, None, true, &directory, &shared.http.config.proxies).await;
-            let tree = tree.context(|| format!("fetch the context {}", git::shown(url)))?;
+            let tree = tree.context(|| format!("fetch build context {}", git::shown(url)))?;
             Ok(Opened::Directory(Root::open(&tree)?))
         }
         ContextSource::Remote(url) => {
             let opened = download(shared, url).await;
-            opened.context(|| format!("download the context {}", fetch::shown(url)))
+            opened.context(|| format!("download build context {}", fetch::shown(url)))
         }
         ContextSource::Image(name) => Ok(Opened::Image(name.clone())),
         ContextSource::Layout { path, version } => Ok(Opened::Layout {
@@ -89,18 +89,18 @@ pub(crate) async fn open(
 fn directory(path: &Path, identity: Option<(u64, u64)>) -> Result<Root> {
     let open = || -> Result<Root> {
         if !path.is_absolute() {
-            return Err(Error::invalid("it is not an absolute path"));
+            return Err(Error::invalid("not an absolute path"));
         }
         let root = Root::open(path)?;
         let stat = rustix::fs::fstat(&root)?;
         if identity.is_some_and(|identity| identity != (stat.st_dev, stat.st_ino)) {
             return Err(Error::conflict(
-                "the engine sees another directory there than you do; send it with `tar c . | orc build -`",
+                "the daemon sees a different directory at this path than the client; send the context with `tar c . | orc build -`",
             ));
         }
         Ok(root)
     };
-    open().context(|| format!("open the context {}", path.display()))
+    open().context(|| format!("open build context {}", path.display()))
 }
 
 async fn take(shared: &Arc<Shared>, archive: ContextArchive) -> Result<Opened> {
@@ -115,7 +115,7 @@ fn unpack(shared: &Shared, mut source: impl Read + Send) -> Result<Opened> {
         .map_err(crate::unpack::stream::error)?;
     start.truncate(count);
     if start.is_empty() {
-        return Err(Error::invalid("it is empty"));
+        return Err(Error::invalid("the input is empty"));
     }
     let directory = shared.place.directory("context")?;
     let held = std::fs::File::open(&directory)?;
@@ -145,7 +145,7 @@ async fn download(shared: &Arc<Shared>, url: &str) -> Result<Opened> {
             start.extend_from_slice(&chunk);
             if start.len() as u64 > MAX_DOCKERFILE_BYTES {
                 return Err(Error::exhausted(format!(
-                    "it is no archive, and as a Dockerfile it is larger than {MAX_DOCKERFILE_BYTES} bytes"
+                    "not an archive, and too large for a Dockerfile (limit {MAX_DOCKERFILE_BYTES} bytes)"
                 )));
             }
         }
@@ -196,14 +196,14 @@ fn read(root: &Root, path: &str, limit: u64) -> Result<Vec<u8>> {
     let stat = rustix::fs::fstat(&file)?;
     match rustix::fs::FileType::from_raw_mode(stat.st_mode) {
         rustix::fs::FileType::RegularFile => {}
-        rustix::fs::FileType::Directory => return Err(Error::invalid("it is a directory")),
-        _ => return Err(Error::invalid("it is not a file")),
+        rustix::fs::FileType::Directory => return Err(Error::invalid("is a directory")),
+        _ => return Err(Error::invalid("not a regular file")),
     }
     let mut bytes = Vec::new();
     let file = std::fs::File::from(file);
     file.take(limit + 1).read_to_end(&mut bytes)?;
     match bytes.len() as u64 > limit {
-        true => Err(Error::exhausted(format!("it is larger than {limit} bytes"))),
+        true => Err(Error::exhausted(format!("file exceeds {limit} bytes"))),
         false => Ok(bytes),
     }
 }
@@ -229,6 +229,6 @@ fn suggestion(root: &Root, path: &str) -> String {
     names.truncate(5);
     match names.is_empty() {
         true => String::new(),
-        false => format!(" (there is {})", names.join(", ")),
+        false => format!(" (found {})", names.join(", ")),
     }
 }

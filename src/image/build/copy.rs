@@ -168,7 +168,7 @@ impl<'a> Copier<'a> {
                 Some(FileType::Directory) => Ok(()),
                 _ => Err(not_a_directory(to)),
             },
-            other => other.context(|| format!("make directory /{}", to.display())),
+            other => other.context(|| format!("create directory /{}", to.display())),
         }
     }
 
@@ -212,7 +212,7 @@ impl<'a> Copier<'a> {
         let attributes = look::xattrs(source.as_fd())?;
         self.own(&made, &entry.meta, false)?;
         set_xattrs(made.as_fd(), &attributes)?;
-        rustix::fs::futimens(&made, &times(&entry.meta)).context(|| "set its time")
+        rustix::fs::futimens(&made, &times(&entry.meta)).context(|| "set timestamps")
     }
 
     fn create(&mut self, to: &Path) -> Result<File> {
@@ -288,7 +288,7 @@ impl<'a> Copier<'a> {
     fn node(&mut self, kind: FileType, entry: &Entry, to: &Path) -> Result<()> {
         if kind == FileType::CharacterDevice && entry.meta.device == 0 {
             return Err(Error::invalid(
-                "is the device 0/0, which means in a layer that something is gone",
+                "character device 0/0 is reserved for overlayfs whiteouts",
             ));
         }
         let (parent, name) = self.parent(to)?;
@@ -320,9 +320,9 @@ impl<'a> Copier<'a> {
     /// Owner first: changing it drops set-id bits and capabilities.
     fn own(&self, file: impl AsFd, meta: &Meta, is_directory: bool) -> Result<()> {
         let (user, group) = self.ids(meta);
-        rustix::fs::fchown(file.as_fd(), Some(user), Some(group)).context(|| "set its owner")?;
+        rustix::fs::fchown(file.as_fd(), Some(user), Some(group)).context(|| "set ownership")?;
         let mode = Mode::from_raw_mode(self.mode(meta, is_directory));
-        rustix::fs::fchmod(file.as_fd(), mode).context(|| "set its mode")
+        rustix::fs::fchmod(file.as_fd(), mode).context(|| "set permissions")
     }
 
     fn ids(&self, meta: &Meta) -> (Uid, Gid) {

@@ -71,7 +71,7 @@ pub(crate) async fn execute(
             break;
         };
         let (id, result) =
-            ended.map_err(|error| Error::internal(format!("a step was lost: {error}")))?;
+            ended.map_err(|error| Error::internal(format!("build step task failed: {error}")))?;
         match result {
             Ok(outcome) => {
                 outcomes[id] = Some(outcome);
@@ -88,7 +88,7 @@ pub(crate) async fn execute(
         }
     }
     let all = outcomes.into_iter().collect::<Option<Vec<_>>>();
-    all.ok_or_else(|| Error::internal("the steps of the build wait for each other"))
+    all.ok_or_else(|| Error::internal("dependency cycle between build steps"))
 }
 
 fn report(shared: &Shared, failed: StepId, failure: &Failure, outcomes: &[Option<Outcome>]) {
@@ -169,7 +169,7 @@ impl Job {
         let number = self.shared.number(self.id);
         let tree = |id: StepId| {
             let known = self.known.get(&id).cloned();
-            known.ok_or_else(|| Error::internal("a step runs before what it needs"))
+            known.ok_or_else(|| Error::internal("build step started before its dependencies"))
         };
         let made = match &step.op {
             Op::Source(source) => return Ok(self.source(source)?),
@@ -200,7 +200,7 @@ impl Job {
         let number = self.shared.number(self.id);
         self.shared.state(number, StepState::Running);
         let found = self.sources.get(source).cloned();
-        let tree = found.ok_or_else(|| Error::internal("a source that nobody has resolved"));
+        let tree = found.ok_or_else(|| Error::internal("unresolved build source"));
         self.shared.state(number, StepState::Done);
         Ok(Outcome::Source(tree.context(|| format!("{source:?}"))?))
     }
@@ -222,10 +222,10 @@ impl Job {
                 // `FROM` a directory: all of it is the first layer.
                 let first = wanted(Files::default());
                 let made = step_copy::whole(&self.shared, first, view).await;
-                let made = made.context(|| "make a layer of the context")?;
+                let made = made.context(|| "create a layer from the build context")?;
                 Ok(wanted(made.files))
             }
-            None => Err(Error::internal("a step runs before what it stands on")),
+            None => Err(Error::internal("build step started before its parent")),
         }
     }
 }

@@ -116,7 +116,7 @@ impl Program<'_> {
             }
             ["forever"] => std::future::pending().await,
             ["exit", code] => return Ok(Some(code.parse().unwrap_or(1))),
-            other => return Err(Error::not_found(format!("no command {other:?}"))),
+            other => return Err(Error::not_found(format!("unknown command {other:?}"))),
         }
         Ok(None)
     }

@@ -43,7 +43,7 @@ pub(crate) async fn fetch(
 ) -> Result<String> {
     let download = async {
         let expected = checksum.map(Digest::parse).transpose();
-        let expected = expected.context(|| "read the checksum")?;
+        let expected = expected.context(|| "parse the checksum")?;
         let parsed = parse(url)?;
         let name = name(&parsed);
         let response = open(http, parsed).await?;
@@ -76,7 +76,7 @@ pub(crate) async fn open(http: &Arc<Http>, url: Url) -> Result<Response> {
     };
     Err(Error::new(
         kind,
-        format!("the server answers {status}{via}"),
+        format!("the server returned {status}{via}"),
     ))
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn parse(url: &str) -> Result<Url> {
     match parsed.scheme() {
         "http" | "https" => Ok(parsed),
         other => Err(Error::unsupported(format!(
-            "`{other}` is no way to download; http and https are"
+            "unsupported URL scheme `{other}`: expected http or https"
         ))),
     }
 }
@@ -95,7 +95,7 @@ pub(crate) fn parse(url: &str) -> Result<Url> {
 pub(crate) async fn next(response: &mut Response) -> Result<Option<Bytes>> {
     match tokio::time::timeout(STALL, response.chunk()).await {
         Err(_) => Err(Error::timeout(format!(
-            "nothing arrived for {} seconds",
+            "no data received for {}s",
             STALL.as_secs()
         ))),
         Ok(chunk) => chunk.map_err(explain),
@@ -129,7 +129,7 @@ pub(crate) fn reader(
 }
 
 fn too_many() -> Error {
-    Error::exhausted(format!("more than {MAX_BYTES} bytes"))
+    Error::exhausted(format!("download exceeds {MAX_BYTES} bytes"))
 }
 
 /// The same without a password, and short enough for a message.

@@ -165,7 +165,7 @@ fn in_parallel(unknown: &[usize], read: &Read1<'_>) -> Result<Vec<(usize, Digest
         let mut all = Vec::with_capacity(unknown.len());
         for worker in workers {
             let joined = worker.join();
-            all.extend(joined.map_err(|_| Error::internal("a thread that reads files panicked"))??);
+            all.extend(joined.map_err(|_| Error::internal("a file hashing thread panicked"))??);
         }
         Ok(all)
     })

@@ -55,7 +55,7 @@ fn result(plan: &Plan, outcomes: &[Outcome]) -> Result<Files> {
     };
     match outcomes.get(result).map(Outcome::tree) {
         Some(Tree::Files(files)) => Ok(files),
-        _ => Err(Error::invalid("a context is not an image")),
+        _ => Err(Error::invalid("the build result is a context, not an image")),
     }
 }
 
@@ -78,7 +78,7 @@ pub(crate) async fn blob(
             .begin(&shared.ingest, diff_id, shared.packing, root);
     }
     let blob = shared.blobs.take(diff_id).await?;
-    blob.ok_or_else(|| Error::internal("a layer that nobody packs"))
+    blob.ok_or_else(|| Error::internal("no blob was exported for the layer"))
 }
 
 /// Records of steps that ran say from now on where their blobs are.

@@ -76,7 +76,7 @@ pub(crate) async fn check_out(
         return Ok(git.tree);
     };
     let found = root.canonical(inside).map_err(|error| match error.kind() {
-        Kind::NotFound => Error::not_found(format!("the repository has no directory `{inside}`")),
+        Kind::NotFound => Error::not_found(format!("directory `{inside}` not found in the repository")),
         _ => error,
     })?;
     let tree = git.tree.join(crate::build::view::relative(&found));
@@ -95,23 +95,23 @@ impl Repository {
                 let parsed = reqwest::Url::parse(url).map_err(|error| wrong(&error.to_string()))?;
                 let host = parsed.host_str().unwrap_or_default();
                 if host.is_empty() || host.starts_with('-') || parsed.username().starts_with('-') {
-                    return Err(wrong("has no host"));
+                    return Err(wrong("has no valid host"));
                 }
             }
-            Some(_) => return Err(wrong("is fetched by none of https, http, ssh and git")),
+            Some(_) => return Err(wrong("has an unsupported scheme: expected https, http, ssh or git")),
             None if is_short(url) => {}
-            None => return Err(wrong("is no repository")),
+            None => return Err(wrong("is not a Git repository URL")),
         }
         let strange = |c: char| c.is_control() || c.is_whitespace();
         if url.contains(strange) {
-            return Err(wrong("has characters that no address has"));
+            return Err(wrong("contains whitespace or control characters"));
         }
         let (reference, directory) = match fragment.split_once(':') {
             Some((reference, directory)) => (reference, Some(directory)),
             None => (fragment, None),
         };
         if !is_reference(reference) {
-            return Err(wrong("names no branch, tag or commit"));
+            return Err(wrong("has an invalid branch, tag or commit"));
         }
         let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         Ok(Self {
@@ -162,7 +162,7 @@ impl Git {
         let mut programs = PROGRAMS.iter().map(Path::new);
         let program = programs.find(|path| path.is_file()).ok_or_else(|| {
             Error::unsupported(format!(
-                "there is no git at {}: install it, or use an archive",
+                "git not found (tried {}): install it, or use an archive",
                 PROGRAMS.join(", ")
             ))
         })?;
@@ -232,7 +232,7 @@ impl Git {
         }
         let output = tokio::time::timeout(PATIENCE, command.output()).await;
         let output = output.map_err(|_| {
-            Error::timeout(format!("git took longer than {} s", PATIENCE.as_secs()))
+            Error::timeout(format!("git timed out after {}s", PATIENCE.as_secs()))
         })??;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

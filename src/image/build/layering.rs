@@ -200,7 +200,7 @@ impl Wanted {
             Ok((layer, now, changes.root()))
         })
         .await
-        .context(|| "keep what it changed")?;
+        .context(|| "commit the step's changes")?;
         if let (Some(layer), true) = (&layer, self.wants_blob) {
             shared
                 .blobs

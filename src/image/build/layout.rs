@@ -32,7 +32,7 @@ pub(crate) struct Layout {
 impl Layout {
     /// Opens it.
     pub(crate) fn open(path: &Path) -> Result<Self> {
-        let root = Root::open(path).context(|| "open the image layout")?;
+        let root = Root::open(path).context(|| "open the OCI layout")?;
         Ok(Self { root })
     }
 
@@ -44,7 +44,7 @@ impl Layout {
     ) -> Result<(Descriptor, Manifest)> {
         let bytes = self.read(OCI_INDEX, MAX_DOCUMENT_BYTES)?;
         let Document::Index(index) = Document::parse(&bytes, &[])? else {
-            return Err(Error::invalid(format!("{OCI_INDEX} is not an index")));
+            return Err(Error::invalid(format!("{OCI_INDEX} is not an image index")));
         };
         let names: Annotated = serde_json::from_slice(&bytes)?;
         let tag = version.strip_prefix(':');
@@ -62,7 +62,7 @@ impl Layout {
             _ => true,
         });
         let (_, entry) = entry
-            .ok_or_else(|| Error::not_found(format!("the layout has no image `{version}`")))?;
+            .ok_or_else(|| Error::not_found(format!("image `{version}` not found in the OCI layout")))?;
         self.descend(entry.clone(), platform)
     }
 
@@ -83,7 +83,7 @@ impl Layout {
             }
         }
         Err(Error::invalid(format!(
-            "its indexes are nested deeper than {MAX_DEPTH}"
+            "image indexes are nested more than {MAX_DEPTH} levels deep"
         )))
     }
 
@@ -103,11 +103,11 @@ impl Layout {
             let mut incoming = content.incoming()?;
             std::io::copy(&mut file, &mut incoming)?;
             if incoming.digest() != blob.digest {
-                return Err(Error::invalid("its bytes have another digest"));
+                return Err(Error::invalid("digest mismatch"));
             }
             content.keep(incoming).map(drop)
         };
-        copy().context(|| format!("take blob {}", blob.digest.short()))
+        copy().context(|| format!("import blob {}", blob.digest.short()))
     }
 
     fn checked(&self, digest: &Digest, limit: u64) -> Result<Vec<u8>> {
@@ -115,7 +115,7 @@ impl Layout {
         match digest.matches(&bytes) {
             true => Ok(bytes),
             false => Err(Error::invalid(format!(
-                "blob {} of the layout has other bytes than it says",
+                "digest mismatch for blob {} in the OCI layout",
                 digest.short()
             ))),
         }
@@ -126,7 +126,7 @@ impl Layout {
         self.file(path)?.take(limit + 1).read_to_end(&mut bytes)?;
         match bytes.len() as u64 > limit {
             true => Err(Error::exhausted(format!(
-                "{path} is larger than {limit} bytes"
+                "{path} exceeds {limit} bytes"
             ))),
             false => Ok(bytes),
         }
@@ -137,7 +137,7 @@ impl Layout {
         let file = self.root.open_at(path, flags, Mode::empty())?;
         match FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode) {
             FileType::RegularFile => Ok(file.into()),
-            _ => Err(Error::invalid(format!("{path} is not a file"))),
+            _ => Err(Error::invalid(format!("{path} is not a regular file"))),
         }
     }
 }

@@ -55,7 +55,7 @@ impl Material {
     /// Files that are not in any tree yet: brought here, below the place of the build.
     pub(crate) async fn bring(shared: &Arc<Shared>, from: &CopyFrom) -> Result<Self> {
         match from {
-            CopyFrom::Tree { .. } => Err(Error::internal("a tree is here already")),
+            CopyFrom::Tree { .. } => Err(Error::internal("a local source cannot be fetched")),
             CopyFrom::Inline(files) => inline(shared.clone(), files.clone()).await,
             CopyFrom::Url {
                 url,
@@ -141,7 +141,7 @@ impl Chosen {
             return Ok(false);
         }
         let file = self.view.open_file(&picked.at)?;
-        archive::is_archive(&file).context(|| format!("look into /{}", picked.at.display()))
+        archive::is_archive(&file).context(|| format!("inspect /{}", picked.at.display()))
     }
 }
 
@@ -158,7 +158,7 @@ async fn inline(shared: Arc<Shared>, files: Vec<InlineFile>) -> Result<Material>
         let mut paths = Vec::new();
         for file in &files {
             let name = Path::new(&file.path).file_name();
-            let name = name.ok_or_else(|| Error::invalid("a here-document without a name"))?;
+            let name = name.ok_or_else(|| Error::invalid("heredoc has no name"))?;
             let path = directory.join(name);
             std::fs::write(&path, &file.bytes)?;
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644))?;

@@ -154,7 +154,7 @@ fn pick(shared: &Shared, view: &View, source: &str) -> Result<(Picked, Digest)> 
         stop: &shared.stop,
     };
     let picked = select.whole(source)?;
-    let picked = picked.ok_or_else(|| Error::internal("excluded without a pattern"))?;
+    let picked = picked.ok_or_else(|| Error::internal("mount source was excluded without an exclude pattern"))?;
     let mut hasher = KeyHasher::new("part of a context");
     for entries in [std::slice::from_ref(&picked.top), &picked.below] {
         let known = &shared.fingerprints;
@@ -183,11 +183,11 @@ pub(crate) async fn prepare(
 
 fn shown(mount: &Mount) -> String {
     match mount {
-        Mount::Bind { target, .. } => format!("the mount on {target}"),
-        Mount::Cache { target, .. } => format!("the cache on {target}"),
-        Mount::Tmpfs { target, .. } => format!("the tmpfs on {target}"),
-        Mount::Secret { id, .. } => format!("the secret `{id}`"),
-        Mount::Ssh { id, .. } => format!("the ssh agent `{id}`"),
+        Mount::Bind { target, .. } => format!("bind mount at {target}"),
+        Mount::Cache { target, .. } => format!("cache mount at {target}"),
+        Mount::Tmpfs { target, .. } => format!("tmpfs mount at {target}"),
+        Mount::Secret { id, .. } => format!("secret `{id}`"),
+        Mount::Ssh { id, .. } => format!("SSH agent `{id}`"),
     }
 }
 
@@ -276,7 +276,7 @@ impl Mounts {
         let Some(secret) = shared.secrets.iter().find(|secret| secret.id == *id) else {
             return match required {
                 true => Err(Error::not_found(format!(
-                    "it is required and was not given: add --secret id={id},src=…"
+                    "required but not provided: add --secret id={id},src=…"
                 ))),
                 false => Ok(()),
             };
@@ -284,7 +284,7 @@ impl Mounts {
         if let Some(name) = env {
             let value = std::str::from_utf8(&secret.value).ok();
             let value = value.filter(|value| !value.contains('\0')).ok_or_else(|| {
-                Error::invalid("it is no text, which a variable has to be; mount it as a file")
+                Error::invalid("an environment variable must be UTF-8 text without NUL bytes; mount the secret as a file")
             })?;
             self.env.push(format!("{name}={value}"));
         }
@@ -311,7 +311,7 @@ impl Mounts {
         let Some(given) = shared.ssh.iter().find(|agent| agent.id == *id) else {
             return match required {
                 true => Err(Error::not_found(format!(
-                    "it is required and was not given: add --ssh {id}"
+                    "required but not provided: add --ssh {id}"
                 ))),
                 false => Ok(()),
             };
@@ -344,7 +344,7 @@ impl Mounts {
 fn write(path: &Path, bytes: &[u8], mode: u32, owner: (u32, u32)) -> Result<()> {
     let mut options = std::fs::OpenOptions::new();
     let file = options.write(true).create_new(true).mode(0o600).open(path);
-    let mut file = file.context(|| format!("make {}", path.display()))?;
+    let mut file = file.context(|| format!("create {}", path.display()))?;
     file.write_all(bytes)?;
     let (user, group) = (Uid::from_raw(owner.0), Gid::from_raw(owner.1));
     rustix::fs::fchown(&file, Some(user), Some(group))?;
@@ -361,14 +361,14 @@ fn secret_place(shared: &Shared) -> Result<PathBuf> {
     }
     let memory = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC).context(|| "open tmpfs")?;
     for (name, value) in [("size", SECRETS_BYTES), ("mode", PRIVATE_MODE)] {
-        fsconfig_set_string(&memory, name, value).context(|| format!("set {name} of tmpfs"))?;
+        fsconfig_set_string(&memory, name, value).context(|| format!("set tmpfs option {name}"))?;
     }
-    fsconfig_create(&memory).context(|| "make a tmpfs")?;
+    fsconfig_create(&memory).context(|| "create tmpfs")?;
     let attributes = MountAttrFlags::MOUNT_ATTR_NODEV
         | MountAttrFlags::MOUNT_ATTR_NOSUID
         | MountAttrFlags::MOUNT_ATTR_NOEXEC;
     let mount =
-        fsmount(&memory, FsMountFlags::FSMOUNT_CLOEXEC, attributes).context(|| "mount a tmpfs")?;
+        fsmount(&memory, FsMountFlags::FSMOUNT_CLOEXEC, attributes).context(|| "mount tmpfs")?;
     let path = shared.place.mount(&mount, "secrets")?;
     paths.insert(key, path.clone());
     Ok(path)

@@ -33,7 +33,7 @@ impl Owner {
         let strange = |word: &str| word.contains([':', '\n', '\0']);
         if strange(user) || group.as_deref().is_some_and(strange) || text.is_empty() {
             return Err(Error::invalid(format!(
-                "`{}` is no owner; write user, user:group, uid or uid:gid",
+                "invalid owner `{}`: expected user, user:group, uid or uid:gid",
                 text.escape_debug()
             )));
         }
@@ -64,7 +64,7 @@ impl Owner {
             return Ok(ids);
         }
         let found = self.look_up(root);
-        found.context(|| format!("find the owner `{}`", self.user.escape_debug()))
+        found.context(|| format!("resolve owner `{}`", self.user.escape_debug()))
     }
 
     fn look_up(&self, root: Option<&Root>) -> Result<Ids> {
@@ -95,14 +95,14 @@ fn number(text: &str) -> Result<Option<u32>> {
     match text.parse() {
         Ok(number) if number <= MAX_ID => Ok(Some(number)),
         _ => Err(Error::invalid(format!(
-            "`{text}` is larger than the largest id {MAX_ID}"
+            "ID `{text}` exceeds the maximum of {MAX_ID}"
         ))),
     }
 }
 
 /// The fields of the line that begins with `name`.
 fn find(root: Option<&Root>, path: &str, name: &str) -> Result<Vec<String>> {
-    let missing = || Error::not_found(format!("the image's /{path} has no `{name}`"));
+    let missing = || Error::not_found(format!("`{name}` not found in the image's /{path}"));
     let Some(root) = root else {
         return Err(missing());
     };
@@ -122,7 +122,7 @@ fn find(root: Option<&Root>, path: &str, name: &str) -> Result<Vec<String>> {
 
 fn id(fields: &[String], at: usize) -> Result<u32> {
     let text = fields.get(at).map_or("", String::as_str);
-    number(text)?.ok_or_else(|| Error::invalid(format!("its line has `{text}` for a number")))
+    number(text)?.ok_or_else(|| Error::invalid(format!("invalid numeric ID `{text}` in the matching entry")))
 }
 
 fn read(root: &Root, path: &str) -> Result<Vec<u8>> {
@@ -131,14 +131,14 @@ fn read(root: &Root, path: &str) -> Result<Vec<u8>> {
     let file = root.open_at(path, flags, Mode::empty())?;
     let stat = rustix::fs::fstat(&file)?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
-        return Err(Error::invalid(format!("the image's /{path} is no file")));
+        return Err(Error::invalid(format!("the image's /{path} is not a regular file")));
     }
     let mut bytes = Vec::new();
     let file = std::fs::File::from(file);
     file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
     match bytes.len() as u64 > MAX_FILE_BYTES {
         true => Err(Error::exhausted(format!(
-            "the image's /{path} is larger than {MAX_FILE_BYTES} bytes"
+            "the image's /{path} exceeds {MAX_FILE_BYTES} bytes"
         ))),
         false => Ok(bytes),
     }

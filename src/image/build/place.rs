@@ -41,7 +41,7 @@ impl Places {
     /// Opens them at `directory`, and removes what a crash left.
     pub(crate) fn open(directory: &Path) -> Result<Self> {
         fs::create_dir_all(directory, 0o700)
-            .context(|| format!("make the place for builds {}", directory.display()))?;
+            .context(|| format!("create build directory {}", directory.display()))?;
         let left = fs::list(directory)?;
         if !left.is_empty() {
             unmount_below(directory)?;
@@ -55,7 +55,7 @@ impl Places {
     /// Makes the directory of a build.
     pub(crate) fn create(&self) -> Result<Place> {
         let directory = self.0.join(id::hex(&id::random_bytes::<8>()));
-        fs::create_dir_all(&directory, 0o700).context(|| "make the directory of the build")?;
+        fs::create_dir_all(&directory, 0o700).context(|| "create the temporary build directory")?;
         Ok(Place {
             directory,
             next: AtomicUsize::new(0),
@@ -69,7 +69,7 @@ impl Place {
     pub(crate) fn directory(&self, what: &str) -> Result<PathBuf> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let path = self.directory.join(format!("{number}-{what}"));
-        fs::create_dir_all(&path, 0o700).context(|| format!("make {}", path.display()))?;
+        fs::create_dir_all(&path, 0o700).context(|| format!("create {}", path.display()))?;
         Ok(path)
     }
 
@@ -101,12 +101,12 @@ impl Drop for Place {
             .and_then(|()| Ok(std::fs::rename(&self.directory, &hidden)?));
         let remove = move || {
             if let Err(error) = gone.and_then(|()| removal::remove_tree(&hidden)) {
-                tracing::warn!(%error, "files of a build stay until the next start");
+                tracing::warn!(%error, "cannot remove temporary build files; they will be removed at the next start");
             }
         };
         let thread = std::thread::Builder::new().name("build-remove".into());
         if let Err(error) = thread.spawn(remove) {
-            tracing::warn!(%error, "files of a build stay until the next start");
+            tracing::warn!(%error, "cannot remove temporary build files; they will be removed at the next start");
         }
     }
 }

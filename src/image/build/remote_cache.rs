@@ -83,7 +83,7 @@ struct Records {
 impl Spec {
     /// Reads `type=registry,ref=…,mode=max`, `type=local,src=…` or a name.
     pub(crate) fn parse(text: &str) -> Result<Self> {
-        let wrong = |why: &str| Error::invalid(format!("the cache `{text}` {why}"));
+        let wrong = |why: &str| Error::invalid(format!("invalid cache option `{text}`: {why}"));
         if !text.contains('=') {
             let place = Place::Registry(Reference::parse(text)?);
             return Ok(Self { place, all: false });
@@ -91,34 +91,34 @@ impl Spec {
         let mut words = BTreeMap::new();
         for pair in text.split(',') {
             let (name, value) = pair.split_once('=').ok_or_else(|| {
-                wrong("is not written as type=registry,ref=…, type=local,dest=… or type=inline")
+                wrong("expected type=registry,ref=…, type=local,dest=… or type=inline")
             })?;
             words.insert(name.trim(), value.trim());
         }
         let place = match words.get("type").copied() {
             Some("inline") => Place::Inline,
             Some("registry") => {
-                let name = words.get("ref").ok_or_else(|| wrong("needs ref="))?;
+                let name = words.get("ref").ok_or_else(|| wrong("ref= is required"))?;
                 Place::Registry(Reference::parse(name)?)
             }
             Some("local") => {
                 let path = words.get("src").or(words.get("dest"));
-                let path = Path::new(*path.ok_or_else(|| wrong("needs src= or dest="))?);
+                let path = Path::new(*path.ok_or_else(|| wrong("src= or dest= is required"))?);
                 match path.is_absolute() {
                     true => Place::Local(path.to_owned()),
-                    false => return Err(wrong("needs an absolute path")),
+                    false => return Err(wrong("the path must be absolute")),
                 }
             }
             _ => {
                 return Err(Error::unsupported(format!(
-                    "the cache `{text}` is of a type that orc does not know: registry, local and inline are"
+                    "unsupported cache type in `{text}`: expected registry, local or inline"
                 )));
             }
         };
         let all = match words.get("mode").copied() {
             None | Some("min") => false,
             Some("max") => true,
-            Some(_) => return Err(wrong("has a mode that is neither min nor max")),
+            Some(_) => return Err(wrong("mode must be min or max")),
         };
         Ok(Self { place, all })
     }
@@ -146,7 +146,7 @@ impl RemoteCache {
     ) -> Result<Self> {
         match &spec.place {
             Place::Inline => Err(Error::invalid(
-                "a cache inside of an image is read by the image's name",
+                "to import an inline cache, specify the image name",
             )),
             Place::Registry(reference) => {
                 let credentials = credentials.get(reference.registry()).cloned();
@@ -171,10 +171,10 @@ impl RemoteCache {
 
     fn new(origin: Origin, manifest: &Manifest, config: &ConfigFile) -> Result<Self> {
         let label = config.config.labels.get(LABEL);
-        let label = label.ok_or_else(|| Error::not_found("it holds no results of builds"))?;
+        let label = label.ok_or_else(|| Error::not_found("no build cache metadata found"))?;
         let records: Records = serde_json::from_str(label)?;
         if records.version != VERSION || records.records.len() > MAX_RECORDS {
-            return Err(Error::unsupported("its records are not for this orc"));
+            return Err(Error::unsupported("the cache format is not supported by this version of orc"));
         }
         let layers = config.diff_ids.iter().cloned();
         Ok(Self {
@@ -194,7 +194,7 @@ impl RemoteCache {
         match self.bring(ingest, found).await {
             Ok(record) => Some(record),
             Err(error) => {
-                tracing::warn!(%error, %key, "a result from elsewhere cannot be used");
+                tracing::warn!(%error, %key, "cannot import remote cache record");
                 None
             }
         }
@@ -207,7 +207,7 @@ impl RemoteCache {
             return Ok(record);
         };
         let blob = self.blobs.get(layer);
-        let blob = blob.ok_or_else(|| Error::invalid("its layer is not in the cache"))?;
+        let blob = blob.ok_or_else(|| Error::invalid("layer not found in the cache"))?;
         self.bring_layer(ingest, layer, blob).await?;
         record.layer = Some(layer.clone());
         record.blob = Some(CachedBlob {
@@ -318,7 +318,7 @@ impl Export {
             Place::Inline => Ok(()),
             Place::Local(path) => {
                 let write = move || layout::write(&path, work.content(), &image, &parts, "cache");
-                blocking(write).await.context(|| "write the cache")
+                blocking(write).await.context(|| "export the cache")
             }
             Place::Registry(reference) => {
                 let push = Push {
@@ -328,7 +328,7 @@ impl Export {
                     credentials: credentials.get(reference.registry()).cloned(),
                 };
                 let pushed = push::push(http, store.content(), push, &Silent).await;
-                pushed.map(drop).context(|| "keep the cache")
+                pushed.map(drop).context(|| "push the cache")
             }
         }
     }

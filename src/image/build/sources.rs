@@ -131,17 +131,17 @@ async fn resolve(
             reference,
             platform,
         } => image(shared, options, reference, platform, step).await,
-        Source::Context(None) => Err(Error::internal("the main context is known")),
+        Source::Context(None) => Err(Error::internal("the main build context is already resolved")),
         Source::Context(Some(name)) => {
             let given = options.contexts.get(name);
-            let given = given.ok_or_else(|| Error::not_found(format!("no context `{name}`")))?;
+            let given = given.ok_or_else(|| Error::not_found(format!("build context `{name}` not found")))?;
             let opened = contexts::open(shared, given, None).await;
             let platform = options.platform.clone().unwrap_or_else(Platform::host);
-            match opened.context(|| format!("context `{name}`"))? {
+            match opened.context(|| format!("build context `{name}`"))? {
                 Opened::Image(name) => image(shared, options, &name, &platform, step).await,
                 Opened::Layout { path, version } => {
                     let taken = layout(shared, &path, &version, &platform).await;
-                    taken.context(|| format!("context `{name}`"))
+                    taken.context(|| format!("build context `{name}`"))
                 }
                 Opened::Directory(root) => {
                     let ignore = contexts::ignore_file(&root, &[".dockerignore".into()])?;
@@ -150,7 +150,7 @@ async fn resolve(
                     Ok((Tree::Context(view), None))
                 }
                 Opened::Dockerfile(_) => Err(Error::invalid(format!(
-                    "context `{name}` is a single file; an archive, a repository or a directory is wanted"
+                    "build context `{name}` is a single file: expected an archive, a Git repository or a directory"
                 ))),
             }
         }
@@ -186,7 +186,7 @@ async fn image(
     pulled?;
     state(StepState::Done);
     here(shared, &reference, platform)
-        .ok_or_else(|| Error::conflict(format!("{name} was removed while the build wanted it")))
+        .ok_or_else(|| Error::conflict(format!("image {name} was removed during the build")))
 }
 
 struct Pulling<'a> {
@@ -220,7 +220,7 @@ fn here(shared: &Shared, reference: &Reference, platform: &Platform) -> Option<R
         Ok(found) => found,
         Err(error) if error.kind() == Kind::NotFound => return None,
         Err(error) => {
-            tracing::warn!(%error, "an image cannot be read");
+            tracing::warn!(%error, "cannot read image");
             return None;
         }
     };
@@ -265,7 +265,7 @@ async fn layout(
         crate::manifest::require_image(&parts)?;
         let config = layout.config(&parts)?;
         if config.diff_ids.len() != parts.layers.len() {
-            return Err(Error::invalid("manifest and config name different layers"));
+            return Err(Error::invalid("the manifest and the image config list different numbers of layers"));
         }
         for blob in &parts.layers {
             work.stop.check()?;

@@ -108,7 +108,7 @@ async fn carry_out(
     let done = blocking(move || job.perform(&work, &parent, &chosen)).await?;
     if let Some(path) = &done.changed {
         shared.events.report(BuildEvent::Warning(format!(
-            "{} was changed while it was copied: the step will be done again the next time",
+            "{} changed while being copied: the step will run again in the next build",
             path.display()
         )));
         keys.clear();
@@ -147,7 +147,7 @@ pub(crate) async fn make_directory(
         Ok(changes)
     })
     .await
-    .context(|| "make the directory")?;
+    .context(|| "create the directory")?;
     wanted.keep(shared, changes, keys).await
 }
 
@@ -356,7 +356,7 @@ async fn ids_in(shared: &Arc<Shared>, files: &Files, owner: &Owner) -> Result<Id
     blocking(move || {
         if files.layers.is_empty() {
             return Err(Error::not_found(
-                "an image without files knows no users by name; use numbers",
+                "cannot resolve user or group names in an empty image; use numeric IDs",
             ));
         }
         owner.ids(Some(work.view(&files)?.root()))

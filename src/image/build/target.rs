@@ -85,7 +85,7 @@ pub(crate) fn make_directories(root: &Root, path: &Path, owner: Option<Ids>) -> 
     }
     if path.components().count() > MAX_DEPTH {
         return Err(Error::invalid(format!(
-            "a path of more than {MAX_DEPTH} components"
+            "path has more than {MAX_DEPTH} components"
         )));
     }
     let (Some(above), Some(name)) = (path.parent(), path.file_name()) else {
@@ -94,7 +94,7 @@ pub(crate) fn make_directories(root: &Root, path: &Path, owner: Option<Ids>) -> 
     make_directories(root, above, owner)?;
     let parent = open_plain(root.as_fd(), above, directory)?;
     rustix::fs::mkdirat(&parent, name, Mode::RWXU)
-        .context(|| format!("make directory /{}", path.display()))?;
+        .context(|| format!("create directory /{}", path.display()))?;
     let made = open_plain(
         parent.as_fd(),
         Path::new(name),
@@ -115,7 +115,7 @@ fn in_the_way(root: &Root, path: &Path) -> Error {
     });
     match file {
         Some(file) => Error::invalid(format!("/{} is not a directory", file.display())),
-        None => Error::invalid(format!("/{} cannot be made a directory", path.display())),
+        None => Error::invalid(format!("cannot create directory /{}", path.display())),
     }
 }
 
@@ -137,7 +137,7 @@ pub(crate) fn clear(parent: &OwnedFd, name: &OsStr, shown: &Path) -> Result<()> 
     match rustix::fs::unlinkat(parent, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => Ok(()),
         Err(Errno::ISDIR | Errno::PERM) => Err(Error::invalid(format!(
-            "cannot replace the directory /{} with a file",
+            "cannot replace directory /{} with a file",
             shown.display()
         ))),
         Err(errno) => Err(errno).context(|| format!("replace /{}", shown.display())),

@@ -86,7 +86,7 @@ impl View {
         let stat = rustix::fs::fstat(&held)?;
         let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
         if !at.as_os_str().is_empty() && self.visible(&at, is_directory) == Keep::No {
-            return Err(missing().within("the ignore file hides it"));
+            return Err(missing().within("excluded by the ignore file"));
         }
         let link = || Ok(rustix::fs::readlinkat(&held, c"", Vec::new())?);
         let kind = kind(&stat, link)?.ok_or_else(|| Error::invalid("is a socket"))?;
@@ -116,7 +116,7 @@ impl View {
             entries: Vec::new(),
         };
         walk::walk(directory.as_fd(), &mut collect)
-            .context(|| format!("look through /{}", at.display()))?;
+            .context(|| format!("walk /{}", at.display()))?;
         Ok(collect.entries)
     }
 
@@ -127,7 +127,7 @@ impl View {
         let stat = rustix::fs::fstat(&file)?;
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::RegularFile => Ok(file.into()),
-            _ => Err(Error::conflict("is no file any more")),
+            _ => Err(Error::conflict("no longer a regular file")),
         }
     }
 
@@ -243,7 +243,7 @@ impl Visitor for Collect<'_> {
             _ => return Ok(Next::Pass),
         }
         match self.entries.len() > MAX_ENTRIES {
-            true => Err(Error::exhausted(format!("more than {MAX_ENTRIES} files"))),
+            true => Err(Error::exhausted(format!("too many files (limit {MAX_ENTRIES})"))),
             false => Ok(Next::Enter),
         }
     }

@@ -92,7 +92,7 @@ impl Metadata {
             Kind::User(user) => {
                 if user.contains(char::is_whitespace) {
                     return Err(Error::invalid(format!(
-                        "`{user}` is no user: write user, uid, user:group or uid:gid"
+                        "invalid user `{user}`: expected user, uid, user:group or uid:gid"
                     )));
                 }
                 config.user.clone_from(user);
@@ -100,7 +100,7 @@ impl Metadata {
             }
             Kind::Volume(paths) => {
                 if paths.iter().any(|path| path.trim().is_empty()) {
-                    return Err(Error::invalid("the path of a VOLUME is empty"));
+                    return Err(Error::invalid("VOLUME path must not be empty"));
                 }
                 insert(&mut config.volumes, paths);
                 format!("VOLUME [{}]", paths.join(" "))
@@ -174,7 +174,7 @@ pub(crate) fn wrapped(config: &ImageConfig, command: &Command) -> Vec<String> {
 pub(crate) fn set_env(env: &mut Vec<String>, name: &str, value: &str) -> Result<()> {
     if name.is_empty() || name.contains('=') {
         return Err(Error::invalid(format!(
-            "`{name}` cannot be the name of a variable"
+            "invalid environment variable name `{name}`"
         )));
     }
     let line = format!("{name}={value}");
@@ -187,7 +187,7 @@ pub(crate) fn set_env(env: &mut Vec<String>, name: &str, value: &str) -> Result<
         Some(old) => *old = line,
         None if full => {
             return Err(Error::exhausted(format!(
-                "there are more than {MAX_VARIABLES} variables"
+                "too many environment variables (limit {MAX_VARIABLES})"
             )));
         }
         None => env.push(line),
@@ -266,7 +266,7 @@ fn check_signal(signal: &str) -> Result<()> {
     match known {
         true => Ok(()),
         false => Err(Error::invalid(format!(
-            "`{signal}` is no signal such as SIGTERM, QUIT or 9"
+            "invalid signal `{signal}`: expected a name or number such as SIGTERM, QUIT or 9"
         ))),
     }
 }

@@ -42,7 +42,7 @@ impl<'a> Arguments<'a> {
     }
 
     pub(crate) fn needs(self, what: &str) -> Mistake {
-        self.wrong(format!("{} needs {what}", self.name))
+        self.wrong(format!("{} requires {what}", self.name))
     }
 
     pub(crate) fn whole(self) -> Outcome<String> {
@@ -101,7 +101,7 @@ impl<'a> Arguments<'a> {
         }
         if let Some((open, at)) = quote {
             let kind = if open == '"' { "double" } else { "single" };
-            let message = format!("a {kind} quote is not closed");
+            let message = format!("unterminated {kind} quote");
             return Err(self.statement.mistake(at..text.len(), message));
         }
         words.extend(start.map(|start| start..text.trim_end().len().max(start)));
@@ -125,7 +125,7 @@ impl<'a> Arguments<'a> {
 
     pub(crate) fn not_strings(self) -> Mistake {
         self.wrong(format!(
-            "the JSON list of {} may hold nothing but strings",
+            "the JSON array of {} must contain only strings",
             self.name
         ))
     }

@@ -127,14 +127,14 @@ impl Checks {
                         "false" | "0" | "f" => false,
                         other => {
                             return Err(Error::invalid(format!(
-                                "`{other}` is neither true nor false, in `error` of check"
+                                "invalid value `{other}` for `error` in the check directive: expected true or false"
                             )));
                         }
                     }
                 }
                 other => {
                     return Err(Error::invalid(format!(
-                        "`{other}` is no option of check; there are skip, error and experimental"
+                        "unknown option `{other}` in the check directive: expected skip, error or experimental"
                     )));
                 }
             }

@@ -97,13 +97,13 @@ impl Flags<'_> {
     fn one(&mut self, name: &'static str) -> Option<(Range<usize>, Option<String>)> {
         let mut found = self.take(name);
         for twice in found.iter().skip(1) {
-            self.wrong(twice.part.clone(), format!("--{name} is there twice"));
+            self.wrong(twice.part.clone(), format!("duplicate flag --{name}"));
         }
         let flag = (!found.is_empty()).then(|| found.swap_remove(0))?;
         if flag.value.is_none() {
             self.wrong(
                 flag.part.clone(),
-                format!("--{name} needs a value: --{name}=…"),
+                format!("--{name} requires a value: --{name}=…"),
             );
         }
         Some((flag.part, flag.value))
@@ -115,7 +115,7 @@ impl Flags<'_> {
         for flag in self.take(name) {
             match flag.value {
                 Some(value) => values.push((flag.part, value)),
-                None => self.wrong(flag.part, format!("--{name} needs a value: --{name}=…")),
+                None => self.wrong(flag.part, format!("--{name} requires a value: --{name}=…")),
             }
         }
         values
@@ -125,7 +125,7 @@ impl Flags<'_> {
     pub(crate) fn switch(&mut self, name: &'static str) -> Option<bool> {
         let mut found = self.take(name);
         for twice in found.iter().skip(1) {
-            self.wrong(twice.part.clone(), format!("--{name} is there twice"));
+            self.wrong(twice.part.clone(), format!("duplicate flag --{name}"));
         }
         let flag = (!found.is_empty()).then(|| found.swap_remove(0))?;
         match flag
@@ -139,7 +139,7 @@ impl Flags<'_> {
             Some(other) => {
                 self.wrong(
                     flag.part,
-                    format!("--{name} is true or false, not `{other}`"),
+                    format!("invalid value `{other}` for --{name}: expected true or false"),
                 );
                 None
             }
@@ -175,12 +175,12 @@ impl Flags<'_> {
             let near = spelling::nearest(&flag.name, self.known.iter().copied());
             let hint = match (near, self.known.is_empty()) {
                 (Some(near), _) => format!(", did you mean --{near}?"),
-                (None, true) => format!(", {} takes no flags", self.instruction),
+                (None, true) => format!("; {} takes no flags", self.instruction),
                 (None, false) => {
                     // A device can be asked for, but never given.
                     let known = self.known.iter().filter(|name| **name != "device");
                     let known: Vec<String> = known.map(|name| format!("--{name}")).collect();
-                    format!(", there are {}", known.join(" "))
+                    format!("; valid flags: {}", known.join(" "))
                 }
             };
             let message = format!(

@@ -170,10 +170,10 @@ pub fn split_wildcards(pattern: &str) -> (&str, &str) {
 fn read(pattern: &str, deep: bool) -> Result<Glob> {
     if pattern.chars().count() > MAX_PATTERN {
         return Err(Error::exhausted(format!(
-            "a pattern of paths is longer than {MAX_PATTERN} characters"
+            "path pattern exceeds {MAX_PATTERN} characters"
         )));
     }
-    let wrong = |why: &str| Error::invalid(format!("the pattern `{pattern}` {why}"));
+    let wrong = |why: &str| Error::invalid(format!("invalid pattern `{pattern}`: {why}"));
     let mut tokens = Vec::new();
     let mut chars = pattern.chars().peekable();
     while let Some(c) = chars.next() {
@@ -197,7 +197,7 @@ fn read(pattern: &str, deep: bool) -> Result<Glob> {
             '?' => tokens.push(Token::One),
             '[' => tokens.push(class(&mut chars).map_err(wrong)?),
             '\\' => {
-                let escaped = chars.next().ok_or_else(|| wrong("ends in a backslash"))?;
+                let escaped = chars.next().ok_or_else(|| wrong("trailing backslash"))?;
                 tokens.push(Token::Char(escaped));
             }
             c => tokens.push(Token::Char(c)),
@@ -228,9 +228,9 @@ fn class(
 fn class_char(
     chars: &mut std::iter::Peekable<std::str::Chars<'_>>,
 ) -> std::result::Result<char, &'static str> {
-    const OPEN: &str = "has a `[` that is not ended by `]`";
+    const OPEN: &str = "missing closing `]`";
     match chars.next().ok_or(OPEN)? {
-        '-' | ']' => Err("has a `-` or `]` in `[…]` that is not escaped"),
+        '-' | ']' => Err("unescaped `-` or `]` in a character class"),
         '\\' => chars.next().ok_or(OPEN),
         c => Ok(c),
     }

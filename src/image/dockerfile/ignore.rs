@@ -36,7 +36,7 @@ impl Ignore {
     pub fn parse(text: &str) -> Result<Self> {
         if text.len() > MAX_BYTES {
             return Err(Error::exhausted(format!(
-                "the ignore file is larger than {MAX_BYTES} bytes"
+                "the ignore file exceeds {MAX_BYTES} bytes"
             )));
         }
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
@@ -69,7 +69,7 @@ impl Ignore {
             None => (false, line),
         };
         if text.is_empty() {
-            return Err(Error::invalid("a `!` needs a pattern behind it"));
+            return Err(Error::invalid("`!` must be followed by a pattern"));
         }
         let text = paths::clean(text);
         // `/a` and `a` are the same: both are seen from the context.
@@ -84,7 +84,7 @@ impl Ignore {
         });
         match self.patterns.len() > MAX_PATTERNS {
             true => Err(Error::exhausted(format!(
-                "there are more than {MAX_PATTERNS} patterns"
+                "too many patterns (limit {MAX_PATTERNS})"
             ))),
             false => Ok(()),
         }

@@ -124,10 +124,10 @@ impl Arguments<'_> {
 
     fn shell(self) -> Outcome<Vec<String>> {
         match self.json() {
-            Json::List(words) if words.is_empty() => Err(self.needs("at least one word")),
+            Json::List(words) if words.is_empty() => Err(self.needs("at least one argument")),
             Json::List(words) => Ok(words),
             Json::Others => Err(self.not_strings()),
-            Json::No => Err(self.needs("a JSON list: SHELL [\"/bin/bash\", \"-c\"]")),
+            Json::No => Err(self.needs("a JSON array: SHELL [\"/bin/bash\", \"-c\"]")),
         }
     }
 
@@ -139,7 +139,7 @@ impl Arguments<'_> {
         };
         let paths: Vec<String> = paths.iter().map(|path| path.trim().into()).collect();
         match paths.is_empty() || paths.contains(&String::new()) {
-            true => Err(self.needs("paths that are not empty")),
+            true => Err(self.needs("non-empty paths")),
             false => Ok(paths),
         }
     }
@@ -157,7 +157,7 @@ impl Arguments<'_> {
             if name.is_empty() {
                 return Err(self
                     .statement
-                    .mistake(part, "the name of the ARG is missing"));
+                    .mistake(part, "missing ARG name"));
             }
             Ok(Argument {
                 name: name.into(),
@@ -190,10 +190,10 @@ impl Arguments<'_> {
                 value: value.into(),
                 legacy: false,
             }),
-            Some(_) => Err(self.statement.mistake(part, "the name before = is missing")),
+            Some(_) => Err(self.statement.mistake(part, "missing name before =")),
             None => Err(self.statement.mistake(
                 part,
-                format!("`{word}` has no =; write name=value, and a value with spaces in quotes"),
+                format!("missing = in `{word}`: use name=value, and quote values that contain spaces"),
             )),
         };
         words.into_iter().map(pair).collect()
@@ -207,7 +207,7 @@ impl Arguments<'_> {
             [(_, base), (_, word), (part, name)] if word.eq_ignore_ascii_case("as") => {
                 if !is_stage_name(&name.to_ascii_lowercase()) {
                     let message = format!(
-                        "`{name}` cannot name a stage: letters, digits and -_. after a letter can"
+                        "invalid stage name `{name}`: it must start with a letter and contain only letters, digits, `-`, `_` and `.`"
                     );
                     return Err(self.statement.mistake(part.clone(), message));
                 }
@@ -216,7 +216,7 @@ impl Arguments<'_> {
             [] => return Err(self.needs("an image: FROM image [AS name]")),
             _ => {
                 return Err(
-                    self.wrong("FROM takes an image, and AS with a name: FROM image [AS name]")
+                    self.wrong("invalid FROM syntax: expected FROM image [AS name]")
                 );
             }
         };
@@ -261,7 +261,7 @@ impl Arguments<'_> {
         match expanded.is_ok_and(|expanded| expanded.text == text) {
             true => Ok(()),
             false => Err(format!(
-                "{what} may have no variables; name a stage with FROM, where ARGs count, and use its name"
+                "variable expansion is not supported in {what}; define a stage with FROM, where ARGs are expanded, and use its name"
             )),
         }
     }
@@ -284,13 +284,13 @@ impl Arguments<'_> {
         };
         let target = words
             .pop()
-            .ok_or_else(|| self.needs("sources and a target"))?;
+            .ok_or_else(|| self.needs("at least one source and a destination"))?;
         if words.is_empty() {
-            return Err(self.needs("sources and a target; there is one path only"));
+            return Err(self.needs("at least one source and a destination, but only one path was given"));
         }
         if let Ok(Some(_)) = announced(&target) {
             return Err(self.wrong(format!(
-                "a here-document cannot be the target of {}, the target comes last",
+                "the destination (last argument) of {} cannot be a heredoc",
                 self.name
             )));
         }
@@ -329,7 +329,7 @@ impl Arguments<'_> {
                 "none" => Some(RunNetwork::None),
                 "host" => Some(RunNetwork::Host),
                 other => {
-                    let message = format!("--network is default, none or host, not `{other}`");
+                    let message = format!("invalid value `{other}` for --network: expected default, none or host");
                     flags.wrong(part, message);
                     None
                 }
@@ -341,14 +341,14 @@ impl Arguments<'_> {
                 "sandbox" => false,
                 "insecure" => true,
                 other => {
-                    let message = format!("--security is sandbox or insecure, not `{other}`");
+                    let message = format!("invalid value `{other}` for --security: expected sandbox or insecure");
                     flags.wrong(part, message);
                     false
                 }
             },
         };
         for (part, _) in flags.texts("device") {
-            let message = "RUN --device is not supported: build steps get no devices";
+            let message = "RUN --device is not supported: build steps cannot access devices";
             flags.wrong(part, message.into());
         }
         Ok(Run {
@@ -366,7 +366,7 @@ impl Arguments<'_> {
         let from = options.iter().rev().find(|(name, _)| name == "from");
         let from = from.and_then(|(_, value)| value.clone());
         if let Some(from) = &from {
-            self.constant("from of a mount", from)?;
+            self.constant("the `from` option of --mount", from)?;
         }
         let constant = !text.contains('$') && !text.contains(self.escape);
         if constant {
@@ -410,7 +410,7 @@ impl Arguments<'_> {
         if let Some((part, text)) = flags.placed("retries") {
             match text.parse::<u32>() {
                 Ok(retries) => check.retries = Some(retries).filter(|count| *count > 0),
-                Err(_) => flags.wrong(part, format!("--retries is a count, not `{text}`")),
+                Err(_) => flags.wrong(part, format!("invalid value `{text}` for --retries: expected a non-negative integer")),
             }
         }
         if !kind.eq_ignore_ascii_case("cmd") {
@@ -434,7 +434,7 @@ impl Arguments<'_> {
         let inner = self.statement.inner(&text);
         let name = inner.keyword().to_ascii_uppercase();
         if ["ONBUILD", "FROM", "MAINTAINER"].contains(&name.as_str()) {
-            return Err(self.wrong(format!("{name} cannot stand behind ONBUILD")));
+            return Err(self.wrong(format!("{name} is not allowed as an ONBUILD trigger")));
         }
         if let Err(mistakes) = read(&inner, self.escape) {
             let messages: Vec<String> = mistakes.into_iter().map(|one| one.message).collect();
@@ -462,7 +462,7 @@ fn period(text: &str) -> Result<Option<Duration>> {
     match time {
         Duration::ZERO => Ok(None),
         time if time < Duration::from_millis(1) => Err(orc_base::Error::invalid(format!(
-            "`{text}` is less than a millisecond"
+            "duration `{text}` is below the minimum of 1ms"
         ))),
         time => Ok(Some(time)),
     }

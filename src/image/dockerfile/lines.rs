@@ -147,7 +147,7 @@ impl<'a> Reader<'a> {
                 return index;
             };
             if seen.contains(&name) {
-                let message = format!("there is more than one `{name}` directive, leave one");
+                let message = format!("duplicate `{name}` parser directive");
                 self.mistake(index + 1, message);
             }
             if let Err(error) = self.set_directive(&name, value) {
@@ -167,7 +167,7 @@ impl<'a> Reader<'a> {
             (_, "`") => directives.escape = '`',
             (_, value) => {
                 return Err(Error::invalid(format!(
-                    "`{value}` cannot be the escape character, only \\ or ` can"
+                    "invalid escape character `{value}`: expected \\ or `"
                 )));
             }
         }
@@ -283,7 +283,7 @@ impl<'a> Reader<'a> {
         }
         let start = statement.text.find("<<").unwrap_or(0);
         let message = format!(
-            "the here-document is not ended: no line is `{}`",
+            "unterminated heredoc: missing closing `{}`",
             heredoc.name
         );
         Err(statement.mistake(start..statement.text.len(), message))

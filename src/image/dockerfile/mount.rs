@@ -125,14 +125,14 @@ pub(crate) fn split(text: &str) -> Result<Vec<MountOption>> {
         if !OPTIONS.contains(&name) {
             let hint = match spelling::nearest(name, OPTIONS) {
                 Some(near) => format!(", did you mean {near}?"),
-                None => format!(", there are {}", OPTIONS.join(" ")),
+                None => format!("; valid options: {}", OPTIONS.join(" ")),
             };
             return Err(Error::invalid(format!("unknown mount option {name}{hint}")));
         }
         let switch = ["readonly", "readwrite", "required"].contains(&name);
         if value.is_none() && !switch {
             return Err(Error::invalid(format!(
-                "the mount option {name} needs a value: {name}=…"
+                "mount option {name} requires a value: {name}=…"
             )));
         }
         options.push((name.into(), value));
@@ -158,7 +158,7 @@ fn fields(text: &str) -> Result<Vec<String>> {
             None if after.is_empty() => return Ok(fields),
             None => {
                 return Err(Error::invalid(format!(
-                    "a comma is missing before `{after}` in the mount options"
+                    "missing comma before `{after}` in the mount options"
                 )));
             }
         }
@@ -171,7 +171,7 @@ fn quoted_field(text: &str) -> Result<(String, &str)> {
     loop {
         let end = rest
             .find('"')
-            .ok_or_else(|| Error::invalid("a quote in the mount options is not closed"))?;
+            .ok_or_else(|| Error::invalid("unterminated quote in the mount options"))?;
         field.push_str(&rest[..end]);
         rest = &rest[end + 1..];
         match rest.strip_prefix('"') {
@@ -234,7 +234,7 @@ impl MountOptions {
             let rule = only.iter().find(|(other, _)| other == name);
             if rule.is_some_and(|(_, kinds)| !kinds.contains(&self.kind)) {
                 return Err(Error::invalid(format!(
-                    "the mount option {name} does not belong to a mount of type {}",
+                    "mount option {name} is not valid for mount type {}",
                     self.kind
                 )));
             }
@@ -242,10 +242,10 @@ impl MountOptions {
         let none = |text: &Option<String>| text.as_ref().is_none_or(String::is_empty);
         match self.kind {
             Secret if none(&self.source) && none(&self.target) && none(&self.id) => Err(
-                Error::invalid("a secret mount needs one of id, source and target"),
+                Error::invalid("a secret mount requires id, source or target"),
             ),
             Secret if !none(&self.source) && !none(&self.id) => Err(Error::invalid(
-                "id and source of a secret mount mean the same, leave one",
+                "a secret mount cannot have both id and source: they are synonyms",
             )),
             _ => Ok(()),
         }
@@ -260,7 +260,7 @@ fn one_of<T: fmt::Display + Copy>(name: &str, text: &str, known: &[T]) -> Result
     }
     let hint = match spelling::nearest(&lower, names.iter().map(String::as_str)) {
         Some(near) => format!(", did you mean {near}?"),
-        None => format!(", there are {}", names.join(" ")),
+        None => format!("; valid values: {}", names.join(" ")),
     };
     Err(Error::invalid(format!(
         "unknown mount {name} `{text}`{hint}"
@@ -281,7 +281,7 @@ fn boolean(name: &str, value: Option<&str>) -> Result<bool> {
         None | Some("true" | "1" | "t") => Ok(true),
         Some("false" | "0" | "f") => Ok(false),
         Some(other) => Err(Error::invalid(format!(
-            "the mount option {name} is true or false, not `{other}`"
+            "invalid value `{other}` for mount option {name}: expected true or false"
         ))),
     }
 }
@@ -296,5 +296,5 @@ fn number(name: &str, text: &str, radix: u32) -> Result<u32> {
         .ok()
         .filter(|number| radix != 8 || *number <= 0o7777)
         .filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
-        .ok_or_else(|| Error::invalid(format!("the mount option {name} is {kind}, not `{text}`")))
+        .ok_or_else(|| Error::invalid(format!("invalid value `{text}` for mount option {name}: expected {kind}")))
 }

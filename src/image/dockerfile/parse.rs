@@ -39,8 +39,8 @@ impl Dockerfile {
         }
         if builder.stages.is_empty() && mistakes.is_empty() {
             let what = match split.statements.is_empty() {
-                true => "the Dockerfile is empty, it needs at least FROM",
-                false => "there is no FROM: a build starts from an image or from scratch",
+                true => "the Dockerfile is empty: it must contain at least a FROM instruction",
+                false => "no FROM instruction: a build must start from an image or from scratch",
             };
             return Err(Error::invalid(format!("{name}: {what}")));
         }
@@ -76,8 +76,8 @@ pub fn instruction(text: &str) -> Result<Instruction> {
     }
     let [statement] = &split.statements[..] else {
         return Err(Error::invalid(match split.statements.is_empty() {
-            true => "there is no instruction",
-            false => "there is more than one instruction",
+            true => "expected an instruction",
+            false => "expected a single instruction",
         }));
     };
     match instructions::read(statement, split.directives.escape).map_err(told)? {
@@ -85,7 +85,7 @@ pub fn instruction(text: &str) -> Result<Instruction> {
             place: place(statement),
             kind,
         }),
-        Read::From(_) => Err(Error::invalid("FROM cannot stand here")),
+        Read::From(_) => Err(Error::invalid("FROM is not allowed here")),
     }
 }
 
@@ -96,12 +96,12 @@ fn text<'a>(name: &str, bytes: &'a [u8]) -> Result<&'a str> {
     let text = std::str::from_utf8(bytes).map_err(|error| {
         let good = &bytes[..error.valid_up_to()];
         let line = 1 + good.iter().filter(|byte| **byte == b'\n').count();
-        Error::invalid(format!("{name}:{line}: the text is not UTF-8"))
+        Error::invalid(format!("{name}:{line}: invalid UTF-8"))
     })?;
     if let Some(at) = text.find('\0') {
         let line = 1 + text[..at].matches('\n').count();
         return Err(Error::invalid(format!(
-            "{name}:{line}: there is a NUL byte"
+            "{name}:{line}: unexpected NUL byte"
         )));
     }
     Ok(text)
@@ -110,7 +110,7 @@ fn text<'a>(name: &str, bytes: &'a [u8]) -> Result<&'a str> {
 fn too_large(name: &str, limit: &str) -> Error {
     Error::new(
         ErrorKind::Exhausted,
-        format!("{name} is larger than the limit of {limit}"),
+        format!("{name} exceeds the limit of {limit}"),
     )
 }
 
@@ -150,7 +150,7 @@ impl Builder {
             (None, kind) if !self.told_order => {
                 self.told_order = true;
                 mistakes.push(statement.wrong(format!(
-                    "{} stands before the first FROM, where only ARG may",
+                    "{} is not allowed before the first FROM; only ARG is",
                     kind.name()
                 )));
             }

@@ -54,13 +54,13 @@ impl Pattern {
                     Some(c @ ('*' | '?' | '\\' | '}' | '/')) => Token::Char(c),
                     Some(c) => {
                         return Err(Error::invalid(format!(
-                            "`\\{c}` means nothing in the pattern `{}`; `*`, `?` and `\\` can be escaped",
+                            "invalid escape `\\{c}` in pattern `{}`: only `*`, `?` and `\\` can be escaped",
                             shown(text)
                         )));
                     }
                     None => {
                         return Err(Error::invalid(format!(
-                            "the pattern `{}` ends in a backslash",
+                            "invalid pattern `{}`: trailing backslash",
                             shown(text)
                         )));
                     }
@@ -167,7 +167,7 @@ impl Pattern {
         self.steps += steps;
         match self.steps > MAX_STEPS {
             true => Err(Error::exhausted(format!(
-                "matching the pattern takes more than {MAX_STEPS} steps; make the value or the pattern shorter"
+                "pattern matching exceeded {MAX_STEPS} steps; shorten the value or the pattern"
             ))),
             false => Ok(()),
         }

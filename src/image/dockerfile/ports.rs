@@ -19,7 +19,7 @@ pub(crate) struct Ports {
 pub(crate) fn read(word: &str) -> Result<Ports> {
     let wrong = || {
         Error::invalid(format!(
-            "`{word}` is not a port such as 80, 53/udp or 8000-8010"
+            "invalid port `{word}`: expected a port or range such as 80, 53/udp or 8000-8010"
         ))
     };
     let mut warnings = Vec::new();

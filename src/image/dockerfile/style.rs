@@ -67,7 +67,7 @@ fn syntax(dockerfile: &Dockerfile, warnings: &mut Vec<Warning>) {
     let name = name.split([':', '@']).next().unwrap_or_default();
     if !matches!(name, "docker/dockerfile" | "docker/dockerfile-upstream") {
         let message =
-            format!("The frontend {syntax} is not loaded, the file is read as a Dockerfile");
+            format!("Custom frontend {syntax} is ignored; the file is parsed as a standard Dockerfile");
         warnings.push(Warning::new(1, Rule::ForeignSyntax, message));
     }
 }

@@ -152,7 +152,7 @@ impl Reader<'_> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return Err(Error::exhausted(format!(
-                "variables are nested deeper than {MAX_DEPTH}"
+                "variables are nested more than {MAX_DEPTH} levels deep"
             )));
         }
         let before = std::mem::replace(&mut self.options.keep_escapes, keep_escapes);
@@ -193,7 +193,7 @@ impl Reader<'_> {
             self.check(collected.text.len())?;
         }
         if let Some(stop) = stop {
-            return Err(Error::invalid(format!("`{stop}` is missing")));
+            return Err(Error::invalid(format!("missing `{stop}`")));
         }
         collected.end_word();
         Ok(collected)
@@ -202,7 +202,7 @@ impl Reader<'_> {
     fn check(&self, bytes: usize) -> Result<()> {
         match bytes > self.limit {
             true => Err(Error::exhausted(format!(
-                "the text expands to more than {MAX_EXPANDED} bytes"
+                "variable expansion exceeds {MAX_EXPANDED} bytes"
             ))),
             false => Ok(()),
         }
@@ -214,7 +214,7 @@ impl Reader<'_> {
         let end = self
             .rest
             .find('\'')
-            .ok_or_else(|| Error::invalid("a single quote is not closed"))?;
+            .ok_or_else(|| Error::invalid("unterminated single quote"))?;
         let inner = &self.rest[..end];
         self.rest = &self.rest[end + 1..];
         Ok(match self.options.quotes {
@@ -231,7 +231,7 @@ impl Reader<'_> {
         result.extend(keep.then_some('"'));
         loop {
             match self.peek() {
-                None => return Err(Error::invalid("a double quote is not closed")),
+                None => return Err(Error::invalid("unterminated double quote")),
                 Some('"') => {
                     self.next();
                     result.extend(keep.then_some('"'));
@@ -296,12 +296,12 @@ impl Reader<'_> {
     fn braces(&mut self) -> Result<String> {
         if matches!(self.peek(), None | Some('{' | '}' | ':')) {
             return Err(Error::invalid(match self.peek() {
-                None => "`}` is missing after `${`",
-                _ => "the name of a variable is missing after `${`",
+                None => "missing `}` after `${`",
+                _ => "missing variable name after `${`",
             }));
         }
         let name = self.name();
-        let missing = |name: &str| Error::invalid(format!("`}}` is missing after `${{{name}`"));
+        let missing = |name: &str| Error::invalid(format!("missing `}}` after `${{{name}`"));
         match self.next() {
             None => Err(missing(&name)),
             Some('}') => Ok(match self.value(&name) {
@@ -343,7 +343,7 @@ impl Reader<'_> {
                 Err(Error::invalid(format!("{name}: {shown}")))
             }
             (_, None) if was_set => Err(Error::invalid(format!("{name} must not be empty"))),
-            (_, None) => Err(Error::invalid(format!("{name} must have a value"))),
+            (_, None) => Err(Error::invalid(format!("{name} must be set"))),
         }
     }
 
@@ -425,7 +425,7 @@ impl Reader<'_> {
 
 fn unknown_operator(name: &str, operator: &str) -> Error {
     Error::invalid(format!(
-        "`{operator}` is no operator in `${{{name}{operator}…}}`; there are :- - :+ + :? ? # ## % %% / and //"
+        "unsupported modifier `{operator}` in `${{{name}{operator}…}}`; valid modifiers: :- - :+ + :? ? # ## % %% / and //"
     ))
 }
 
@@ -556,11 +556,11 @@ mod tests {
     #[test]
     fn refusals() {
         for (text, wanted) in [
-            ("'a", "a single quote is not closed"),
-            ("\"a", "a double quote is not closed"),
-            ("${", "`}` is missing after `${`"),
+            ("'a", "unterminated single quote"),
+            ("\"a", "unterminated double quote"),
+            ("${", "missing `}` after `${`"),
             ("${x", "`}` is missing after `${x`"),
-            ("${}", "the name of a variable is missing after `${`"),
+            ("${}", "missing variable name after `${`"),
             ("${x:-a", "in `${x…`: `}` is missing"),
             ("${x/a}", "in `${x…`: `/` is missing"),
             (

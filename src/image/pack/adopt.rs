@@ -24,7 +24,7 @@ pub fn settle(upper: &Path, clamp: Option<Time>) -> Result<()> {
     strip(directory.as_fd(), is_opaque(directory.as_fd())?)?;
     let times = Vec::new();
     walk::walk(directory.as_fd(), &mut Settler { clamp, times })
-        .context(|| format!("settle {}", upper.display()))
+        .context(|| format!("normalize {}", upper.display()))
 }
 
 struct Settler {
@@ -47,7 +47,7 @@ impl Settler {
 
     fn set_times(&self, parent: BorrowedFd<'_>, name: &CStr, stat: &Stat) -> Result<()> {
         let flags = AtFlags::SYMLINK_NOFOLLOW;
-        rustix::fs::utimensat(parent, name, &self.times(stat), flags).context(|| "set its time")
+        rustix::fs::utimensat(parent, name, &self.times(stat), flags).context(|| "set timestamps")
     }
 }
 
@@ -77,7 +77,7 @@ impl Visitor for Settler {
     fn leave(&mut self, directory: BorrowedFd<'_>, _path: &Path) -> Result<()> {
         match self.times.pop() {
             Some(times) => {
-                rustix::fs::futimens(directory, &times).context(|| "set the time of a directory")
+                rustix::fs::futimens(directory, &times).context(|| "set directory timestamps")
             }
             None => Ok(()),
         }
@@ -93,7 +93,7 @@ fn strip(file: BorrowedFd<'_>, opaque: bool) -> Result<()> {
             continue;
         }
         rustix::fs::fremovexattr(file, OsStr::from_bytes(&name))
-            .context(|| format!("remove its extended attribute `{}`", name.escape_ascii()))?;
+            .context(|| format!("remove extended attribute `{}`", name.escape_ascii()))?;
     }
     Ok(())
 }

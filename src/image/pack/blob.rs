@@ -67,7 +67,7 @@ pub fn blob_without(
         let incoming = join(keep)?;
         Ok::<_, Error>((packed?, join(hash)?, incoming))
     })
-    .context(|| format!("pack {}", upper.display()))?;
+    .context(|| format!("create a layer from {}", upper.display()))?;
     let (digest, size) = content.keep(incoming)?;
     Ok(LayerBlob {
         diff_id,
@@ -96,7 +96,7 @@ fn spawn<'s, T: Send + 's>(
 
 fn join<T>(work: Work<'_, T>) -> Result<T> {
     work.join()
-        .map_err(|_| Error::internal("a thread that packs a layer panicked"))?
+        .map_err(|_| Error::internal("a layer export thread panicked"))?
 }
 
 fn hash(chunks: &Receiver<Arc<Vec<u8>>>) -> Digest {

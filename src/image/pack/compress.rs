@@ -31,7 +31,7 @@ pub(crate) fn compress<W: Write>(
             .and_then(zstd::stream::write::Encoder::finish),
         Compression::Xz | Compression::Bzip2 => Err(io::ErrorKind::Unsupported.into()),
     }
-    .context(|| "keep the layer")
+    .context(|| "write the layer")
 }
 
 fn copy<W: Write>(

@@ -234,7 +234,7 @@ impl<'o> Entries<'o> {
                 return self.zeros(left);
             }
             if count == 0 {
-                return Err(Error::conflict("became shorter while it was read"));
+                return Err(Error::conflict("file shrank while being read"));
             }
             self.tape.data(&self.buffer[..count])?;
             at += count as u64;

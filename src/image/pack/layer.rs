@@ -125,7 +125,7 @@ impl Visitor for LayerEntries<'_> {
         let name = met.name.to_bytes();
         if name.starts_with(WHITEOUT) {
             return Err(Error::invalid(
-                "cannot be in a layer: a name that begins with `.wh.` means that something is gone. Rename or remove it",
+                "names starting with `.wh.` are reserved for whiteouts and cannot be stored in a layer: rename or remove the file",
             ));
         }
         if is_whiteout(met) {

@@ -81,7 +81,7 @@ pub(crate) fn xattrs(file: BorrowedFd<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
     let mut names = names(file)?;
     if let Some(mark) = names.iter().find(|one| ELSEWHERE.contains(&&one[..])) {
         return Err(Error::unsupported(format!(
-            "has the mark `{}` of overlayfs: its contents are elsewhere",
+            "unsupported overlayfs attribute `{}`: the content is stored in a lower layer",
             mark.escape_ascii()
         )));
     }
@@ -100,7 +100,7 @@ fn values(file: BorrowedFd<'_>, mut names: Vec<Vec<u8>>) -> Result<Vec<(Vec<u8>,
     names.sort_unstable();
     if names.len() > MAX_XATTRS {
         return Err(Error::exhausted(format!(
-            "has more than {MAX_XATTRS} extended attributes"
+            "too many extended attributes (limit {MAX_XATTRS})"
         )));
     }
     let mut pairs = Vec::with_capacity(names.len());
@@ -122,10 +122,10 @@ pub(crate) fn names(file: BorrowedFd<'_>) -> Result<Vec<Vec<u8>>> {
         Err(Errno::RANGE) => {
             list.reserve_exact(64 << 10);
             rustix::fs::flistxattr(file, rustix::buffer::spare_capacity(&mut list))
-                .context(|| "list its extended attributes")?;
+                .context(|| "list extended attributes")?;
         }
         other => {
-            other.context(|| "list its extended attributes")?;
+            other.context(|| "list extended attributes")?;
         }
     }
     let names = list.split(|byte| *byte == 0).filter(|one| !one.is_empty());
@@ -150,7 +150,7 @@ pub(crate) fn xattr(file: BorrowedFd<'_>, name: &[u8]) -> Result<Option<Vec<u8>>
         Ok(_) => Ok(Some(value)),
         Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(None),
         Err(errno) => {
-            Err(errno).context(|| format!("read its extended attribute `{}`", name.escape_ascii()))
+            Err(errno).context(|| format!("read extended attribute `{}`", name.escape_ascii()))
         }
     }
 }
@@ -163,13 +163,13 @@ pub(crate) fn map(file: &File, size: u64) -> Result<Map> {
         let offset = match rustix::fs::seek(file.as_fd(), SeekFrom::Data(at)) {
             // Nothing but a hole up to the end.
             Err(Errno::NXIO) => break,
-            other => other.context(|| "look for its data")?,
+            other => other.context(|| "seek to data (SEEK_DATA)")?,
         };
         if offset >= size {
             break;
         }
         let end = rustix::fs::seek(file.as_fd(), SeekFrom::Hole(offset));
-        let end = end.context(|| "look for its holes")?.min(size);
+        let end = end.context(|| "seek to a hole (SEEK_HOLE)")?.min(size);
         pieces.push(Piece {
             offset,
             length: end.saturating_sub(offset),

@@ -77,16 +77,16 @@ impl Manifest {
         let manifest = Self::decode(&mut input);
         if input.limit() == 0 {
             return Err(Error::exhausted(format!(
-                "the volume's list of files exceeds {MAX_BYTES} bytes"
+                "the volume's file list exceeds {MAX_BYTES} bytes"
             )));
         }
-        manifest.context(|| "read the list of files")
+        manifest.context(|| "read the file list")
     }
 
     fn decode(input: &mut impl Read) -> Result<Self> {
         if take(input)? != *MAGIC {
             return Err(Error::unsupported(
-                "its format is unknown: run the same version of orc on both nodes",
+                "unknown format: run the same version of orc on both nodes",
             ));
         }
         let mut manifest = Self::default();

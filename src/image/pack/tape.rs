@@ -74,7 +74,7 @@ impl<'o> Tape<'o> {
 
     /// Begins an entry. Its data must follow, all of it.
     pub(super) fn header(&mut self, header: &Header) -> Result<()> {
-        debug_assert_eq!(self.expected, 0, "the entry before is not whole");
+        debug_assert_eq!(self.expected, 0, "the previous entry is incomplete");
         let table = sparse_table(&header.kind);
         let size = match &header.kind {
             Kind::File(size) => *size,
@@ -101,7 +101,7 @@ impl<'o> Tape<'o> {
 
     /// Adds to the data of the entry.
     pub(super) fn data(&mut self, bytes: &[u8]) -> Result<()> {
-        debug_assert!(bytes.len() as u64 <= self.expected, "more than was said");
+        debug_assert!(bytes.len() as u64 <= self.expected, "data exceeds the size in the header");
         self.raw(bytes)?;
         self.expected -= bytes.len() as u64;
         match self.expected {

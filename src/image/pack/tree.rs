@@ -32,9 +32,9 @@ pub fn one(
     out: &mut dyn Write,
 ) -> Result<Packed> {
     let name = CString::new(name.as_os_str().as_bytes())
-        .map_err(|_| Error::invalid("a name with a NUL byte"))?;
+        .map_err(|_| Error::invalid("name contains a NUL byte"))?;
     let (stat, directory) = walk::look(parent, &name)?
-        .ok_or_else(|| Error::not_found(format!("{} is gone", called.display())))?;
+        .ok_or_else(|| Error::not_found(format!("{} no longer exists", called.display())))?;
     let mut visitor = TreeEntries(Entries::new(out, None));
     let met = Met {
         path: called,
@@ -71,10 +71,10 @@ pub fn several(things: &[Named], owner: (u32, u32), out: &mut dyn Write) -> Resu
 
 fn single(entries: &mut Entries<'_>, thing: &Named) -> Result<()> {
     let (Some(parent), Some(name)) = (thing.path.parent(), thing.path.file_name()) else {
-        return Err(Error::invalid("has no name"));
+        return Err(Error::invalid("path has no file name"));
     };
     let name =
-        CString::new(name.as_bytes()).map_err(|_| Error::invalid("a name with a NUL byte"))?;
+        CString::new(name.as_bytes()).map_err(|_| Error::invalid("name contains a NUL byte"))?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let parent = match rustix::fs::open(parent, flags, Mode::empty()) {
         Err(Errno::NOENT | Errno::NOTDIR) => return Ok(()),

@@ -78,7 +78,7 @@ pub(crate) fn walk_below(
     visitor: &mut dyn Visitor,
 ) -> Result<()> {
     // The caller's descriptor may be O_PATH, which cannot be read.
-    let root = open_directory(root, c".")?.ok_or_else(|| Error::invalid("is no directory"))?;
+    let root = open_directory(root, c".")?.ok_or_else(|| Error::invalid("not a directory"))?;
     let mut path: PathBuf = base.to_owned();
     let mut levels = vec![level(root)?];
     while let Some(top) = levels.last_mut() {
@@ -99,7 +99,7 @@ pub(crate) fn walk_below(
         match entered.context(|| shown(&path))? {
             Some(_) if levels.len() > MAX_DEPTH => {
                 return Err(Error::exhausted(format!(
-                    "{} lies deeper than {MAX_DEPTH} directories",
+                    "{} is nested more than {MAX_DEPTH} directories deep",
                     shown(&path)
                 )));
             }
@@ -173,7 +173,7 @@ fn level(directory: OwnedFd) -> Result<Level> {
         }
         if names.len() > MAX_NAMES {
             return Err(Error::exhausted(format!(
-                "is a directory of more than {MAX_NAMES} names"
+                "directory has more than {MAX_NAMES} entries"
             )));
         }
     }

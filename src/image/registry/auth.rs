@@ -181,7 +181,7 @@ impl Target<'_> {
     ) -> Result<Wanted<'_>> {
         let realm = Url::parse(realm).map_err(|_| {
             Error::invalid(format!(
-                "registry {} names an issuer of tokens that is not a URL",
+                "registry {} returned an invalid token service URL (realm)",
                 self.registry
             ))
         })?;

@@ -41,7 +41,7 @@ impl Session {
             if offset > 0 {
                 let range = format!("bytes={offset}-");
                 let range = HeaderValue::from_str(&range)
-                    .map_err(|_| Error::internal("a range that cannot stand in a header"))?;
+                    .map_err(|_| Error::internal("invalid Range header value"))?;
                 ask.headers.insert(RANGE, range);
             }
             Ok(ask)
@@ -62,7 +62,7 @@ impl Session {
     pub(crate) async fn small_blob(&self, blob: &Descriptor, limit: u64) -> Result<Bytes> {
         if blob.size > limit {
             return Err(Error::exhausted(format!(
-                "blob {} is announced with {} bytes, more than {limit}",
+                "blob {} is too large: declared size is {} bytes (limit {limit})",
                 blob.digest, blob.size
             )));
         }
@@ -81,14 +81,14 @@ impl Session {
 fn check_whole(blob: &Descriptor, bytes: Bytes) -> Result<Bytes> {
     if bytes.len() as u64 != blob.size {
         return Err(Error::invalid(format!(
-            "it has {} bytes, but {} were announced",
+            "size mismatch: got {} bytes, expected {}",
             bytes.len(),
             blob.size
         )));
     }
     if !blob.digest.matches(&bytes) {
         return Err(Error::invalid(format!(
-            "it has the digest {}: its bytes are not what was announced",
+            "digest mismatch: got {}",
             Digest::of(&bytes)
         )));
     }
@@ -116,7 +116,7 @@ fn begin(answer: &Answer, offset: u64, size: u64) -> Result<u64, Failure> {
 /// not the end.
 fn no_range() -> Failure {
     Failure::passing(Error::conflict(
-        "the registry does not go on where the download broke off",
+        "the registry did not resume the download at the requested offset",
     ))
 }
 
@@ -138,17 +138,17 @@ fn check_length(answer: &Answer, blob: &Descriptor, start: u64) -> Result<(), Fa
     match answer.response.content_length() {
         Some(length) if length > expected => {
             let what = match answer.header(CONTENT_TYPE.as_str()) {
-                Some(kind) if kind.starts_with("text/html") => " of a web page",
+                Some(kind) if kind.starts_with("text/html") => " of HTML",
                 _ => "",
             };
             Err(Failure::last(Error::invalid(format!(
-                "blob {} comes with {length} bytes{what}, but {expected} were announced",
+                "size mismatch for blob {}: got {length} bytes{what}, expected {expected}",
                 blob.digest
             ))))
         }
         // Fewer, and not because a connection broke: the registry has only a part of it.
         Some(length) if length < expected => Err(Failure::last(Error::invalid(format!(
-            "blob {} has {} bytes on the registry, but {} were announced: it is truncated there",
+            "blob {} is truncated on the registry: got {} bytes, expected {}",
             blob.digest,
             start + length,
             blob.size
@@ -164,7 +164,7 @@ impl BlobStream {
             Ok(chunk) => chunk.map_err(|error| transport::explain(&error, &self.who))?,
             Err(_) => {
                 return Err(Failure::passing(Error::timeout(format!(
-                    "{} sent nothing for {} s in the middle of a layer",
+                    "layer download stalled: {} sent no data for {}s",
                     self.who,
                     self.limits.stall.as_secs_f32().ceil()
                 ))));
@@ -173,7 +173,7 @@ impl BlobStream {
         let arrived = chunk.as_ref().map_or(0, Bytes::len) as u64;
         if self.pace.is_dead(arrived, Instant::now(), &self.limits) {
             return Err(Failure::passing(Error::timeout(format!(
-                "{} sends less than {} bytes in {} s",
+                "download too slow: {} sent fewer than {} bytes in {}s",
                 self.who,
                 self.limits.slow_bytes,
                 self.limits.slow_window.as_secs_f32().ceil()

@@ -90,7 +90,7 @@ impl Mirror {
         };
         if !valid || !url.is_ok_and(|url| url.path() == path) {
             return Err(Error::invalid(format!(
-                "`{}` is not a mirror's address: use host[:port] or http[s]://host[:port][/path]",
+                "invalid mirror address `{}`: use host[:port] or http[s]://host[:port][/path]",
                 text.escape_debug().take(100).collect::<String>()
             )));
         }
@@ -143,7 +143,7 @@ pub fn check_host(host: &str) -> Result<()> {
     match reference {
         Ok(reference) if reference.registry() == host => Ok(()),
         _ => Err(Error::invalid(format!(
-            "`{}` is not a registry: use host or host:port as it stands in names of images, with a dot or a port in it",
+            "invalid registry `{}`: use host or host:port as in image references; it must contain a dot or a port",
             host.escape_debug().take(100).collect::<String>()
         ))),
     }
@@ -163,7 +163,7 @@ impl RegistryConfig {
             .trim_end_matches('/');
         if bare.parse::<IpNet>().is_err() && !is_authority(bare) {
             return Err(Error::invalid(format!(
-                "`{}` is not a registry: use host, host:port or a CIDR range such as 10.0.0.0/24",
+                "invalid registry `{}`: use host, host:port or a CIDR range such as 10.0.0.0/24",
                 entry.escape_debug().take(100).collect::<String>()
             )));
         }

@@ -45,7 +45,7 @@ impl Session {
     pub(crate) async fn described(&self, descriptor: &Descriptor) -> Result<Fetched> {
         if descriptor.size > MAX_DOCUMENT_BYTES {
             return Err(Error::exhausted(format!(
-                "manifest {} is announced with {} bytes, more than {MAX_DOCUMENT_BYTES}",
+                "manifest {} is too large: declared size is {} bytes (limit {MAX_DOCUMENT_BYTES})",
                 descriptor.digest, descriptor.size
             )));
         }
@@ -56,7 +56,7 @@ impl Session {
             .await?;
         if fetched.bytes.len() as u64 != descriptor.size {
             return Err(Error::invalid(format!(
-                "manifest {digest} has {} bytes, but {} were announced",
+                "size mismatch for manifest {digest}: got {} bytes, expected {}",
                 fetched.bytes.len(),
                 descriptor.size
             )));
@@ -98,7 +98,7 @@ impl Session {
     ) -> Result<()> {
         let digest = Digest::of(&bytes);
         let content_type = HeaderValue::from_str(media_type)
-            .map_err(|_| Error::invalid("the manifest's media type cannot stand in a header"))?;
+            .map_err(|_| Error::invalid("the manifest media type is not a valid header value"))?;
         let make = |at: &Endpoint| {
             let mut ask = Ask::new(Method::PUT, at.url(&format!("manifests/{version}"))?);
             ask.headers.insert(CONTENT_TYPE, content_type.clone());
@@ -109,7 +109,7 @@ impl Session {
         // Not every registry says what it stored; one that says it must have stored our bytes.
         match answer.header(DIGEST_HEADER) {
             Some(stored) if stored != digest.as_str() => Err(Error::invalid(format!(
-                "{} stored another manifest than was pushed",
+                "{} reported a different digest for the pushed manifest",
                 self.who()
             ))),
             _ => Ok(()),
@@ -119,7 +119,7 @@ impl Session {
 
 fn request(at: &Endpoint, method: Method, version: &str) -> Result<Ask> {
     let accept = HeaderValue::from_str(&manifest::accepted())
-        .map_err(|_| Error::internal("media types that cannot stand in a header"))?;
+        .map_err(|_| Error::internal("invalid Accept header value"))?;
     let mut ask = Ask::new(method, at.url(&format!("manifests/{version}"))?);
     ask.headers.insert(ACCEPT, accept);
     Ok(ask)
@@ -131,11 +131,11 @@ fn verify(headers: &HeaderMap, bytes: &[u8], wanted: Option<&Digest>) -> Result<
         .get(DIGEST_HEADER)
         .map(|value| Digest::parse(&String::from_utf8_lossy(value.as_bytes())))
         .transpose()
-        .context(|| "the registry's Docker-Content-Digest header")?;
+        .context(|| "parse the Docker-Content-Digest header")?;
     for digest in wanted.into_iter().chain(&claimed) {
         if !digest.matches(bytes) {
             return Err(Error::invalid(format!(
-                "the registry's manifest has the digest {}, but {digest} was announced: its bytes are not what was asked for",
+                "manifest digest mismatch: got {} from the registry, expected {digest}",
                 Digest::of(bytes)
             )));
         }

@@ -74,7 +74,7 @@ impl RegistryConfig {
         let file = match fs::read_limited(path, MAX_FILE_BYTES) {
             Ok(bytes) => parse(path, crate::credentials_file::without_bom(&bytes))?,
             Err(error) if named.is_none() && error.kind() == Kind::NotFound => File::default(),
-            Err(error) => return Err(error.within("the registries' file")),
+            Err(error) => return Err(error.within("load the registry configuration")),
         };
         self.certificate_directories = match file.certificate_directories {
             Some(directories) => directories.into_iter().map(|one| one.0).collect(),
@@ -104,7 +104,7 @@ impl RegistryConfig {
             (None, None) => None,
             _ => {
                 return Err(Error::invalid(format!(
-                    "registry {name}: `clientCertificate` and `clientKey` need each other"
+                    "registry {name}: `clientCertificate` and `clientKey` must be set together"
                 )));
             }
         };
@@ -168,7 +168,7 @@ fn client_of<'a>(
 ) -> Result<Option<ClientCertificate>> {
     let missing = |file: &Path, other: &str| {
         Err(Error::invalid(format!(
-            "{} has no {other} beside it",
+            "{} has no matching {other} in the same directory",
             file.display()
         )))
     };
@@ -208,11 +208,11 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<File> {
     let mut registries = whole["registries"].as_object().into_iter().flatten();
     match registries.find(|(_, registry)| !registry.is_object()) {
         _ if !whole.is_object() => Err(Error::invalid(format!(
-            "{}:1:1: the file is an object with `registries` and so on",
+            "{}:1:1: expected a JSON object with keys such as `registries`",
             path.display()
         ))),
         Some((name, _)) => Err(Error::invalid(format!(
-            "{}: registry {name} is no object",
+            "{}: registry {name} must be a JSON object",
             path.display()
         ))),
         None => Ok(file),
@@ -257,7 +257,7 @@ impl<'de> Deserialize<'de> for Registries {
             type Value = Registries;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("registries by host")
+                f.write_str("a map of registry hosts to settings")
             }
 
             fn visit_map<A: MapAccess<'de>>(
@@ -271,7 +271,7 @@ impl<'de> Deserialize<'de> for Registries {
                         Entry::Vacant(entry) => entry.insert(map.next_value()?),
                         Entry::Occupied(entry) => {
                             return Err(de::Error::custom(format!(
-                                "registry {} stands here twice",
+                                "duplicate registry {}",
                                 entry.key()
                             )));
                         }

@@ -50,7 +50,7 @@ pub(crate) fn homes(registry: &str, config: &RegistryConfig) -> Result<Vec<Home>
     };
     let home = |scheme: &str, verify: bool| -> Result<Home> {
         let url = Url::parse(&format!("{scheme}://{host}/")).map_err(|error| {
-            Error::invalid(format!("`{registry}` is not a registry's address: {error}"))
+            Error::invalid(format!("invalid registry address `{registry}`: {error}"))
         })?;
         Ok(Home { url, verify })
     };
@@ -81,7 +81,7 @@ pub(crate) fn mirror_homes(mirror: &Mirror, config: &RegistryConfig) -> Result<V
         mirror.host(),
         mirror.base_path()
     ))
-    .map_err(|error| Error::invalid(format!("`{mirror}` is not a mirror: {error}")))?;
+    .map_err(|error| Error::invalid(format!("invalid mirror `{mirror}`: {error}")))?;
     let verify = scheme == "https" && is_verified(&url, config);
     Ok(vec![Home { url, verify }])
 }
@@ -126,15 +126,15 @@ pub(crate) fn judge_blob(home: &Home, target: &Url, config: &RegistryConfig) -> 
 pub(crate) fn judge(home: &Home, target: &Url, config: &RegistryConfig) -> Result<Whose> {
     let refuse = |why: &str| {
         Err(Error::invalid(format!(
-            "the registry sends on to `{}`, {why}",
+            "refusing to follow the registry's redirect to `{}`: {why}",
             origin(target)
         )))
     };
     if !matches!(target.scheme(), "http" | "https") {
-        return refuse("which is not an address on the web");
+        return refuse("not an HTTP or HTTPS URL");
     }
     if !target.username().is_empty() || target.password().is_some() {
-        return refuse("with a login in the address, and orc does not follow that");
+        return refuse("the URL contains credentials");
     }
     if target.origin() == home.url.origin() {
         return Ok(Whose::Home);
@@ -142,14 +142,14 @@ pub(crate) fn judge(home: &Home, target: &Url, config: &RegistryConfig) -> Resul
     let same_host = target.host_str() == home.url.host_str();
     let place = place_of(target);
     if place != Place::Network && !same_host && place != place_of(&home.url) {
-        return refuse("an address inside this machine or on its link, where the registry is not");
+        return refuse("the target is a loopback or link-local address, unlike the registry");
     }
     if target.scheme() == "http" {
         if home.url.scheme() == "https" {
-            return refuse("from HTTPS to plain HTTP, and orc does not follow that");
+            return refuse("downgrade from HTTPS to plain HTTP");
         }
         if !same_host && !is_loopback(target) && !is_insecure(target, config) {
-            return refuse("a plain HTTP address that is not listed as insecure");
+            return refuse("the target uses plain HTTP and is not listed as an insecure registry");
         }
     }
     Ok(Whose::Foreign)

@@ -195,13 +195,13 @@ impl Http {
             let who = match whose {
                 Whose::Home => format!("registry {registry}{via}"),
                 Whose::Foreign => format!(
-                    "`{}`{via}, where registry {registry} sends on to,",
+                    "redirect target `{}` of registry {registry}{via}",
                     origin(&url)
                 ),
             };
             let client = self.client(route)?;
             let request = ask.request(&url, authorize(&url)).await?;
-            tracing::debug!(method = %ask.method, host = %origin(&url), path = url.path(), "ask");
+            tracing::debug!(method = %ask.method, host = %origin(&url), path = url.path(), "request");
             let patience = if ask.method == Method::PUT {
                 // What ends an upload: the registry hashes, moves or unpacks it first.
                 self.limits().commit
@@ -215,7 +215,7 @@ impl Http {
                 Some(result) => result.map_err(|error| explain(&error, &who))?,
                 None => {
                     return Err(Failure::passing(Error::timeout(format!(
-                        "{who} took the request but did not answer in time"
+                        "timed out waiting for a response from {who}"
                     ))));
                 }
             };
@@ -231,7 +231,7 @@ impl Http {
             }
         }
         Err(Failure::last(Error::invalid(format!(
-            "registry {registry} sends on more than {MAX_HOPS} times"
+            "registry {registry} redirected more than {MAX_HOPS} times"
         ))))
     }
 
@@ -302,7 +302,7 @@ pub(crate) fn locate(url: &Url, location: &HeaderValue) -> Result<Url> {
     let next = text.and_then(|text| url.join(text).ok());
     next.ok_or_else(|| {
         Error::invalid(format!(
-            "`{}` sends on to something that is not a URL",
+            "`{}` redirected to an invalid URL",
             origin(url)
         ))
     })
@@ -332,7 +332,7 @@ impl Answer {
     ) -> Result<Bytes, Failure> {
         let too_large = || {
             Failure::last(Error::exhausted(format!(
-                "{who} answers with more than {limit} bytes"
+                "the response from {who} exceeds {limit} bytes"
             )))
         };
         if self
@@ -355,7 +355,7 @@ impl Answer {
         match timeout(limits.document, read).await {
             Ok(read) => read.map(|()| body.into()),
             Err(_) => Err(Failure::passing(Error::timeout(format!(
-                "{who} did not send its whole answer in time"
+                "timed out reading the response from {who}"
             )))),
         }
     }

@@ -86,7 +86,7 @@ impl Refusal<'_> {
         let code = status.as_u16();
         if self.asked == Asked::Login && matches!(code, 401 | 403) {
             let text = format!(
-                "registry {registry} refuses this login ({code}){because}: check the user name and the password"
+                "registry {registry} rejected the login ({code}){because}: check the username and password"
             );
             return (Kind::Denied, text);
         }
@@ -94,52 +94,52 @@ impl Refusal<'_> {
             401 if self.had_credentials => (
                 Kind::Denied,
                 format!(
-                    "registry {registry} refuses the credentials for {repository} ({code}){because}: run `orc login {registry}` with an account that may do this"
+                    "registry {registry} rejected the credentials for {repository} ({code}){because}: run `orc login {registry}` as a user who has access"
                 ),
             ),
             401 => (
                 Kind::Denied,
                 format!(
-                    "registry {registry} gives no access to {repository} without credentials ({code}){because}: check the name, or run `orc login {registry}`"
+                    "registry {registry} requires authentication for {repository} ({code}){because}: check the name, or run `orc login {registry}`"
                 ),
             ),
             403 => (
                 Kind::Denied,
                 format!(
-                    "registry {registry} denies access to {repository} ({code}){because}: check the name, or run `orc login {registry}` with an account that may do this"
+                    "registry {registry} denied access to {repository} ({code}){because}: check the name, or run `orc login {registry}` as a user who has access"
                 ),
             ),
             404 => (Kind::NotFound, self.missing(said.as_deref())),
             407 => (
                 Kind::Denied,
                 format!(
-                    "a proxy before registry {registry} asks for credentials ({code}): put them into the proxy's URL"
+                    "the proxy for registry {registry} requires authentication ({code}): add the credentials to the proxy URL"
                 ),
             ),
             408 | 504 => (
                 Kind::Timeout,
-                format!("registry {registry} gave up waiting ({code}){because}: try again later"),
+                format!("registry {registry} timed out ({code}){because}: try again later"),
             ),
             413 => (
                 Kind::Exhausted,
-                format!("registry {registry} takes no upload as large as this ({code}){because}"),
+                format!("registry {registry} rejected the upload as too large ({code}){because}"),
             ),
             429 => (Kind::Unavailable, self.too_many(&because)),
             507 => (
                 Kind::Exhausted,
-                format!("registry {registry} has no space left ({code}){because}"),
+                format!("registry {registry} is out of storage space ({code}){because}"),
             ),
             500.. => (
                 Kind::Unavailable,
                 format!(
-                    "registry {registry} failed ({}){because}: try again later",
+                    "registry {registry} returned a server error ({}){because}: try again later",
                     self.status
                 ),
             ),
             _ => (
                 Kind::Invalid,
                 format!(
-                    "registry {registry} refuses the request for {repository} ({}){because}",
+                    "registry {registry} rejected the request for {repository} ({}){because}",
                     self.status
                 ),
             ),
@@ -158,18 +158,18 @@ impl Refusal<'_> {
                 said.unwrap_or("manifest unknown")
             ),
             (Asked::Token, _) => {
-                format!("the place where registry {registry} issues tokens does not exist (404)")
+                format!("the token service of registry {registry} was not found (404)")
             }
             (Asked::Tags | Asked::Login, Some(said)) => format!("{said}: check the name"),
             (Asked::Tags, None) => {
-                format!("registry {registry} has no repository {repository} (404)")
+                format!("repository {repository} not found on registry {registry} (404)")
             }
             (Asked::Login, None) => format!("{registry} is not a registry (404)"),
             (Asked::Blob | Asked::Upload, Some(said)) => {
-                format!("registry {registry} does not have it in {repository}: {said}")
+                format!("not found in repository {repository} on registry {registry}: {said}")
             }
             (Asked::Blob | Asked::Upload, None) => {
-                format!("registry {registry} does not have it in {repository} (404)")
+                format!("not found in repository {repository} on registry {registry} (404)")
             }
         }
     }
@@ -186,15 +186,15 @@ impl Refusal<'_> {
             true => String::new(),
             false => format!(", or run `orc login {registry}` for a higher limit"),
         };
-        format!("registry {registry} has had too many requests (429){because}: {when}{login}")
+        format!("rate limit exceeded on registry {registry} (429){because}: {when}{login}")
     }
 }
 
 fn wait_words(wait: Duration) -> String {
     match wait.as_secs() {
-        secs @ 0..=119 => format!("{secs} s"),
+        secs @ 0..=119 => format!("{secs}s"),
         secs @ 120..=359_999 => format!("{} min", secs.div_ceil(60)),
-        _ => "some days".into(),
+        _ => "a few days".into(),
     }
 }
 

@@ -237,7 +237,7 @@ impl Session {
     async fn move_on(&self, from: usize, error: Error) -> Result<()> {
         let mut error = error;
         for next in from + 1..self.endpoints.len() {
-            tracing::warn!(%error, "leaving {}", self.endpoints[next - 1].who());
+            tracing::warn!(%error, "{} failed; trying the next endpoint", self.endpoints[next - 1].who());
             match self.settle(&self.endpoints[next]).await {
                 Ok(()) => {
                     self.current.fetch_max(next, Ordering::Relaxed);
@@ -263,7 +263,7 @@ impl Session {
                 Ok(400) if home.url.scheme() == "http" && index < last => {
                     first_failure.get_or_insert_with(|| {
                         Error::invalid(format!(
-                            "{} refuses plain HTTP (400 Bad Request)",
+                            "{} rejected plain HTTP (400 Bad Request)",
                             endpoint.who()
                         ))
                     });
@@ -281,7 +281,7 @@ impl Session {
                 }
             }
         }
-        Err(first_failure.unwrap_or_else(|| Error::internal("a registry without an address")))
+        Err(first_failure.unwrap_or_else(|| Error::internal("the registry has no endpoint")))
     }
 
     async fn greet(&self, endpoint: &Endpoint, home: &Home) -> Result<u16> {
@@ -397,7 +397,7 @@ impl Session {
         let Some(wait) = wait else {
             return Err(failure.error);
         };
-        tracing::debug!(error = %failure.error, ?wait, "try again");
+        tracing::debug!(error = %failure.error, ?wait, "retrying");
         tokio::time::sleep(wait).await;
         Ok(())
     }
@@ -479,7 +479,7 @@ impl Session {
             ))),
             (Whose::Foreign, 400..=499) if !is_registry => {
                 Failure::passing(Error::unavailable(format!(
-                    "the place where registry {} keeps its data refuses ({status}){via}",
+                    "the storage backend of registry {} rejected the request ({status}){via}",
                     at.registry
                 )))
             }
@@ -526,5 +526,5 @@ fn scopes(repository: &str, access: Access, more: &[&str]) -> Vec<String> {
 
 fn join(base: &Url, path: &str) -> Result<Url> {
     base.join(path)
-        .map_err(|error| Error::invalid(format!("`{path}` cannot stand in a URL: {error}")))
+        .map_err(|error| Error::invalid(format!("invalid URL path `{path}`: {error}")))
 }

@@ -58,7 +58,7 @@ impl Session {
             }
         }
         Err(Error::exhausted(format!(
-            "{} has more tags of {} than the {MAX_TAGS} that are read: name one",
+            "{} lists too many tags for {} (limit {MAX_TAGS}): specify a tag",
             self.who(),
             reference.familiar_name()
         )))
@@ -74,12 +74,12 @@ fn read(reference: &Reference, headers: &HeaderMap, bytes: &[u8]) -> Result<Page
 
     let body: Body = serde_json::from_slice(bytes)
         .map_err(|error| Error::invalid(error.to_string()))
-        .context(|| "the registry's list of tags cannot be read")?;
+        .context(|| "parse the registry's tag list")?;
     let tags = body.tags.unwrap_or_default();
     for tag in &tags {
         reference
             .with_tag(tag)
-            .context(|| "the registry's list of tags")?;
+            .context(|| "parse the registry's tag list")?;
     }
     Ok(Page {
         more: headers.contains_key(LINK),

@@ -66,7 +66,7 @@ impl Tls {
                     .and_then(|key| builder.with_client_auth_cert(chain, key).ok())
                     .ok_or_else(|| {
                         Error::invalid(format!(
-                            "read {}: not the unencrypted PEM key of {}",
+                            "read {}: not an unencrypted PEM private key for {}",
                             key.display(),
                             certificate.display()
                         ))

@@ -103,7 +103,7 @@ async fn read(http: &Http, wanted: &Wanted<'_>, answer: Answer) -> Result<Header
         access_token: Option<String>,
     }
 
-    let who = format!("the issuer of tokens of registry {}", wanted.registry);
+    let who = format!("the token service of registry {}", wanted.registry);
     let bytes = answer.whole(MAX_TOKEN_BYTES, &who, http.limits()).await?;
     // serde's own words could quote the token.
     let body: Option<Body> = serde_json::from_slice(&bytes).ok();
@@ -113,7 +113,7 @@ async fn read(http: &Http, wanted: &Wanted<'_>, answer: Answer) -> Result<Header
     match token {
         Some(token) => Ok(secret_value(&format!("Bearer {token}"))?),
         None => Err(Failure::last(Error::invalid(format!(
-            "{who} answers without a token"
+            "{who} returned no token"
         )))),
     }
 }
@@ -152,7 +152,7 @@ async fn refuse(
 pub(crate) fn secret_value(text: &str) -> orc_base::Result<HeaderValue> {
     let mut value = HeaderValue::from_str(text).map_err(|_| {
         Error::invalid(format!(
-            "the login has a character that cannot stand in a `{AUTHORIZATION}` header"
+            "the credentials contain a character that is not allowed in the `{AUTHORIZATION}` header"
         ))
     })?;
     value.set_sensitive(true);

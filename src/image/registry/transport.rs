@@ -107,7 +107,7 @@ impl Resolve for Guarded {
                 .filter(|address| address::is_outside(address.ip()))
                 .collect();
             if outside.is_empty() {
-                return Err("its name leads into this machine or its link".into());
+                return Err("the hostname resolves only to loopback or link-local addresses".into());
             }
             Ok(Box::new(outside.into_iter()) as Addrs)
         })
@@ -124,7 +124,7 @@ pub(crate) fn explain(error: &reqwest::Error, who: &str) -> Failure {
         return Failure::last(tls_words(tls, who));
     }
     if error.is_timeout() {
-        let error = Error::timeout(format!("{who} did not answer: no connection in time"));
+        let error = Error::timeout(format!("connection to {who} timed out"));
         return Failure { error, hope };
     }
     if let Some(system) = find_cause(error, system_error) {
@@ -135,13 +135,13 @@ pub(crate) fn explain(error: &reqwest::Error, who: &str) -> Failure {
         };
         let error = error
             .with_kind(kind)
-            .within(format!("{who} did not answer"));
+            .within(format!("no response from {who}"));
         return Failure { error, hope };
     }
     let cause = last_cause(error);
     let text = match error.is_connect() {
-        true => format!("{who} cannot be reached: {cause}"),
-        false => format!("the connection to {who} broke: {cause}"),
+        true => format!("cannot connect to {who}: {cause}"),
+        false => format!("lost connection to {who}: {cause}"),
     };
     Failure {
         error: Error::unavailable(text),
@@ -152,12 +152,12 @@ pub(crate) fn explain(error: &reqwest::Error, who: &str) -> Failure {
 fn tls_words(error: &rustls::Error, who: &str) -> Error {
     let text = match error {
         rustls::Error::InvalidCertificate(why) => format!(
-            "{who} shows a certificate that is not trusted ({why}): copy its CA certificate to /etc/docker/certs.d/HOST[:PORT]/ca.crt, or add the registry to `insecure-registries`"
+            "{who} presented an untrusted certificate ({why}): copy its CA certificate to /etc/docker/certs.d/HOST[:PORT]/ca.crt, or add the registry to `insecure-registries`"
         ),
         rustls::Error::InvalidMessage(_) => format!(
-            "{who} does not speak TLS: add the registry to `insecure-registries` if it uses plain HTTP"
+            "{who} did not respond with TLS: add the registry to `insecure-registries` if it uses plain HTTP"
         ),
-        other => format!("no TLS connection to {who}: {other}"),
+        other => format!("TLS connection to {who} failed: {other}"),
     };
     Error::invalid(text)
 }
@@ -197,7 +197,7 @@ fn system_error(cause: Cause<'_>) -> Option<std::io::Error> {
 /// The innermost words.
 pub(crate) fn last_cause(error: &reqwest::Error) -> String {
     let mut cause = error.source();
-    let mut text = "no answer".to_owned();
+    let mut text = "no response".to_owned();
     while let Some(error) = cause {
         text = error.to_string();
         cause = error.source();

@@ -100,7 +100,7 @@ impl Session {
                 too_large = failure.error.kind() == Kind::Exhausted;
                 let unreliable = !refused && whole_failures == WHOLE_TRIES;
                 if blob.size > limits.chunk_bytes && (too_large || unreliable) {
-                    tracing::debug!(error = %failure.error, "send in chunks");
+                    tracing::debug!(error = %failure.error, "falling back to a chunked upload");
                     chunked = Some(Chunked::new(limits.chunk_bytes));
                     if too_large {
                         continue;
@@ -168,7 +168,7 @@ impl Session {
     ) -> Result<Url, Failure> {
         let range = format!("{}-{}", part.start, part.end - 1);
         let range = HeaderValue::from_str(&range)
-            .map_err(|_| Error::internal("a range that cannot stand in a header"))?;
+            .map_err(|_| Error::internal("invalid Content-Range header value"))?;
         let make = |_: &Endpoint| {
             let mut ask = Ask::new(Method::PATCH, at.clone());
             ask.headers.insert(CONTENT_RANGE, range.clone());
@@ -218,7 +218,7 @@ impl Session {
         match self.begin(None).await? {
             Begun::At(url, least) => Ok((url, least)),
             Begun::Mounted => Err(Failure::last(Error::invalid(format!(
-                "{} says it has a blob that it was not told of",
+                "{} reported a blob mount that was not requested",
                 self.who()
             )))),
         }
@@ -266,7 +266,7 @@ impl Session {
     /// Where an upload goes on.
     fn location(&self, answer: &Answer) -> Result<Url> {
         let header = answer.response.headers().get(LOCATION).ok_or_else(|| {
-            Error::invalid(format!("{} does not say where an upload goes", self.who()))
+            Error::invalid(format!("{} returned no Location header for the upload", self.who()))
         })?;
         let mut url = http::locate(answer.response.url(), header)?;
         // Behind a proxy that speaks TLS for it, a registry takes its own address for plain HTTP.
@@ -274,7 +274,7 @@ impl Session {
         if home.scheme() == "https" && url.scheme() == "http" && url.host() == home.host() {
             let port = home.port();
             if url.set_scheme("https").is_err() || url.set_port(port).is_err() {
-                return Err(Error::invalid("an upload's address without a host"));
+                return Err(Error::invalid("the upload URL has no host"));
             }
         }
         Ok(url)

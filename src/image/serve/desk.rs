@@ -75,7 +75,7 @@ impl Call {
     fn digest(&self) -> Result<Digest, Refusal> {
         let text = self
             .parameter("digest")
-            .ok_or_else(|| Refusal::digest("the parameter `digest` is missing"))?;
+            .ok_or_else(|| Refusal::digest("missing `digest` parameter"))?;
         let digest = Digest::parse(text).map_err(|error| Refusal::digest(error.to_string()))?;
         match text.starts_with("sha256:") {
             true => Ok(digest),
@@ -104,7 +104,7 @@ impl Desk {
             Ok(Ok(reply)) => reply,
             Ok(Err(refusal)) => reply::refusal(&refusal),
             Err(_) => reply::refusal(&Refusal::from(Error::internal(
-                "the request failed inside the registry: this is a bug in orc",
+                "internal registry error: this is a bug in orc",
             ))),
         };
         reply::with(reply, "docker-distribution-api-version", "registry/2.0")
@@ -123,7 +123,7 @@ impl Desk {
         });
         let call = Call {
             path: parts.uri.path().to_owned(),
-            query: query.map_err(|_| Refusal::name("the address cannot be read"))?,
+            query: query.map_err(|_| Refusal::name("invalid request URL"))?,
             method: parts.method,
             headers: parts.headers,
             body,
@@ -148,7 +148,7 @@ impl Desk {
             url.is_ok_and(|url| crate::registry::address::is_loopback(&url))
         };
         match headers.contains_key("origin") || (self.local_only && !is_local()) {
-            true => Err(Refusal::denied("this registry is not for web pages")),
+            true => Err(Refusal::denied("cross-origin and browser requests are not allowed")),
             false => Ok(()),
         }
     }
@@ -214,7 +214,7 @@ impl Desk {
                 .store
                 .has_manifest(digest)
                 .then(|| digest.clone())
-                .ok_or_else(|| Refusal::manifest(format!("{repository}@{digest} is not here")))?,
+                .ok_or_else(|| Refusal::manifest(format!("manifest {repository}@{digest} not found")))?,
             Version::Tag(tag) => self.tagged(repository, tag, call.parameter("ns"))?,
         };
         let content = self.store.content().clone();
@@ -227,7 +227,7 @@ impl Desk {
         let media_type = document.media_type();
         if !accepts(call.headers.get_all(ACCEPT).iter(), media_type) {
             return Err(Refusal::manifest(format!(
-                "{repository} is of the type {media_type}, which the request does not accept"
+                "the manifest of {repository} has media type {media_type}, which is not in the Accept header"
             )));
         }
         let reply = reply::whole(StatusCode::OK, bytes);
@@ -242,12 +242,12 @@ impl Desk {
             }
         }
         Err(Refusal::manifest(format!(
-            "{repository}:{tag} is not an image of this machine"
+            "image {repository}:{tag} not found on this host"
         )))
     }
 
     async fn blob(&self, digest: &Digest, call: &Call) -> Result<Reply, Refusal> {
-        let unknown = || Refusal::blob(format!("blob {digest} is not here"));
+        let unknown = || Refusal::blob(format!("blob {digest} not found"));
         if !self.is_blob(digest) {
             return Err(unknown());
         }
@@ -264,7 +264,7 @@ impl Desk {
                 return Err(Refusal::new(
                     StatusCode::RANGE_NOT_SATISFIABLE,
                     "SIZE_INVALID",
-                    format!("blob {digest} has {size} bytes"),
+                    format!("range not satisfiable: blob {digest} has {size} bytes"),
                 )
                 .with("content-range", format!("bytes */{size}")));
             }
@@ -322,9 +322,9 @@ impl Desk {
                 self.remove(&repository, &version).await
             }
             (&Method::DELETE, Route::Blob(..)) => Err(Refusal::unsupported(
-                "blobs go with the last image that needs them",
+                "blobs cannot be deleted directly: they are removed with the last image that references them",
             )),
-            _ => Err(Refusal::unsupported("this cannot be done here")),
+            _ => Err(Refusal::unsupported("unsupported operation")),
         }
     }
 
@@ -352,7 +352,7 @@ impl Desk {
             .header(CONTENT_RANGE.as_str())
             .map(|text| {
                 range::of_chunk(text).ok_or_else(|| {
-                    Refusal::upload_invalid("the header `Content-Range` cannot be read")
+                    Refusal::upload_invalid("invalid `Content-Range` header")
                 })
             })
             .transpose()?;
@@ -394,10 +394,10 @@ impl Desk {
                 return Err(Refusal::new(
                     StatusCode::PAYLOAD_TOO_LARGE,
                     "SIZE_INVALID",
-                    format!("the manifest broke off, or has more than {MAX_DOCUMENT_BYTES} bytes"),
+                    format!("the manifest is truncated or exceeds {MAX_DOCUMENT_BYTES} bytes"),
                 ));
             }
-            Err(_) => return Err(Refusal::manifest_invalid("the manifest did not arrive")),
+            Err(_) => return Err(Refusal::manifest_invalid("timed out reading the manifest")),
         };
         let own = names::own(repository)?;
         let reference = match version {
@@ -405,7 +405,7 @@ impl Desk {
             Version::Digest(digest) if digest.matches(&bytes) => own.with_digest(digest.clone()),
             Version::Digest(digest) => {
                 return Err(Refusal::digest(format!(
-                    "what arrived has the digest {}, not {digest}",
+                    "digest mismatch: got {}, expected {digest}",
                     Digest::of(&bytes)
                 )));
             }
@@ -446,7 +446,7 @@ impl Desk {
         .await?;
         match removed {
             0 => Err(Refusal::manifest(format!(
-                "nothing like that was pushed to {repository}"
+                "no matching manifest was pushed to {repository}"
             ))),
             _ => Ok(reply::empty(StatusCode::ACCEPTED)),
         }
@@ -454,7 +454,7 @@ impl Desk {
 }
 
 fn unknown_repository(repository: &str) -> Refusal {
-    Refusal::name(format!("no image of this machine is called {repository}"))
+    Refusal::name(format!("repository {repository} not found on this host"))
 }
 
 fn linked(body: String, link: Option<String>) -> Reply {
@@ -503,5 +503,5 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> orc_base::Result<T> + Send + 'static,
 ) -> Result<T, Refusal> {
     let done = tokio::task::spawn_blocking(work).await;
-    Ok(done.map_err(|error| Error::internal(format!("a request was lost: {error}")))??)
+    Ok(done.map_err(|error| Error::internal(format!("request handler failed: {error}")))??)
 }

@@ -31,7 +31,7 @@ pub(super) fn read(bytes: &[u8], media_type: Option<&str>) -> Result<Manifest, R
         Document::Index(_) => Err(Refusal::new(
             StatusCode::BAD_REQUEST,
             "UNSUPPORTED",
-            "this registry keeps images of one platform: push the image and not its index",
+            "this registry stores only single-platform images: push the image manifest, not the index",
         )),
     }
 }
@@ -49,10 +49,10 @@ pub(super) async fn keep(
         check(content, blob)?;
     }
     let config = ConfigFile::parse(&content.read(&manifest.config.digest, MAX_CONFIG_BYTES)?)
-        .context(|| "the image's config")?;
+        .context(|| "image config")?;
     if config.diff_ids.len() != manifest.layers.len() {
         return Err(Refusal::manifest_invalid(format!(
-            "the manifest has {} layers, but the image's config has {}",
+            "the manifest has {} layers, but the image config lists {}",
             manifest.layers.len(),
             config.diff_ids.len()
         )));
@@ -87,7 +87,7 @@ pub(super) async fn keep(
         Ok(digest)
     });
     kept.await
-        .map_err(|error| orc_base::Error::internal(format!("a push was lost: {error}")))?
+        .map_err(|error| orc_base::Error::internal(format!("push task failed: {error}")))?
 }
 
 /// Whether a blob of the manifest was sent before it.
@@ -96,11 +96,11 @@ fn check(content: &Content, blob: &Descriptor) -> Result<(), Refusal> {
     match content.size(&blob.digest) {
         Ok(size) if size == blob.size => Ok(()),
         Ok(size) => Err(Refusal::manifest_invalid(format!(
-            "blob {} has {size} bytes, but the manifest says {}",
+            "size mismatch for blob {}: got {size} bytes, but the manifest declares {}",
             blob.digest, blob.size
         ))),
         Err(error) if error.kind() == Kind::NotFound => Err(unknown(format!(
-            "blob {} was not sent: send it before the manifest",
+            "blob {} not found: upload it before the manifest",
             blob.digest
         ))),
         Err(error) => Err(error.into()),

@@ -27,7 +27,7 @@ pub(super) fn meanings(
     };
     match mirrored {
         Some(registry) if registry.contains(['/', '@']) => {
-            Err(Refusal::name_invalid("`ns` is not a registry's name"))
+            Err(Refusal::name_invalid("`ns` is not a valid registry name"))
         }
         Some(registry) => Ok(vec![parse(format!("{registry}/{repository}"))?]),
         None => Ok(vec![own(repository)?, parse(repository.to_owned())?]),

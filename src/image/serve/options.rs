@@ -64,7 +64,7 @@ impl ServeOptions {
             return Ok(());
         }
         Err(Error::denied(format!(
-            "the registry does not listen on {}: it has no accounts, so beyond loopback it needs `--tls-cert`, `--tls-key` and `--client-ca`",
+            "refusing to listen on {}: the registry has no user authentication, so a non-loopback address requires `--tls-cert`, `--tls-key` and `--client-ca`",
             self.listen
         )))
     }
@@ -75,32 +75,32 @@ impl TlsTexts {
     pub(crate) fn server_config(&self) -> Result<ServerConfig> {
         // One that is there already is as good.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let chain = certificates(&self.certificate, "the server's certificate")?;
+        let chain = certificates(&self.certificate, "server certificate")?;
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes())
-            .map_err(|_| Error::invalid("the server's key is not one in PEM form"))?;
+            .map_err(|_| Error::invalid("the server key is not a PEM private key"))?;
         let builder = ServerConfig::builder();
         let builder = match &self.client_authorities {
             None => builder.with_no_client_auth(),
             Some(text) => {
                 let mut roots = RootCertStore::empty();
-                for one in certificates(text, "the clients' authority")? {
+                for one in certificates(text, "client CA")? {
                     roots
                         .add(one)
                         .map_err(|error| Error::invalid(error.to_string()))
-                        .context(|| "the clients' authority")?;
+                        .context(|| "client CA")?;
                 }
                 let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).build();
                 builder.with_client_cert_verifier(
                     verifier
                         .map_err(|error| Error::invalid(error.to_string()))
-                        .context(|| "the clients' authority")?,
+                        .context(|| "client CA")?,
                 )
             }
         };
         let mut config = builder
             .with_single_cert(chain, key)
             .map_err(|error| Error::invalid(error.to_string()))
-            .context(|| "the server's certificate and key")?;
+            .context(|| "server certificate and key")?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(config)
     }
@@ -112,7 +112,7 @@ fn certificates(text: &str, what: &str) -> Result<Vec<CertificateDer<'static>>> 
     match all {
         Ok(all) if !all.is_empty() => Ok(all),
         _ => Err(Error::invalid(format!(
-            "{what}: no certificates in PEM form"
+            "{what}: no PEM certificates found"
         ))),
     }
 }
@@ -167,7 +167,7 @@ mod tests {
             client_authorities: None,
         };
         let error = texts.server_config().unwrap_err().to_string();
-        assert!(error.contains("the server's certificate"), "{error}");
+        assert!(error.contains("server certificate"), "{error}");
         assert!(!error.contains("s3cr3t"));
     }
 }

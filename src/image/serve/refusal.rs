@@ -54,7 +54,7 @@ impl Refusal {
         Self::new(
             StatusCode::NOT_FOUND,
             "BLOB_UPLOAD_UNKNOWN",
-            "there is no such upload: it ended, or took too long",
+            "upload not found: it has ended or expired",
         )
     }
 

@@ -40,7 +40,7 @@ pub(super) enum Version {
 pub(super) fn read(path: &str) -> Result<Route, Refusal> {
     let path = path.replace("%3A", ":").replace("%3a", ":");
     let Some(rest) = path.strip_prefix("/v2") else {
-        return Err(Refusal::name("there is nothing here but /v2/"));
+        return Err(Refusal::name("not found: only /v2/ is served"));
     };
     let rest = rest.strip_prefix('/').unwrap_or(rest);
     match rest {
@@ -58,7 +58,7 @@ pub(super) fn read(path: &str) -> Result<Route, Refusal> {
         return Ok(Route::Uploads(repository(name)?));
     }
     let Some((before, last)) = rest.rsplit_once('/') else {
-        return Err(Refusal::name("there is nothing at this address"));
+        return Err(Refusal::name("unknown API path"));
     };
     if let Some(name) = before.strip_suffix("/blobs/uploads") {
         return Ok(Route::Upload(repository(name)?, upload(last)?));
@@ -74,7 +74,7 @@ pub(super) fn read(path: &str) -> Result<Route, Refusal> {
         digest(last)?;
         return Ok(Route::Referrers(repository(name)?));
     }
-    Err(Refusal::name("there is nothing at this address"))
+    Err(Refusal::name("unknown API path"))
 }
 
 fn repository(text: &str) -> Result<String, Refusal> {
@@ -82,7 +82,7 @@ fn repository(text: &str) -> Result<String, Refusal> {
     match Reference::parse(&format!("{OWN}/{text}")) {
         Ok(_) if plain => Ok(text.to_owned()),
         _ => Err(Refusal::name_invalid(
-            "this is not the name of a repository",
+            "invalid repository name",
         )),
     }
 }

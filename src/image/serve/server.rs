@@ -74,7 +74,7 @@ impl Server {
             .context(|| format!("listen on {}", options.listen))?;
         let address = listener
             .local_addr()
-            .context(|| "ask where the registry listens")?;
+            .context(|| "get the registry's listen address")?;
         let local_only = tls.is_none();
         let desk = Desk::new(store.clone(), options.writable, local_only, options.in_use);
         let desk = Arc::new(desk);
@@ -135,7 +135,7 @@ async fn accept(
         connections.spawn(async move {
             let _permit = permit;
             if let Err(error) = connection(stream, peer, tls, desk, told).await {
-                tracing::debug!(%peer, %error, "a connection to the registry ended badly");
+                tracing::debug!(%peer, %error, "registry connection failed");
             }
         });
     }

@@ -63,7 +63,7 @@ impl Uploads {
             return Err(Refusal::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 "TOOMANYREQUESTS",
-                format!("{MAX_UPLOADS} uploads are open already: try again later"),
+                format!("too many concurrent uploads (limit {MAX_UPLOADS}): try again later"),
             )
             .with("retry-after", "5"));
         }
@@ -109,7 +109,7 @@ impl Uploads {
         let found = incoming.digest();
         if found != *digest {
             return Err(Refusal::digest(format!(
-                "what arrived has the digest {found}, not {digest}"
+                "digest mismatch: got {found}, expected {digest}"
             )));
         }
         self.content.keep(incoming)?;
@@ -143,7 +143,7 @@ impl Upload {
             return Err(Refusal::new(
                 StatusCode::RANGE_NOT_SATISFIABLE,
                 "BLOB_UPLOAD_INVALID",
-                format!("the chunk does not begin at byte {size}, where the upload is"),
+                format!("the chunk must start at the current upload offset, {size}"),
             )
             .with("range", progress(size)));
         }
@@ -151,11 +151,11 @@ impl Upload {
         let writer = tokio::task::spawn_blocking(move || write(incoming, queue));
         let received = receive(body, size, pieces).await;
         let (incoming, written) = writer.await.map_err(|error| {
-            Error::internal(format!("the writer of an upload is lost: {error}"))
+            Error::internal(format!("upload writer task failed: {error}"))
         })?;
         let size = incoming.size();
         // Half a piece may have been written, so there is nothing to go on with.
-        written.map_err(|error| Error::from(error).within("keep the upload"))?;
+        written.map_err(|error| Error::from(error).within("write the upload"))?;
         *file = Some(incoming);
         *lock(&self.touched) = Instant::now();
         received.map(|()| size)
@@ -166,7 +166,7 @@ impl Upload {
         let mut file = self
             .file
             .try_lock()
-            .map_err(|_| Refusal::upload_invalid("another request is writing this upload"))?;
+            .map_err(|_| Refusal::upload_invalid("another request is writing to this upload"))?;
         let incoming = file.take().ok_or_else(Refusal::upload_unknown)?;
         Ok((incoming, file))
     }
@@ -186,12 +186,12 @@ async fn receive(
         let frame = match timeout(STALL, body.frame()).await {
             Ok(None) => return Ok(()),
             Ok(Some(Ok(frame))) => frame,
-            Ok(Some(Err(_))) => return Err(Refusal::upload_invalid("the body broke off")),
+            Ok(Some(Err(_))) => return Err(Refusal::upload_invalid("the request body is truncated")),
             Err(_) => {
                 return Err(Refusal::new(
                     StatusCode::REQUEST_TIMEOUT,
                     "BLOB_UPLOAD_INVALID",
-                    format!("nothing arrived for {} s", STALL.as_secs()),
+                    format!("no data received for {}s", STALL.as_secs()),
                 ));
             }
         };
@@ -203,7 +203,7 @@ async fn receive(
             return Err(Refusal::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "SIZE_INVALID",
-                format!("a blob has at most {MAX_BLOB_BYTES} bytes here"),
+                format!("blob exceeds the limit of {MAX_BLOB_BYTES} bytes"),
             ));
         }
         if pieces.send(piece).await.is_err() {

@@ -42,7 +42,7 @@ impl Cache {
         let read = || fs::read_json::<Records>(&path, MAX_FILE_BYTES)?.reopened(&boot);
         let records = read().unwrap_or_else(|error| {
             if error.kind() != Kind::NotFound {
-                tracing::warn!(%error, "the build cache is lost: the next builds take longer");
+                tracing::warn!(%error, "cannot load the build cache; starting with an empty cache");
             }
             Records::new(&boot)
         });
@@ -91,7 +91,7 @@ impl Store {
             && !self.0.content.contains(&blob.digest)
         {
             return Err(Error::not_found(format!(
-                "blob {} is not here",
+                "blob {} not found",
                 blob.digest
             )));
         }
@@ -107,7 +107,7 @@ impl Store {
         cache.records.put(record, doubtful);
         cache
             .write(Durability::Process)
-            .context(|| "remember a build step")
+            .context(|| "write the build cache record")
     }
 
     /// Takes a directory that steps share, and makes it when there is none; waits when someone else
@@ -207,7 +207,7 @@ impl Store {
         if cache.records.settle(keys)
             && let Err(error) = cache.write(self.0.durability)
         {
-            tracing::warn!(%error, "the build cache does not survive a power loss");
+            tracing::warn!(%error, "cannot sync the build cache; it may not survive a power loss");
         }
     }
 
@@ -233,7 +233,7 @@ impl Store {
             }
         }
         if let Err(error) = self.cache_write(&mut cache) {
-            tracing::warn!(%error, "what builds used is not written down");
+            tracing::warn!(%error, "cannot save build cache usage");
         }
         Ok(swept)
     }

@@ -117,7 +117,7 @@ impl Artifact {
         let bytes = serde_json::to_vec(&manifest)?;
         match bytes.len() as u64 > MAX_DOCUMENT_BYTES {
             true => Err(Error::exhausted(format!(
-                "the artefact's manifest is larger than {MAX_DOCUMENT_BYTES} bytes"
+                "the artifact manifest exceeds {MAX_DOCUMENT_BYTES} bytes"
             ))),
             false => Ok(bytes),
         }
@@ -134,7 +134,7 @@ pub(crate) async fn push(
     let send = async {
         let (Some(tag), None) = (reference.tag(), reference.digest()) else {
             return Err(Error::invalid(
-                "an artefact is pushed under a tag, not under a digest",
+                "cannot push an artifact by digest: specify a tag",
             ));
         };
         let manifest = artifact.manifest()?;
@@ -153,7 +153,7 @@ pub(crate) async fn push(
         session
             .put_manifest(tag, OCI_MANIFEST, manifest.into())
             .await
-            .context(|| "the manifest")?;
+            .context(|| "upload the manifest")?;
         Ok(pushed)
     };
     send.await
@@ -171,7 +171,7 @@ pub(crate) async fn look(
         let fetched = match (reference.digest(), reference.tag()) {
             (Some(digest), _) => session.pinned(digest).await?,
             (None, Some(tag)) => session.tagged(tag).await?,
-            (None, None) => return Err(Error::invalid("a reference without tag and digest")),
+            (None, None) => return Err(Error::invalid("the reference has no tag or digest")),
         };
         let platforms = match &fetched.document {
             Document::Index(index) => {
@@ -191,7 +191,7 @@ pub(crate) async fn look(
         })
     };
     look.await
-        .context(|| format!("look {} up", reference.familiar()))
+        .context(|| format!("resolve {}", reference.familiar()))
 }
 
 /// What an image's config says it is for; nothing when it is no image's.

@@ -83,7 +83,7 @@ pub(crate) async fn pull(
         let root = match (reference.digest(), reference.tag()) {
             (Some(digest), _) => session.pinned(digest).await?,
             (None, Some(tag)) => session.tagged(tag).await?,
-            (None, None) => return Err(Error::invalid("a reference without tag and digest")),
+            (None, None) => return Err(Error::invalid("the reference has no tag or digest")),
         };
         let found = descend(&session, root, media_type).await?;
         let manifest: Manifest = serde_json::from_slice(&found.bytes)?;
@@ -122,13 +122,13 @@ async fn descend(session: &Session, root: Fetched, media_type: &str) -> Result<F
     let meant = entries.find(|entry| entry.artifact_type.as_deref() == Some(media_type));
     let Some(entry) = meant else {
         return Err(Error::not_found(format!(
-            "the index has no manifest of the type `{media_type}`"
+            "the index has no manifest of type `{media_type}`"
         )));
     };
     let found = session.described(&entry.descriptor).await?;
     match found.document {
         Document::Manifest(_) => Ok(found),
-        Document::Index(_) => Err(Error::invalid("an index in an index is no artefact")),
+        Document::Index(_) => Err(Error::invalid("nested indexes are not supported for artifacts")),
     }
 }
 
@@ -136,7 +136,7 @@ async fn descend(session: &Session, root: Fetched, media_type: &str) -> Result<F
 fn refuse_many(layers: &[Layer]) -> Result<()> {
     if layers.len() > MAX_DOCUMENTS {
         return Err(Error::exhausted(format!(
-            "the artefact has {} documents, more than {MAX_DOCUMENTS}",
+            "the artifact has too many layers: {} (limit {MAX_DOCUMENTS})",
             layers.len()
         )));
     }
@@ -144,7 +144,7 @@ fn refuse_many(layers: &[Layer]) -> Result<()> {
     let total = sizes.fold(0_u64, u64::saturating_add);
     match total > MAX_BYTES {
         true => Err(Error::exhausted(format!(
-            "the documents of the artefact have {total} bytes, more than {MAX_BYTES}"
+            "the artifact is too large: {total} bytes (limit {MAX_BYTES})"
         ))),
         false => Ok(()),
     }

@@ -185,7 +185,7 @@ async fn stream(
             position += chunk.len() as u64;
             if position > blob.size {
                 return Err(Failure::last(Error::invalid(format!(
-                    "blob {} comes with more than the {} bytes that were announced",
+                    "blob {} exceeds its declared size of {} bytes",
                     blob.digest, blob.size
                 ))));
             }
@@ -198,7 +198,7 @@ async fn stream(
         match position == blob.size {
             true => Ok(()),
             false => Err(Failure::passing(Error::unavailable(format!(
-                "{} ended blob {} after {position} of {} bytes",
+                "{} closed the download of blob {} after {position} of {} bytes",
                 session.who(),
                 blob.digest,
                 blob.size
@@ -227,7 +227,7 @@ pub(crate) fn check_size(content: &Content, blob: &Descriptor) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "blob {} has {size} bytes, but {} were announced",
+        "size mismatch for blob {}: got {size} bytes, expected {}",
         blob.digest, blob.size
     )))
 }
@@ -248,5 +248,5 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 fn lost(error: &tokio::task::JoinError) -> Error {
-    Error::internal(format!("a thread of a transfer is lost: {error}"))
+    Error::internal(format!("transfer thread failed: {error}"))
 }

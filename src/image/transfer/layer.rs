@@ -89,7 +89,7 @@ impl Layer {
         if !is_wrong(&error) || download::is_sound(content, blob).await? {
             return Err(error);
         }
-        tracing::warn!(%blob, "a blob is damaged on disk: it is fetched again");
+        tracing::warn!(%blob, "blob is corrupt on disk; downloading it again");
         content.remove(blob)?;
         Ok(false)
     }
@@ -104,7 +104,7 @@ impl Layer {
                 return Ok(());
             };
             if spoilt.again && !anew {
-                tracing::debug!(blob = %self.blob.digest, error = %spoilt.error, "begun anew");
+                tracing::debug!(blob = %self.blob.digest, error = %spoilt.error, "restarting the download");
                 anew = true;
                 continue;
             }
@@ -173,7 +173,7 @@ impl Layer {
         let held = download::complete(&self.session, &self.blob, held, &arrived).await;
         held.map_err(|error| match error.kind() {
             Kind::NotFound if is_foreign(&self.blob) => Error::unsupported(format!(
-                "its media type {} says that registries must not give it away, and this one does not; orc fetches layers from nowhere else",
+                "non-distributable layer (media type {}) not found on the registry; orc does not download foreign layers from other URLs",
                 self.blob.media_type
             )),
             _ => error,

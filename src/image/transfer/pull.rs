@@ -77,7 +77,7 @@ async fn fetch(
     let image = image.inspect_err(|_| ingest.settle())?;
     if let Some(other) = &image.mismatch {
         progress.report(ProgressEvent::message(format!(
-            "WARNING: the image is for {other}, this machine is {}",
+            "WARNING: the image platform ({other}) does not match the host platform ({})",
             Platform::host()
         )));
     }

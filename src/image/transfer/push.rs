@@ -74,14 +74,14 @@ async fn send(
         (Some(tag), None) => tag,
         _ => {
             return Err(Error::invalid(
-                "an image is pushed under a tag, not under a digest",
+                "cannot push an image by digest: specify a tag",
             ));
         }
     };
     let bytes = content.read(push.manifest, MAX_DOCUMENT_BYTES)?;
     let document = Document::parse(&bytes, &[])?;
     let Document::Manifest(manifest) = document else {
-        return Err(Error::invalid("an index is not an image"));
+        return Err(Error::invalid("expected an image manifest, found an index"));
     };
     let pushed = Pushed {
         digest: push.manifest.clone(),
@@ -99,7 +99,7 @@ async fn send(
         .await?
         .put_manifest(tag, &manifest.media_type, bytes.into())
         .await
-        .context(|| "the manifest")?;
+        .context(|| "upload the manifest")?;
     Ok(pushed)
 }
 
@@ -197,10 +197,10 @@ impl Job {
         match self.content.size(digest) {
             Ok(found) if found == *size => Ok(self.content.path(digest)),
             Ok(_) => Err(Error::internal(
-                "it is damaged on disk: remove the image and pull it again",
+                "corrupt on disk: remove the image and pull it again",
             )),
             Err(error) if error.kind() == Kind::NotFound => Err(Error::not_found(
-                "it is not on this machine: pull the image again",
+                "missing from the local store: pull the image again",
             )),
             Err(error) => Err(error),
         }

@@ -40,7 +40,7 @@ pub(crate) async fn run<T: 'static>(
                 }
                 Some(Err(error)) => {
                     tasks.shutdown().await;
-                    return Err(Error::internal(format!("a task of a transfer is lost: {error}")));
+                    return Err(Error::internal(format!("transfer task failed: {error}")));
                 }
             },
         }

@@ -47,7 +47,7 @@ pub(crate) async fn resolve(
             let root = match (reference.digest(), reference.tag()) {
                 (Some(digest), _) => session.pinned(digest).await?,
                 (None, Some(tag)) => session.tagged(tag).await?,
-                (None, None) => return Err(Error::invalid("a reference without tag and digest")),
+                (None, None) => return Err(Error::invalid("the reference has no tag or digest")),
             };
             (root.digest.clone(), root)
         }
@@ -56,7 +56,7 @@ pub(crate) async fn resolve(
     manifest::require_image(&manifest)?;
     let config_bytes = config(session, content, &manifest).await?;
     let config = ConfigFile::parse(&config_bytes)
-        .context(|| format!("the image's config {}", manifest.config.digest.short()))?;
+        .context(|| format!("image config {}", manifest.config.digest.short()))?;
     check_layers(&manifest, &config)?;
     let mismatch = judge_platform(&config, &wanted, platform.is_some())?;
     Ok(Resolved {
@@ -137,7 +137,7 @@ async fn descend(
         fetched = session.described(&index.manifests[chosen]).await?;
     }
     Err(Error::invalid(format!(
-        "the image's indexes are nested deeper than {MAX_DEPTH}"
+        "image indexes are nested more than {MAX_DEPTH} levels deep"
     )))
 }
 
@@ -150,14 +150,14 @@ async fn config(session: &Session, content: &Content, manifest: &Manifest) -> Re
     session
         .small_blob(descriptor, MAX_CONFIG_BYTES)
         .await
-        .context(|| "the image's config")
+        .context(|| "fetch the image config")
 }
 
 fn check_layers(manifest: &Manifest, config: &ConfigFile) -> Result<()> {
     let (layers, diff_ids) = (manifest.layers.len(), config.diff_ids.len());
     if layers != diff_ids {
         return Err(Error::invalid(format!(
-            "the manifest has {layers} layers, but the image's config has {diff_ids}"
+            "the manifest has {layers} layers, but the image config lists {diff_ids}"
         )));
     }
     for (index, layer) in manifest.layers.iter().enumerate() {
@@ -169,7 +169,7 @@ fn check_layers(manifest: &Manifest, config: &ConfigFile) -> Result<()> {
             && (other.size != layer.size || *diff_id != config.diff_ids[index])
         {
             return Err(Error::invalid(format!(
-                "layer {} is there twice, with different sizes or contents",
+                "layer {} is listed twice with different sizes or diff IDs",
                 layer.digest.short()
             )));
         }
@@ -187,7 +187,7 @@ fn judge_platform(
     let image = Platform::new(&config.os, &config.architecture, &config.variant);
     if !image.os.is_empty() && image.os != wanted.os {
         return Err(Error::not_found(format!(
-            "there is no image for {wanted}; there is {image}"
+            "no matching manifest for {wanted}; the image platform is {image}"
         )));
     }
     if image.architecture.is_empty() || wanted.accepts(&image) {
@@ -199,7 +199,7 @@ fn judge_platform(
         (_, true) => Ok(None),
         (false, false) => Ok(Some(image)),
         (true, false) => Err(Error::not_found(format!(
-            "there is no image for {wanted}; there is {image}"
+            "no matching manifest for {wanted}; the image platform is {image}"
         ))),
     }
 }

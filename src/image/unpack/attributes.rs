@@ -25,16 +25,16 @@ pub(crate) fn finish(file: impl AsFd, entry: &Entry, needs: Needs) -> Result<()>
     let file = file.as_fd();
     own(file, entry, needs)?;
     set_xattrs(file, &entry.xattrs)?;
-    rustix::fs::futimens(file, &times(entry.mtime)).context(|| "set its time")
+    rustix::fs::futimens(file, &times(entry.mtime)).context(|| "set timestamps")
 }
 
 /// Owner and mode of an open file, where it does not have them.
 pub(crate) fn own(file: BorrowedFd<'_>, entry: &Entry, needs: Needs) -> Result<()> {
     if needs.owner {
-        rustix::fs::fchown(file, uid(entry), gid(entry)).context(|| "set its owner")?;
+        rustix::fs::fchown(file, uid(entry), gid(entry)).context(|| "set ownership")?;
     }
     if needs.mode {
-        rustix::fs::fchmod(file, mode(entry)).context(|| "set its mode")?;
+        rustix::fs::fchmod(file, mode(entry)).context(|| "set permissions")?;
     }
     Ok(())
 }
@@ -44,9 +44,9 @@ pub(crate) fn describe(parent: &OwnedFd, name: &OsStr, entry: &Entry, needs: Nee
     let flags = AtFlags::SYMLINK_NOFOLLOW;
     if needs.owner {
         rustix::fs::chownat(parent, name, uid(entry), gid(entry), flags)
-            .context(|| "set its owner")?;
+            .context(|| "set ownership")?;
     }
-    rustix::fs::utimensat(parent, name, &times(entry.mtime), flags).context(|| "set its time")
+    rustix::fs::utimensat(parent, name, &times(entry.mtime), flags).context(|| "set timestamps")
 }
 
 /// The mode of a node of `kind`, which is not opened. chmod(2) would follow a link that someone puts
@@ -60,11 +60,11 @@ pub(crate) fn set_node_mode(
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let held = rustix::fs::openat(parent, name, flags, Mode::empty())?;
     if FileType::from_raw_mode(rustix::fs::fstat(&held)?.st_mode) != kind {
-        return Err(Error::conflict("was replaced while it was written"));
+        return Err(Error::conflict("file was replaced while being written"));
     }
     // Leads to what is held and nowhere else (proc_pid_fd(5)).
     let path = format!("/proc/self/fd/{}", held.as_raw_fd());
-    rustix::fs::chmod(path, mode(entry)).context(|| "set its mode")
+    rustix::fs::chmod(path, mode(entry)).context(|| "set permissions")
 }
 
 fn uid(entry: &Entry) -> Option<Uid> {
@@ -110,7 +110,7 @@ pub(crate) fn restore_xattrs(
     present: &[Vec<u8>],
     xattrs: &[(Vec<u8>, Vec<u8>)],
 ) -> Result<()> {
-    let failed = |name: &[u8]| format!("restore its extended attribute `{}`", name.escape_ascii());
+    let failed = |name: &[u8]| format!("restore extended attribute `{}`", name.escape_ascii());
     for name in present.iter().filter(|name| is_portable(name)) {
         if xattrs.iter().all(|(kept, _)| kept != name) {
             rustix::fs::fremovexattr(file, OsStr::from_bytes(name)).context(|| failed(name))?;
@@ -137,7 +137,7 @@ pub(crate) fn set_xattr(file: BorrowedFd<'_>, name: &[u8], value: &[u8]) -> Resu
     let shown = name.escape_ascii();
     if value.len() > MAX_XATTR_BYTES {
         return Err(Error::exhausted(format!(
-            "has the extended attribute `{shown}` of more than {MAX_XATTR_BYTES} bytes"
+            "extended attribute `{shown}` exceeds {MAX_XATTR_BYTES} bytes"
         )));
     }
     let set = rustix::fs::fsetxattr(file, OsStr::from_bytes(name), value, XattrFlags::empty());
@@ -148,7 +148,7 @@ pub(crate) fn set_xattr(file: BorrowedFd<'_>, name: &[u8], value: &[u8]) -> Resu
         Err(Errno::PERM | Errno::ACCESS) if !rustix::process::geteuid().is_root() => {}
         other => other.context(|| {
             format!(
-                "set its extended attribute `{shown}` of {} bytes",
+                "set extended attribute `{shown}` ({} bytes)",
                 value.len()
             )
         })?,

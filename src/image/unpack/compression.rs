@@ -36,7 +36,7 @@ impl Compression {
         let foreign: [(&[u8], &str); 2] = [(b"LZIP", "lzip"), (b"PK\x03\x04", "zip")];
         if let Some((_, name)) = foreign.iter().find(|(magic, _)| start.starts_with(magic)) {
             return Err(Error::unsupported(format!(
-                "the archive is compressed with {name}: gzip, zstd, xz, bzip2 and plain tar are supported"
+                "unsupported archive compression {name}: gzip, zstd, xz, bzip2 and plain tar are supported"
             )));
         }
         Ok(match start {
@@ -74,10 +74,10 @@ impl Compression {
             Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(reader)),
             Self::Zstd => {
                 let mut decoder =
-                    zstd::stream::read::Decoder::with_buffer(reader).context(|| "start zstd")?;
+                    zstd::stream::read::Decoder::with_buffer(reader).context(|| "initialize the zstd decoder")?;
                 decoder
                     .window_log_max(window_log)
-                    .context(|| "limit the window of zstd")?;
+                    .context(|| "set the zstd window limit")?;
                 Box::new(decoder)
             }
             Self::Xz => {

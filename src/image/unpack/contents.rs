@@ -46,7 +46,7 @@ pub(crate) fn write_sparse(file: &File, map: &Map, data: &mut Data<'_>) -> Resul
         while !bytes.is_empty() {
             if left == 0 {
                 let piece = pieces.next();
-                let piece = piece.ok_or_else(|| Error::internal("more data than its map has"))?;
+                let piece = piece.ok_or_else(|| Error::internal("data exceeds the sparse map"))?;
                 (at, left) = (piece.offset, piece.length);
             }
             let count = bytes.len().min(usize::try_from(left).unwrap_or(usize::MAX));

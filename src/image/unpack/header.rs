@@ -25,7 +25,7 @@ impl Header {
         let matches = |sum: i64| stored.is_some() && stored == u64::try_from(sum).ok();
         if !matches(unsigned) && !matches(signed) {
             return Err(Error::invalid(
-                "has a wrong checksum: this is no tar archive, or it is damaged",
+                "invalid header checksum: the input is corrupt or not a tar archive",
             ));
         }
         if lenient {
@@ -36,7 +36,7 @@ impl Header {
         let known = self.is_posix() || (self.is_gnu() && !self.has_go_prefix()) || is_old;
         match known {
             true => Ok(()),
-            false => Err(Error::unsupported("has a header of an unknown format")),
+            false => Err(Error::unsupported("unknown tar header format")),
         }
     }
 
@@ -145,7 +145,7 @@ impl Header {
             b'6' => EntryKind::Fifo,
             other => {
                 return Err(Error::unsupported(format!(
-                    "is of the unknown type `{}`",
+                    "unknown entry type `{}`",
                     other.escape_ascii()
                 )));
             }
@@ -160,7 +160,7 @@ impl Header {
         let field = &self.0[field];
         let number = signed(field).ok_or_else(|| bad_number(what, field))?;
         owner_id(number)
-            .ok_or_else(|| Error::invalid(format!("has the impossible {what} {number}")))
+            .ok_or_else(|| Error::invalid(format!("{what} {number} is out of range")))
     }
 
     pub(crate) fn mtime(&self) -> Result<Time> {
@@ -177,7 +177,7 @@ impl Header {
         // The kernel's own widths: 12 and 20 bits (include/linux/kdev_t.h).
         if major >= 1 << 12 || minor >= 1 << 20 {
             return Err(Error::invalid(format!(
-                "is a device with the impossible numbers {major}:{minor}"
+                "device number {major}:{minor} is out of range"
             )));
         }
         Ok(Device {
@@ -199,7 +199,7 @@ pub(crate) fn until_nul(bytes: &[u8]) -> &[u8] {
 
 fn bad_number(what: &str, field: &[u8]) -> Error {
     Error::invalid(format!(
-        "has the {what} `{}`, which is no number",
+        "invalid {what} `{}`: not a number",
         field.escape_ascii()
     ))
 }

@@ -78,7 +78,7 @@ fn write(
     }
     if !options.digest_known && !reader.has_end_marker() {
         return Err(Error::invalid(
-            "the archive has no end: it is truncated, or no tar archive at all",
+            "missing end-of-archive marker: the input is truncated or not a tar archive",
         ));
     }
     tree.finish()

@@ -87,7 +87,7 @@ impl Limits {
             };
             if **field == 0 {
                 return Err(Error::invalid(format!(
-                    "`{key}` is {value}: use a positive whole number"
+                    "invalid value {value} for `{key}`: expected a positive integer"
                 )));
             }
         }
@@ -110,14 +110,14 @@ impl Limits {
         Err(exceeded(
             key,
             &format!(
-                "the archive has more than {allowed} entries: beyond {} it may have one for each {} bytes, up to {}",
+                "the archive has more than {allowed} entries (above {} entries, the limit is one per {} bytes, up to {})",
                 self.entries, self.entry_bytes, self.most_entries
             ),
         ))
     }
 
     pub(crate) fn check_file_bytes(&self, bytes: u64) -> Result<()> {
-        within(bytes, self.file_bytes, "file-bytes", "bytes in files")
+        within(bytes, self.file_bytes, "file-bytes", "bytes of file data")
     }
 
     pub(crate) fn check_directory_names(&self, bytes: usize) -> Result<()> {
@@ -126,7 +126,7 @@ impl Limits {
             bytes as u64,
             limit,
             "directory-name-bytes",
-            "bytes in names of directories",
+            "bytes of directory names",
         )
     }
 
@@ -146,7 +146,7 @@ impl Limits {
         Err(exceeded(
             key,
             &format!(
-                "{compressed} compressed bytes became more than {uncompressed}: that is over the limit of {} to 1 beyond {} bytes",
+                "{compressed} compressed bytes expanded to more than {uncompressed}, exceeding the compression ratio limit of {}:1 that applies above {} bytes",
                 self.ratio, self.ratio_after_bytes
             ),
         ))

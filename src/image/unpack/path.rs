@@ -56,7 +56,7 @@ pub fn place(name: &[u8]) -> Result<Place> {
     }
     let hidden = |component: &OsStr| component.as_bytes().starts_with(WHITEOUT);
     if parent.iter().any(hidden) {
-        return Err(refuse("has a whiteout in the middle of its name"));
+        return Err(refuse("path has a whiteout as a parent directory"));
     }
     if last == OPAQUE {
         return Ok(Place::Opaque(parent.to_owned()));
@@ -66,7 +66,7 @@ pub fn place(name: &[u8]) -> Result<Place> {
     }
     match last.strip_prefix(WHITEOUT) {
         None => Ok(Place::File(path)),
-        Some(b"" | b"." | b"..") => Err(refuse("is a whiteout of nothing")),
+        Some(b"" | b"." | b"..") => Err(refuse("whiteout has no valid target name")),
         Some(name) => Ok(Place::Whiteout(parent.join(OsStr::from_bytes(name)))),
     }
 }
@@ -82,10 +82,10 @@ pub fn plain(name: &[u8]) -> Result<Place> {
 
 /// Reads the target of a hard link, which is always seen from the root of the archive.
 pub fn link_target(name: &[u8]) -> Result<PathBuf> {
-    let path = clean(name).map_err(|error| error.within("its link target"))?;
+    let path = clean(name).map_err(|error| error.within("link target"))?;
     match path.file_name() {
         Some(_) => Ok(path),
-        None => Err(refuse("is a hard link to the root directory")),
+        None => Err(refuse("hard link to the root directory")),
     }
 }
 
@@ -93,30 +93,30 @@ pub fn link_target(name: &[u8]) -> Result<PathBuf> {
 /// mean nothing, `..` is resolved lexically as in Docker, and must stay inside the root.
 fn clean(name: &[u8]) -> Result<PathBuf> {
     if name.is_empty() {
-        return Err(refuse("has no name"));
+        return Err(refuse("empty name"));
     }
     if name.contains(&0) {
-        return Err(refuse("has a NUL byte in its name"));
+        return Err(refuse("name contains a NUL byte"));
     }
     let mut path = PathBuf::new();
     for component in name.split(|byte| *byte == b'/') {
         match component {
             b"" | b"." => {}
             b".." if path.pop() => {}
-            b".." => return Err(refuse("has `..` in its name and could leave the layer")),
+            b".." => return Err(refuse("path escapes the layer root through `..`")),
             _ if component.len() > MAX_NAME => {
                 return Err(refuse(&format!(
-                    "has a component of more than {MAX_NAME} bytes in its name"
+                    "path component exceeds {MAX_NAME} bytes"
                 )));
             }
             _ => path.push(OsStr::from_bytes(component)),
         }
     }
     if path.as_os_str().len() > MAX_PATH {
-        return Err(refuse(&format!("has a name of more than {MAX_PATH} bytes")));
+        return Err(refuse(&format!("path exceeds {MAX_PATH} bytes")));
     }
     if path.iter().count() > MAX_DEPTH {
-        return Err(refuse(&format!("lies deeper than {MAX_DEPTH} directories")));
+        return Err(refuse(&format!("path is nested more than {MAX_DEPTH} directories deep")));
     }
     Ok(path)
 }

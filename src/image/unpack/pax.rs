@@ -94,7 +94,7 @@ fn take(pax: &mut Pax, key: &[u8], value: &[u8]) -> Result<()> {
 fn xattr(pax: &mut Pax, name: &[u8], value: &[u8]) -> Result<()> {
     if pax.xattrs.len() >= MAX_XATTRS {
         return Err(Error::exhausted(format!(
-            "has more than {MAX_XATTRS} extended attributes"
+            "too many extended attributes (limit {MAX_XATTRS})"
         )));
     }
     if name.is_empty() || name.contains(&0) {
@@ -223,7 +223,7 @@ pub(crate) fn decimal(bytes: &[u8]) -> Option<u64> {
 fn malformed(key: &[u8], value: &[u8]) -> Error {
     let shorten = |bytes: &[u8]| bytes[..bytes.len().min(40)].escape_ascii().to_string();
     Error::invalid(format!(
-        "has a malformed PAX record `{}={}`",
+        "malformed PAX record `{}={}`",
         shorten(key),
         shorten(value)
     ))

@@ -36,12 +36,12 @@ impl Map {
         for piece in &pieces {
             let next = piece.offset.checked_add(piece.length);
             let next = next.filter(|next| piece.offset >= end && *next <= size);
-            end = next.ok_or_else(|| wrong("pieces that overlap or lie outside the file"))?;
+            end = next.ok_or_else(|| wrong("extents overlap or lie outside the file"))?;
             data += piece.length;
         }
         match data == data_size {
             true => Ok(Self { size, pieces }),
-            false => Err(wrong("another size than the data that follows")),
+            false => Err(wrong("total extent length does not match the data size")),
         }
     }
 }
@@ -49,7 +49,7 @@ impl Map {
 /// Pairs of offset and length, as the records of PAX list them.
 pub(crate) fn pairs(numbers: &[u64]) -> Result<Vec<Piece>> {
     if !numbers.len().is_multiple_of(2) {
-        return Err(wrong("an offset without a length"));
+        return Err(wrong("offset without a length"));
     }
     check_count(numbers.len() / 2)?;
     let piece = |pair: &[u64]| Piece {
@@ -63,7 +63,7 @@ pub(crate) fn check_count(pieces: usize) -> Result<()> {
     match pieces <= MAX_SPARSE_PIECES {
         true => Ok(()),
         false => Err(Error::exhausted(format!(
-            "is a sparse file of more than {MAX_SPARSE_PIECES} pieces"
+            "sparse file has more than {MAX_SPARSE_PIECES} extents"
         ))),
     }
 }
@@ -83,12 +83,12 @@ impl Lines {
             if *byte != b'\n' {
                 self.digits.push(*byte);
                 if self.digits.len() > 20 {
-                    return Err(wrong("no numbers where they should be"));
+                    return Err(wrong("malformed number"));
                 }
                 continue;
             }
             let number =
-                decimal(&self.digits).ok_or_else(|| wrong("no numbers where they should be"))?;
+                decimal(&self.digits).ok_or_else(|| wrong("malformed number"))?;
             self.digits.clear();
             match self.wanted {
                 None => {
@@ -107,7 +107,7 @@ impl Lines {
 }
 
 pub(crate) fn wrong(what: &str) -> Error {
-    Error::invalid(format!("is a sparse file whose map has {what}"))
+    Error::invalid(format!("invalid sparse file map: {what}"))
 }
 
 #[cfg(test)]

@@ -120,7 +120,7 @@ fn spawn<'scope, T: Send + 'scope>(
 }
 
 fn crashed() -> Error {
-    Error::internal("a thread that unpacks a layer panicked: this is a bug in orc")
+    Error::internal("a layer unpacking thread panicked: this is a bug in orc")
 }
 
 fn hash(chunks: &Receiver<Chunk>, empty: &Sender<Vec<u8>>) -> (Digest, u64) {
@@ -254,11 +254,11 @@ fn corrupt(why: io::Error, compression: Compression) -> Error {
     let name = compression.name();
     Error::invalid(match why.kind() {
         io::ErrorKind::UnexpectedEof => {
-            format!("the {name} stream ends in the middle: it is truncated")
+            format!("the {name} stream is truncated")
         }
         // Only xz: the window of zstd grows.
         io::ErrorKind::OutOfMemory => {
-            format!("a later part of the {name} stream wants a larger window than its start")
+            format!("a later part of the {name} stream requires a larger window than the first")
         }
         _ => format!("the {name} stream is corrupt: {why}"),
     })

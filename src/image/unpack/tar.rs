@@ -21,7 +21,7 @@ use crate::unpack::pax::{self, Pax};
 use crate::unpack::sparse::{self, Map, Piece};
 use crate::unpack::stream;
 
-const REPEATED: &str = "has two extension headers of one kind";
+const REPEATED: &str = "duplicate extension header";
 
 /// Reads entries one after the other.
 #[derive(Debug)]
@@ -102,7 +102,7 @@ impl<R: BufRead> Reader<R> {
                 let raw = extensions.pax.as_ref().and_then(|pax| pax.path.clone());
                 let name = raw.or(extensions.name.clone()).unwrap_or(header.name());
                 error.within(format!(
-                    "the entry {} at byte {position} of the archive",
+                    "archive entry {} at offset {position}",
                     shown(&name)
                 ))
             })?;
@@ -144,7 +144,7 @@ impl<R: BufRead> Reader<R> {
                 let bytes = self.extension(header)?;
                 self.tolerate(
                     !extensions.is_empty(),
-                    "is a global header after an extension header",
+                    "global header follows an extension header",
                 )?;
                 *extensions = Extensions::default();
                 if let Some(key) = pax::global_override(&bytes)? {
@@ -182,11 +182,11 @@ impl<R: BufRead> Reader<R> {
         let pax = extensions.pax.unwrap_or_default();
         self.tolerate(
             extensions.name.is_some() && pax.path.is_some(),
-            "has two long names",
+            "both a GNU long name and a PAX path are set",
         )?;
         self.tolerate(
             extensions.link.is_some() && pax.link.is_some(),
-            "has two long link targets",
+            "both a GNU long link name and a PAX linkpath are set",
         )?;
         let mut size = match pax.size {
             Some(size) => size,
@@ -204,25 +204,25 @@ impl<R: BufRead> Reader<R> {
         if size != 0 && header.has_no_data(&name) {
             self.tolerate(
                 true,
-                &format!("is no regular file and yet has {size} bytes of data"),
+                &format!("not a regular file, but has {size} bytes of data"),
             )?;
             size = 0;
         }
         self.expect(size)?;
         let kind = match header.kind() {
-            b'S' if map_in_records => return Err(sparse::wrong("two forms")),
+            b'S' if map_in_records => return Err(sparse::wrong("both GNU and PAX formats are used")),
             b'S' => EntryKind::Sparse(self.old_sparse(header, size)?),
             b'0' | 0 if map_in_records => EntryKind::Sparse(self.pax_sparse(&pax.sparse, size)?),
-            _ if map_in_records => return Err(sparse::wrong("no regular file")),
+            _ if map_in_records => return Err(sparse::wrong("the entry is not a regular file")),
             kind => header.entry_kind(kind, &name, link, size)?,
         };
         let is_file = matches!(kind, EntryKind::File(_));
         self.tolerate(
             is_file && name.ends_with(b"/"),
-            "is a file with the name of a directory",
+            "regular file name ends with a slash",
         )?;
         if name.is_empty() {
-            return Err(Error::invalid("has no name"));
+            return Err(Error::invalid("empty name"));
         }
         Ok(Entry {
             name,
@@ -238,7 +238,7 @@ impl<R: BufRead> Reader<R> {
     /// Announces data; refuses a size that no stream can have.
     fn expect(&mut self, size: u64) -> Result<()> {
         if size > i64::MAX as u64 - BLOCK as u64 {
-            return Err(Error::invalid(format!("has an impossible size of {size}")));
+            return Err(Error::invalid(format!("size {size} is out of range")));
         }
         self.data = size;
         self.padding = size.next_multiple_of(BLOCK as u64) - size;
@@ -263,7 +263,7 @@ impl<R: BufRead> Reader<R> {
             Ok(())
         })?;
         let continues = !bytes.contains(&0) && follows.is_some_and(|byte| byte != 0);
-        self.tolerate(continues, "has a long name that does not end")?;
+        self.tolerate(continues, "unterminated long name")?;
         Ok(until_nul(&bytes).to_vec())
     }
 
@@ -271,7 +271,7 @@ impl<R: BufRead> Reader<R> {
         let size = header.number(124..136, "size")?;
         if size > MAX_EXTENSION_BYTES {
             return Err(Error::exhausted(format!(
-                "has an extension header of {size} bytes, the limit is {MAX_EXTENSION_BYTES}"
+                "extension header is too large: {size} bytes (limit {MAX_EXTENSION_BYTES})"
             )));
         }
         self.expect(size)?;
@@ -286,7 +286,7 @@ impl<R: BufRead> Reader<R> {
     /// The map in a GNU header and the blocks that continue it; the data begins behind them.
     fn old_sparse(&mut self, header: &Header, size: u64) -> Result<Map> {
         if !header.is_gnu() {
-            return Err(sparse::wrong("no GNU header"));
+            return Err(sparse::wrong("the header is not in GNU format"));
         }
         let real_size = header.number(483..495, "real size")?;
         let mut pieces = Vec::new();
@@ -301,7 +301,7 @@ impl<R: BufRead> Reader<R> {
 
     fn pax_sparse(&mut self, sparse: &pax::Sparse, size: u64) -> Result<Map> {
         let real_size = sparse.real_size;
-        let real_size = real_size.ok_or_else(|| sparse::wrong("no size"))?;
+        let real_size = real_size.ok_or_else(|| sparse::wrong("missing file size"))?;
         match (sparse.major.unwrap_or(0), sparse.minor.unwrap_or(0)) {
             (1, 0) => {
                 let pieces = self.sparse_lines()?;
@@ -309,11 +309,11 @@ impl<R: BufRead> Reader<R> {
             }
             (0, _) => {
                 let map = sparse.map.as_deref();
-                let map = map.ok_or_else(|| sparse::wrong("no pieces"))?;
+                let map = map.ok_or_else(|| sparse::wrong("missing extents"))?;
                 Map::new(real_size, sparse::pairs(map)?, size)
             }
             (major, minor) => Err(Error::unsupported(format!(
-                "is a sparse file of the unknown format {major}.{minor}"
+                "unsupported sparse file format {major}.{minor}"
             ))),
         }
     }
@@ -324,7 +324,7 @@ impl<R: BufRead> Reader<R> {
         loop {
             let mut block = [0; BLOCK];
             let left = self.data.checked_sub(BLOCK as u64);
-            let left = left.ok_or_else(|| sparse::wrong("no end"))?;
+            let left = left.ok_or_else(|| sparse::wrong("unexpected end of data"))?;
             self.fill(&mut block)?;
             self.data = left;
             if let Some(pieces) = lines.feed(&block)? {
@@ -390,7 +390,7 @@ impl<R: BufRead> Reader<R> {
             let checked = if self.lenient { marker_left } else { count };
             if bytes.iter().take(checked).any(|byte| *byte != 0) {
                 return Err(Error::invalid(
-                    "the archive goes on behind its end: there is garbage or a second archive",
+                    "trailing garbage or a second archive after the end-of-archive marker",
                 ));
             }
             self.stream.consume(count);
@@ -420,15 +420,15 @@ fn clamp(size: u64) -> usize {
 }
 
 fn truncated() -> Error {
-    Error::invalid("the archive ends in the middle of an entry: it is truncated")
+    Error::invalid("the archive is truncated in the middle of an entry")
 }
 
 /// Adds the used pairs of 24 bytes each; whether another block of them follows.
 fn old_pieces(table: &[u8], more: bool, pieces: &mut Vec<Piece>) -> Result<bool> {
     for pair in table.chunks_exact(24).filter(|pair| pair[0] != 0) {
         pieces.push(Piece {
-            offset: number(&pair[..12]).ok_or_else(|| sparse::wrong("no numbers"))?,
-            length: number(&pair[12..]).ok_or_else(|| sparse::wrong("no numbers"))?,
+            offset: number(&pair[..12]).ok_or_else(|| sparse::wrong("malformed number"))?,
+            length: number(&pair[12..]).ok_or_else(|| sparse::wrong("malformed number"))?,
         });
     }
     sparse::check_count(pieces.len())?;

@@ -194,7 +194,7 @@ impl Tree {
             }
             Place::Ignored => Ok(()),
         });
-        result.context(|| format!("the entry {}", path::shown(&entry.name)))
+        result.context(|| format!("archive entry {}", path::shown(&entry.name)))
     }
 
     fn place(&self, name: &[u8]) -> Result<Place> {
@@ -215,7 +215,7 @@ impl Tree {
         for (path, acl) in &self.default_acls {
             if let Ok(directory) = self.open_directory(path) {
                 attributes::set_xattr(directory.as_fd(), attributes::DEFAULT_ACL, acl).context(
-                    || format!("the entry {}", path::shown(path.as_os_str().as_bytes())),
+                    || format!("archive entry {}", path::shown(path.as_os_str().as_bytes())),
                 )?;
             }
         }
@@ -224,13 +224,13 @@ impl Tree {
             // A directory that another entry has replaced since has no time to set.
             if let Ok(directory) = self.open_directory(path) {
                 rustix::fs::futimens(&directory, &attributes::times(*mtime))
-                    .context(|| format!("set the time of {}", path.display()))?;
+                    .context(|| format!("set timestamps of {}", path.display()))?;
             }
         }
         for (path, mode) in self.modes.iter().rev() {
             if let Ok(directory) = self.open_directory(path) {
                 rustix::fs::fchmod(&directory, *mode)
-                    .context(|| format!("set the mode of {}", path.display()))?;
+                    .context(|| format!("set permissions of {}", path.display()))?;
             }
         }
         Ok(Written {
@@ -242,7 +242,7 @@ impl Tree {
 
     fn root_entry(&mut self, entry: &Entry) -> Result<()> {
         if entry.kind != EntryKind::Directory {
-            return Err(Error::invalid("would replace the root directory"));
+            return Err(Error::invalid("cannot replace the root directory with a non-directory"));
         }
         if self.files.is_some() && !self.exact {
             // The directory was there before, and stays what it is.
@@ -353,13 +353,13 @@ impl Tree {
         // In a layer nobody means that. A container's own links may be as they like.
         if self.files.is_none() && self.root.climbs_out(path)? {
             return Err(Error::invalid(
-                "is written through a link that leads out of the layer",
+                "path escapes the layer root through a symlink",
             ));
         }
         let make = || self.root.create_dir_all(path, IMPLIED_MODE);
         make().or_else(|error| match self.files.is_none() && self.unhide(path)? {
             true => make(),
-            false => Err(error.within("its directory")),
+            false => Err(error.within("create the parent directory")),
         })
     }
 
@@ -516,7 +516,7 @@ impl Tree {
     ) -> Result<()> {
         let missing = || {
             Error::invalid(format!(
-                "is a hard link to {}, which is no file of this layer",
+                "hard link target {} is not a file in this layer",
                 path::shown(target)
             ))
         };
@@ -557,7 +557,7 @@ impl Tree {
         let device = device.map_or(0, |one| rustix::fs::makedev(one.major, one.minor));
         let mode = Mode::RUSR | Mode::WUSR;
         let make = || rustix::fs::mknodat(parent, name, kind, mode, device);
-        self.create(path, make).context(|| "make the node")?;
+        self.create(path, make).context(|| "create the special file")?;
         attributes::describe(parent, name, entry, Needs::ALL)?;
         // The mode changes the ctime only, the mtime is as `describe` set it.
         attributes::set_node_mode(parent, name, kind, entry)
@@ -573,7 +573,7 @@ impl Tree {
             None => {
                 let kind = FileType::CharacterDevice;
                 rustix::fs::mknodat(&*parent, name, kind, Mode::empty(), WHITEOUT_DEVICE)
-                    .context(|| "make the whiteout")
+                    .context(|| "create the whiteout")
             }
         }
     }

@@ -136,7 +136,7 @@ fn log_of(bytes: u64, compression: Compression) -> Result<u32> {
     let limit = 1_u64 << MAX_WINDOW_LOG;
     if bytes > limit {
         return Err(Error::exhausted(format!(
-            "the {} stream wants a window of {bytes} bytes, the limit is {limit}: compress it with a smaller one",
+            "the {} stream requires a window of {bytes} bytes (limit {limit}): recompress it with a smaller window",
             compression.name()
         )));
     }

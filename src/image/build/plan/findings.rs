@@ -62,7 +62,7 @@ impl<'a> Findings<'a> {
         let lines: Vec<String> = self.found.iter().map(show).collect();
         match self.dockerfile.directives.check.error && !lines.is_empty() {
             true => Err(Error::invalid(format!(
-                "`check=error=true` stands in the Dockerfile, and checks found something:\n{}",
+                "build checks failed and the Dockerfile sets `check=error=true`:\n{}",
                 lines.join("\n")
             ))),
             false => Ok(lines),

@@ -99,6 +99,6 @@ fn config(state: State, options: &PlanOptions) -> Result<ConfigFile> {
     }
     file.config
         .check()
-        .context(|| "the result of the Dockerfile")?;
+        .context(|| "validate the resulting image config")?;
     Ok(file)
 }

@@ -81,7 +81,7 @@ fn command(run: &Run) -> Result<(Command, Vec<InlineFile>)> {
     let name = paths::base_name(&first.name);
     if name.is_empty() || name == "." || name == ".." {
         return Err(Error::invalid(format!(
-            "`{}` cannot name the here-document of a script",
+            "invalid heredoc name `{}` for a script",
             first.name
         )));
     }
@@ -136,7 +136,7 @@ fn network(walk: &Walk<'_, '_>, run: &Run) -> Result<Network> {
         Some(RunNetwork::Host) if options.allow_host_network => Ok(Network::Host),
         Some(RunNetwork::Host) => Err(Error::new(
             orc_base::Kind::Denied,
-            "RUN --network=host reaches the machine's network; allow it with --allow network.host",
+            "RUN --network=host gives access to the host network; enable it with --allow network.host",
         )),
     }
 }
@@ -145,7 +145,7 @@ fn insecure(walk: &Walk<'_, '_>, run: &Run) -> Result<bool> {
     match run.insecure && !walk.stages.options.allow_insecure {
         true => Err(Error::new(
             orc_base::Kind::Denied,
-            "RUN --security=insecure has all rights on the machine; allow it with --allow security.insecure",
+            "RUN --security=insecure grants full privileges on the host; enable it with --allow security.insecure",
         )),
         false => Ok(run.insecure),
     }
@@ -230,7 +230,7 @@ fn secret(state: &State, options: &MountOptions, owner: (u32, u32)) -> Result<Mo
     });
     let id = id.filter(|id| !id.is_empty());
     let id =
-        id.ok_or_else(|| Error::invalid("a secret mount needs one of id, source and target"))?;
+        id.ok_or_else(|| Error::invalid("a secret mount requires id, source or target"))?;
     let target = match (&written, &options.env) {
         (Some(_), _) => Some(target(state, options)?),
         // As a variable only.
@@ -257,7 +257,7 @@ fn target(state: &State, options: &MountOptions) -> Result<String> {
     let target = paths::absolute(&state.metadata.config.working_dir, written);
     match target.as_str() {
         "/" => Err(Error::invalid(format!(
-            "`{written}` cannot be the target of a mount: the root is the image itself"
+            "invalid mount target `{written}`: cannot mount over the root directory"
         ))),
         _ => Ok(target),
     }

@@ -101,7 +101,7 @@ impl Walk<'_, '_> {
             });
             if state.arguments.len() >= MAX_VARIABLES {
                 return Err(Error::exhausted(format!(
-                    "there are more than {MAX_VARIABLES} build arguments"
+                    "too many build arguments (limit {MAX_VARIABLES})"
                 )));
             }
             state.arguments.push(Argument {

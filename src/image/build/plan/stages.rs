@@ -126,7 +126,7 @@ impl<'a> Stages<'a> {
         let base = arguments::in_from(&stage.base, place, self.dockerfile, globals, findings)?;
         if base.text.is_empty() {
             let hint = arguments::meant(&base.unset, globals);
-            let message = format!("`{}` is empty, it must name an image{hint}", stage.base);
+            let message = format!("base image name `{}` is empty{hint}", stage.base);
             return Err(wrong(Error::invalid(message)));
         }
         let platform = self.platform(stage, globals, findings)?;
@@ -219,7 +219,7 @@ impl<'a> Stages<'a> {
         if let Err(error) = Reference::parse(name) {
             return Err(match self.hint(name) {
                 Some(hint) => Error::invalid(format!(
-                    "`{name}` is neither a stage above nor an image; {hint}"
+                    "`{name}` is neither an earlier stage nor a valid image reference; {hint}"
                 )),
                 None => error,
             });
@@ -274,7 +274,7 @@ impl<'a> Stages<'a> {
         };
         let read = |text: &String| {
             parse::instruction(text).map_err(|error| {
-                error.within(format!("`ONBUILD {text}` of the base cannot be done"))
+                error.within(format!("invalid trigger `ONBUILD {text}` in the base image"))
             })
         };
         texts.into_iter().map(read).collect()
@@ -302,12 +302,12 @@ impl<'a> Stages<'a> {
         };
         let hint = match spelling::nearest(&target.to_ascii_lowercase(), names()) {
             Some(near) => format!(", did you mean `{near}`?"),
-            None if names().next().is_none() => ", none of its stages has a name".into(),
-            None => format!(", there are {}", names().collect::<Vec<_>>().join(" ")),
+            None if names().next().is_none() => "; it has no named stages".into(),
+            None => format!("; available stages: {}", names().collect::<Vec<_>>().join(" ")),
         };
         let name = &self.dockerfile.source.name;
         Err(Error::not_found(format!(
-            "{name} has no stage `{target}`{hint}"
+            "target stage `{target}` not found in {name}{hint}"
         )))
     }
 
@@ -316,9 +316,9 @@ impl<'a> Stages<'a> {
         if let Ok(number) = name.parse::<usize>() {
             return match (number < index, index) {
                 (true, _) => Ok(Origin::Stage(number)),
-                (false, 0) => Err(Error::invalid("no stage stands above this one")),
+                (false, 0) => Err(Error::invalid("invalid stage index: this is the first stage")),
                 (false, _) => Err(Error::invalid(format!(
-                    "there is no stage {number} above this one; it is stage {index}, the first is stage 0"
+                    "invalid stage index {number}: it must be lower than that of the current stage, {index} (the first stage is 0)"
                 ))),
             };
         }
@@ -329,9 +329,9 @@ impl<'a> Stages<'a> {
         }
         if let Some(below) = self.nodes[index..].iter().position(has) {
             return Err(Error::invalid(match below {
-                0 => format!("the stage `{name}` cannot take from itself"),
+                0 => format!("stage `{name}` cannot depend on itself"),
                 below => format!(
-                    "the stage `{name}` begins in line {}, it must stand above the stage that takes from it",
+                    "stage `{name}` (line {}) must be defined before the stage that uses it",
                     self.nodes[index + below].stage.from.line
                 ),
             }));

@@ -37,7 +37,7 @@ impl Steps {
         self.bytes += bytes;
         match self.bytes > MAX_BYTES {
             true => Err(Error::exhausted(format!(
-                "the expanded Dockerfile has more than {MAX_BYTES} bytes of text; use shorter variables or fewer instructions"
+                "the expanded Dockerfile exceeds {MAX_BYTES} bytes; use shorter variables or fewer instructions"
             ))),
             false => Ok(()),
         }

@@ -54,7 +54,7 @@ fn check(transfer: &Transfer, add: bool) -> Result<()> {
         if is_remote(source) {
             if !add {
                 return Err(Error::invalid(format!(
-                    "COPY takes no download or repository such as `{source}`, ADD does"
+                    "COPY does not support URLs or Git repositories such as `{source}`: use ADD"
                 )));
             }
             continue;
@@ -75,7 +75,7 @@ fn check(transfer: &Transfer, add: bool) -> Result<()> {
 
 fn check_checksum(transfer: &Transfer, checksum: &str) -> Result<()> {
     let ([source], true) = (&transfer.sources[..], transfer.heredocs.is_empty()) else {
-        return Err(Error::invalid("--checksum goes with exactly one source"));
+        return Err(Error::invalid("--checksum requires exactly one source"));
     };
     if is_git(source) {
         let hex = checksum.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -83,13 +83,13 @@ fn check_checksum(transfer: &Transfer, checksum: &str) -> Result<()> {
         return match hex && length {
             true => Ok(()),
             false => Err(Error::invalid(format!(
-                "`{checksum}` is not a commit: the --checksum of a repository is one, in hexadecimal digits"
+                "invalid --checksum `{checksum}`: a Git source requires a hexadecimal commit hash"
             ))),
         };
     }
     if !is_remote(source) {
         return Err(Error::invalid(
-            "--checksum goes with a download or a repository, not with files of the context",
+            "--checksum requires a URL or Git source, not files from the build context",
         ));
     }
     Digest::parse(checksum)
@@ -120,7 +120,7 @@ fn tree(
     match step {
         Some(step) => Ok(Some(step)),
         None => Err(Error::invalid(format!(
-            "there are no files in `{}` that could be copied",
+            "cannot copy from `{}`: it has no files",
             transfer.from.as_deref().unwrap_or("scratch")
         ))),
     }

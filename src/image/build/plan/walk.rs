@@ -61,12 +61,12 @@ impl State {
         self.environment.set(name, value);
         if self.environment.count() > MAX_VARIABLES {
             return Err(Error::exhausted(format!(
-                "there are more than {MAX_VARIABLES} variables"
+                "too many environment variables (limit {MAX_VARIABLES})"
             )));
         }
         match self.environment.bytes() > MAX_ENVIRONMENT {
             true => Err(Error::exhausted(format!(
-                "the variables have more than {MAX_ENVIRONMENT} bytes, no program could be started with them"
+                "the environment exceeds {MAX_ENVIRONMENT} bytes, which is too large to start a process"
             ))),
             false => Ok(()),
         }
@@ -134,7 +134,7 @@ impl Walk<'_, '_> {
             (None, Source::Context(_)) => {}
             (None, Source::Image { .. }) => {
                 return Err(Error::internal(format!(
-                    "the config of {name} was not asked for"
+                    "the image config of {name} was not resolved"
                 )));
             }
         }
@@ -178,7 +178,7 @@ impl Walk<'_, '_> {
     /// A stage that is done.
     pub(crate) fn state(&self, index: usize) -> Result<&State> {
         let state = self.states.get(index).and_then(Option::as_ref);
-        state.ok_or_else(|| Error::internal(format!("stage {index} was not planned yet")))
+        state.ok_or_else(|| Error::internal(format!("stage {index} has not been planned yet")))
     }
 
     /// The file system of an origin; none when it is empty.
