@@ -27,7 +27,7 @@ use crate::ui::progress::{Mode, TICK};
 impl Build {
     /// Builds, prints the id when `quiet`, and does what the outputs ask for.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let directory = std::env::current_dir().context(|| "find the working directory")?;
+        let directory = std::env::current_dir().context(|| "get the working directory")?;
         self.refuse()?;
         let outputs = self.outputs(&directory)?;
         let Material {
@@ -45,7 +45,7 @@ impl Build {
         spec.tags.extend(outputs.iter().flat_map(further_names));
         spec.tags.dedup();
         if outputs.iter().any(is_push) && spec.tags.is_empty() {
-            return Err(Error::invalid("to push an image it needs a name: use `--tag`").into());
+            return Err(Error::invalid("cannot push an image without a tag: use `--tag`").into());
         }
         let host = session.host().await?;
         let tags = spec.tags.clone();
@@ -99,7 +99,7 @@ impl Build {
             > 1
         {
             return Err(Error::unsupported(
-                "several platforms in one build are not supported: build for one at a time",
+                "multi-platform builds are not supported: build one platform at a time",
             ));
         }
         let wanted = |text: &Option<String>| {
@@ -112,7 +112,7 @@ impl Build {
             ("--attest", !self.attest.is_empty()),
         ] {
             if set {
-                out::warning(&format!("`{flag}`: attestations are not made"));
+                out::warning(&format!("`{flag}` is ignored: attestations are not supported"));
             }
         }
         Ok(())
@@ -286,13 +286,13 @@ fn secret(text: &str, directory: &Path) -> Result<Secret> {
 fn variable(id: &str, name: &str) -> Result<Vec<u8>> {
     use std::os::unix::ffi::OsStringExt;
     let value = std::env::var_os(name).ok_or_else(|| {
-        Error::not_found(format!("secret {id}: the variable `{name}` is not set"))
+        Error::not_found(format!("secret {id}: environment variable `{name}` is not set"))
     })?;
     let value = value.into_vec();
     match value.len() <= MAX_SECRET {
         true => Ok(value),
         false => Err(Error::exhausted(format!(
-            "secret {id} has {} bytes: the limit is {MAX_SECRET}",
+            "secret {id} is too large: {} bytes, the limit is {MAX_SECRET}",
             value.len()
         ))),
     }
@@ -307,7 +307,7 @@ fn agent(text: &str, directory: &Path) -> Result<SshAgent> {
             .map(PathBuf::from)
             .ok_or_else(|| {
                 Error::not_found(format!(
-                    "`--ssh {text}`: no ssh-agent runs here (SSH_AUTH_SOCK is not set)"
+                    "`--ssh {text}`: no ssh-agent found (SSH_AUTH_SOCK is not set)"
                 ))
             })?,
     };
@@ -318,7 +318,7 @@ fn agent(text: &str, directory: &Path) -> Result<SshAgent> {
     match found.file_type().is_socket() {
         true => Ok(SshAgent { id, socket }),
         false => Err(Error::unsupported(format!(
-            "`--ssh {text}`: {} is not an agent's socket: add the key to an ssh-agent and name that",
+            "`--ssh {text}`: {} is not an SSH agent socket: add the key to an ssh-agent and pass its socket",
             socket.display()
         ))),
     }

@@ -73,7 +73,7 @@ pub(crate) async fn material(
 pub(crate) fn identified(path: PathBuf) -> Result<ContextSource> {
     let seen = path
         .metadata()
-        .context(|| format!("look at {}", path.display()))?;
+        .context(|| format!("stat {}", path.display()))?;
     Ok(ContextSource::Directory {
         identity: Some((seen.dev(), seen.ino())),
         path,
@@ -84,13 +84,13 @@ pub(crate) fn identified(path: PathBuf) -> Result<ContextSource> {
 pub(crate) fn open_directory(path: &Path) -> Result<PathBuf> {
     let shown = path.display();
     let real = std::fs::canonicalize(path).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => Error::not_found(format!("the context {shown} does not exist")),
-        _ => Error::from(error).within(format!("open the context {shown}")),
+        ErrorKind::NotFound => Error::not_found(format!("build context {shown} does not exist")),
+        _ => Error::from(error).within(format!("open build context {shown}")),
     })?;
     match real.is_dir() {
         true => Ok(real),
         false => Err(Error::invalid(format!(
-            "the context {shown} is not a directory: name a directory, or - to read an archive from standard input"
+            "build context {shown} is not a directory: specify a directory, or - to read an archive from standard input"
         ))),
     }
 }
@@ -102,7 +102,7 @@ async fn from_input(
 ) -> Result<Material> {
     if file == Some("-") {
         return Err(Error::invalid(
-            "the context and the Dockerfile cannot both come from standard input",
+            "cannot read both the build context and the Dockerfile from standard input",
         ));
     }
     let mut first = vec![0; BLOCK];
@@ -117,7 +117,7 @@ async fn from_input(
     first.truncate(length);
     if first.iter().all(u8::is_ascii_whitespace) {
         return Err(Error::invalid(
-            "standard input is empty: it should hold an archive or a Dockerfile",
+            "standard input is empty: expected an archive or a Dockerfile",
         ));
     }
     if is_archive(&first) {
@@ -162,7 +162,7 @@ fn named(root: &Path, file: &str, directory: &Path) -> Result<DockerfileSource> 
                 false => suggestions(path.parent().unwrap_or(root)),
             };
             return Err(Error::not_found(format!(
-                "there is no Dockerfile {}{hint}",
+                "Dockerfile {} not found{hint}",
                 path.display()
             )));
         }
@@ -174,7 +174,7 @@ fn named(root: &Path, file: &str, directory: &Path) -> Result<DockerfileSource> 
     }
     let bytes = fs::read_limited(&real, MAX_FILE)?;
     let DockerfileSource::Text { name, text, .. } = text_of(file, bytes)? else {
-        return Err(Error::internal("a text is a text"));
+        return Err(Error::internal("unexpected Dockerfile source type"));
     };
     Ok(DockerfileSource::Text {
         name,
@@ -190,7 +190,7 @@ fn ignore_file(dockerfile: &Path) -> Result<Option<String>> {
     match fs::read_limited(Path::new(&name), MAX_FILE) {
         Ok(bytes) => String::from_utf8(bytes)
             .map(Some)
-            .map_err(|_| Error::invalid(format!("{} is not text", name.display()))),
+            .map_err(|_| Error::invalid(format!("{} is not valid UTF-8", name.display()))),
         Err(error) if error.kind() == Kind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
@@ -202,7 +202,7 @@ fn default(root: &Path) -> Result<DockerfileSource> {
             Ok(found) if found.is_file() => {
                 if found.len() == 0 {
                     return Err(Error::invalid(format!(
-                        "the Dockerfile {} is empty",
+                        "Dockerfile {} is empty",
                         root.join(name).display()
                     )));
                 }
@@ -212,7 +212,7 @@ fn default(root: &Path) -> Result<DockerfileSource> {
         }
     }
     Err(Error::not_found(format!(
-        "there is no Dockerfile in {}{}",
+        "no Dockerfile found in {}{}",
         root.display(),
         suggestions(root)
     )))
@@ -241,9 +241,9 @@ fn suggestions(directory: &Path) -> String {
 
 fn text_of(name: &str, bytes: Vec<u8>) -> Result<DockerfileSource> {
     let text =
-        String::from_utf8(bytes).map_err(|_| Error::invalid(format!("{name} is not text")))?;
+        String::from_utf8(bytes).map_err(|_| Error::invalid(format!("{name} is not valid UTF-8")))?;
     if text.trim().is_empty() {
-        return Err(Error::invalid(format!("the Dockerfile {name} is empty")));
+        return Err(Error::invalid(format!("Dockerfile {name} is empty")));
     }
     Ok(DockerfileSource::Text {
         name: name.into(),
@@ -258,7 +258,7 @@ async fn whole(input: impl AsyncRead + Unpin) -> Result<Vec<u8>> {
     read.context(|| "read standard input")?;
     if bytes.len() as u64 > MAX_FILE {
         return Err(Error::exhausted(format!(
-            "the Dockerfile on standard input is over {MAX_FILE} bytes"
+            "the Dockerfile on standard input exceeds {MAX_FILE} bytes"
         )));
     }
     Ok(bytes)

@@ -10,47 +10,47 @@ use crate::ui::progress::Mode;
 /// Build an image from a Dockerfile
 #[derive(Debug, Default, Clone, Args)]
 pub(crate) struct Build {
-    /// Name of the image, NAME[:TAG]
+    /// Image name and optional tag: NAME[:TAG]
     #[arg(short, long, value_name = "NAME", help_heading = "Image")]
     pub(crate) tag: Vec<String>,
-    /// The Dockerfile; - is standard input
+    /// Path to the Dockerfile, or - for standard input
     #[arg(short, long, value_name = "FILE", help_heading = "Build")]
     pub(crate) file: Option<String>,
-    /// Stage to build
+    /// Target build stage
     #[arg(long, value_name = "STAGE", help_heading = "Build")]
     pub(crate) target: Option<String>,
-    /// Value of an ARG; NAME alone takes it from here
+    /// Set a build argument; NAME alone takes its value from the environment
     #[arg(long, value_name = "NAME=VALUE", help_heading = "Build")]
     pub(crate) build_arg: Vec<String>,
-    /// One more context: NAME=PATH, NAME=URL, NAME=docker-image://IMAGE
+    /// Additional build context: NAME=PATH, NAME=URL or NAME=docker-image://IMAGE
     #[arg(long, value_name = "NAME=WHERE", help_heading = "Build")]
     pub(crate) build_context: Vec<String>,
-    /// What to build for, such as linux/amd64
+    /// Target platform, such as linux/amd64
     #[arg(long, value_name = "OS/ARCH", help_heading = "Build")]
     pub(crate) platform: Vec<String>,
-    /// Ask for base images anew
+    /// Always pull base images
     #[arg(long, help_heading = "Build")]
     pub(crate) pull: bool,
-    /// A secret for RUN --mount=type=secret: id=NAME[,src=FILE|,env=NAME]
+    /// Secret for RUN --mount=type=secret: id=NAME[,src=FILE|,env=NAME]
     #[arg(long, value_name = "SECRET", help_heading = "Build")]
     pub(crate) secret: Vec<String>,
-    /// An ssh agent for RUN --mount=type=ssh: default or ID=SOCKET
+    /// SSH agent socket for RUN --mount=type=ssh: default or ID=SOCKET
     #[arg(long, value_name = "AGENT", num_args = 0..=1, default_missing_value = "default", help_heading = "Build")]
     pub(crate) ssh: Vec<String>,
-    /// Let the Dockerfile have network.host or security.insecure
+    /// Allow an entitlement: network.host or security.insecure
     #[arg(long, value_name = "ENTITLEMENT", help_heading = "Build")]
     pub(crate) allow: Vec<String>,
-    /// Only look for what is wrong or will surprise
+    /// Run build checks on the Dockerfile without building
     #[arg(long, help_heading = "Build")]
     pub(crate) check: bool,
-    /// build or check
+    /// Build method: build or check
     #[arg(long, value_name = "METHOD", hide = true)]
     pub(crate) call: Option<String>,
 
-    /// Use no results of earlier builds
+    /// Do not use the build cache
     #[arg(long, help_heading = "Cache")]
     pub(crate) no_cache: bool,
-    /// Use no earlier results of these stages
+    /// Do not use the build cache for these stages
     #[arg(
         long,
         value_name = "STAGE",
@@ -58,48 +58,48 @@ pub(crate) struct Build {
         help_heading = "Cache"
     )]
     pub(crate) no_cache_filter: Vec<String>,
-    /// Where else results are found: IMAGE, type=registry,ref=IMAGE or type=local,src=DIR
+    /// External cache source: IMAGE, type=registry,ref=IMAGE or type=local,src=DIR
     #[arg(long, value_name = "CACHE", help_heading = "Cache")]
     pub(crate) cache_from: Vec<String>,
-    /// Where results are also kept: type=inline, type=registry,ref=IMAGE or type=local,dest=DIR
+    /// Cache export destination: type=inline, type=registry,ref=IMAGE or type=local,dest=DIR
     #[arg(long, value_name = "CACHE", help_heading = "Cache")]
     pub(crate) cache_to: Vec<String>,
 
-    /// A label of the image
+    /// Set a label on the image
     #[arg(long, value_name = "KEY=VALUE", help_heading = "Image")]
     pub(crate) label: Vec<String>,
-    /// What becomes of it: DIR, or type=local|tar|oci|docker|image|registry,dest=…
+    /// Output destination: DIR, or type=local|tar|oci|docker|image|registry,dest=…
     #[arg(short, long, value_name = "OUTPUT", help_heading = "Image")]
     pub(crate) output: Vec<String>,
-    /// Keep it here, as always
+    /// Load the image into the local image store (the default)
     #[arg(long, help_heading = "Image")]
     pub(crate) load: bool,
-    /// Send it to the registry of its names
+    /// Push the image to the registry of each tag
     #[arg(long, help_heading = "Image")]
     pub(crate) push: bool,
-    /// Write the image's id to a file
+    /// Write the image ID to a file
     #[arg(long, value_name = "FILE", help_heading = "Image")]
     pub(crate) iidfile: Option<String>,
-    /// Write facts about the image to a file, as JSON
+    /// Write build metadata to a file as JSON
     #[arg(long, value_name = "FILE", help_heading = "Image")]
     pub(crate) metadata_file: Option<String>,
 
-    /// Network of RUN steps: default, none or host
+    /// Network mode for RUN steps: default, none or host
     #[arg(long, value_name = "MODE", help_heading = "Steps")]
     pub(crate) network: Option<String>,
-    /// A line of /etc/hosts in RUN steps: NAME:ADDRESS
+    /// Add an /etc/hosts entry in RUN steps
     #[arg(long, value_name = "NAME:ADDRESS", help_heading = "Steps")]
     pub(crate) add_host: Vec<String>,
     /// Size of /dev/shm in RUN steps
     #[arg(long, value_name = "BYTES", help_heading = "Steps")]
     pub(crate) shm_size: Option<String>,
-    /// A limit in RUN steps: NAME=SOFT[:HARD]
+    /// Ulimit for RUN steps: NAME=SOFT[:HARD]
     #[arg(long, value_name = "LIMIT", help_heading = "Steps")]
     pub(crate) ulimit: Vec<String>,
-    /// Memory of a RUN step
+    /// Memory limit for RUN steps
     #[arg(short, long, value_name = "BYTES", help_heading = "Steps")]
     pub(crate) memory: Option<String>,
-    /// Memory and swap of a RUN step together; -1 is no limit
+    /// Memory plus swap limit for RUN steps; -1 for unlimited
     #[arg(
         long,
         value_name = "BYTES",
@@ -107,13 +107,13 @@ pub(crate) struct Build {
         help_heading = "Steps"
     )]
     pub(crate) memory_swap: Option<String>,
-    /// Weight of a RUN step against others
+    /// CPU shares (relative weight) for RUN steps
     #[arg(short, long, value_name = "WEIGHT", help_heading = "Steps")]
     pub(crate) cpu_shares: Option<u64>,
-    /// Period of the processor quota, in microseconds
+    /// CPU CFS period in microseconds
     #[arg(long, value_name = "MICROSECONDS", help_heading = "Steps")]
     pub(crate) cpu_period: Option<u64>,
-    /// Processor time in a period, in microseconds
+    /// CPU CFS quota in microseconds
     #[arg(
         long,
         value_name = "MICROSECONDS",
@@ -121,14 +121,14 @@ pub(crate) struct Build {
         help_heading = "Steps"
     )]
     pub(crate) cpu_quota: Option<i64>,
-    /// Processors of a RUN step, such as 0-2
+    /// CPUs that RUN steps may use, such as 0-2
     #[arg(long, value_name = "CPUS", help_heading = "Steps")]
     pub(crate) cpuset_cpus: Option<String>,
-    /// Memory nodes of a RUN step
+    /// NUMA memory nodes that RUN steps may use
     #[arg(long, value_name = "NODES", help_heading = "Steps")]
     pub(crate) cpuset_mems: Option<String>,
 
-    /// How progress is shown
+    /// Type of progress output
     #[arg(
         long,
         value_enum,
@@ -137,7 +137,7 @@ pub(crate) struct Build {
         help_heading = "Progress"
     )]
     pub(crate) progress: Mode,
-    /// Print only the image's id
+    /// Print only the image ID
     #[arg(short, long, help_heading = "Progress")]
     pub(crate) quiet: bool,
 
@@ -160,7 +160,7 @@ pub(crate) struct Build {
     #[command(flatten)]
     pub(crate) trust: TrustFlag,
 
-    /// The context: a directory, an address, or - for an archive or a Dockerfile on standard input
+    /// Build context: a directory, a URL, or - for an archive or a Dockerfile on standard input
     #[arg(value_name = "PATH|URL|-", required = true)]
     pub(crate) context: String,
 }

@@ -57,7 +57,7 @@ pub(crate) async fn carry_out(
             done.and(host.remove_container(&container, options).await)
         }
     }
-    .context(|| "export the image that was built")
+    .context(|| "export the built image")
 }
 
 /// A container that never runs: a view of all files of the image.
@@ -75,7 +75,7 @@ async fn container(host: &dyn Host, image: &str) -> Result<String> {
 
 /// Puts all files below a directory, which is made when it is missing. They belong to whoever asked.
 pub(crate) async fn unpack(tar: Stream<Bytes>, directory: &Path) -> Result<()> {
-    std::fs::create_dir_all(directory).context(|| format!("make {}", directory.display()))?;
+    std::fs::create_dir_all(directory).context(|| format!("create directory {}", directory.display()))?;
     let root = Root::open(directory)?;
     let files = Files {
         owner: Some((

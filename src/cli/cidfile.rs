@@ -24,11 +24,11 @@ impl CidFile {
             }),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 Err(Error::conflict(format!(
-                    "`--cidfile {path}`: the file is there already, of another container: remove the file, or name another one"
+                    "`--cidfile {path}`: the file already exists and may belong to another container: remove it, or use another path"
                 )))
             }
             Err(error) => {
-                Err(error).context(|| format!("make the file {path} for the container's id"))
+                Err(error).context(|| format!("create container ID file {path}"))
             }
         }
     }
@@ -37,7 +37,7 @@ impl CidFile {
     pub(crate) fn write(mut self, id: &str) -> Result<()> {
         if let Some(file) = &mut self.file {
             file.write_all(id.as_bytes())
-                .context(|| format!("write the container's id to {}", self.path.display()))?;
+                .context(|| format!("write the container ID to {}", self.path.display()))?;
         }
         self.file = None;
         Ok(())

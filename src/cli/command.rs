@@ -25,7 +25,7 @@ use crate::cli::{
 };
 use crate::ui::{error, out};
 
-/// Run containers, and projects of several, on an engine of its own
+/// A container engine with built-in Compose, Swarm and Kubernetes
 #[derive(Debug, Parser)]
 #[command(
     name = "orc",
@@ -47,13 +47,13 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create and start the project here; short for `compose up`
+    /// Create and start a Compose project (`compose up`)
     Up(Box<ShortUp>),
-    /// Stop and remove the project here; short for `compose down`
+    /// Stop and remove a Compose project (`compose down`)
     Down(Box<ShortDown>),
-    /// Show what `up` would do here, and why; short for `compose plan`
+    /// Show what `up` would change, and why (`compose plan`)
     Plan(Box<ShortPlan>),
-    /// Run projects of several services from a Compose file
+    /// Manage multi-container applications with Compose
     Compose(Box<Compose>),
 
     /// Run a command in a new container
@@ -62,47 +62,47 @@ enum Command {
     Exec(exec::Exec),
     /// List containers
     Ps(ps::Ps),
-    /// Show what a container wrote
+    /// Show the logs of a container
     Logs(logs::Logs),
-    /// Create a container and do not start it
+    /// Create a container without starting it
     Create(Box<run::Create>),
     /// Start stopped containers
     Start(start::Start),
     /// Stop running containers
     Stop(lifecycle::Stop),
-    /// Stop containers and start them again
+    /// Restart containers
     Restart(lifecycle::Restart),
     /// Send a signal to running containers
     Kill(lifecycle::Kill),
     /// Remove containers
     Rm(lifecycle::Rm),
-    /// Take part in a running container
+    /// Attach to a running container's input and output
     Attach(start::AttachTo),
-    /// Wait until containers end, and print their exit codes
+    /// Wait for containers to exit and print their exit codes
     Wait(lifecycle::Wait),
-    /// Freeze all processes of containers
+    /// Pause all processes in containers
     Pause(lifecycle::Pause),
-    /// Let frozen containers go on
+    /// Resume paused containers
     Unpause(lifecycle::Unpause),
-    /// Give a container another name
+    /// Rename a container
     Rename(lifecycle::Rename),
-    /// Change limits and the restart policy of containers
+    /// Update the resource limits and restart policy of containers
     Update(Box<update::Update>),
-    /// Show the processes of a container
+    /// List the processes running in a container
     Top(look::Top),
-    /// Show what containers use
+    /// Show live CPU, memory, network and I/O usage of containers
     Stats(stats::Stats),
-    /// Show where a container's ports are reachable
+    /// List the port mappings of a container
     Port(look::PortOf),
-    /// Copy files between a container and this machine
+    /// Copy files between a container and the local filesystem
     Cp(cp::Cp),
-    /// Show what a container has changed in its files
+    /// Show changes to a container's filesystem
     Diff(commit::Diff),
-    /// Write the files of a container to a tar archive
+    /// Export a container's filesystem as a tar archive
     Export(commit::Export),
-    /// Make an image of a container
+    /// Create an image from a container's changes
     Commit(commit::Commit),
-    /// Containers
+    /// Manage containers
     #[command(subcommand)]
     Container(groups::Containers),
 
@@ -110,87 +110,87 @@ enum Command {
     Build(Box<build_flags::Build>),
     /// List images
     Images(images::List),
-    /// Fetch an image from its registry
+    /// Pull an image from a registry
     Pull(transfer::Pull),
-    /// Send an image to its registry
+    /// Push an image to a registry
     Push(transfer::Push),
-    /// Give an image one more name
+    /// Add a tag to an image
     Tag(images::Tag),
     /// Remove images
     Rmi(images::Remove),
-    /// Show how an image was made
+    /// Show the history of an image
     History(images::History),
-    /// Make an image of a root file system's tar archive
+    /// Create an image from a root filesystem tar archive
     Import(transfer::Import),
-    /// Write images to a tar archive
+    /// Save images to a tar archive
     Save(transfer::Save),
-    /// Take images from a tar archive that `save` wrote
+    /// Load images from a tar archive created by `save`
     Load(transfer::Load),
-    /// Images
+    /// Manage images
     #[command(subcommand)]
     Image(groups::Images),
-    /// Builds and what they keep
+    /// Manage builds and the build cache
     #[command(subcommand, visible_alias = "buildx")]
     Builder(groups::Builder),
 
-    /// Check an account at a registry, and keep it
+    /// Log in to a registry
     Login(login::Login),
-    /// Forget an account at a registry
+    /// Log out of a registry
     Logout(login::Logout),
-    /// Serve the images of this machine, and look at other registries
+    /// Serve local images as a registry, or list remote tags
     #[command(subcommand)]
     Registry(registry::Registry),
 
-    /// Networks of containers
+    /// Manage networks
     #[command(subcommand)]
     Network(networks::Networks),
-    /// Data that outlives containers
+    /// Manage volumes
     #[command(subcommand)]
     Volume(volumes::Volumes),
 
-    /// Make several machines one cluster
+    /// Manage the swarm cluster
     #[command(subcommand)]
     Swarm(swarm::Swarm),
-    /// The machines of the cluster
+    /// Manage cluster nodes
     #[command(subcommand)]
     Node(nodes::Nodes),
-    /// Containers of one kind that the cluster runs and keeps running
+    /// Manage cluster services
     #[command(subcommand)]
     Service(Service),
-    /// What services are given and nobody else sees
+    /// Manage cluster secrets
     #[command(subcommand)]
     Secret(Sources),
-    /// Files that services are given
+    /// Manage cluster configs
     #[command(subcommand)]
     Config(Sources),
-    /// Projects on the cluster
+    /// Manage stacks (Compose projects deployed to the cluster)
     #[command(subcommand)]
     Stack(Stack),
-    /// Make the cluster's objects what files say
+    /// Create or update cluster resources from files
     Apply(Box<Apply>),
-    /// Remove the cluster's objects that files name
+    /// Delete the cluster resources defined in files
     Delete(Box<Delete>),
-    /// Reach the cluster with kubectl, or give others the way in
+    /// Manage kubectl access to the cluster
     Kube(Kube),
-    /// Tell why a pod of the cluster runs where it does, or does not run
+    /// Explain a pod's placement, or why it is not running
     Why(why::Why),
-    /// A cluster of several machines on this one, to learn, to test and to break
+    /// Run a multi-node cluster on this host for learning and testing
     Lab(lab::Lab),
 
-    /// Show all that is known of containers, images, networks or volumes
+    /// Show details of containers, images, networks or volumes
     Inspect(inspect::Inspect),
-    /// Show what happens, as it happens
+    /// Stream events from the daemon
     Events(look::Events),
-    /// Show facts about this machine
+    /// Show system-wide information
     Info(system::Info),
-    /// Say what of this machine stands in the way of containers and clusters
+    /// Check this host for container and cluster setup problems
     Doctor(doctor::Doctor),
-    /// Show the versions of the command line and of the daemon
+    /// Show the client and daemon versions
     Version(system::Version),
-    /// This machine
+    /// Manage disk usage, storage checks and the systemd service
     #[command(subcommand)]
     System(system::System),
-    /// Run, stop or ask the daemon that the other commands talk to
+    /// Run, stop, restart or query the daemon
     Daemon(Box<Daemon>),
     /// Generate a shell completion script
     Completion(Completion),

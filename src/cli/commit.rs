@@ -12,15 +12,15 @@ use crate::cli::session::Session;
 use crate::cli::transfer::save;
 use crate::ui::{escape, out, terminal};
 
-/// Make an image of a container
+/// Create an image from a container's changes
 #[derive(Debug, Args)]
 pub(crate) struct Commit {
     #[command(flatten)]
     flags: CommitFlags,
-    /// The container
+    /// Container name or ID
     #[arg(value_name = "CONTAINER")]
     container: String,
-    /// What to call the image
+    /// Name and optional tag of the new image
     #[arg(value_name = "NAME[:TAG]")]
     name: Option<String>,
 }
@@ -28,16 +28,16 @@ pub(crate) struct Commit {
 /// How an image is made of a container.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CommitFlags {
-    /// Who made it
+    /// Author of the image
     #[arg(short, long)]
     author: Option<String>,
-    /// An instruction of a Dockerfile: 'CMD ["sh"]', 'ENV A=b'
+    /// Apply a Dockerfile instruction to the image: 'CMD ["sh"]', 'ENV A=b'
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
-    /// A word about it for its history
+    /// Commit message for the image history
     #[arg(short, long)]
     message: Option<String>,
-    /// Freeze the container meanwhile
+    /// Pause the container during the commit
     #[arg(
         short,
         long,
@@ -49,7 +49,7 @@ pub(crate) struct CommitFlags {
         action = clap::ArgAction::Set
     )]
     pause: bool,
-    /// Let the container go on meanwhile
+    /// Do not pause the container during the commit
     #[arg(long, conflicts_with = "pause")]
     no_pause: bool,
 }
@@ -83,10 +83,10 @@ impl Commit {
     }
 }
 
-/// Show what a container has changed in its files
+/// Show changes to a container's filesystem
 #[derive(Debug, Args)]
 pub(crate) struct Diff {
-    /// The container
+    /// Container name or ID
     #[arg(value_name = "CONTAINER")]
     container: String,
 }
@@ -107,13 +107,13 @@ impl Diff {
     }
 }
 
-/// Write the files of a container to a tar archive
+/// Export a container's filesystem as a tar archive
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// The archive; standard output when absent
+    /// Write to this file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// The container
+    /// Container name or ID
     #[arg(value_name = "CONTAINER")]
     container: String,
 }

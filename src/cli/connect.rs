@@ -47,7 +47,7 @@ async fn start(place: &Place, socket: &Path) -> Result<Client> {
     let dirs = place.config()?.engine.dirs;
     if socket != dirs.socket() && Client::connect(&dirs.socket()).await.is_ok() {
         return Err(Error::unavailable(format!(
-            "nobody listens at {}, and the daemon of {} listens at {}: leave out `--host`, or give it other roots",
+            "no daemon is listening on {}, and the daemon for {} listens on {}: omit `--host`, or use a different `--data-root` and `--run-root`",
             socket.display(),
             dirs.data().display(),
             dirs.socket().display()

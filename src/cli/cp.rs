@@ -34,7 +34,7 @@ const LINK: u32 = 0o120_000;
 /// How many links to a target are followed.
 const MAX_LINKS: usize = 10;
 
-/// Copy files between a container and this machine
+/// Copy files between a container and the local filesystem
 #[derive(Debug, Args)]
 #[command(
     override_usage = "orc cp [OPTIONS] CONTAINER:SRC_PATH DEST_PATH|-\n       \
@@ -43,10 +43,10 @@ const MAX_LINKS: usize = 10;
 pub(crate) struct Cp {
     #[command(flatten)]
     flags: CopyFlags,
-    /// What is copied: DIRECTORY/. is what is in it, - a tar archive on standard input
+    /// Source path; DIRECTORY/. copies the directory's contents, - reads a tar archive from standard input
     #[arg(value_name = "SRC_PATH")]
     source: String,
-    /// Where it goes; - is standard output, as a tar archive
+    /// Destination path; - writes a tar archive to standard output
     #[arg(value_name = "DEST_PATH")]
     target: String,
 }
@@ -54,13 +54,13 @@ pub(crate) struct Cp {
 /// How something is copied.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct CopyFlags {
-    /// Keep who owns the files
+    /// Preserve file ownership (UID and GID)
     #[arg(short, long)]
     archive: bool,
-    /// Copy what a link in SRC_PATH leads to, not the link
+    /// Follow a symbolic link in SRC_PATH
     #[arg(short = 'L', long)]
     follow_link: bool,
-    /// Say nothing
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
 }
@@ -137,7 +137,7 @@ impl CopyFlags {
         }
         let target = match to {
             End::Local(path) => local_target(&path)?,
-            End::Container { .. } | End::Pipe => return Err(Error::internal("two containers")),
+            End::Container { .. } | End::Pipe => return Err(Error::internal("both source and destination are containers")),
         };
         let found = host.read_path(container, &path).await?;
         let source = Source {
@@ -194,7 +194,7 @@ impl CopyFlags {
                     landing.directory,
                 )
             }
-            End::Container { .. } => return Err(Error::internal("two containers")),
+            End::Container { .. } => return Err(Error::internal("both source and destination are containers")),
         };
         let (tar, count) = counted(tar);
         let written = host.write_path(container, &directory, tar, options);
@@ -248,7 +248,7 @@ struct Local {
 }
 
 fn local_source(path: &str, follow: bool) -> Result<Local> {
-    let here = std::env::current_dir().context(|| "find the current directory")?;
+    let here = std::env::current_dir().context(|| "get the working directory")?;
     let absolute = copy::absolute(&here, path);
     let (directory, name) = match follow || copy::wants_directory(path) {
         true => {
@@ -278,7 +278,7 @@ fn local_source(path: &str, follow: bool) -> Result<Local> {
 
 /// Where something is to go here. A link stands for what it leads to, which need not be there.
 fn local_target(path: &str) -> Result<Target> {
-    let here = std::env::current_dir().context(|| "find the current directory")?;
+    let here = std::env::current_dir().context(|| "get the working directory")?;
     let mut path = copy::absolute(&here, path);
     for _ in 0..=MAX_LINKS {
         // A slash at the end would follow a link.
@@ -312,7 +312,7 @@ fn local_target(path: &str) -> Result<Target> {
         return Ok(Target { path, is });
     }
     Err(Error::invalid(format!(
-        "{path} is a link to too many links"
+        "{path}: too many levels of symbolic links"
     )))
 }
 

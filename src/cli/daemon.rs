@@ -11,7 +11,7 @@ use crate::cli::place::Place;
 use crate::daemon::{self, Mode, install, lock};
 use crate::ui::out;
 
-/// Run, stop or ask the daemon that the other commands talk to
+/// Run, stop, restart or query the daemon
 #[derive(Debug, Args)]
 pub(crate) struct Daemon {
     #[command(subcommand)]
@@ -24,11 +24,11 @@ pub(crate) struct Daemon {
 enum Command {
     /// Run the daemon in the foreground (the default)
     Run(Box<Run>),
-    /// Stop the daemon; containers go on
+    /// Stop the daemon; containers keep running
     Stop,
-    /// Stop the daemon and start it again; containers go on
+    /// Restart the daemon; containers keep running
     Restart,
-    /// Say whether the daemon runs; exit code 1 when it does not
+    /// Show whether the daemon is running; exit with 1 if it is not
     Status,
 }
 
@@ -37,7 +37,7 @@ struct Run {
     /// Check the configuration and exit
     #[arg(long)]
     validate: bool,
-    /// Stop the running daemon and all containers for a shutdown of the host, then exit
+    /// Stop the running daemon and all containers for a host shutdown, then exit
     #[arg(long, conflicts_with = "validate")]
     shutdown: bool,
     /// Run under a supervisor, detached from the calling session
@@ -100,7 +100,7 @@ impl Daemon {
                 if lock::stop_daemon(&place.dirs()?)? {
                     out::line("stopped");
                 } else {
-                    out::note("orc: no daemon runs here");
+                    out::note("orc: the daemon is not running");
                 }
             }
             Some(Command::Restart) => {
@@ -141,12 +141,12 @@ async fn status(place: &Place) -> Outcome {
     // Connecting would start a stopped service.
     let responds = (pid.is_some() || !is_service) && connect::running(place).await?.is_some();
     let process = pid
-        .map(|pid| format!(", process {pid}"))
+        .map(|pid| format!(", pid {pid}"))
         .unwrap_or_default();
     out::line(&if responds {
         format!("running{process}, socket {}, log {log}", socket.display())
     } else if pid.is_some() {
-        format!("not answering{process}, log {log}")
+        format!("not responding{process}, log {log}")
     } else {
         "not running".to_owned()
     });

@@ -18,13 +18,13 @@ use crate::cli::session::Session;
 use crate::ui::format::{Column, Format, Row};
 use crate::ui::{escape, out};
 
-/// Show how much space images, containers, volumes and the build cache take
+/// Show disk usage of images, containers, volumes and the build cache
 #[derive(Debug, Args)]
 pub(crate) struct Df {
-    /// table, json, or a template such as '{{.Type}}'
+    /// Output format: table, json, or a Go template such as '{{.Type}}'
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// Each image, container, volume and build step
+    /// Show usage per image, container, volume and build cache record
     #[arg(short, long)]
     verbose: bool,
 }
@@ -188,7 +188,7 @@ impl Picture {
         out::line(&format!("Build cache usage: {cache}\n"));
         Format::Table.print(CACHE, &self.cache_rows())?;
         let other = units::format_bytes(self.usage.other_bytes);
-        out::line(&format!("\nLogs, records and downloads: {other}"));
+        out::line(&format!("\nLogs, metadata and downloads: {other}"));
         Ok(())
     }
 
@@ -280,16 +280,16 @@ fn row(kind: &str, counts: (usize, usize), bytes: u64, reclaimable: u64) -> Row 
         )
 }
 
-/// Compare what is kept on disk with what it should be
+/// Verify the integrity of the data on disk
 #[derive(Debug, Args)]
 pub(crate) struct Check {
-    /// Mend what can be mended, drop what cannot and nobody uses
+    /// Repair what can be repaired, and remove unused data that cannot
     #[arg(long)]
     repair: bool,
-    /// Read no contents: only see whether everything is there
+    /// Only check that all data exists, without reading its contents
     #[arg(long)]
     quick: bool,
-    /// Print JSON
+    /// Print the report as JSON
     #[arg(long)]
     json: bool,
 }
@@ -318,9 +318,9 @@ fn print(report: &CheckReport) {
     for finding in &report.findings {
         out::line(&escape::line(&told(finding)));
         let outcome = match finding.outcome {
-            CheckOutcome::Left => "left",
-            CheckOutcome::Mended => "mended",
-            CheckOutcome::Dropped => "dropped",
+            CheckOutcome::Left => "not repaired",
+            CheckOutcome::Mended => "repaired",
+            CheckOutcome::Dropped => "removed",
         };
         out::line(&format!("  {outcome}: {}", escape::line(&finding.note)));
     }
@@ -352,9 +352,9 @@ fn verdict(report: &CheckReport) -> String {
         findings.filter(|one| one.outcome == outcome).count()
     };
     let parts = [
-        (count(CheckOutcome::Left), "left"),
-        (count(CheckOutcome::Mended), "mended"),
-        (count(CheckOutcome::Dropped), "dropped"),
+        (count(CheckOutcome::Left), "not repaired"),
+        (count(CheckOutcome::Mended), "repaired"),
+        (count(CheckOutcome::Dropped), "removed"),
     ];
     let parts: Vec<_> = parts
         .iter()
@@ -362,7 +362,7 @@ fn verdict(report: &CheckReport) -> String {
         .map(|(count, word)| format!("{count} {word}"))
         .collect();
     match report.findings.len() {
-        0 => "all is well".into(),
+        0 => "no problems found".into(),
         1 => format!("1 problem, {}", parts.join(", ")),
         problems => format!("{problems} problems, {}", parts.join(", ")),
     }
@@ -383,7 +383,7 @@ mod tests {
             note: "pull it".into(),
         };
         let mut report = CheckReport::default();
-        assert_eq!(verdict(&report), "all is well");
+        assert_eq!(verdict(&report), "no problems found");
         report.findings.push(finding(CheckOutcome::Left));
         assert_eq!(
             told(&report.findings[0]),

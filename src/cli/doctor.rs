@@ -50,7 +50,7 @@ async fn ask_daemon(session: &Session) -> Result<Vec<Check>> {
     let mut checks = match host.diagnose().await {
         Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => {
             let error = Error::unsupported(
-                "it is too old to run the checks: run `sudo orc daemon restart`",
+                "too old to run the checks: run `sudo orc daemon restart`",
             );
             return Ok(vec![Check::new("daemon", Status::Warning, Err(error))]);
         }

@@ -18,17 +18,17 @@ use crate::ui::terminal;
 /// Run a command in a running container
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc exec -it web sh          a shell in the container `web`\n  \
+    orc exec -it web sh          open a shell in container `web`\n  \
     orc exec web cat /etc/hosts\n  \
-    orc exec web sh              `web` may be a service of the project here, or of the cluster: a shell, too")]
+    orc exec web sh              open a shell in the Compose or cluster service `web`")]
 pub(crate) struct Exec {
-    /// Run it in the background
+    /// Run the command in the background
     #[arg(short, long)]
     detach: bool,
-    /// Keys that leave the command running
+    /// Key sequence for detaching from the command
     #[arg(long, value_name = "KEYS")]
     detach_keys: Option<String>,
-    /// Set an environment variable; NAME alone takes its value from here
+    /// Set an environment variable; NAME alone takes its value from the current environment
     #[arg(short, long, value_name = "NAME=VALUE")]
     env: Vec<String>,
     /// Read environment variables from a file
@@ -37,21 +37,21 @@ pub(crate) struct Exec {
     /// Keep standard input open
     #[arg(short, long)]
     interactive: bool,
-    /// All capabilities
+    /// Give the command all capabilities
     #[arg(long)]
     privileged: bool,
-    /// Give it a terminal
+    /// Allocate a pseudo-TTY
     #[arg(short, long)]
     tty: bool,
     /// User to run as: NAME|UID[:GROUP|GID]
     #[arg(short, long)]
     user: Option<String>,
-    /// Directory to start in
+    /// Working directory inside the container
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
     #[command(flatten)]
     project: ServiceFlags,
-    /// Container (or service of the project here), command and its arguments
+    /// Container or service of the current Compose project, then the command and its arguments
     #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_names = ["NAME", "COMMAND"])]
     name_and_command: Vec<String>,
 }
@@ -60,7 +60,7 @@ impl Exec {
     /// Ends with the command's exit code.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let Some((name, command)) = self.name_and_command.split_first() else {
-            return Err(Error::invalid("name a container and a command").into());
+            return Err(Error::invalid("a container and a command are required").into());
         };
         let keys = run::detach_keys(self.detach_keys.as_deref())?;
         let host = session.host().await?;

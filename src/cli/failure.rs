@@ -62,7 +62,7 @@ impl<T> OrExit<T> for orc_base::Result<T> {
 /// Ends with [`INTERRUPTED`] when somebody interrupts or terminates this process before `work` is done,
 /// as docker compose does. Not for work that heeds signals itself.
 pub(crate) async fn or_interrupted(work: impl Future<Output = Outcome>) -> Outcome {
-    let listen = |kind| signal(kind).context(|| "listen for signals");
+    let listen = |kind| signal(kind).context(|| "install signal handlers");
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
     tokio::select! {

@@ -16,55 +16,55 @@ pub(crate) struct CreateFlags {
     #[arg(long, action = ArgAction::Help)]
     help: Option<bool>,
 
-    /// Name of the container
+    /// Container name
     #[arg(long, help_heading = "Container")]
     pub(crate) name: Option<String>,
     /// Keep standard input open
     #[arg(short, long, help_heading = "Container")]
     pub(crate) interactive: bool,
-    /// Give it a terminal
+    /// Allocate a pseudo-TTY
     #[arg(short, long, help_heading = "Container")]
     pub(crate) tty: bool,
-    /// Remove the container when it ends
+    /// Remove the container when it exits
     #[arg(long, help_heading = "Container")]
     pub(crate) rm: bool,
-    /// What happens after it ends: no, always, unless-stopped, on-failure[:MAX]
+    /// Restart policy: no, always, unless-stopped or on-failure[:MAX]
     #[arg(long, value_name = "POLICY", help_heading = "Container")]
     pub(crate) restart: Option<String>,
-    /// Set an environment variable; NAME alone takes its value from here
+    /// Set an environment variable; NAME alone takes its value from the current environment
     #[arg(short, long, value_name = "NAME=VALUE", help_heading = "Container")]
     pub(crate) env: Vec<String>,
     /// Read environment variables from a file
     #[arg(long, value_name = "FILE", help_heading = "Container")]
     pub(crate) env_file: Vec<String>,
-    /// Program to run instead of the image's entry point
+    /// Override the image's ENTRYPOINT
     #[arg(long, value_name = "PROGRAM", help_heading = "Container")]
     pub(crate) entrypoint: Option<String>,
-    /// Directory to start in
+    /// Working directory inside the container
     #[arg(short, long, value_name = "DIR", help_heading = "Container")]
     pub(crate) workdir: Option<String>,
     /// User to run as: NAME|UID[:GROUP|GID]
     #[arg(short, long, help_heading = "Container")]
     pub(crate) user: Option<String>,
-    /// One more group
+    /// Add a supplementary group
     #[arg(long, value_name = "GROUP", help_heading = "Container")]
     pub(crate) group_add: Vec<String>,
-    /// A label
+    /// Set a label
     #[arg(short, long, value_name = "KEY=VALUE", help_heading = "Container")]
     pub(crate) label: Vec<String>,
     /// Read labels from a file
     #[arg(long, value_name = "FILE", help_heading = "Container")]
     pub(crate) label_file: Vec<String>,
-    /// An OCI annotation
+    /// Add an OCI annotation
     #[arg(long, value_name = "KEY=VALUE", help_heading = "Container")]
     pub(crate) annotation: Vec<String>,
-    /// A first process that reaps orphans and passes signals on
+    /// Run an init process that forwards signals and reaps zombies
     #[arg(long, help_heading = "Container")]
     pub(crate) init: bool,
-    /// Signal that asks it to end
+    /// Signal to stop the container
     #[arg(long, value_name = "SIGNAL", help_heading = "Container")]
     pub(crate) stop_signal: Option<String>,
-    /// Seconds it may take to end
+    /// Seconds to wait for the container to stop before killing it
     #[arg(
         long,
         value_name = "SECONDS",
@@ -72,38 +72,38 @@ pub(crate) struct CreateFlags {
         help_heading = "Container"
     )]
     pub(crate) stop_timeout: Option<i64>,
-    /// Pull the image before
+    /// Image pull policy
     #[arg(long, value_enum, default_value_t, help_heading = "Container")]
     pub(crate) pull: Pull,
-    /// Refuse an image for another platform
+    /// Require the image to match this platform
     #[arg(long, value_name = "OS/ARCH", help_heading = "Container")]
     pub(crate) platform: Option<String>,
-    /// Write the container's id to a file that must not exist
+    /// Write the container ID to a file, which must not exist
     #[arg(long, value_name = "FILE", help_heading = "Container")]
     pub(crate) cidfile: Option<String>,
-    /// Do not show the progress of a pull
+    /// Suppress pull progress
     #[arg(short, long, help_heading = "Container")]
     pub(crate) quiet: bool,
-    /// Where its output is kept: local, json-file or none
+    /// Logging driver: local, json-file or none
     #[arg(long, value_name = "DRIVER", help_heading = "Container")]
     pub(crate) log_driver: Option<String>,
-    /// max-size=10m, max-file=3
+    /// Logging driver option, such as max-size=10m or max-file=3
     #[arg(long, value_name = "KEY=VALUE", help_heading = "Container")]
     pub(crate) log_opt: Vec<String>,
 
-    /// Mount a path or a volume: [SOURCE:]TARGET[:ro]
+    /// Mount a host path or a volume: [SOURCE:]TARGET[:ro]
     #[arg(short, long, value_name = "VOLUME", help_heading = "Storage")]
     pub(crate) volume: Vec<String>,
-    /// Mount: type=bind|volume|tmpfs|image,source=…,target=…
+    /// Add a mount: type=bind|volume|tmpfs|image,source=…,target=…
     #[arg(long, value_name = "MOUNT", help_heading = "Storage")]
     pub(crate) mount: Vec<String>,
-    /// Mount what another container has mounted, too: CONTAINER[:ro]
+    /// Mount the volumes of another container: CONTAINER[:ro]
     #[arg(long, value_name = "CONTAINER", help_heading = "Storage")]
     pub(crate) volumes_from: Vec<String>,
-    /// Mount memory: TARGET[:size=64m,mode=1777]
+    /// Mount a tmpfs: TARGET[:size=64m,mode=1777]
     #[arg(long, value_name = "TARGET", help_heading = "Storage")]
     pub(crate) tmpfs: Vec<String>,
-    /// The root file system cannot be written
+    /// Mount the root filesystem read-only
     #[arg(long, help_heading = "Storage")]
     pub(crate) read_only: bool,
     /// Size of /dev/shm
@@ -113,13 +113,13 @@ pub(crate) struct CreateFlags {
     /// Publish a port: [IP:][PORT:]CONTAINER_PORT[/udp]
     #[arg(short, long, value_name = "PORT", help_heading = "Network")]
     pub(crate) publish: Vec<String>,
-    /// Publish all exposed ports on free ones
+    /// Publish all exposed ports on free host ports
     #[arg(short = 'P', long, help_heading = "Network")]
     pub(crate) publish_all: bool,
-    /// A port it is known to listen on
+    /// Expose a port without publishing it
     #[arg(long, value_name = "PORT", help_heading = "Network")]
     pub(crate) expose: Vec<String>,
-    /// Network to join: NAME, none, host or container:NAME
+    /// Network to connect to: NAME, none, host or container:NAME
     #[arg(
         long,
         visible_alias = "net",
@@ -127,7 +127,7 @@ pub(crate) struct CreateFlags {
         help_heading = "Network"
     )]
     pub(crate) network: Vec<String>,
-    /// One more name it is found under there
+    /// Add a network-scoped DNS alias
     #[arg(
         long,
         visible_alias = "net-alias",
@@ -135,34 +135,34 @@ pub(crate) struct CreateFlags {
         help_heading = "Network"
     )]
     pub(crate) network_alias: Vec<String>,
-    /// A fixed address there
+    /// Static IPv4 address
     #[arg(long, value_name = "IPV4", help_heading = "Network")]
     pub(crate) ip: Option<String>,
-    /// A fixed IPv6 address there
+    /// Static IPv6 address
     #[arg(long, value_name = "IPV6", help_heading = "Network")]
     pub(crate) ip6: Option<String>,
-    /// A further address there that means something on that wire only
+    /// Add a link-local address
     #[arg(long, value_name = "ADDRESS", help_heading = "Network")]
     pub(crate) link_local_ip: Vec<String>,
-    /// What this container alone calls another one there
+    /// Link to another container, with an alias that only this container resolves
     #[arg(long, value_name = "CONTAINER[:NAME]", help_heading = "Network")]
     pub(crate) link: Vec<String>,
-    /// A fixed hardware address there
+    /// Static MAC address
     #[arg(long, value_name = "MAC", help_heading = "Network")]
     pub(crate) mac_address: Option<String>,
-    /// Its host name
+    /// Container hostname
     #[arg(short = 'h', long, value_name = "NAME", help_heading = "Network")]
     pub(crate) hostname: Option<String>,
-    /// Its NIS domain name
+    /// Container NIS domain name
     #[arg(long, value_name = "NAME", help_heading = "Network")]
     pub(crate) domainname: Option<String>,
-    /// A line of /etc/hosts: NAME:ADDRESS
+    /// Add an /etc/hosts entry
     #[arg(long, value_name = "NAME:ADDRESS", help_heading = "Network")]
     pub(crate) add_host: Vec<String>,
-    /// A server for names from outside
+    /// DNS server for external names
     #[arg(long, value_name = "ADDRESS", help_heading = "Network")]
     pub(crate) dns: Vec<String>,
-    /// An option of resolv.conf
+    /// DNS option for resolv.conf
     #[arg(
         long,
         visible_alias = "dns-opt",
@@ -170,13 +170,13 @@ pub(crate) struct CreateFlags {
         help_heading = "Network"
     )]
     pub(crate) dns_option: Vec<String>,
-    /// A domain tried for short names
+    /// DNS search domain
     #[arg(long, value_name = "DOMAIN", help_heading = "Network")]
     pub(crate) dns_search: Vec<String>,
 
     #[command(flatten)]
     pub(crate) limits: LimitFlags,
-    /// How willingly the kernel swaps its memory out, 0 to 100; -1 is the machine's own
+    /// Memory swappiness, 0 to 100; -1 for the host's setting
     #[arg(
         long,
         value_name = "NUMBER",
@@ -184,28 +184,28 @@ pub(crate) struct CreateFlags {
         help_heading = "Limits"
     )]
     pub(crate) memory_swappiness: Option<i64>,
-    /// Its processes wait instead of being killed when its memory is used up
+    /// Disable the OOM killer: processes block when the memory limit is reached
     #[arg(long, help_heading = "Limits")]
     pub(crate) oom_kill_disable: bool,
-    /// Weight on one block device: /dev/sda:300
+    /// Block I/O weight for a device, such as /dev/sda:300
     #[arg(long, value_name = "DEVICE:WEIGHT", help_heading = "Limits")]
     pub(crate) blkio_weight_device: Vec<String>,
-    /// Bytes read from a device in a second: /dev/sda:1m
+    /// Limit reads from a device in bytes per second, such as /dev/sda:1m
     #[arg(long, value_name = "DEVICE:BYTES", help_heading = "Limits")]
     pub(crate) device_read_bps: Vec<String>,
-    /// Reads from a device in a second
+    /// Limit reads from a device in operations per second
     #[arg(long, value_name = "DEVICE:NUMBER", help_heading = "Limits")]
     pub(crate) device_read_iops: Vec<String>,
-    /// Bytes written to a device in a second
+    /// Limit writes to a device in bytes per second
     #[arg(long, value_name = "DEVICE:BYTES", help_heading = "Limits")]
     pub(crate) device_write_bps: Vec<String>,
-    /// Writes to a device in a second
+    /// Limit writes to a device in operations per second
     #[arg(long, value_name = "DEVICE:NUMBER", help_heading = "Limits")]
     pub(crate) device_write_iops: Vec<String>,
-    /// A limit of a process: nofile=1024:2048
+    /// Set a ulimit, such as nofile=1024:2048
     #[arg(long, value_name = "LIMIT", help_heading = "Limits")]
     pub(crate) ulimit: Vec<String>,
-    /// How soon the kernel kills it when memory is out, -1000 to 1000
+    /// OOM score adjustment, -1000 to 1000
     #[arg(
         long,
         value_name = "NUMBER",
@@ -213,44 +213,44 @@ pub(crate) struct CreateFlags {
         help_heading = "Limits"
     )]
     pub(crate) oom_score_adj: Option<i32>,
-    /// Below which cgroup it runs
+    /// Parent cgroup of the container
     #[arg(long, value_name = "PATH", help_heading = "Limits")]
     pub(crate) cgroup_parent: Option<String>,
 
-    /// A further capability, or ALL
+    /// Add a Linux capability, or ALL
     #[arg(long, value_name = "CAP", help_heading = "Privileges")]
     pub(crate) cap_add: Vec<String>,
-    /// A capability less, or ALL
+    /// Drop a Linux capability, or ALL
     #[arg(long, value_name = "CAP", help_heading = "Privileges")]
     pub(crate) cap_drop: Vec<String>,
-    /// All capabilities and devices, nothing masked
+    /// Grant all capabilities and devices, and mask no paths
     #[arg(long, help_heading = "Privileges")]
     pub(crate) privileged: bool,
-    /// no-new-privileges, seccomp=unconfined or seccomp=FILE with a profile of one's own
+    /// Security option: no-new-privileges, seccomp=unconfined, or seccomp=FILE for a custom profile
     #[arg(long, value_name = "OPTION", help_heading = "Privileges")]
     pub(crate) security_opt: Vec<String>,
-    /// A device of this machine: SOURCE[:TARGET][:rwm]
+    /// Add a host device: SOURCE[:TARGET][:rwm]
     #[arg(long, value_name = "DEVICE", help_heading = "Privileges")]
     pub(crate) device: Vec<String>,
-    /// Device numbers it may use, beside those of its devices: 'c 188:* rwm'
+    /// Add a rule to the device cgroup allowlist, such as 'c 188:* rwm'
     #[arg(long, value_name = "RULE", help_heading = "Privileges")]
     pub(crate) device_cgroup_rule: Vec<String>,
-    /// Its programs may speak to this engine, at /var/run/docker.sock: all power over the machine
+    /// Mount the API socket at /var/run/docker.sock; grants root-equivalent access to the host
     #[arg(long, help_heading = "Privileges")]
     pub(crate) use_api_socket: bool,
-    /// A namespaced kernel parameter
+    /// Set a namespaced kernel parameter
     #[arg(long, value_name = "NAME=VALUE", help_heading = "Privileges")]
     pub(crate) sysctl: Vec<String>,
-    /// Whose IPC it uses: private, host or container:NAME
+    /// IPC namespace: private, host or container:NAME
     #[arg(long, value_name = "MODE", help_heading = "Privileges")]
     pub(crate) ipc: Option<String>,
-    /// Whose processes it sees: private, host or container:NAME
+    /// PID namespace: private, host or container:NAME
     #[arg(long, value_name = "MODE", help_heading = "Privileges")]
     pub(crate) pid: Option<String>,
-    /// Whose host name it has: private or host
+    /// UTS namespace: private or host
     #[arg(long, value_name = "MODE", help_heading = "Privileges")]
     pub(crate) uts: Option<String>,
-    /// Whether its own cgroup is its root: private or host
+    /// Cgroup namespace: private or host
     #[arg(long, value_name = "MODE", help_heading = "Privileges")]
     pub(crate) cgroupns: Option<String>,
 
@@ -269,7 +269,7 @@ pub(crate) struct CreateFlags {
     #[command(flatten)]
     pub(crate) trust: TrustFlag,
 
-    /// Image, command and its arguments
+    /// Image, then the command and its arguments
     #[arg(required = true, trailing_var_arg = true, value_names = ["IMAGE", "COMMAND"])]
     pub(crate) image_and_command: Vec<String>,
 }
@@ -277,11 +277,11 @@ pub(crate) struct CreateFlags {
 /// When an image is fetched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Pull {
-    /// Each time
+    /// Always pull the image
     Always,
-    /// When it is not here
+    /// Pull the image if it is not present locally
     #[default]
     Missing,
-    /// Not at all
+    /// Never pull the image
     Never,
 }

@@ -8,10 +8,10 @@ use crate::ui::format::Format;
 /// How the rows are printed.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct FormatFlags {
-    /// table, json, or a template such as '{{.ID}}'
+    /// Output format: table, json, or a Go template such as '{{.ID}}'
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// The same as --format json
+    /// Shorthand for --format json
     #[arg(long)]
     json: bool,
 }

@@ -9,41 +9,41 @@ use crate::cli::{
     stats, transfer, update,
 };
 
-/// Containers
+/// Manage containers
 #[derive(Debug, Subcommand)]
 pub(crate) enum Containers {
-    /// Take part in a running container
+    /// Attach to a running container's input and output
     Attach(start::AttachTo),
-    /// Make an image of a container
+    /// Create an image from a container's changes
     Commit(commit::Commit),
-    /// Copy files between a container and this machine
+    /// Copy files between a container and the local filesystem
     Cp(cp::Cp),
-    /// Create a container and do not start it
+    /// Create a container without starting it
     Create(Box<run::Create>),
-    /// Show what a container has changed in its files
+    /// Show changes to a container's filesystem
     Diff(commit::Diff),
     /// Run a command in a running container
     Exec(exec::Exec),
-    /// Write the files of a container to a tar archive
+    /// Export a container's filesystem as a tar archive
     Export(commit::Export),
-    /// Show all that is known of containers
+    /// Show details of containers
     Inspect(inspect::Of),
     /// Send a signal to running containers
     Kill(lifecycle::Kill),
-    /// Show what a container wrote
+    /// Show the logs of a container
     Logs(logs::Logs),
     /// List containers
     #[command(visible_aliases = ["list", "ps"])]
     Ls(ps::Ps),
-    /// Freeze all processes of containers
+    /// Pause all processes in containers
     Pause(lifecycle::Pause),
-    /// Show where a container's ports are reachable
+    /// List the port mappings of a container
     Port(look::PortOf),
     /// Remove all stopped containers
     Prune(prune::Containers),
-    /// Give a container another name
+    /// Rename a container
     Rename(lifecycle::Rename),
-    /// Stop containers and start them again
+    /// Restart containers
     Restart(lifecycle::Restart),
     /// Remove containers
     #[command(visible_alias = "remove")]
@@ -52,17 +52,17 @@ pub(crate) enum Containers {
     Run(Box<run::Run>),
     /// Start stopped containers
     Start(start::Start),
-    /// Show what containers use
+    /// Show live CPU, memory, network and I/O usage of containers
     Stats(stats::Stats),
     /// Stop running containers
     Stop(lifecycle::Stop),
-    /// Show the processes of a container
+    /// List the processes running in a container
     Top(look::Top),
-    /// Let frozen containers go on
+    /// Resume paused containers
     Unpause(lifecycle::Unpause),
-    /// Change limits and the restart policy of containers
+    /// Update the resource limits and restart policy of containers
     Update(Box<update::Update>),
-    /// Wait until containers end, and print their exit codes
+    /// Wait for containers to exit and print their exit codes
     Wait(lifecycle::Wait),
 }
 
@@ -99,34 +99,34 @@ impl Containers {
     }
 }
 
-/// Images
+/// Manage images
 #[derive(Debug, Subcommand)]
 pub(crate) enum Images {
     /// Build an image from a Dockerfile
     Build(Box<build_flags::Build>),
-    /// Show how an image was made
+    /// Show the history of an image
     History(images::History),
-    /// Make an image of a root file system's tar archive
+    /// Create an image from a root filesystem tar archive
     Import(transfer::Import),
-    /// Show all that is known of images
+    /// Show details of images
     Inspect(inspect::OfImages),
-    /// Take images from a tar archive that `save` wrote
+    /// Load images from a tar archive created by `save`
     Load(transfer::Load),
     /// List images
     #[command(visible_alias = "list")]
     Ls(images::List),
-    /// Remove images without a name
+    /// Remove dangling images
     Prune(prune::Images),
-    /// Fetch an image from its registry
+    /// Pull an image from a registry
     Pull(transfer::Pull),
-    /// Send an image to its registry
+    /// Push an image to a registry
     Push(transfer::Push),
     /// Remove images
     #[command(visible_alias = "remove")]
     Rm(images::Remove),
-    /// Write images to a tar archive
+    /// Save images to a tar archive
     Save(transfer::Save),
-    /// Give an image one more name
+    /// Add a tag to an image
     Tag(images::Tag),
 }
 
@@ -150,12 +150,12 @@ impl Images {
     }
 }
 
-/// Builds and what they keep
+/// Manage builds and the build cache
 #[derive(Debug, Subcommand)]
 pub(crate) enum Builder {
     /// Build an image from a Dockerfile
     Build(Box<build_flags::Build>),
-    /// Remove what builds may use again
+    /// Remove build cache
     Prune(prune::Builds),
 }
 

@@ -9,25 +9,25 @@ use orc_host::image::Healthcheck;
 /// How to see whether it works.
 #[derive(Debug, Default, Clone, Args)]
 pub(crate) struct HealthFlags {
-    /// Command that says whether it works
+    /// Health check command
     #[arg(long, value_name = "COMMAND", help_heading = "Health")]
     health_cmd: Option<String>,
-    /// Time between two checks
+    /// Interval between health checks
     #[arg(long, value_name = "DURATION", help_heading = "Health")]
     health_interval: Option<String>,
-    /// Time after which a check has failed
+    /// Timeout of a health check
     #[arg(long, value_name = "DURATION", help_heading = "Health")]
     health_timeout: Option<String>,
-    /// Failures in a row that make it unhealthy
+    /// Consecutive failures needed to report unhealthy
     #[arg(long, value_name = "NUMBER", help_heading = "Health")]
     health_retries: Option<u32>,
-    /// Time after the start in which failures do not count
+    /// Initial period during which failed checks are not counted
     #[arg(long, value_name = "DURATION", help_heading = "Health")]
     health_start_period: Option<String>,
-    /// Time between two checks in that period
+    /// Interval between health checks during the start period
     #[arg(long, value_name = "DURATION", help_heading = "Health")]
     health_start_interval: Option<String>,
-    /// No checks, even if the image has one
+    /// Disable health checks, including the image's HEALTHCHECK
     #[arg(long, help_heading = "Health")]
     no_healthcheck: bool,
 }
@@ -54,7 +54,7 @@ impl HealthFlags {
         let asked = check != Healthcheck::default();
         match (self.no_healthcheck, asked) {
             (true, true) => Err(Error::invalid(
-                "`--no-healthcheck` and `--health-…` exclude each other",
+                "`--no-healthcheck` conflicts with the `--health-*` options",
             )),
             (true, false) => Ok(Some(Healthcheck {
                 test: vec!["NONE".into()],

@@ -51,7 +51,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "This machine",
+        "System",
         &[
             "inspect",
             "events",
@@ -67,10 +67,10 @@ const GROUPS: &[(&str, &[&str])] = &[
 
 const EXAMPLES: &str = "\
 Examples:
-  orc up -d --wait                   run the project in this directory
-  orc logs -f web                    what its service `web` writes
-  orc exec web sh                    a shell in it
-  orc run --rm -it busybox sh        a shell in a new container
+  orc up -d --wait                   start the project in this directory
+  orc logs -f web                    follow the logs of service `web`
+  orc exec web sh                    open a shell in service `web`
+  orc run --rm -it busybox sh        open a shell in a new container
 ";
 
 /// The command line with its help put together from [`GROUPS`].
@@ -82,7 +82,7 @@ pub(crate) fn command<C: CommandFactory>() -> clap::Command {
 
 fn text(command: &clap::Command) -> String {
     let mut text = String::from(
-        "Run containers, and projects of several, on an engine of its own.\n\nUsage: orc [FLAGS] COMMAND\n",
+        "A container engine with built-in Compose, Swarm and Kubernetes.\n\nUsage: orc [FLAGS] COMMAND\n",
     );
     let about = |name: &str| {
         let found = command
@@ -121,7 +121,7 @@ fn text(command: &clap::Command) -> String {
             format!("{short}--{long}{value}")
         ));
     }
-    text.push_str("  -h, --help                  Print help; `orc COMMAND --help` for a command\n  -V, --version               Print the version\n\n");
+    text.push_str("  -h, --help                  Print help; `orc COMMAND --help` for a command\n\n");
     text.push_str(EXAMPLES);
     text
 }

@@ -21,24 +21,24 @@ use crate::ui::table::ellipsis;
 /// List images
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Also those without a name; all are shown anyway
+    /// Include untagged images (always the case)
     #[arg(short, long, hide = true)]
     all: bool,
     /// Show digests
     #[arg(long)]
     digests: bool,
-    /// Only some: reference=…, dangling=true, label=…, before=IMAGE, since=IMAGE, until=24h
+    /// Filter by reference=…, dangling=true, label=…, before=IMAGE, since=IMAGE or until=24h
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
-    /// Whole ids
+    /// Do not truncate IDs
     #[arg(long)]
     no_trunc: bool,
-    /// Only ids
+    /// Print only IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Only those of a name
+    /// List only images with this name
     #[arg(value_name = "REPOSITORY[:TAG]")]
     name: Option<String>,
 }
@@ -183,24 +183,24 @@ fn glob(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Show how an image was made
+/// Show the history of an image
 #[derive(Debug, Args)]
 pub(crate) struct History {
-    /// table, json, or a template such as '{{.CreatedBy}}'
+    /// Output format: table, json, or a Go template such as '{{.CreatedBy}}'
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// Sizes and dates for people; `--human=false` for programs
+    /// Print human-readable sizes and dates; `--human=false` for scripts
     #[arg(short = 'H', long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     human: bool,
-    /// Whole instructions
+    /// Do not truncate instructions
     #[arg(long)]
     no_trunc: bool,
-    /// Only ids
+    /// Print only IDs
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
     platform: PlatformFlag,
-    /// The image
+    /// Image name or ID
     image: String,
 }
 
@@ -270,13 +270,13 @@ impl History {
     }
 }
 
-/// Give an image one more name
+/// Add a tag to an image
 #[derive(Debug, Args)]
 pub(crate) struct Tag {
-    /// The image
+    /// Source image
     #[arg(value_name = "IMAGE")]
     image: String,
-    /// The new name
+    /// New name and optional tag
     #[arg(value_name = "NAME[:TAG]")]
     name: String,
 }
@@ -296,7 +296,7 @@ impl Tag {
 /// Remove images
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// Also when stopped containers use them
+    /// Remove images even if stopped containers use them
     #[arg(short, long)]
     force: bool,
     // Images of steps have no life of their own here, so none is ever left without a name.
@@ -304,7 +304,7 @@ pub(crate) struct Remove {
     no_prune: bool,
     #[command(flatten)]
     platform: PlatformFlag,
-    /// The images
+    /// Image names or IDs
     #[arg(required = true, value_name = "IMAGE")]
     images: Vec<String>,
 }

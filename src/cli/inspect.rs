@@ -33,18 +33,18 @@ pub(crate) enum Kind {
 /// Names, and how they are shown.
 #[derive(Debug, Args)]
 pub(crate) struct Of {
-    /// A template such as '{{.Id}}', or json
+    /// Output format: json, or a Go template such as '{{.Id}}'
     #[arg(short, long, value_name = "FORMAT")]
     format: Option<String>,
-    /// What containers wrote, and the size of their image with it
+    /// Show the writable layer size and total size of containers
     #[arg(short, long)]
     size: bool,
-    /// The names
+    /// Names or IDs
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
 
-/// Show all that is known of images
+/// Show details of images
 #[derive(Debug, Args)]
 pub(crate) struct OfImages {
     #[command(flatten)]
@@ -62,7 +62,7 @@ impl OfImages {
     }
 }
 
-/// Show all that is known of networks
+/// Show details of networks
 #[derive(Debug, Args)]
 pub(crate) struct OfNetworks {
     // Docker tells more of networks of a cluster with it.
@@ -79,10 +79,10 @@ impl OfNetworks {
     }
 }
 
-/// Show all that is known of containers, images, networks or volumes
+/// Show details of containers, images, networks or volumes
 #[derive(Debug, Args)]
 pub(crate) struct Inspect {
-    /// Only this kind of thing
+    /// Inspect only objects of this type
     #[arg(long = "type", value_name = "KIND")]
     kind: Option<Kind>,
     #[command(flatten)]
@@ -156,10 +156,10 @@ fn tell(nodes: Option<&[Node]>, found: Vec<Value>, errors: &[Error]) -> Outcome 
 /// How things of a cluster are shown, which people can read, too.
 #[derive(Debug, Default, Clone, Args)]
 pub(crate) struct InspectFlags {
-    /// A template such as '{{.ID}}', or json
+    /// Output format: json, or a Go template such as '{{.ID}}'
     #[arg(short, long, value_name = "FORMAT", conflicts_with = "pretty")]
     format: Option<String>,
-    /// Show it for people
+    /// Print in a human-readable format
     #[arg(long)]
     pretty: bool,
 }
@@ -230,7 +230,7 @@ async fn look_up(session: &Session, host: &dyn Host, name: &str, kinds: &[Kind])
     Err(match missing {
         Some(error) if kinds.len() == 1 => error,
         _ => Error::not_found(format!(
-            "no container, image, network or volume is named `{name}`"
+            "no container, image, network or volume named `{name}`"
         )),
     })
 }
@@ -272,7 +272,7 @@ fn pretty(value: &Value) -> Result<String> {
     value.serialize(&mut serde_json::Serializer::with_formatter(
         &mut bytes, formatter,
     ))?;
-    String::from_utf8(bytes).map_err(|_| Error::internal("JSON is not UTF-8"))
+    String::from_utf8(bytes).map_err(|_| Error::internal("JSON output is not valid UTF-8"))
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use crate::cli::target;
 /// Stop running containers
 #[derive(Debug, Args)]
 pub(crate) struct Stop {
-    /// Seconds each may take before it is killed
+    /// Seconds to wait before killing each container
     #[arg(
         short = 't',
         long = "timeout",
@@ -25,12 +25,12 @@ pub(crate) struct Stop {
         allow_negative_numbers = true
     )]
     timeout: Option<i64>,
-    /// Signal that asks it to end, instead of its own
+    /// Signal to send instead of the container's stop signal
     #[arg(short, long, value_name = "SIGNAL")]
     signal: Option<String>,
     #[command(flatten)]
     project: ServiceFlags,
-    /// Containers, or services of the project here
+    /// Containers, or services of the current Compose project
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
@@ -60,10 +60,10 @@ fn unchanged_is_fine(result: orc_base::Result<()>) -> orc_base::Result<()> {
     }
 }
 
-/// Stop containers and start them again
+/// Restart containers
 #[derive(Debug, Args)]
 pub(crate) struct Restart {
-    /// Seconds each may take before it is killed
+    /// Seconds to wait before killing each container
     #[arg(
         short = 't',
         long = "timeout",
@@ -72,12 +72,12 @@ pub(crate) struct Restart {
         allow_negative_numbers = true
     )]
     timeout: Option<i64>,
-    /// Signal that asks it to end, instead of its own
+    /// Signal to send instead of the container's stop signal
     #[arg(short, long, value_name = "SIGNAL")]
     signal: Option<String>,
     #[command(flatten)]
     project: ServiceFlags,
-    /// Containers, or services of the project here
+    /// Containers, or services of the current Compose project
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
@@ -103,12 +103,12 @@ impl Restart {
 /// Send a signal to running containers
 #[derive(Debug, Args)]
 pub(crate) struct Kill {
-    /// The signal
+    /// Signal to send
     #[arg(short, long, default_value = "KILL")]
     signal: String,
     #[command(flatten)]
     project: ServiceFlags,
-    /// Containers, or services of the project here
+    /// Containers, or services of the current Compose project
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
@@ -127,10 +127,10 @@ impl Kill {
     }
 }
 
-/// Freeze all processes of containers
+/// Pause all processes in containers
 #[derive(Debug, Args)]
 pub(crate) struct Pause {
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
     names: Vec<String>,
 }
@@ -147,10 +147,10 @@ impl Pause {
     }
 }
 
-/// Let frozen containers go on
+/// Resume paused containers
 #[derive(Debug, Args)]
 pub(crate) struct Unpause {
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
     names: Vec<String>,
 }
@@ -170,15 +170,15 @@ impl Unpause {
 /// Remove containers
 #[derive(Debug, Args)]
 pub(crate) struct Rm {
-    /// Kill those that run
+    /// Kill and remove running containers
     #[arg(short, long)]
     force: bool,
-    /// Remove their anonymous volumes, too
+    /// Also remove the containers' anonymous volumes
     #[arg(short, long)]
     volumes: bool,
     #[command(flatten)]
     project: ServiceFlags,
-    /// Containers, or services of the project here
+    /// Containers, or services of the current Compose project
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
@@ -208,13 +208,13 @@ impl Rm {
     }
 }
 
-/// Give a container another name
+/// Rename a container
 #[derive(Debug, Args)]
 pub(crate) struct Rename {
-    /// The container
+    /// Container name or ID
     #[arg(value_name = "CONTAINER")]
     name: String,
-    /// Its new name
+    /// New container name
     new_name: String,
 }
 
@@ -230,10 +230,10 @@ impl Rename {
     }
 }
 
-/// Wait until containers end, and print their exit codes
+/// Wait for containers to exit and print their exit codes
 #[derive(Debug, Args)]
 pub(crate) struct Wait {
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
     names: Vec<String>,
 }

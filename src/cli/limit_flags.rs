@@ -10,10 +10,10 @@ use crate::cli::parse::limits;
 /// Limits that can be set for a new container and changed later.
 #[derive(Debug, Default, Clone, Args)]
 pub(crate) struct LimitFlags {
-    /// Memory
+    /// Memory limit
     #[arg(short, long, value_name = "BYTES", help_heading = "Limits")]
     memory: Option<String>,
-    /// Memory and swap together; -1 is no limit
+    /// Memory plus swap limit; -1 for unlimited
     #[arg(
         long,
         value_name = "BYTES",
@@ -21,16 +21,16 @@ pub(crate) struct LimitFlags {
         help_heading = "Limits"
     )]
     memory_swap: Option<String>,
-    /// What it is left with when memory is short
+    /// Memory soft limit, applied when the host is low on memory
     #[arg(long, value_name = "BYTES", help_heading = "Limits")]
     memory_reservation: Option<String>,
-    /// Processors, such as 1.5
+    /// Number of CPUs, such as 1.5
     #[arg(long, value_name = "NUMBER", help_heading = "Limits")]
     cpus: Option<String>,
-    /// Weight against others, 1024 by default
+    /// CPU shares (relative weight), 1024 by default
     #[arg(short, long, value_name = "WEIGHT", help_heading = "Limits")]
     cpu_shares: Option<u64>,
-    /// Microseconds of processor time in a period
+    /// CPU CFS quota in microseconds
     #[arg(
         long,
         value_name = "US",
@@ -38,10 +38,10 @@ pub(crate) struct LimitFlags {
         help_heading = "Limits"
     )]
     cpu_quota: Option<i64>,
-    /// The period in microseconds
+    /// CPU CFS period in microseconds
     #[arg(long, value_name = "US", help_heading = "Limits")]
     cpu_period: Option<u64>,
-    /// Microseconds that its real-time processes may run in a period
+    /// CPU real-time runtime in microseconds
     #[arg(
         long,
         value_name = "US",
@@ -49,16 +49,16 @@ pub(crate) struct LimitFlags {
         help_heading = "Limits"
     )]
     cpu_rt_runtime: Option<i64>,
-    /// That period in microseconds
+    /// CPU real-time period in microseconds
     #[arg(long, value_name = "US", help_heading = "Limits")]
     cpu_rt_period: Option<u64>,
-    /// Which processors: 0-2,4
+    /// CPUs the container may use, such as 0-2,4
     #[arg(long, value_name = "LIST", help_heading = "Limits")]
     cpuset_cpus: Option<String>,
-    /// Which memory nodes
+    /// NUMA memory nodes the container may use
     #[arg(long, value_name = "LIST", help_heading = "Limits")]
     cpuset_mems: Option<String>,
-    /// Processes and threads; -1 is no limit
+    /// Maximum number of processes and threads; -1 for unlimited
     #[arg(
         long,
         value_name = "NUMBER",
@@ -66,7 +66,7 @@ pub(crate) struct LimitFlags {
         help_heading = "Limits"
     )]
     pids_limit: Option<i64>,
-    /// Weight against others on block devices, 10 to 1000
+    /// Block I/O weight (relative), 10 to 1000
     #[arg(long, value_name = "WEIGHT", help_heading = "Limits")]
     blkio_weight: Option<u16>,
 }
@@ -76,7 +76,7 @@ impl LimitFlags {
     pub(crate) fn resources(&self) -> Result<Resources> {
         if self.cpus.is_some() && (self.cpu_quota.is_some() || self.cpu_period.is_some()) {
             return Err(Error::invalid(
-                "`--cpus` and `--cpu-quota` or `--cpu-period` exclude each other",
+                "`--cpus` conflicts with `--cpu-quota` and `--cpu-period`",
             ));
         }
         Ok(Resources {

@@ -9,16 +9,16 @@ use crate::cli::parse::time;
 /// Which lines are wanted.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct LogFlags {
-    /// Go on with what is written from now on
+    /// Follow log output
     #[arg(short, long)]
     pub(crate) follow: bool,
-    /// Only what was written from then on: a time, or how long ago
+    /// Show logs since a timestamp or a relative time, such as 10m
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Only what was written until then
+    /// Show logs until a timestamp or a relative time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Only the last so many lines
+    /// Number of lines to show from the end of the logs
     #[arg(
         short = 'n',
         long,
@@ -27,7 +27,7 @@ pub(crate) struct LogFlags {
         allow_hyphen_values = true
     )]
     tail: String,
-    /// Show when each line was written
+    /// Show timestamps
     #[arg(short, long)]
     pub(crate) timestamps: bool,
 }

@@ -21,19 +21,19 @@ const HUB: &str = "docker.io";
 /// The longest password that is read.
 const MAX_SECRET_BYTES: u64 = 64 << 10;
 
-/// Check an account at a registry, and keep it
+/// Log in to a registry
 #[derive(Debug, Args)]
 pub(crate) struct Login {
-    /// The account
+    /// Username
     #[arg(short, long, value_name = "NAME")]
     username: Option<String>,
-    /// Its password; better is --password-stdin, which others on this machine cannot see
+    /// Password; visible to other users on this host, so prefer --password-stdin
     #[arg(short, long, value_name = "PASSWORD")]
     password: Option<String>,
     /// Read the password from standard input
     #[arg(long, conflicts_with = "password")]
     password_stdin: bool,
-    /// The registry [default: docker.io]
+    /// Registry server [default: docker.io]
     #[arg(value_name = "SERVER")]
     server: Option<String>,
 }
@@ -67,7 +67,7 @@ impl Login {
         let kept = credentials_file::save(&file, &registry, &keep).await?;
         if kept == Kept::InFile {
             out::warning(&format!(
-                "the password is kept in {}, where your own programs can read it: a credential helper avoids that",
+                "the password is stored unencrypted in {}: configure a credential helper to avoid this",
                 file.display()
             ));
         }
@@ -88,7 +88,7 @@ impl Login {
         let username = match &self.username {
             Some(username) => username.clone(),
             None if self.password_stdin => {
-                return Err(Error::invalid("`--password-stdin` needs `--username`"));
+                return Err(Error::invalid("`--password-stdin` requires `--username`"));
             }
             None => typed("Username: ")?,
         };
@@ -100,12 +100,12 @@ impl Login {
             }
             None => {
                 return Err(Error::invalid(
-                    "there is no terminal to type the password at: use `--password-stdin`",
+                    "cannot prompt for a password without a terminal: use `--password-stdin`",
                 ));
             }
         };
         match username.is_empty() || password.is_empty() {
-            true => Err(Error::invalid("a user name and a password are needed")),
+            true => Err(Error::invalid("username and password are required")),
             false => Ok(Credentials {
                 username,
                 password,
@@ -115,10 +115,10 @@ impl Login {
     }
 }
 
-/// Forget an account at a registry
+/// Log out of a registry
 #[derive(Debug, Args)]
 pub(crate) struct Logout {
-    /// The registry [default: docker.io]
+    /// Registry server [default: docker.io]
     #[arg(value_name = "SERVER")]
     server: Option<String>,
 }
@@ -137,7 +137,7 @@ impl Logout {
 
 fn file() -> Result<PathBuf> {
     credentials_file::default_file().ok_or_else(|| {
-        Error::invalid("neither DOCKER_CONFIG nor HOME says where accounts are kept: set one")
+        Error::invalid("cannot locate the credentials file: set DOCKER_CONFIG or HOME")
     })
 }
 
@@ -156,7 +156,7 @@ fn registry(server: Option<&str>) -> String {
 fn typed(question: &str) -> Result<String> {
     if !terminal::stdin_is_terminal() {
         return Err(Error::invalid(
-            "there is no terminal to type the user name at: use `--username`",
+            "cannot prompt for a username without a terminal: use `--username`",
         ));
     }
     let mut err = std::io::stderr().lock();
@@ -167,7 +167,7 @@ fn typed(question: &str) -> Result<String> {
         .lock()
         .take(MAX_SECRET_BYTES)
         .read_line(&mut line)
-        .context(|| "read the user name")?;
+        .context(|| "read the username")?;
     Ok(line.trim().to_owned())
 }
 

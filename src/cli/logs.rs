@@ -14,10 +14,10 @@ use crate::cli::session::Session;
 use crate::cli::target::{self, Target};
 use crate::ui::{out, prefix};
 
-/// Show what a container wrote
+/// Show the logs of a container
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc logs -f web              follow a container, or a service of the project here\n  \
+    orc logs -f web              follow the logs of a container or Compose service\n  \
     orc logs --tail 20 --since 10m web")]
 pub(crate) struct Logs {
     #[command(flatten)]
@@ -27,7 +27,7 @@ pub(crate) struct Logs {
     details: bool,
     #[command(flatten)]
     project: ServiceFlags,
-    /// A container, or a service of the project here
+    /// Container, or service of the current Compose project
     #[arg(value_name = "NAME")]
     name: String,
 }

@@ -14,13 +14,13 @@ use crate::ui::format::{Format, Row};
 use crate::ui::table::Table;
 use crate::ui::{escape, out, prefix};
 
-/// Show the processes of a container
+/// List the processes running in a container
 #[derive(Debug, Args)]
 pub(crate) struct Top {
-    /// The container
+    /// Container name or ID
     #[arg(value_name = "CONTAINER")]
     name: String,
-    /// Options of ps; what is shown is `-ef`
+    /// Options for ps; only `-ef` is supported
     #[arg(
         value_name = "PS_OPTIONS",
         trailing_var_arg = true,
@@ -35,7 +35,7 @@ impl Top {
         let options = self.options.join(" ");
         if !matches!(options.as_str(), "" | "-ef") {
             return Err(Error::unsupported(format!(
-                "`{options}` is not supported: the columns are those of `ps -ef`; where the image has a ps, `orc exec {} ps {options}` asks it",
+                "`{options}` is not supported: the output is always that of `ps -ef`; if the image has ps, run `orc exec {} ps {options}`",
                 self.name
             ))
             .into());
@@ -56,13 +56,13 @@ pub(crate) fn table(top: &orc_host::container::Top) -> String {
     table.render()
 }
 
-/// Show where a container's ports are reachable
+/// List the port mappings of a container
 #[derive(Debug, Args)]
 pub(crate) struct PortOf {
-    /// The container
+    /// Container name or ID
     #[arg(value_name = "CONTAINER")]
     name: String,
-    /// One of its ports, such as 80/tcp
+    /// Container port, such as 80/tcp
     port: Option<String>,
 }
 
@@ -87,7 +87,7 @@ impl PortOf {
         }
         match wanted {
             Some(port) if !shown => Err(Error::not_found(format!(
-                "the port {port} of {} is not published",
+                "port {port} of container {} is not published",
                 container.name
             ))
             .into()),
@@ -96,22 +96,22 @@ impl PortOf {
     }
 }
 
-/// Show what happens, as it happens
+/// Stream events from the daemon
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Only some: type=…, event=…, container=…, label=…
+    /// Filter by type=…, event=…, container=… or label=…
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// json, or a template such as '{{.Action}}'
+    /// Output format: json, or a Go template such as '{{.Action}}'
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// The same as --format json
+    /// Shorthand for --format json
     #[arg(long)]
     json: bool,
-    /// Begin with what happened from then on: a time, or how long ago
+    /// Show events since a timestamp or a relative time, such as 10m
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// End then
+    /// Stream events until this time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
 }

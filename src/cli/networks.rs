@@ -16,24 +16,24 @@ use crate::cli::prune;
 use crate::cli::session::Session;
 use crate::ui::out;
 
-/// Networks of containers
+/// Manage networks
 #[derive(Debug, Subcommand)]
 pub(crate) enum Networks {
     /// List networks
     #[command(visible_alias = "list")]
     Ls(List),
-    /// Make a network
+    /// Create a network
     Create(Box<Create>),
     /// Remove networks
     #[command(visible_alias = "remove")]
     Rm(Remove),
-    /// Show all that is known of networks
+    /// Show details of networks
     Inspect(inspect::OfNetworks),
-    /// Join a container to a network
+    /// Connect a container to a network
     Connect(Connect),
-    /// Take a container off a network
+    /// Disconnect a container from a network
     Disconnect(Disconnect),
-    /// Remove all networks that no container uses
+    /// Remove all unused networks
     Prune(prune::Networks),
 }
 
@@ -54,15 +54,15 @@ impl Networks {
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only some: name=…, id=…, driver=…, label=…, dangling=true
+    /// Filter by name=…, id=…, driver=…, label=… or dangling=true
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
-    /// Whole ids
+    /// Do not truncate IDs
     #[arg(long)]
     no_trunc: bool,
-    /// Only ids
+    /// Print only IDs
     #[arg(short, long)]
     quiet: bool,
 }
@@ -114,34 +114,34 @@ fn is_predefined(network: &Network) -> bool {
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// bridge
+    /// Network driver: bridge
     #[arg(short, long, default_value = "bridge")]
     driver: String,
-    /// Its addresses, 172.20.0.0/16, and with IPv6 fd00:20::/64
+    /// Subnet, such as 172.20.0.0/16, or fd00:20::/64 for IPv6
     #[arg(long, value_name = "CIDR")]
     subnet: Vec<String>,
-    /// Where addresses are taken from, within the subnet
+    /// Allocate container addresses from this range of the subnet
     #[arg(long, value_name = "CIDR")]
     ip_range: Vec<String>,
-    /// This machine's address on it
+    /// Gateway address (the host's address on the network)
     #[arg(long, value_name = "ADDRESS")]
     gateway: Vec<IpAddr>,
-    /// An address that something else has: NAME=ADDRESS
+    /// Reserve an address for another device
     #[arg(long, value_name = "NAME=ADDRESS")]
     aux_address: Vec<String>,
-    /// Nothing goes in or out
+    /// Block traffic to and from other networks
     #[arg(long)]
     internal: bool,
-    /// Containers may join by hand; they always may
+    /// Allow containers to be attached manually (always the case)
     #[arg(long)]
     attachable: bool,
-    /// Addresses of IPv6, too
+    /// Enable IPv6
     #[arg(long)]
     ipv6: bool,
-    /// A label
+    /// Set a label
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// An option of the driver
+    /// Set a driver option
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
     // A network without addresses of IPv4 is not built; `local` is the reach of every network here.
@@ -149,7 +149,7 @@ pub(crate) struct Create {
     ipv4: Option<bool>,
     #[arg(long, hide = true)]
     scope: Option<String>,
-    /// Its name
+    /// Network name
     name: String,
 }
 
@@ -157,12 +157,12 @@ impl Create {
     fn spec(&self) -> Result<NetworkSpec> {
         if self.ipv4 == Some(false) {
             return Err(Error::unsupported(
-                "`--ipv4=false` is not supported: every network has addresses of IPv4",
+                "`--ipv4=false` is not supported: IPv4 is always enabled",
             ));
         }
         if let Some(scope) = self.scope.as_deref().filter(|scope| *scope != "local") {
             return Err(Error::unsupported(format!(
-                "`--scope {scope}` is not supported: a network is this machine's, `local`"
+                "`--scope {scope}` is not supported: the only network scope is `local`"
             )));
         }
         let reserved = env::pairs("reserved address", &self.aux_address)?;
@@ -171,7 +171,7 @@ impl Create {
             .map(|(name, address)| match address.parse() {
                 Ok(address) => Ok((name, address)),
                 Err(_) => Err(Error::invalid(format!(
-                    "`--aux-address {name}={address}`: `{address}` is not an address"
+                    "`--aux-address {name}={address}`: invalid IP address `{address}`"
                 ))),
             });
         let mut pools: Vec<AddressPool> = self
@@ -231,7 +231,7 @@ fn pool_of(pools: &mut [AddressPool], ipv6: bool) -> Result<&mut AddressPool> {
     };
     pools.iter_mut().find(of_family).ok_or_else(|| {
         Error::invalid(
-            "`--gateway`, `--ip-range` and `--aux-address` need a `--subnet` of their family",
+            "`--gateway`, `--ip-range` and `--aux-address` require a `--subnet` of the same address family",
         )
     })
 }
@@ -240,17 +240,17 @@ fn once(flag: &str, first: bool) -> Result<()> {
     match first {
         true => Ok(()),
         false => Err(Error::invalid(format!(
-            "`{flag}` is given twice for one subnet"
+            "`{flag}` is specified more than once for the same subnet"
         ))),
     }
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// One that is not there is fine
+    /// Ignore networks that do not exist
     #[arg(short, long)]
     force: bool,
-    /// The networks
+    /// Network names or IDs
     #[arg(required = true, value_name = "NETWORK")]
     names: Vec<String>,
 }
@@ -270,22 +270,22 @@ impl Remove {
 
 #[derive(Debug, Args)]
 pub(crate) struct Connect {
-    /// One more name it is found under there
+    /// Add a network-scoped DNS alias
     #[arg(long, value_name = "NAME")]
     alias: Vec<String>,
-    /// A fixed address there
+    /// Static IPv4 address
     #[arg(long, value_name = "IPV4")]
     ip: Option<String>,
-    /// A fixed IPv6 address there
+    /// Static IPv6 address
     #[arg(long, value_name = "IPV6")]
     ip6: Option<String>,
-    /// A further address there that means something on that wire only
+    /// Add a link-local address
     #[arg(long, value_name = "ADDRESS")]
     link_local_ip: Vec<String>,
-    /// What this container alone calls another one there
+    /// Link to another container, with an alias that only this container resolves
     #[arg(long, value_name = "CONTAINER[:NAME]")]
     link: Vec<String>,
-    /// The higher one gives the default route
+    /// Gateway priority; the network with the highest provides the default route
     #[arg(
         long,
         value_name = "NUMBER",
@@ -293,9 +293,9 @@ pub(crate) struct Connect {
         allow_negative_numbers = true
     )]
     gw_priority: i64,
-    /// The network
+    /// Network name or ID
     network: String,
-    /// The container
+    /// Container name or ID
     container: String,
 }
 
@@ -326,12 +326,12 @@ impl Connect {
 
 #[derive(Debug, Args)]
 pub(crate) struct Disconnect {
-    /// Also when the container is gone
+    /// Disconnect even if the container no longer exists
     #[arg(short, long)]
     force: bool,
-    /// The network
+    /// Network name or ID
     network: String,
-    /// The container
+    /// Container name or ID
     container: String,
 }
 

@@ -20,23 +20,23 @@ use crate::ui::outline::Outline;
 /// Docker's name for the node that a command runs on.
 const SELF: &str = "self";
 
-/// The machines of the cluster
+/// Manage cluster nodes
 #[derive(Debug, Subcommand)]
 pub(crate) enum Nodes {
     /// List nodes
     #[command(visible_alias = "list")]
     Ls(List),
-    /// Show all that is known of nodes
+    /// Show details of nodes
     Inspect(Inspect),
-    /// Show the tasks on nodes
+    /// List the tasks on nodes
     Ps(Ps),
-    /// Make workers managers
+    /// Promote nodes to managers
     Promote(Promote),
-    /// Make managers workers
+    /// Demote nodes to workers
     Demote(Demote),
-    /// Change a node: its labels, its role, whether it takes tasks
+    /// Update a node's labels, role or availability
     Update(Update),
-    /// Take nodes out of the cluster
+    /// Remove nodes from the cluster
     #[command(visible_alias = "remove")]
     Rm(Remove),
 }
@@ -61,7 +61,7 @@ async fn own(membership: &dyn Membership) -> Result<String> {
     match membership.state().await? {
         LocalState::Active(node) | LocalState::Error { node, .. } => Ok(node.id),
         LocalState::Inactive => Err(Error::unavailable(
-            "this machine is in no cluster: `orc swarm init` begins one, `orc swarm join` joins one",
+            "this node is not part of a cluster: run `orc swarm init` or `orc swarm join`",
         )),
     }
 }
@@ -78,7 +78,7 @@ async fn named(membership: &dyn Membership, names: &[String]) -> Result<Vec<Resu
         let found = find(&nodes, wanted, |node| (&node.id, &node.name));
         found
             .cloned()
-            .ok_or_else(|| Error::not_found(format!("there is no node `{name}`")))
+            .ok_or_else(|| Error::not_found(format!("node `{name}` not found")))
     };
     Ok(names.iter().map(node).collect())
 }
@@ -86,12 +86,12 @@ async fn named(membership: &dyn Membership, names: &[String]) -> Result<Vec<Resu
 /// List nodes
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only some: name=…, id=…, role=manager|worker, label=…
+    /// Filter by name=…, id=…, role=manager|worker or label=…
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
-    /// Only ids
+    /// Print only IDs
     #[arg(short, long)]
     quiet: bool,
 }
@@ -169,12 +169,12 @@ fn row(node: &Node, is_own: bool) -> Row {
     .with("TLSStatus", "Ready")
 }
 
-/// Show all that is known of nodes
+/// Show details of nodes
 #[derive(Debug, Args)]
 pub(crate) struct Inspect {
     #[command(flatten)]
     flags: InspectFlags,
-    /// The nodes; self is this one
+    /// Node names or IDs; self is the current node
     #[arg(required = true, value_name = "NODE")]
     names: Vec<String>,
 }
@@ -230,12 +230,12 @@ fn pretty(node: &Node, cluster: &Cluster) -> String {
     page.text()
 }
 
-/// Show the tasks on nodes
+/// List the tasks on nodes
 #[derive(Debug, Args)]
 pub(crate) struct Ps {
     #[command(flatten)]
     flags: TaskFlags,
-    /// The nodes [default: this one]
+    /// Node names or IDs; self is the current node
     #[arg(value_name = "NODE", default_value = SELF)]
     names: Vec<String>,
 }
@@ -251,18 +251,18 @@ impl Ps {
     }
 }
 
-/// Make workers managers
+/// Promote nodes to managers
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
-    /// The nodes
+    /// Node names or IDs
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
 }
 
-/// Make managers workers
+/// Demote nodes to workers
 #[derive(Debug, Args)]
 pub(crate) struct Demote {
-    /// The nodes
+    /// Node names or IDs
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
 }
@@ -293,31 +293,31 @@ async fn set_role(session: &Session, names: &[String], is_manager: bool) -> Outc
 /// What a node is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Role {
-    /// It runs tasks
+    /// Runs tasks
     Worker,
-    /// It also knows the cluster and decides
+    /// Runs tasks, stores the cluster state and manages the cluster
     Manager,
 }
 
-/// Change a node: its labels, its role, whether it takes tasks
+/// Update a node's labels, role or availability
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc node update --availability drain n2       its tasks go elsewhere\n  \
+    orc node update --availability drain n2       move its tasks to other nodes\n  \
     orc node update --label-add zone=a n1 ")]
 pub(crate) struct Update {
-    /// Whether it takes tasks
+    /// Node availability
     #[arg(long, value_name = "AVAILABILITY")]
     availability: Option<Takes>,
     /// Add or replace a label
     #[arg(long, value_name = "KEY=VALUE")]
     label_add: Vec<String>,
-    /// Take a label away
+    /// Remove a label
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// What it is
+    /// Node role
     #[arg(long, value_name = "ROLE")]
     role: Option<Role>,
-    /// The node
+    /// Node name or ID
     node: String,
 }
 
@@ -347,13 +347,13 @@ impl Update {
     }
 }
 
-/// Take nodes out of the cluster
+/// Remove nodes from the cluster
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// Also one that answers
+    /// Remove a node even if it is still reachable
     #[arg(short, long)]
     force: bool,
-    /// The nodes
+    /// Node names or IDs
     #[arg(required = true, value_name = "NODE")]
     names: Vec<String>,
 }

@@ -20,7 +20,7 @@ pub(crate) struct Place {
         hide_env_values = true
     )]
     pub(crate) config_file: Option<PathBuf>,
-    /// Where images, volumes and containers are kept
+    /// Directory for images, volumes and containers
     #[arg(
         long,
         env = "ORC_DATA_ROOT",
@@ -28,10 +28,10 @@ pub(crate) struct Place {
         hide_env_values = true
     )]
     pub(crate) data_root: Option<PathBuf>,
-    /// Where sockets and namespaces are kept until the machine stops
+    /// Directory for runtime state (sockets, namespaces)
     #[arg(long, env = "ORC_RUN_ROOT", value_name = "DIR", hide_env_values = true)]
     pub(crate) run_root: Option<PathBuf>,
-    /// The daemon's socket, unix://PATH [default: orc.sock in the run root]
+    /// Daemon socket, unix://PATH [default: orc.sock in the run root]
     #[arg(
         short = 'H',
         long,
@@ -40,7 +40,7 @@ pub(crate) struct Place {
         hide_env_values = true
     )]
     pub(crate) host: Option<String>,
-    /// Below which cgroup containers run
+    /// Parent cgroup for containers
     #[arg(
         long,
         env = "ORC_CGROUP_PARENT",
@@ -48,7 +48,7 @@ pub(crate) struct Place {
         hide_env_values = true
     )]
     pub(crate) cgroup_parent: Option<String>,
-    /// A registry the daemon speaks to without TLS, HOST:PORT
+    /// Registry to access without TLS, HOST:PORT
     #[arg(
         long,
         env = "ORC_INSECURE_REGISTRIES",
@@ -57,8 +57,8 @@ pub(crate) struct Place {
         hide_env_values = true
     )]
     pub(crate) insecure_registry: Vec<String>,
-    /// What the daemon knows of registries: mirrors, certificates, helpers [default:
-    /// /etc/orc/registries.json when there is one]
+    /// Registry configuration: mirrors, certificates, helpers [default:
+    /// /etc/orc/registries.json if it exists]
     #[arg(
         long,
         env = "ORC_REGISTRIES",
@@ -66,8 +66,7 @@ pub(crate) struct Place {
         hide_env_values = true
     )]
     pub(crate) registries: Option<PathBuf>,
-    /// How much builds may keep to use again; 0 for no limit [default: a tenth of the disk, at least
-    /// 2 GiB]
+    /// Build cache size limit; 0 for unlimited [default: 10% of the disk, at least 2 GiB]
     #[arg(
         long,
         env = "ORC_BUILD_CACHE_LIMIT",
@@ -76,10 +75,10 @@ pub(crate) struct Place {
         hide_env_values = true
     )]
     pub(crate) build_cache_limit: Option<u64>,
-    /// Log more; the same as --log-level debug
+    /// Shorthand for --log-level debug
     #[arg(short = 'D', long)]
     pub(crate) debug: bool,
-    /// What the daemon logs: error, warn, info, debug or trace
+    /// Daemon log level: error, warn, info, debug, trace
     #[arg(short = 'l', long, value_name = "LEVEL")]
     pub(crate) log_level: Option<String>,
 }
@@ -114,7 +113,7 @@ impl Place {
     pub(crate) fn dirs(&self) -> Result<Dirs> {
         let absolute = |path: &Option<PathBuf>, default: &str| {
             let path = path.as_deref().unwrap_or(Path::new(default));
-            std::path::absolute(path).context(|| format!("use the root {}", path.display()))
+            std::path::absolute(path).context(|| format!("resolve root directory {}", path.display()))
         };
         Ok(Dirs::new(
             absolute(&self.data_root, DATA_ROOT)?,
@@ -218,7 +217,7 @@ impl Place {
 /// The absolute form of a path, unless it is unset or empty.
 fn given(path: Option<&Path>) -> Result<Option<PathBuf>> {
     path.filter(|path| !path.as_os_str().is_empty())
-        .map(|path| std::path::absolute(path).context(|| format!("use {}", path.display())))
+        .map(|path| std::path::absolute(path).context(|| format!("resolve path {}", path.display())))
         .transpose()
 }
 

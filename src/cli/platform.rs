@@ -10,7 +10,7 @@ use orc_image::platform::Platform;
 /// The platforms that are meant; none for any.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct PlatformFlag {
-    /// Only if the image is for this platform
+    /// Require the image to match this platform
     #[arg(long, value_name = "OS/ARCH", value_delimiter = ',')]
     platform: Vec<String>,
 }
@@ -45,7 +45,7 @@ fn fits(name: &str, image: &Image, wanted: &[Platform]) -> Result<()> {
         false => {
             let wanted: Vec<String> = wanted.iter().map(Platform::to_string).collect();
             Err(Error::not_found(format!(
-                "the image {name} is here for {is}, not for {}",
+                "image {name} has platform {is}, not {}",
                 wanted.join(" or ")
             )))
         }

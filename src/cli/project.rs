@@ -26,22 +26,22 @@ const MAX_STDIN_BYTES: u64 = 8 << 20;
 /// What stands before or after the verb of `orc compose`, `orc up` and `orc down`.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ProjectFlags {
-    /// Compose file; may be repeated, later ones change earlier ones; - is standard input
+    /// Compose file, or - for standard input; if repeated, later files override earlier ones
     #[arg(short, long, value_name = "FILE", help_heading = "Project")]
     pub(crate) file: Vec<PathBuf>,
-    /// Name of the project
+    /// Project name
     #[arg(short, long, value_name = "NAME", help_heading = "Project")]
     pub(crate) project_name: Option<String>,
-    /// Turn on the services of a profile
+    /// Enable a profile
     #[arg(long, value_name = "PROFILE", help_heading = "Project")]
     pub(crate) profile: Vec<String>,
-    /// File of variables instead of .env
+    /// Environment file to use instead of .env
     #[arg(long, value_name = "FILE", help_heading = "Project")]
     pub(crate) env_file: Vec<PathBuf>,
-    /// Directory that relative paths start from
+    /// Base directory for relative paths
     #[arg(long, value_name = "DIR", help_heading = "Project")]
     pub(crate) project_directory: Option<PathBuf>,
-    /// How progress is shown [default: auto]
+    /// Type of progress output [default: auto]
     #[arg(
         id = "progress",
         long,
@@ -52,7 +52,7 @@ pub(crate) struct ProjectFlags {
         help_heading = "Project"
     )]
     pub(crate) typed_progress: Option<Mode>,
-    /// When output is coloured [default: auto]
+    /// When to print ANSI control sequences [default: auto]
     #[arg(
         id = "ansi",
         long,
@@ -63,7 +63,7 @@ pub(crate) struct ProjectFlags {
         help_heading = "Project"
     )]
     pub(crate) typed_ansi: Option<Ansi>,
-    /// How much is done at once; -1 is as much as can be
+    /// Maximum parallelism; -1 for unlimited
     #[arg(
         long,
         value_name = "NUMBER",
@@ -73,7 +73,7 @@ pub(crate) struct ProjectFlags {
         help_heading = "Project"
     )]
     pub(crate) parallel: Option<i64>,
-    /// Names with `_` between their parts, as docker-compose 1 had them
+    /// Separate name parts with `_`, as Compose v1 did
     #[arg(
         long,
         env = "COMPOSE_COMPATIBILITY",
@@ -81,10 +81,10 @@ pub(crate) struct ProjectFlags {
         help_heading = "Project"
     )]
     pub(crate) compatibility: bool,
-    /// Also what no service uses; only `config` shows it
+    /// Include resources that no service uses; only affects `config`
     #[arg(long, global = true, help_heading = "Project")]
     pub(crate) all_resources: bool,
-    /// Print what would be done and do nothing
+    /// Print the planned actions without executing them
     #[arg(long, global = true, help_heading = "Project")]
     pub(crate) dry_run: bool,
     /// How progress is shown; set by `prepare`, as all below
@@ -111,7 +111,7 @@ pub(crate) struct ServiceFlags {
     /// Compose file, when NAME is a service
     #[arg(long, value_name = "FILE", help_heading = "Project")]
     file: Vec<PathBuf>,
-    /// Name of the project, when NAME is a service
+    /// Project name, when NAME is a service
     #[arg(short, long, value_name = "NAME", help_heading = "Project")]
     project_name: Option<String>,
 }
@@ -144,7 +144,7 @@ impl ProjectFlags {
             profiles: self.profile.clone(),
             env_files: self.env_file.clone(),
             environment: environment(),
-            working_dir: std::env::current_dir().context(|| "find the working directory")?,
+            working_dir: std::env::current_dir().context(|| "get the working directory")?,
             services: services.to_vec(),
             remotes: self.remotes.clone(),
             compatibility: self.compatibility,
@@ -167,10 +167,10 @@ impl ProjectFlags {
         }
         match (self.progress, self.ansi) {
             (Mode::Tty, Ansi::Never) => Err(Error::invalid(
-                "`--progress tty` needs control sequences, which `--ansi never` forbids: leave one away",
+                "`--progress tty` conflicts with `--ansi never`: remove one of them",
             )),
             (Mode::Plain, Ansi::Always) => Err(Error::invalid(
-                "`--progress plain` has no control sequences, which `--ansi always` asks for: leave one away",
+                "`--progress plain` conflicts with `--ansi always`: remove one of them",
             )),
             _ => Ok(()),
         }

@@ -9,7 +9,7 @@ pub(crate) async fn ask(what: String) -> Result<bool> {
     let answer = tokio::task::spawn_blocking(move || confirm(&what));
     answer
         .await
-        .map_err(|error| Error::internal(format!("ask whether to go on: {error}")))?
+        .map_err(|error| Error::internal(format!("prompt for confirmation: {error}")))?
 }
 
 /// Whether the answer is yes. The question goes to standard error.
@@ -25,7 +25,7 @@ pub(crate) fn confirm(what: &str) -> Result<bool> {
     std::io::stdin()
         .lock()
         .read_line(&mut answer)
-        .context(|| "read the answer")?;
+        .context(|| "read the confirmation")?;
     Ok(matches!(
         answer.trim().to_ascii_lowercase().as_str(),
         "y" | "yes"

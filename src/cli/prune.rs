@@ -19,10 +19,10 @@ use crate::ui::out;
 /// What all of them ask.
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
-    /// Only some: until=24h, label=KEY[=VALUE], label!=KEY[=VALUE]
+    /// Filter by until=24h, label=KEY[=VALUE] or label!=KEY[=VALUE]
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
 }
@@ -60,7 +60,7 @@ impl Containers {
     }
 }
 
-/// Remove all networks that no container uses
+/// Remove all unused networks
 #[derive(Debug, Args)]
 pub(crate) struct Networks {
     #[command(flatten)]
@@ -76,7 +76,7 @@ impl Networks {
         };
         if self
             .flags
-            .confirmed("This will remove all networks that no container uses.")?
+            .confirmed("This will remove all networks not used by at least one container.")?
         {
             let pruned = session.host().await?.prune(&prune).await?;
             section("Deleted Networks", &pruned.removed);
@@ -85,10 +85,10 @@ impl Networks {
     }
 }
 
-/// Remove volumes that no container uses
+/// Remove unused volumes
 #[derive(Debug, Args)]
 pub(crate) struct Volumes {
-    /// Those with a name, too
+    /// Also remove unused named volumes
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
@@ -106,8 +106,8 @@ impl Volumes {
             filter,
         };
         let what = match self.all {
-            true => "This will remove all volumes that no container uses.",
-            false => "This will remove all anonymous volumes that no container uses.",
+            true => "This will remove all volumes not used by at least one container.",
+            false => "This will remove all anonymous volumes not used by at least one container.",
         };
         if self.flags.confirmed(what)? {
             let pruned = session.host().await?.prune(&prune).await?;
@@ -118,10 +118,10 @@ impl Volumes {
     }
 }
 
-/// Remove images without a name
+/// Remove dangling images
 #[derive(Debug, Args)]
 pub(crate) struct Images {
-    /// All that no container uses
+    /// Remove all unused images, not just dangling ones
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
@@ -134,8 +134,8 @@ impl Images {
         let (filter, rest) = filter(&self.flags.filter, session.now())?;
         let named = self.all || rest.dangling == Some(false);
         let what = match named {
-            true => "This will remove all images that no container uses.",
-            false => "This will remove all images without a name.",
+            true => "This will remove all images not used by at least one container.",
+            false => "This will remove all dangling images.",
         };
         if self.flags.confirmed(what)? {
             let prune = Prune {
@@ -150,22 +150,22 @@ impl Images {
     }
 }
 
-/// Remove what builds may use again
+/// Remove build cache
 #[derive(Debug, Args)]
 pub(crate) struct Builds {
-    /// Also what images have as well
+    /// Also remove cache that is shared with images
     #[arg(short, long)]
     all: bool,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
-    /// Only some: until=24h, type=regular, id=…, description=…, inuse=…, shared=…
+    /// Filter by until=24h, type=regular, id=…, description=…, inuse=… or shared=…
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// Keep so much, what was used last
+    /// Amount of the most recently used cache to keep
     #[arg(long, alias = "reserved-space", value_name = "BYTES", value_parser = units::parse_bytes)]
     keep_storage: Option<u64>,
-    /// The same as --keep-storage
+    /// Alias for --keep-storage
     #[arg(long, value_name = "BYTES", value_parser = units::parse_bytes, hide = true)]
     max_used_space: Option<u64>,
 }
@@ -174,8 +174,8 @@ impl Builds {
     /// Asks before, unless told not to.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let what = match self.all {
-            true => "This will remove all that builds may use again.",
-            false => "This will remove all that builds may use again and no image has.",
+            true => "This will remove all build cache.",
+            false => "This will remove all build cache that is not shared with an image.",
         };
         let filters = self.filter.iter().map(|text| pair(text));
         let prune = CachePrune {
@@ -193,13 +193,13 @@ impl Builds {
     }
 }
 
-/// Remove stopped containers, unused networks, images without a name and the build cache
+/// Remove stopped containers, unused networks, dangling images and build cache
 #[derive(Debug, Args)]
 pub(crate) struct Everything {
-    /// All images that no container uses
+    /// Remove all unused images, not just dangling ones
     #[arg(short, long)]
     all: bool,
-    /// Anonymous volumes that no container uses, too
+    /// Also remove unused anonymous volumes
     #[arg(long)]
     volumes: bool,
     #[command(flatten)]
@@ -315,7 +315,7 @@ fn filter(texts: &[String], now: Time) -> Result<(PruneFilter, Rest)> {
             "all" => rest.all = flag()?,
             _ => {
                 return Err(Error::invalid(format!(
-                    "`--filter {key}=…` is not supported here: use until, label or label!"
+                    "`--filter {key}=…` is not supported by this command: use until, label or label!"
                 )));
             }
         }

@@ -16,15 +16,15 @@ use crate::ui::out;
 /// List containers
 #[derive(Debug, Args)]
 pub(crate) struct Ps {
-    /// Also those that do not run
+    /// Include stopped containers
     #[arg(short, long)]
     all: bool,
-    /// Only some: name=…, status=…, label=…, health=…
+    /// Filter by name=…, status=…, label=… or health=…
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
-    /// The newest so many, running or not
+    /// Show this many of the most recently created containers, in any state
     #[arg(
         short = 'n',
         long,
@@ -32,16 +32,16 @@ pub(crate) struct Ps {
         allow_negative_numbers = true
     )]
     last: Option<i64>,
-    /// The newest one, running or not
+    /// Show the most recently created container, in any state
     #[arg(short, long)]
     latest: bool,
-    /// Whole ids and commands
+    /// Do not truncate IDs and commands
     #[arg(long)]
     no_trunc: bool,
-    /// Only ids
+    /// Print only IDs
     #[arg(short, long)]
     quiet: bool,
-    /// What each wrote, and the size of its image with it
+    /// Show the writable layer size and total size of each container
     #[arg(short, long)]
     size: bool,
 }

@@ -22,19 +22,19 @@ use crate::ui::out;
 /// Bytes that are read at once.
 const PIECE: usize = 256 << 10;
 
-/// Save all that the cluster remembers
+/// Back up the cluster state
 ///
-/// What runs, secrets, certificates and who belongs to it, sealed by a key. Images and volumes are not in it.
-/// Without the key nobody can read the backup: keep them apart.
+/// The backup contains workloads, secrets, certificates and membership, but no images or volumes.
+/// It is encrypted and cannot be read without the key: store the two separately.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc swarm backup cluster.backup                        the key is in cluster.backup.key\n  \
-    orc swarm backup --key-file /root/key cluster.backup   one key for all backups")]
+    orc swarm backup cluster.backup                        store the key in cluster.backup.key\n  \
+    orc swarm backup --key-file /root/key cluster.backup   use one key for all backups")]
 pub(crate) struct Backup {
-    /// Where the key is; made when it is missing [default: FILE.key]
+    /// Encryption key file; created if missing [default: FILE.key]
     #[arg(long, value_name = "PATH")]
     key_file: Option<PathBuf>,
-    /// Where the backup goes
+    /// Backup file to write
     file: PathBuf,
 }
 
@@ -61,7 +61,7 @@ impl Backup {
         file.sync_all().context(|| written(&partial))?;
         std::fs::rename(&partial, &self.file).context(|| written(&self.file))?;
         out::line(&format!(
-            "The cluster is saved in {}, sealed by the key in {}: keep them apart.",
+            "Cluster state saved to {}, encrypted with the key in {}. Store the two separately.",
             self.file.display(),
             key_file.display()
         ));
@@ -88,30 +88,30 @@ fn create(path: &Path) -> Result<File> {
     options.open(path).context(|| written(path))
 }
 
-/// Begin a cluster again that lost most of its managers
+/// Recover a cluster that has lost quorum
 ///
-/// Says what is left, and goes on with this manager alone when you want that. Tasks and workers stay; other
-/// managers that come back are workers then: `orc node promote` makes them managers again.
+/// Shows the state of each manager and, after confirmation, makes this node the only manager. Tasks and
+/// workers are kept. Other managers rejoin as workers; use `orc node promote` to make them managers again.
 ///
-/// With --from a machine that is in no cluster becomes the only manager of one that was saved.
+/// With --from, restores a backup on a node that is not in a cluster and makes it the only manager.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc swarm recover                         what is left, and whether to go on from here\n  \
-    orc swarm recover --from cluster.backup   on a new machine; the key is in cluster.backup.key")]
+    orc swarm recover                         show the managers' state and ask to recover\n  \
+    orc swarm recover --from cluster.backup   restore on a new host, using cluster.backup.key")]
 pub(crate) struct Recover {
-    /// Do not ask whether to go on
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
-    /// A file that `orc swarm backup` made
+    /// Restore from a file created by `orc swarm backup`
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
-    /// Where its key is [default: FILE.key]
+    /// Encryption key file of the backup [default: FILE.key]
     #[arg(long, value_name = "PATH", requires = "from")]
     key_file: Option<PathBuf>,
-    /// Where the others reach this machine, as for `orc swarm init`
+    /// Address advertised to other nodes, as for `orc swarm init`
     #[arg(long, value_name = "ADDRESS", requires = "from")]
     advertise_addr: Option<String>,
-    /// Its name in the cluster [default: this machine's]
+    /// Node name [default: the hostname]
     #[arg(long, value_name = "NAME", requires = "from")]
     name: Option<String>,
 }
@@ -122,17 +122,17 @@ impl Recover {
         let membership = session.membership().await?;
         if let Some(file) = &self.from {
             restore(&*membership, &self, file).await?;
-            out::line("The cluster is back, with this machine as its only manager.");
+            out::line("Cluster restored. This node is its only manager.");
             return Ok(OK);
         }
         let found = membership.recover(false).await?;
         show(&found);
-        let question = "The cluster begins again with this manager alone.";
+        let question = "This will make this node the only manager of the cluster.";
         if !self.force && !prompt::ask(question.to_owned()).await? {
             return Ok(OK);
         }
         membership.recover(true).await?;
-        out::line("The cluster goes on, with this machine as its only manager.");
+        out::line("Cluster recovered. This node is its only manager.");
         Ok(OK)
     }
 }
@@ -140,8 +140,8 @@ impl Recover {
 fn show(found: &Survivors) {
     for (node, has) in &found.managers {
         match has {
-            Some((term, change)) => out::note(&format!("{node}: change {change}, term {term}")),
-            None => out::note(&format!("{node}: does not answer")),
+            Some((term, change)) => out::note(&format!("{node}: log index {change}, term {term}")),
+            None => out::note(&format!("{node}: not responding")),
         }
     }
     out::note(&found.outlook);

@@ -7,29 +7,29 @@
 const COMMANDS: &[(&str, &str)] = &[
     (
         "checkpoint",
-        "processes cannot be written to disk and continued",
+        "checkpoint and restore is not implemented",
     ),
     (
         "context",
-        "choose the daemon with `-H unix://…` or ORC_HOST, or by its roots",
+        "select the daemon with `-H unix://…` or ORC_HOST, or with `--data-root` and `--run-root`",
     ),
     (
         "manifest",
-        "an image here is for one platform; `orc registry tags` and `orc pull` ask a registry",
+        "local images are single-platform; use `orc registry tags` and `orc pull` to query a registry",
     ),
     (
         "plugin",
-        "orc takes no plug-ins: networks are bridges, volumes are of the driver `local`",
+        "orc has no plugins: networks use the `bridge` driver and volumes the `local` driver",
     ),
     (
         "search",
-        "registries have no common way to be searched: use their web page; `orc registry tags NAME` lists the tags of a repository",
+        "registries have no standard search API: use the registry's website, or `orc registry tags NAME` to list a repository's tags",
     ),
     ("swarm unlock", UNLOCK),
     ("swarm unlock-key", UNLOCK),
     (
         "trust",
-        "signatures of Notary are not checked: name images by digest, NAME@sha256:…",
+        "Notary signatures are not verified: pin images by digest, NAME@sha256:…",
     ),
     ("volume update", CLUSTER_VOLUMES),
 ];
@@ -40,7 +40,7 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
     (
         &[""],
         &["--context", "-c"],
-        "choose the daemon with `-H unix://…` or ORC_HOST",
+        "select the daemon with `-H unix://…` or ORC_HOST",
     ),
     (
         &[""],
@@ -51,7 +51,7 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
             "--tlskey",
             "--tlsverify",
         ],
-        "the daemon listens on a unix socket only",
+        "the daemon only listens on a Unix socket",
     ),
     (
         CREATE,
@@ -61,39 +61,39 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
             "--io-maxbandwidth",
             "--io-maxiops",
         ],
-        "it is for Windows only",
+        "it only applies to Windows",
     ),
     (
         CREATE,
         &["--gpus"],
-        "orc hands out no devices by driver and count: name the device nodes with `--device`",
+        "pass the GPU's device nodes with `--device` instead",
     ),
     (
         CREATE,
         &["--kernel-memory"],
-        "the kernel no longer has that limit: `--memory` counts kernel memory, too",
+        "the kernel has removed this limit; `--memory` includes kernel memory",
     ),
     (
         CREATE,
         &["--storage-opt"],
-        "what containers write has no quota",
+        "the container's writable layer has no size quota",
     ),
     (
         &["start"],
         &["--checkpoint", "--checkpoint-dir"],
-        "processes cannot be written to disk and continued",
+        "checkpoint and restore is not implemented",
     ),
     (
         &["rm"],
         &["--link", "-l"],
-        "a link is no thing of its own: take the container off the network with `orc network disconnect`",
+        "links cannot be removed individually: use `orc network disconnect`",
     ),
     (
         &["build"],
         &["--cgroup-parent"],
-        "RUN steps run below the daemon's own cgroup: limit them with `--memory`, `--cpu-quota` and the like",
+        "RUN steps run under the daemon's cgroup: limit them with flags such as `--memory` and `--cpu-quota`",
     ),
-    (&["build"], &["--isolation"], "it is for Windows only"),
+    (&["build"], &["--isolation"], "it only applies to Windows"),
     (
         &["build"],
         &["--security-opt"],
@@ -102,22 +102,22 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
     (
         &["build"],
         &["--squash"],
-        "end the Dockerfile with `FROM scratch` and `COPY --from=… / /` to get one layer",
+        "end the Dockerfile with `FROM scratch` and `COPY --from=… / /` to get a single layer",
     ),
     (
         &["images"],
         &["--tree"],
-        "an image here is for one platform: there is nothing below it",
+        "local images are single-platform, so there is no tree to show",
     ),
     (
         &["import"],
         &["--platform"],
-        "an imported image is for this machine's platform",
+        "imported images always use the host's platform",
     ),
     (
         &["load"],
         &["--platform"],
-        "each image of the archive is taken for the platform it has",
+        "each image in the archive is loaded with its own platform",
     ),
     (
         &["network create"],
@@ -127,12 +127,12 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
     (
         &["network create"],
         &["--ipam-driver", "--ipam-opt"],
-        "addresses are orc's own to give: use `--subnet`, `--ip-range` and `--gateway`",
+        "only the built-in IPAM driver is available: use `--subnet`, `--ip-range` and `--gateway`",
     ),
     (
         &["network connect"],
         &["--driver-opt"],
-        "a container's place on a bridge has no options",
+        "bridge endpoints have no driver options",
     ),
     (
         &["volume create"],
@@ -154,7 +154,7 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
     (
         &["swarm init", "swarm update", "swarm ca"],
         &["--cert-expiry"],
-        "certificates of nodes are short and renew themselves",
+        "node certificates are short-lived and renewed automatically",
     ),
     (
         &["swarm init", "swarm update", "swarm ca"],
@@ -165,28 +165,28 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
     (
         &["swarm init", "swarm update"],
         &["--max-snapshots", "--snapshot-interval"],
-        "the store decides when it writes snapshots",
+        "raft snapshots are managed automatically",
     ),
     (
         &["swarm init", "swarm update"],
         &["--task-history-limit"],
-        "the cluster decides which tasks that ended it remembers",
+        "task history is managed automatically",
     ),
     (
         &["swarm init", "swarm join"],
         &["--data-path-addr"],
-        "tasks meet where their nodes do: see `--advertise-addr`",
+        "data path traffic uses the node's advertised address: see `--advertise-addr`",
     ),
-    (&["swarm init"], &["--data-path-port"], "it is always 4789"),
+    (&["swarm init"], &["--data-path-port"], "the data path port is always 4789"),
     (
         &["swarm init"],
         &["--force-new-cluster"],
-        "`orc swarm recover` begins anew with what survived",
+        "use `orc swarm recover` to recover from a loss of quorum",
     ),
     (
         &["service create", "service update"],
         &["--credential-spec"],
-        "it is for Windows only",
+        "it only applies to Windows",
     ),
     (&["service create"], &["--generic-resource"], GENERIC),
     (
@@ -197,21 +197,21 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
     (
         &["secret create"],
         &["--driver", "-d"],
-        "the cluster keeps secrets itself, encrypted",
+        "secrets are always stored encrypted in the cluster",
     ),
     (
         &["secret create", "config create"],
         &["--template-driver"],
-        "what is in it is taken as it is",
+        "the content is used verbatim, without templating",
     ),
 ];
 
 const CREATE: &[&str] = &["run", "create"];
-const CLUSTER_NETWORK: &str = "a cluster has one network for all its tasks, and makes it itself";
-const UNLOCK: &str = "managers start again without being unlocked: there is no key for it";
+const CLUSTER_NETWORK: &str = "the cluster automatically creates a single network for all tasks";
+const UNLOCK: &str = "managers restart without an unlock key";
 const ROOT: &str =
-    "the cluster makes its root certificate itself; `orc swarm ca --rotate` begins with a new one";
-const GENERIC: &str = "nodes have no resources of people's own: label them, and use `--constraint`";
+    "the cluster generates its own root CA; use `orc swarm ca --rotate` to replace it";
+const GENERIC: &str = "nodes have no user-defined resources: use node labels and `--constraint`";
 const CLUSTER_VOLUMES: &str =
     "CSI volumes are not supported: see `orc volume ls --cluster` and `orc volume move`";
 

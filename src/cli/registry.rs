@@ -15,12 +15,12 @@ use crate::ui::{escape, out};
 /// The longest file of certificates or keys.
 const MAX_PEM_BYTES: u64 = 1 << 20;
 
-/// Serve the images of this machine, and look at other registries
+/// Serve local images as a registry, or list remote tags
 #[derive(Debug, Subcommand)]
 pub(crate) enum Registry {
-    /// Let others pull the images of this machine, until interrupted
+    /// Serve local images as a registry until interrupted
     Serve(Serve),
-    /// List the tags of a repository on its registry
+    /// List the tags of a repository in a registry
     Tags(Tags),
 }
 
@@ -34,25 +34,25 @@ impl Registry {
     }
 }
 
-/// Let others pull the images of this machine, until interrupted
+/// Serve local images as a registry until interrupted
 #[derive(Debug, Args)]
 pub(crate) struct Serve {
-    /// Where to listen: PORT, HOST:PORT, or :PORT for all addresses
+    /// Listen address: PORT, HOST:PORT, or :PORT for all interfaces
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:5000", value_parser = address)]
     listen: SocketAddr,
-    /// Take pushes too; they are kept as registry.orc.internal/NAME
+    /// Accept pushes; images are stored as registry.orc.internal/NAME
     #[arg(long)]
     writable: bool,
-    /// The server's certificate (PEM)
+    /// TLS server certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
-    /// Its key (PEM)
+    /// TLS private key (PEM)
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
-    /// Who signs the certificates that clients must show (PEM); needed beyond loopback
+    /// CA certificate for verifying client certificates (PEM); required on non-loopback addresses
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     client_ca: Option<PathBuf>,
-    /// Do not tell of requests
+    /// Do not log requests
     #[arg(short, long)]
     quiet: bool,
 }
@@ -79,7 +79,7 @@ impl Serve {
                 } => out::note(&escape::line(&format!("{peer} {method} {path} {status}"))),
             }
         }
-        Err(Error::unavailable("the daemon ended, and the registry with it").into())
+        Err(Error::unavailable("the registry stopped because the daemon exited").into())
     }
 
     /// The texts are sent and not the paths: the daemon reads no file that a client names.
@@ -99,7 +99,7 @@ fn pem(path: &Path) -> Result<String> {
     let what = || format!("read {}", path.display());
     let bytes = fs::read_limited(path, MAX_PEM_BYTES).context(what)?;
     String::from_utf8(bytes)
-        .map_err(|_| Error::invalid("it is not text: certificates and keys are wanted in PEM form"))
+        .map_err(|_| Error::invalid("not a text file: certificates and keys must be PEM-encoded"))
         .context(what)
 }
 
@@ -107,7 +107,7 @@ fn pem(path: &Path) -> Result<String> {
 fn address(text: &str) -> std::result::Result<SocketAddr, String> {
     let port = |port: &str| {
         port.parse::<u16>()
-            .map_err(|_| format!("`{text}` has no port from 0 to 65535"))
+            .map_err(|_| format!("invalid port in `{text}`: use 0 to 65535"))
     };
     match text.rsplit_once(':') {
         None => Ok((Ipv4Addr::LOCALHOST, port(text)?).into()),
@@ -115,14 +115,14 @@ fn address(text: &str) -> std::result::Result<SocketAddr, String> {
         Some(("localhost", rest)) => Ok((Ipv4Addr::LOCALHOST, port(rest)?).into()),
         Some(_) => text
             .parse()
-            .map_err(|_| format!("`{text}` is not an address and a port, such as 127.0.0.1:5000")),
+            .map_err(|_| format!("invalid address `{text}`: use IP:PORT, such as 127.0.0.1:5000")),
     }
 }
 
-/// List the tags of a repository on its registry
+/// List the tags of a repository in a registry
 #[derive(Debug, Args)]
 pub(crate) struct Tags {
-    /// The repository
+    /// Repository name
     #[arg(value_name = "NAME")]
     name: String,
 }

@@ -29,30 +29,30 @@ const STREAMS: [&str; 6] = ["stdin", "stdout", "stderr", "STDIN", "STDOUT", "STD
 /// Run a command in a new container
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc run --rm -it busybox sh                 a shell in a new container\n  \
-    orc run -d --name web -p 8080:80 nginx      a web server in the background\n  \
+    orc run --rm -it busybox sh                 open a shell in a new container\n  \
+    orc run -d --name web -p 8080:80 nginx      run a web server in the background\n  \
     orc run --rm -v ./data:/data busybox ls /data")]
 pub(crate) struct Run {
-    /// Run in the background and print the container's id
+    /// Run in the background and print the container ID
     #[arg(short, long)]
     detach: bool,
     /// Attach only to stdin, stdout or stderr
     #[arg(short, long, value_name = "STREAM", value_parser = STREAMS)]
     attach: Vec<String>,
-    /// Pass signals on to the program
+    /// Forward received signals to the container's process
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = ArgAction::Set)]
     sig_proxy: bool,
-    /// Keys that leave the container running
+    /// Key sequence for detaching from the container
     #[arg(long, value_name = "KEYS")]
     detach_keys: Option<String>,
     #[command(flatten)]
     flags: CreateFlags,
 }
 
-/// Create a container and do not start it
+/// Create a container without starting it
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Who attaches to it later: stdin, stdout or stderr
+    /// Streams to attach when the container starts: stdin, stdout or stderr
     #[arg(short, long, value_name = "STREAM", value_parser = STREAMS)]
     attach: Vec<String>,
     #[command(flatten)]
@@ -88,7 +88,7 @@ impl Run {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let spec = read(&self.flags, !self.detach).or_exit(DAEMON)?;
         if self.detach && !self.attach.is_empty() {
-            return Err(Error::invalid("`-d` and `-a` exclude each other")).or_exit(DAEMON);
+            return Err(Error::invalid("`-d` conflicts with `-a`")).or_exit(DAEMON);
         }
         let keys = detach_keys(self.detach_keys.as_deref()).or_exit(DAEMON)?;
         let only = |stream: &str| {
@@ -146,7 +146,7 @@ pub(crate) struct Attach {
 /// What the flags mean here.
 fn read(flags: &CreateFlags, attached: bool) -> Result<ContainerSpec> {
     let around = Around {
-        directory: std::env::current_dir().context(|| "find the working directory")?,
+        directory: std::env::current_dir().context(|| "get the working directory")?,
         variable: &|name| std::env::var(name).ok(),
         read: &|file| read_file(file),
     };
@@ -156,7 +156,7 @@ fn read(flags: &CreateFlags, attached: bool) -> Result<ContainerSpec> {
 /// The text of a file of variables or labels.
 pub(crate) fn read_file(path: &str) -> Result<String> {
     let bytes = orc_base::fs::read_limited(std::path::Path::new(path), MAX_FILE_BYTES)?;
-    String::from_utf8(bytes).map_err(|_| Error::invalid(format!("{path} is not UTF-8 text")))
+    String::from_utf8(bytes).map_err(|_| Error::invalid(format!("{path} is not valid UTF-8")))
 }
 
 /// The keys of `--detach-keys`, or the usual ones.
@@ -191,7 +191,7 @@ pub(crate) async fn create(
                     // What is no name of an image is not pulled.
                     orc_image::reference::Reference::parse(&spec.image)?;
                     out::note(&format!(
-                        "the image {} is not here: pulling it",
+                        "image {} not found locally: pulling it",
                         crate::ui::escape::line(&spec.image)
                     ));
                     if let Err(error) = fetch().await {
@@ -217,7 +217,7 @@ async fn with_nearest(host: &dyn Host, image: &str, error: Error) -> Error {
     match spelling::nearest(image, names.map(String::as_str)) {
         Some(near) => Error::new(
             error.kind(),
-            format!("{error}; did you mean {near}, which is here?"),
+            format!("{error}; did you mean the local image {near}?"),
         ),
         None => error,
     }
@@ -325,7 +325,7 @@ pub(crate) async fn attached(
         Some(removed) => match removed.await {
             Ok(exit) => exit,
             Err(_) => Err(Error::internal(
-                "the wait for the container's end was broken off",
+                "interrupted while waiting for the container to exit",
             )),
         },
     };

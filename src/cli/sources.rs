@@ -22,14 +22,14 @@ const MAX_BYTES: u64 = 2 << 20;
 /// Verbs of secrets and configs alike.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Sources {
-    /// Make one of a file or of standard input
+    /// Create from a file or standard input
     Create(Create),
-    /// Show all that is known of them; of a secret not what is in it
+    /// Show details; the value of a secret is never shown
     Inspect(Inspect),
-    /// List them
+    /// List secrets or configs
     #[command(visible_alias = "list")]
     Ls(List),
-    /// Remove them
+    /// Remove secrets or configs
     #[command(visible_alias = "remove")]
     Rm(Remove),
 }
@@ -48,12 +48,12 @@ impl Sources {
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// A label
+    /// Set a label
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Its name
+    /// Name of the secret or config
     name: String,
-    /// The file, or - for standard input
+    /// File to read, or - for standard input
     #[arg(default_value = "-")]
     file: String,
 }
@@ -86,7 +86,7 @@ fn read(file: &str) -> Result<Vec<u8>> {
         .context(|| "read standard input")?;
     match bytes.len() as u64 > MAX_BYTES {
         true => Err(Error::invalid(format!(
-            "standard input has more than {MAX_BYTES} bytes"
+            "standard input exceeds {MAX_BYTES} bytes"
         ))),
         false => Ok(bytes),
     }
@@ -94,12 +94,12 @@ fn read(file: &str) -> Result<Vec<u8>> {
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only some: name=…, id=…, label=…
+    /// Filter by name=…, id=… or label=…
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
-    /// Only ids
+    /// Print only IDs
     #[arg(short, long)]
     quiet: bool,
 }
@@ -166,7 +166,7 @@ impl List {
 pub(crate) struct Inspect {
     #[command(flatten)]
     flags: InspectFlags,
-    /// Their names
+    /// Names or IDs
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
@@ -192,7 +192,7 @@ fn missing(kind: SourceKind, name: &str) -> Error {
         SourceKind::Secret => "secret",
         SourceKind::Config => "config",
     };
-    Error::not_found(format!("there is no {kind} `{name}`"))
+    Error::not_found(format!("{kind} `{name}` not found"))
 }
 
 fn pretty(source: &Source) -> String {
@@ -213,7 +213,7 @@ fn pretty(source: &Source) -> String {
 
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// Their names
+    /// Names or IDs
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }

@@ -30,7 +30,7 @@ pub(crate) fn spec(
     let (image, command) = flags
         .image_and_command
         .split_first()
-        .ok_or_else(|| Error::invalid("name an image"))?;
+        .ok_or_else(|| Error::invalid("an image is required"))?;
     let (network_mode, networks) = networks(flags)?;
     refuse_others(flags)?;
     let security = limits::security(&flags.security_opt, around.read)?;
@@ -42,7 +42,7 @@ pub(crate) fn spec(
         .unwrap_or_default();
     if flags.rm && restart != RestartPolicy::No {
         return Err(Error::invalid(
-            "`--rm` and `--restart` exclude each other: a removed container cannot start again",
+            "`--rm` conflicts with `--restart`: a removed container cannot be restarted",
         ));
     }
     let mut spec = ContainerSpec {
@@ -161,7 +161,7 @@ fn networks(flags: &CreateFlags) -> Result<(NetworkMode, Vec<EndpointSpec>)> {
     }
     if mode != NetworkMode::Networks {
         return Err(Error::invalid(
-            "`--network-alias`, `--ip`, `--ip6`, `--link-local-ip`, `--link` and `--mac-address` need a network of orc's own",
+            "`--network-alias`, `--ip`, `--ip6`, `--link-local-ip`, `--link` and `--mac-address` cannot be used with network mode host, none or container",
         ));
     }
     if networks.is_empty() {
@@ -209,7 +209,7 @@ fn add_storage(spec: &mut ContainerSpec, flags: &CreateFlags, directory: &Path) 
     for target in mounts.chain(spec.anonymous_volumes.iter().map(String::as_str)) {
         if !targets.insert(target.trim_end_matches('/')) {
             return Err(Error::invalid(format!(
-                "two things are to be mounted on `{target}`: leave one of them out"
+                "duplicate mount point `{target}`: remove one of the mounts"
             )));
         }
     }
@@ -266,25 +266,25 @@ fn refuse_others(flags: &CreateFlags) -> Result<()> {
             "runtime",
             &flags.runtime,
             &["runc", "io.containerd.runc.v2", "orc"],
-            "orc has one runtime, its own",
+            "orc only uses its built-in runtime",
         ),
         (
             "isolation",
             &flags.isolation,
             &["default"],
-            "there are others on Windows only",
+            "other isolation modes only apply to Windows",
         ),
         (
             "userns",
             &flags.userns,
             &["host"],
-            "user namespaces are not built yet",
+            "user namespaces are not implemented yet",
         ),
         (
             "volume-driver",
             &flags.volume_driver,
             &["local"],
-            "there is no other driver than `local`",
+            "the only volume driver is `local`",
         ),
     ];
     for (flag, typed, meant, why) in rows {

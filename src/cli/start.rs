@@ -17,18 +17,18 @@ use crate::cli::target;
 /// Start stopped containers
 #[derive(Debug, Args)]
 pub(crate) struct Start {
-    /// Show the container's output until it ends
+    /// Attach to the container's output until it exits
     #[arg(short, long)]
     attach: bool,
-    /// Send what is typed, too
+    /// Also attach standard input
     #[arg(short, long)]
     interactive: bool,
-    /// Keys that leave the container running
+    /// Key sequence for detaching from the container
     #[arg(long, value_name = "KEYS")]
     detach_keys: Option<String>,
     #[command(flatten)]
     project: ServiceFlags,
-    /// Containers, or services of the project here
+    /// Containers, or services of the current Compose project
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
@@ -50,7 +50,7 @@ impl Start {
         }
         let mut names = names.into_iter();
         let (Some(name), None) = (names.next(), names.next()) else {
-            return Err(Error::invalid("only one container can be attached to").into());
+            return Err(Error::invalid("cannot attach to multiple containers at once").into());
         };
         let container = host.inspect_container(&name?).await?;
         let attach = Attach {
@@ -68,19 +68,19 @@ impl Start {
     }
 }
 
-/// Take part in a running container
+/// Attach to a running container's input and output
 #[derive(Debug, Args)]
 pub(crate) struct AttachTo {
-    /// Only show its output
+    /// Do not attach standard input
     #[arg(long)]
     no_stdin: bool,
-    /// Pass signals on to the program
+    /// Forward received signals to the container's process
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = ArgAction::Set)]
     sig_proxy: bool,
-    /// Keys that leave the container running
+    /// Key sequence for detaching from the container
     #[arg(long, value_name = "KEYS")]
     detach_keys: Option<String>,
-    /// The container
+    /// Container name or ID
     #[arg(value_name = "CONTAINER")]
     name: String,
 }
@@ -123,7 +123,7 @@ pub(crate) async fn attach(
     let container = host.inspect_container(name).await?;
     if how.from == Begin::Now && !container.state.is_running() {
         return Err(Error::conflict(format!(
-            "the container {} does not run: start it with `orc start -a {}`",
+            "container {} is not running: start it with `orc start -a {}`",
             container.name, container.name
         ))
         .into());

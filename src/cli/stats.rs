@@ -29,26 +29,26 @@ const UNKNOWN: &str = "--";
 /// How use is shown.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct StatsFlags {
-    /// Also those that do not run
+    /// Include stopped containers
     #[arg(short, long)]
     pub(crate) all: bool,
-    /// table, json, or a template such as '{{.Name}} {{.CPUPerc}}'
+    /// Output format: table, json, or a Go template such as '{{.Name}} {{.CPUPerc}}'
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// Show it once
+    /// Print one sample and exit
     #[arg(long)]
     no_stream: bool,
-    /// Whole ids
+    /// Do not truncate IDs
     #[arg(long)]
     no_trunc: bool,
 }
 
-/// Show what containers use
+/// Show live CPU, memory, network and I/O usage of containers
 #[derive(Debug, Args)]
 pub(crate) struct Stats {
     #[command(flatten)]
     flags: StatsFlags,
-    /// Only these containers; all that run when none is named
+    /// Containers to show [default: all running containers]
     #[arg(value_name = "CONTAINER")]
     names: Vec<String>,
 }

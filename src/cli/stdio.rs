@@ -51,7 +51,7 @@ const SIZE_TRIES: u32 = 10;
 pub(crate) fn check(wishes: &Wishes) -> Result<()> {
     match wishes.tty && wishes.stdin && !terminal::stdin_is_terminal() {
         true => Err(Error::invalid(
-            "the input is not a terminal: leave out `-t`, or type the command in a terminal",
+            "the input device is not a TTY: omit `-t`, or run the command in a terminal",
         )),
         false => Ok(()),
     }

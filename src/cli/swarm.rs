@@ -20,24 +20,24 @@ const BETWEEN_LOOKS: Duration = Duration::from_millis(500);
 /// More of standard input is no token.
 const MAX_TOKEN_BYTES: u64 = 4096;
 
-/// Make several machines one cluster
+/// Manage the swarm cluster
 #[derive(Debug, Subcommand)]
 pub(crate) enum Swarm {
-    /// Begin a cluster on this machine
+    /// Initialize a cluster on this host
     Init(Init),
-    /// Join this machine to a cluster
+    /// Join a cluster as a worker or manager
     Join(Join),
-    /// Show how other machines join
+    /// Manage join tokens
     JoinToken(JoinToken),
-    /// Take this machine out of its cluster
+    /// Leave the cluster
     Leave(Leave),
-    /// Show the cluster's root certificate, or begin with a new one
+    /// Show or rotate the cluster's root CA certificate
     Ca(Ca),
-    /// Change the cluster's settings, or this node's address
+    /// Update the cluster's settings or this node's address
     Update(Update),
-    /// Save all that the cluster remembers
+    /// Back up the cluster state
     Backup(recovery::Backup),
-    /// Begin a cluster again that lost most of its managers
+    /// Recover a cluster that has lost quorum
     Recover(recovery::Recover),
 }
 
@@ -60,12 +60,12 @@ impl Swarm {
 /// Whether a node takes tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Takes {
-    /// It does
+    /// Accept new tasks
     #[default]
     Active,
-    /// No new ones
+    /// Keep existing tasks, but accept no new ones
     Pause,
-    /// None; those it has go elsewhere
+    /// Move existing tasks to other nodes and accept no new ones
     Drain,
 }
 
@@ -82,17 +82,17 @@ impl From<Takes> for Availability {
 /// Who a node is to be and where it is reached.
 #[derive(Debug, Clone, Args)]
 struct NodeFlags {
-    /// Where the others reach it: ADDRESS or INTERFACE, with :PORT or without [default: the address of
-    /// the way out]
+    /// Address advertised to other nodes: ADDRESS or INTERFACE, with an optional :PORT [default: the
+    /// address of the default route's interface]
     #[arg(long, value_name = "ADDRESS")]
     advertise_addr: Option<String>,
-    /// Where it listens [default: all addresses, port 2377]
+    /// Listen address [default: all addresses, port 2377]
     #[arg(long, value_name = "ADDRESS")]
     listen_addr: Option<String>,
-    /// Whether it takes tasks
+    /// Node availability
     #[arg(long, value_enum, default_value_t)]
     availability: Takes,
-    /// Its name in the cluster [default: this machine's]
+    /// Node name [default: the hostname]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
 }
@@ -110,21 +110,21 @@ fn listen(flag: Option<&str>) -> Result<Option<std::net::SocketAddr>> {
     }
 }
 
-/// Begin a cluster on this machine
+/// Initialize a cluster on this host
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc swarm init                             this machine alone, with its own address\n  \
-    orc swarm init --advertise-addr 10.0.0.5   the one address of several that the others reach")]
+    orc swarm init                             create a single-node cluster\n  \
+    orc swarm init --advertise-addr 10.0.0.5   choose the address on a host that has several")]
 pub(crate) struct Init {
     #[command(flatten)]
     node: NodeFlags,
-    /// Where the addresses of tasks are taken from
+    /// Address pool for task IP addresses
     #[arg(long, value_name = "CIDR")]
     default_addr_pool: Option<String>,
-    /// How many bits the prefix of one node's share has
+    /// Prefix length of each node's subnet in the pool
     #[arg(long, value_name = "BITS")]
     default_addr_pool_mask_length: Option<u8>,
-    /// How often nodes say that they live: 1s notices the death of one sooner
+    /// Node heartbeat interval; a shorter one, such as 1s, detects node failures sooner
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
     dispatcher_heartbeat: Option<Duration>,
 }
@@ -162,9 +162,9 @@ impl Init {
 /// As what a machine joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Role {
-    /// It runs tasks
+    /// Runs tasks
     Worker,
-    /// It also knows the cluster and decides
+    /// Runs tasks, stores the cluster state and manages the cluster
     Manager,
 }
 
@@ -182,39 +182,39 @@ async fn how_to_join(membership: &dyn Membership, role: Role, token: &str) -> Re
     let state = membership.state().await?;
     lost_address(&state).inspect(|text| out::warning(text));
     let LocalState::Active(own) = state else {
-        return Err(Error::unavailable("this machine is in no cluster any more"));
+        return Err(Error::unavailable("this node is no longer part of a cluster"));
     };
     let at = own
         .address
-        .ok_or_else(|| Error::internal("the cluster does not say where this machine is"))?;
+        .ok_or_else(|| Error::internal("the cluster reports no address for this node"))?;
     let what = match role {
         Role::Worker => "a worker",
         Role::Manager => "a manager",
     };
     Ok(format!(
-        "To add {what} to this swarm, run the following command on a machine that reaches {at}:\n\n    orc swarm join --token {token} {at}\n"
+        "To add {what} to this swarm, run the following command on a host that can reach {at}:\n\n    orc swarm join --token {token} {at}\n"
     ))
 }
 
-/// Join this machine to a cluster
+/// Join a cluster as a worker or manager
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc swarm join --token ORCJOIN-… 10.0.0.5:2377    as `orc swarm join-token worker` says\n  \
-    orc swarm join --token-file - 10.0.0.5 <token     nobody sees the token among the processes")]
+    orc swarm join --token ORCJOIN-… 10.0.0.5:2377    as printed by `orc swarm join-token worker`\n  \
+    orc swarm join --token-file - 10.0.0.5 <token     keep the token out of the process list")]
 pub(crate) struct Join {
     #[command(flatten)]
     node: NodeFlags,
-    /// The token, which says as what
+    /// Join token, which determines the node's role
     #[arg(
         long,
         required_unless_present = "token_file",
         conflicts_with = "token_file"
     )]
     token: Option<String>,
-    /// Read the token from a file, or from standard input: -
+    /// Read the token from a file, or - for standard input
     #[arg(long, value_name = "FILE")]
     token_file: Option<String>,
-    /// Where managers are; one that answers is enough
+    /// Manager addresses; at least one must be reachable
     #[arg(required = true, value_name = "HOST[:PORT]")]
     managers: Vec<String>,
 }
@@ -224,7 +224,7 @@ impl Join {
         let token = match (&self.token, &self.token_file) {
             (Some(token), _) => token.clone(),
             (None, Some(file)) => token_of(file)?,
-            (None, None) => return Err(Error::invalid("name a token").into()),
+            (None, None) => return Err(Error::invalid("a join token is required").into()),
         };
         let advertised = self.node.advertise_addr.as_deref();
         let advertise = advertised.and_then(address);
@@ -264,27 +264,27 @@ fn token_of(file: &str) -> Result<String> {
         file => read_file(file)?,
     };
     match text.trim() {
-        "" => Err(Error::invalid(format!("there is no token in {file}"))),
+        "" => Err(Error::invalid(format!("no join token found in {file}"))),
         token => Ok(token.to_owned()),
     }
 }
 
-/// Show how other machines join
+/// Manage join tokens
 #[derive(Debug, Args)]
 pub(crate) struct JoinToken {
-    /// Only the token
+    /// Print only the token
     #[arg(short, long)]
     quiet: bool,
-    /// Make a new one first; the old one is no longer good
+    /// Generate a new token and invalidate the old one
     #[arg(long)]
     rotate: bool,
-    /// Make a further one that is good for so long only, such as 1h
+    /// Create an additional token that expires after this duration, such as 1h
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration, conflicts_with = "rotate")]
     ttl: Option<Duration>,
-    /// Make a further one for so many machines
+    /// Create an additional token that is valid for this many joins
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "rotate")]
     uses: Option<u32>,
-    /// As what they join
+    /// Role of the joining nodes
     role: Role,
 }
 
@@ -321,10 +321,10 @@ impl JoinToken {
     }
 }
 
-/// Take this machine out of its cluster
+/// Leave the cluster
 #[derive(Debug, Args)]
 pub(crate) struct Leave {
-    /// Also a manager, and the last one: then the cluster is gone
+    /// Leave even as a manager; if it is the last manager, the cluster is destroyed
     #[arg(short, long)]
     force: bool,
 }
@@ -337,16 +337,16 @@ impl Leave {
     }
 }
 
-/// Show the cluster's root certificate, or begin with a new one
+/// Show or rotate the cluster's root CA certificate
 #[derive(Debug, Args)]
 pub(crate) struct Ca {
-    /// Begin with a new one; the nodes get new certificates
+    /// Rotate the root CA and issue new certificates to all nodes
     #[arg(long)]
     rotate: bool,
-    /// Do not wait until all nodes have them
+    /// Do not wait for the rotation to complete
     #[arg(short, long, requires = "rotate")]
     detach: bool,
-    /// Do not show the new one
+    /// Do not print the new certificate
     #[arg(short, long, requires = "rotate")]
     quiet: bool,
 }
@@ -359,7 +359,7 @@ impl Ca {
         }
         let mut cluster = membership.cluster().await?;
         if cluster.is_rotating && self.rotate && !self.detach {
-            out::note("The nodes get new certificates: each one that is down is waited for");
+            out::note("Waiting for all nodes to renew their certificates, including nodes that are down");
             while cluster.is_rotating {
                 tokio::time::sleep(BETWEEN_LOOKS).await;
                 cluster = membership.cluster().await?;
@@ -372,14 +372,14 @@ impl Ca {
     }
 }
 
-/// Change the cluster's settings, or this node's address
+/// Update the cluster's settings or this node's address
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct Update {
-    /// How often nodes say that they live: 1s notices the death of one sooner
+    /// Node heartbeat interval; a shorter one, such as 1s, detects node failures sooner
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
     dispatcher_heartbeat: Option<Duration>,
-    /// Change the address at which other nodes reach this node: ADDRESS or INTERFACE, with an optional :PORT
+    /// Change the address advertised to other nodes: ADDRESS or INTERFACE, with an optional :PORT
     #[arg(long, value_name = "ADDRESS")]
     advertise_addr: Option<String>,
     /// Also change the address that this node listens on
@@ -416,7 +416,7 @@ pub(crate) fn lost_address(state: &LocalState) -> Option<String> {
     };
     let address = node.address.filter(|_| node.has_lost_address)?.ip();
     Some(format!(
-        "this machine no longer has its cluster address {address}, so no other host reaches it: run `orc swarm update --advertise-addr ADDRESS`"
+        "this host no longer has its advertised address {address}, so other nodes cannot reach it: run `orc swarm update --advertise-addr ADDRESS`"
     ))
 }
 

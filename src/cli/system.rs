@@ -11,22 +11,22 @@ use crate::cli::{connect, disk, install, prune};
 use crate::ui::format::{Format, Row};
 use crate::ui::{escape, out};
 
-/// This machine
+/// Manage disk usage, storage checks and the systemd service
 #[derive(Debug, Subcommand)]
 pub(crate) enum System {
-    /// Compare what is kept on disk with what it should be
+    /// Verify the integrity of the data on disk
     Check(disk::Check),
-    /// Show how much space images, containers, volumes and the build cache take
+    /// Show disk usage of images, containers, volumes and the build cache
     Df(disk::Df),
-    /// Show facts about this machine
+    /// Show system-wide information
     Info(Info),
     /// Run the daemon as a systemd service that starts at boot, and create the group `orc`
     Install,
     /// Stop all containers and remove the systemd service; data is kept
     Uninstall,
-    /// Remove what nothing uses
+    /// Remove unused data
     Prune(prune::Everything),
-    /// Show what happens, as it happens
+    /// Stream events from the daemon
     Events(crate::cli::look::Events),
 }
 
@@ -45,10 +45,10 @@ impl System {
     }
 }
 
-/// Show the versions of the command line and of the daemon
+/// Show the client and daemon versions
 #[derive(Debug, Args)]
 pub(crate) struct Version {
-    /// json, or a template such as '{{.Server.Version}}'
+    /// Output format: json, or a Go template such as '{{.Server.Version}}'
     #[arg(short, long, value_name = "FORMAT")]
     format: Option<String>,
 }
@@ -90,10 +90,10 @@ impl Version {
     }
 }
 
-/// Show facts about this machine
+/// Show system-wide information
 #[derive(Debug, Args)]
 pub(crate) struct Info {
-    /// json, or a template such as '{{.OperatingSystem}}'
+    /// Output format: json, or a Go template such as '{{.OperatingSystem}}'
     #[arg(short, long, value_name = "FORMAT")]
     format: Option<String>,
 }

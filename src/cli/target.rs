@@ -53,15 +53,15 @@ pub(crate) async fn find(host: &dyn Host, name: &str, flags: &ProjectFlags) -> R
     };
     Err(match project {
         Ok(project) if project.service(name).is_some() => Error::not_found(format!(
-            "the service `{name}` of project {} has no container: start it with `orc up`",
+            "service `{name}` of project {} has no container: start it with `orc up`",
             project.name
         )),
         Ok(project) => project
             .no_such_service(name)
-            .within(format!("no container is named `{name}`")),
+            .within(format!("container `{name}` not found")),
         Err(error) if error.kind() == Kind::NotFound => with_nearest(host, name, missing).await,
         Err(error) => Error::not_found(format!(
-            "no container is named `{name}`, and the project here cannot be read: {error}"
+            "container `{name}` not found, and the current Compose project cannot be loaded: {error}"
         )),
     })
 }

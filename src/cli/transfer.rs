@@ -29,13 +29,13 @@ fn mode(quiet: bool) -> Mode {
     if quiet { Mode::Quiet } else { Mode::Auto }
 }
 
-/// Fetch an image from its registry
+/// Pull an image from a registry
 #[derive(Debug, Args)]
 pub(crate) struct Pull {
-    /// Refuse an image for another platform
+    /// Require the image to match this platform
     #[arg(long, value_name = "OS/ARCH")]
     platform: Option<String>,
-    /// When to ask the registry: always, missing or never
+    /// Pull policy: always, missing or never
     #[arg(
         long,
         value_name = "WHEN",
@@ -43,15 +43,15 @@ pub(crate) struct Pull {
         hide_default_value = true
     )]
     policy: When,
-    /// All tags of the repository
+    /// Pull all tags of the repository
     #[arg(short, long)]
     all_tags: bool,
-    /// No progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
     trust: TrustFlag,
-    /// The image
+    /// Image reference
     #[arg(value_name = "IMAGE")]
     image: String,
 }
@@ -80,7 +80,7 @@ impl Pull {
         };
         if self.policy == When::Never && !here {
             return Err(Error::not_found(format!(
-                "the image {name} is not here, and `--policy never` says not to fetch it"
+                "image {name} not found locally, and `--policy never` prevents pulling it"
             )));
         }
         if !here {
@@ -113,26 +113,26 @@ fn name_only(text: &str) -> Result<Reference> {
             .is_some_and(|last| last.contains(':'));
     match named {
         true => Err(Error::invalid(
-            "a tag or digest cannot be given with `--all-tags`",
+            "a tag or digest cannot be used with `--all-tags`",
         )),
         false => Ok(reference),
     }
 }
 
-/// Send an image to its registry
+/// Push an image to a registry
 #[derive(Debug, Args)]
 pub(crate) struct Push {
-    /// All tags of the repository
+    /// Push all tags of the repository
     #[arg(short, long)]
     all_tags: bool,
-    /// No progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
     platform: PlatformFlag,
     #[command(flatten)]
     trust: TrustFlag,
-    /// The image
+    /// Image reference
     #[arg(value_name = "IMAGE")]
     image: String,
 }
@@ -157,7 +157,7 @@ impl Push {
         tags.sort();
         if tags.is_empty() {
             return Err(Error::not_found(format!(
-                "there is no image of the name {} here",
+                "no local image named {}",
                 repository.familiar_name()
             ))
             .into());
@@ -180,19 +180,19 @@ impl Push {
     }
 }
 
-/// Make an image of a root file system's tar archive
+/// Create an image from a root filesystem tar archive
 #[derive(Debug, Args)]
 pub(crate) struct Import {
-    /// An instruction of a Dockerfile: 'CMD ["sh"]', 'ENV A=b'
+    /// Apply a Dockerfile instruction to the image: 'CMD ["sh"]', 'ENV A=b'
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
-    /// A word about it for its history
+    /// Commit message for the image history
     #[arg(short, long)]
     message: Option<String>,
-    /// The archive, or its address (http:// or https://), or - for standard input
+    /// Archive path or URL (http:// or https://), or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// What to call the image
+    /// Name and optional tag of the new image
     #[arg(value_name = "NAME[:TAG]")]
     name: Option<String>,
 }
@@ -213,22 +213,22 @@ impl Import {
         match follow(steps, Mode::Quiet, "import", "Image").await?.image {
             Some(id) => out::line(&id),
             None => {
-                return Err(Error::internal("the daemon did not say which image it made").into());
+                return Err(Error::internal("the daemon did not return the ID of the imported image").into());
             }
         }
         Ok(OK)
     }
 }
 
-/// Write images to a tar archive
+/// Save images to a tar archive
 #[derive(Debug, Args)]
 pub(crate) struct Save {
-    /// The archive; standard output when absent
+    /// Write to this file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]
     platform: PlatformFlag,
-    /// The images
+    /// Image names or IDs
     #[arg(required = true, value_name = "IMAGE")]
     images: Vec<String>,
 }
@@ -238,7 +238,7 @@ impl Save {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         if self.output.is_none() && terminal::stdout_is_terminal() {
             return Err(Error::invalid(
-                "an archive is not for a terminal: use `-o FILE`, or redirect the output",
+                "refusing to write an archive to a terminal: use `-o FILE`, or redirect the output",
             )
             .into());
         }
@@ -289,7 +289,7 @@ pub(crate) async fn save(mut pieces: Stream<Bytes>, output: Option<&Path>) -> Re
 fn partial_name(path: &Path) -> Result<PathBuf> {
     let name = path
         .file_name()
-        .ok_or_else(|| Error::invalid(format!("`{}` is not the name of a file", path.display())))?;
+        .ok_or_else(|| Error::invalid(format!("invalid file name `{}`", path.display())))?;
     let mut partial = std::ffi::OsString::from(".");
     partial.push(name);
     partial.push(format!(".{}.partial", std::process::id()));
@@ -305,13 +305,13 @@ async fn write(how: &OpenOptions, path: &Path, mut pieces: Stream<Bytes>) -> Res
     file.flush().await.context(what)
 }
 
-/// Take images from a tar archive that `save` wrote
+/// Load images from a tar archive created by `save`
 #[derive(Debug, Args)]
 pub(crate) struct Load {
-    /// The archive; standard input when absent
+    /// Read from this file instead of standard input
     #[arg(short, long, value_name = "FILE")]
     input: Option<PathBuf>,
-    /// No progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
 }
@@ -321,7 +321,7 @@ impl Load {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         if self.input.is_none() && terminal::stdin_is_terminal() {
             return Err(
-                Error::invalid("name the archive: use `-i FILE`, or redirect the input").into(),
+                Error::invalid("no archive specified: use `-i FILE`, or redirect the input").into(),
             );
         }
         let tar = read(self.input.as_deref().unwrap_or(Path::new("-"))).await?;

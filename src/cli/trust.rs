@@ -16,7 +16,7 @@ impl TrustFlag {
     pub(crate) fn check(self) -> Result<()> {
         match self.disable_content_trust {
             Some(false) => Err(Error::unsupported(
-                "`--disable-content-trust=false` is not supported: signatures of Notary are not checked, name the image by digest",
+                "`--disable-content-trust=false` is not supported: Notary signatures are not verified; pin the image by digest",
             )),
             _ => Ok(()),
         }

@@ -13,7 +13,7 @@ use crate::cli::session::Session;
 use crate::cli::target;
 use crate::ui::out;
 
-/// Change limits and the restart policy of containers
+/// Update the resource limits and restart policy of containers
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     orc update --memory 512m --memory-swap 1g web\n  \
@@ -21,12 +21,12 @@ use crate::ui::out;
 pub(crate) struct Update {
     #[command(flatten)]
     limits: LimitFlags,
-    /// What happens after they end: no, always, unless-stopped, on-failure[:MAX]
+    /// Restart policy: no, always, unless-stopped or on-failure[:MAX]
     #[arg(long, value_name = "POLICY")]
     restart: Option<String>,
     #[command(flatten)]
     project: ServiceFlags,
-    /// Containers, or services of the project here
+    /// Containers, or services of the current Compose project
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
@@ -54,7 +54,7 @@ impl Update {
         };
         match update == ContainerUpdate::default() {
             true => Err(Error::invalid(
-                "nothing is to be changed: name a limit or `--restart`, see `orc update --help`",
+                "nothing to update: specify a resource limit or `--restart`; see `orc update --help`",
             )),
             false => Ok(update),
         }

@@ -67,14 +67,14 @@ fn with_values(command: Command) -> Command {
 
 /// Rust's words for what is no number, and ours.
 const NUMBERS: [(&str, &str); 5] = [
-    ("invalid digit found in string", "it is not a whole number"),
+    ("invalid digit found in string", "expected an integer"),
     (
         "cannot parse integer from empty string",
-        "it is not a whole number",
+        "expected an integer",
     ),
-    ("number too large to fit in target type", "it is too large"),
-    ("number too small to fit in target type", "it is too small"),
-    ("invalid float literal", "it is not a number"),
+    ("number too large to fit in target type", "value is too large"),
+    ("number too small to fit in target type", "value is too small"),
+    ("invalid float literal", "expected a number"),
 ];
 
 /// What is wrong in one line, and the words of the command it is about.

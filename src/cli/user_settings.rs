@@ -124,7 +124,7 @@ async fn find(sources: &[ClientConfig], registry: &str) -> Option<Credentials> {
 /// In order of precedence.
 fn sources() -> [ClientConfig; 2] {
     [
-        or_warn(ClientConfig::from_env(), "ignoring a variable"),
+        or_warn(ClientConfig::from_env(), "ignoring an environment variable"),
         config_file(),
     ]
 }

@@ -33,7 +33,7 @@ struct Located {
     /// Use the volume on this cluster node [default on a manager: the node that has its data]
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// The volume
+    /// Volume name
     #[arg(value_name = "VOLUME")]
     name: Name,
 }
@@ -52,7 +52,7 @@ impl Located {
             // A backup of the local volume must work without a quorum.
             Err(error) if self.node.is_none() => {
                 out::warning(&format!(
-                    "using this node's volume: the cluster cannot be asked: {error}"
+                    "using this node's volume because the cluster cannot be queried: {error}"
                 ));
                 return Ok(None);
             }
@@ -127,7 +127,7 @@ pub(crate) struct Import {
     force: bool,
     #[command(flatten)]
     volume: Located,
-    /// The archive, which may be compressed [default: standard input]
+    /// Archive to import, optionally compressed [default: standard input]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -135,7 +135,7 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         if self.file.is_none() && terminal::stdin_is_terminal() {
-            return Err(Error::invalid("name the archive, or redirect the input").into());
+            return Err(Error::invalid("no archive specified: pass a file, or redirect the input").into());
         }
         let tar = transfer::read(self.file.as_deref().unwrap_or(Path::new("-"))).await?;
         let name = self.volume.name.as_str();
@@ -161,14 +161,13 @@ impl Import {
 /// Move a volume and its services to another cluster node
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The data is copied while the services run. They are stopped for the last changes, and start on NODE once \
-    the copy is verified. After an interruption they continue on the old node."
+    after_help = "The data is copied while the services run. They are stopped for the final sync, and start on NODE once the copy is verified. If the move is interrupted, they resume on the old node."
 )]
 pub(crate) struct Move {
-    /// The volume
+    /// Volume name
     #[arg(value_name = "VOLUME")]
     name: Name,
-    /// The node's name or ID
+    /// Destination node name or ID
     node: String,
 }
 
@@ -188,7 +187,7 @@ impl Move {
                 }
                 Some(Err(_)) | None => {
                     break Error::unavailable(
-                        "lost the connection to the daemon: no data is lost, and the same command finishes the move",
+                        "lost the connection to the daemon: no data was lost; rerun the command to finish the move",
                     );
                 }
             }

@@ -19,20 +19,20 @@ use crate::cli::volume_data;
 use crate::ui::format::{Column, Row};
 use crate::ui::out;
 
-/// Data that outlives containers
+/// Manage volumes
 #[derive(Debug, Subcommand)]
 pub(crate) enum Volumes {
     /// List volumes
     #[command(visible_alias = "list")]
     Ls(List),
-    /// Make a volume
+    /// Create a volume
     Create(Create),
     /// Remove volumes
     #[command(visible_alias = "remove")]
     Rm(Remove),
-    /// Show all that is known of volumes
+    /// Show details of volumes
     Inspect(inspect::Of),
-    /// Remove all anonymous volumes that no container uses
+    /// Remove unused anonymous volumes
     Prune(prune::Volumes),
     /// Write a volume's contents to a tar archive
     Export(volume_data::Export),
@@ -60,12 +60,12 @@ impl Volumes {
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only some: name=…, driver=…, label=…, dangling=true
+    /// Filter by name=…, driver=…, label=… or dangling=true
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
-    /// Only names
+    /// Print only volume names
     #[arg(short, long)]
     quiet: bool,
     /// List the volumes of all cluster nodes, with the node and state of each
@@ -151,26 +151,26 @@ async fn used(host: &dyn Host) -> Result<Vec<String>> {
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// local
+    /// Volume driver: local
     #[arg(short, long, default_value = "local")]
     driver: String,
-    /// A label
+    /// Set a label
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// An option of the driver
+    /// Set a driver option
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
-    /// Its name, with a flag as Docker once had it
+    /// Volume name (legacy Docker flag)
     #[arg(long = "name", hide = true, value_name = "NAME")]
     flag_name: Option<String>,
-    /// Its name; a random one when absent
+    /// Volume name [default: a random name]
     name: Option<String>,
 }
 
 impl Create {
     async fn run(self, session: &Session) -> Outcome {
         let name = match (self.name, self.flag_name) {
-            (Some(_), Some(_)) => return Err(Error::invalid("name the volume once").into()),
+            (Some(_), Some(_)) => return Err(Error::invalid("specify the volume name either as an argument or with `--name`, not both").into()),
             (name, flag) => name.or(flag).unwrap_or_default(),
         };
         let spec = VolumeSpec {
@@ -192,7 +192,7 @@ pub(crate) struct Remove {
     /// Remove the volumes from all cluster nodes
     #[arg(long)]
     cluster: bool,
-    /// The volumes
+    /// Volume names
     #[arg(required = true, value_name = "VOLUME")]
     names: Vec<String>,
 }

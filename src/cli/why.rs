@@ -7,17 +7,17 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
 use crate::ui::out;
 
-/// Tell why a pod of the cluster runs where it does, or does not run
+/// Explain a pod's placement, or why it is not running
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc why web-0                 a pod: which nodes refuse it, or how far it has come\n  \
-    orc why web                   the pods of a workload or service\n  \
-    orc why -n shop deploy/web    as kubectl says it")]
+    orc why web-0                 show which nodes reject a pod, or its startup progress\n  \
+    orc why web                   explain the pods of a workload or service\n  \
+    orc why -n shop deploy/web    use kubectl's TYPE/NAME form")]
 pub(crate) struct Why {
-    /// Where to look [default: the context's, then everywhere]
+    /// Namespace to search [default: the context's namespace, then all namespaces]
     #[arg(short, long, value_name = "NAME")]
     namespace: Option<String>,
-    /// A pod, a workload, a service or a task
+    /// Name of a pod, workload, service or task
     name: String,
     #[command(flatten)]
     cluster: ClusterFlags,

@@ -54,7 +54,7 @@ pub(crate) fn fields(text: &str) -> Result<Vec<(String, String)>> {
     for field in split(text)? {
         let (key, value) = field.split_once('=').unwrap_or((&field, ""));
         if key.is_empty() {
-            return Err(Error::invalid(format!("`{text}`: a field has no name")));
+            return Err(Error::invalid(format!("`{text}`: empty field name")));
         }
         fields.push((key.trim().to_ascii_lowercase(), value.to_owned()));
     }
@@ -78,7 +78,7 @@ fn split(text: &str) -> Result<Vec<String>> {
         }
     }
     match quoted {
-        true => Err(Error::invalid(format!("`{text}`: a quote is not closed"))),
+        true => Err(Error::invalid(format!("`{text}`: unterminated quote"))),
         false => Ok(fields),
     }
 }
@@ -101,20 +101,20 @@ pub(crate) fn secret(text: &str, directory: &Path) -> Result<(String, SecretFrom
     }
     let id = id
         .filter(|id| !id.is_empty())
-        .ok_or_else(|| Error::invalid(format!("`--secret {text}`: `id=` is missing")))?;
+        .ok_or_else(|| Error::invalid(format!("`--secret {text}`: `id=` is required")))?;
     match kind.as_deref() {
         None | Some("file") => {}
         Some("env") => variable = variable.or(file.take()),
         Some(other) => {
             return Err(Error::invalid(format!(
-                "`--secret {text}`: `type={other}` is neither file nor env"
+                "`--secret {text}`: invalid type `{other}`: use file or env"
             )));
         }
     }
     let from = match (file, variable) {
         (Some(_), Some(_)) => {
             return Err(Error::invalid(format!(
-                "`--secret {text}`: use one of src and env"
+                "`--secret {text}`: src and env are mutually exclusive"
             )));
         }
         (Some(file), None) => SecretFrom::File(absolute(&file, directory)),
@@ -142,7 +142,7 @@ pub(crate) fn ssh(text: &str, directory: &Path) -> Result<(String, Option<PathBu
     let socket = socket.filter(|socket| !socket.is_empty());
     if socket.is_some_and(|socket| socket.contains(',')) {
         return Err(Error::unsupported(format!(
-            "`--ssh {text}`: several keys are not supported: add them to an ssh-agent and name its socket"
+            "`--ssh {text}`: multiple keys are not supported: add them to an ssh-agent and pass its socket"
         )));
     }
     Ok((id.into(), socket.map(|socket| absolute(socket, directory))))
@@ -177,7 +177,7 @@ pub(crate) fn place_of(place: &str, directory: &Path) -> Result<ContextSource> {
     }
     if place.starts_with("target:") {
         return Err(Error::unsupported(
-            "`target:` contexts are bake's: name a stage in the Dockerfile",
+            "`target:` contexts require buildx bake: use a stage in the Dockerfile instead",
         ));
     }
     Ok(match is_remote(place) {
@@ -251,7 +251,7 @@ pub(crate) fn output(text: &str, directory: &Path) -> Result<Output> {
         Some("local") => match destination {
             Some(path) => Ok(Output::Local(absolute(&path, directory))),
             None => Err(Error::invalid(format!(
-                "`--output {text}`: `dest=` is missing"
+                "`--output {text}`: `dest=` is required"
             ))),
         },
         Some("tar") => Ok(Output::Tar(target(destination))),
@@ -259,10 +259,10 @@ pub(crate) fn output(text: &str, directory: &Path) -> Result<Output> {
         Some("oci" | "docker") => Ok(Output::Archive(target(destination))),
         Some("cacheonly") => Ok(Output::Nothing),
         Some(other) => Err(Error::invalid(format!(
-            "`--output {text}`: `type={other}` is none of image, registry, local, tar, oci, docker and cacheonly"
+            "`--output {text}`: invalid type `{other}`: use image, registry, local, tar, oci, docker or cacheonly"
         ))),
         None => Err(Error::invalid(format!(
-            "`--output {text}`: `type=` is missing"
+            "`--output {text}`: `type=` is required"
         ))),
     }
 }
@@ -275,7 +275,7 @@ pub(crate) fn compression(outputs: &[String]) -> Result<Option<String>> {
                 return match value.as_str() {
                     "gzip" | "zstd" | "uncompressed" => Ok(Some(value)),
                     other => Err(Error::unsupported(format!(
-                        "`--output {text}`: `compression={other}`: use gzip, zstd or uncompressed"
+                        "`--output {text}`: unsupported compression `{other}`: use gzip, zstd or uncompressed"
                     ))),
                 };
             }

@@ -38,7 +38,7 @@ impl DetachKeys {
         match sequence {
             Some(sequence) if !sequence.is_empty() => Ok(Self { sequence, typed: 0 }),
             _ => Err(Error::invalid(format!(
-                "`{text}` is not a sequence of keys: separate single characters and `ctrl-<a letter or one of @[\\]^_>` by commas"
+                "invalid detach key sequence `{text}`: use a comma-separated list of single characters and `ctrl-<a letter or one of @[\\]^_>`"
             ))),
         }
     }

@@ -13,7 +13,7 @@ pub(crate) fn variable(text: &str, here: &dyn Fn(&str) -> Option<String>) -> Res
     let name = text.split('=').next().unwrap_or_default();
     if name.is_empty() {
         return Err(Error::invalid(format!(
-            "`{text}` has no name: use NAME=value or NAME"
+            "invalid environment variable `{text}`: use NAME=value or NAME"
         )));
     }
     match text.contains('=') {
@@ -36,7 +36,7 @@ pub(crate) fn variables(
             .map_or((line, None), |(name, value)| (name, Some(value)));
         if name.is_empty() || name.contains(char::is_whitespace) {
             return Err(Error::invalid(format!(
-                "{file}:{number}: `{name}` is not the name of a variable"
+                "{file}:{number}: invalid variable name `{name}`"
             )));
         }
         match (value, here(name)) {
@@ -52,7 +52,7 @@ pub(crate) fn variables(
 pub(crate) fn label_lines(file: &str, text: &str) -> Result<Vec<String>> {
     let labels = lines(text).map(|(number, line)| match line.starts_with('=') {
         true => Err(Error::invalid(format!(
-            "{file}:{number}: `{line}` has no key"
+            "{file}:{number}: invalid label `{line}`: empty key"
         ))),
         false => Ok(line.to_owned()),
     });
@@ -76,7 +76,7 @@ pub(crate) fn pairs<'a>(
         let (key, value) = text.split_once('=').unwrap_or((text, ""));
         match key.is_empty() {
             true => Err(Error::invalid(format!(
-                "`{text}` is not a {what}: use KEY=value"
+                "invalid {what} `{text}`: use KEY=value"
             ))),
             false => Ok((key.to_owned(), value.to_owned())),
         }

@@ -22,7 +22,7 @@ fn label(value: &str) -> (String, Option<String>) {
 
 fn unknown(key: &str, known: &str) -> Error {
     Error::invalid(format!(
-        "`--filter {key}=…` is not supported here: use {known}"
+        "`--filter {key}=…` is not supported by this command: use {known}"
     ))
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn containers(filters: &[String]) -> Result<ContainerFilter> {
                 )));
             }
             "exited" => filter.exit_codes.push(value.parse().map_err(|_| {
-                Error::invalid(format!("`--filter {text}`: an exit code is a number"))
+                Error::invalid(format!("`--filter {text}`: the exit code must be an integer"))
             })?),
             "ancestor" => filter.images.push(owned),
             "network" => filter.networks.push(owned),

@@ -16,7 +16,7 @@ pub(crate) fn cpus(text: &str) -> Result<u64> {
     let number: f64 = text.parse().unwrap_or(f64::NAN);
     if !(0.01..=100_000.0).contains(&number) {
         return Err(Error::invalid(format!(
-            "`--cpus {text}`: use a number of processors such as 0.5 or 2"
+            "`--cpus {text}`: use a number of CPUs, such as 0.5 or 2"
         )));
     }
     Ok((number * 1e9).round() as u64)
@@ -35,7 +35,7 @@ pub(crate) fn swap(text: &str) -> Result<i64> {
 pub(crate) fn ulimit(text: &str) -> Result<Ulimit> {
     let fail = || {
         Error::invalid(format!(
-            "`--ulimit {text}`: use NAME=SOFT[:HARD], such as nofile=1024:2048; -1 is no limit"
+            "`--ulimit {text}`: use NAME=SOFT[:HARD], such as nofile=1024:2048; -1 means unlimited"
         ))
     };
     let (name, limits) = text.split_once('=').ok_or_else(fail)?;
@@ -74,7 +74,7 @@ pub(crate) fn device(text: &str) -> Result<Device> {
     };
     if !source.starts_with('/') || !target.starts_with('/') {
         return Err(Error::invalid(format!(
-            "`--device {text}`: use SOURCE[:TARGET][:PERMISSIONS], absolute paths and r, w, m"
+            "`--device {text}`: use SOURCE[:TARGET][:PERMISSIONS], with absolute paths and permissions from r, w and m"
         )));
     }
     Ok(Device {
@@ -172,7 +172,7 @@ pub(crate) fn swappiness(number: i64) -> Result<u64> {
         .filter(|number| *number <= 100)
         .ok_or_else(|| {
             Error::invalid(format!(
-                "`--memory-swappiness {number}`: use 0 to 100, or -1 for the machine's own"
+                "`--memory-swappiness {number}`: use 0 to 100, or -1 for the host's setting"
             ))
         })
 }
@@ -222,10 +222,10 @@ fn profile(file: &str, text: &str) -> Result<String> {
     match serde_json::from_str::<serde_json::Value>(text) {
         Ok(value) if value.is_object() => Ok(value.to_string()),
         Ok(_) => Err(Error::invalid(format!(
-            "{file} is no profile of seccomp: it is not a JSON object"
+            "invalid seccomp profile {file}: expected a JSON object"
         ))),
         Err(error) => Err(Error::invalid(format!(
-            "{file} is no profile of seccomp: {error}"
+            "invalid seccomp profile {file}: {error}"
         ))),
     }
 }

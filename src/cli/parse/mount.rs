@@ -18,7 +18,7 @@ pub(crate) enum Volume {
 /// `-v [SOURCE:]TARGET[:OPTIONS]`. A source with a slash is a path (relative to `directory`), and a
 /// missing one is made; anything else is the name of a volume.
 pub(crate) fn volume(text: &str, directory: &Path) -> Result<Volume> {
-    let fail = |why: &str| Error::invalid(format!("`-v {text}` is not understood: {why}"));
+    let fail = |why: &str| Error::invalid(format!("invalid `-v {text}`: {why}"));
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts.as_slice() {
         [target] => ("", *target, ""),
@@ -39,9 +39,9 @@ pub(crate) fn volume(text: &str, directory: &Path) -> Result<Volume> {
         return Err(fail("the source is empty"));
     }
     let options = Options::parse(options)
-        .map_err(|option| fail(&format!("there is no option `{option}`")))?;
+        .map_err(|option| fail(&format!("unknown option `{option}`")))?;
     if !is_path(source) {
-        let name = source.parse::<orc_base::Name>().map_err(|_| fail(&format!("`{source}` is neither a path nor the name of a volume; for a directory here use `./{source}`")))?;
+        let name = source.parse::<orc_base::Name>().map_err(|_| fail(&format!("`{source}` is not a path or a valid volume name; for a relative path use `./{source}`")))?;
         return Ok(Volume::Mount(Mount::Volume {
             name: name.into(),
             target: target.to_owned(),
@@ -141,7 +141,7 @@ pub(crate) fn tmpfs(text: &str) -> Result<Mount> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     if !target.starts_with('/') || target == "/" {
         return Err(Error::invalid(format!(
-            "`--tmpfs {text}`: the target must be an absolute path below `/`"
+            "`--tmpfs {text}`: the target must be an absolute path other than `/`"
         )));
     }
     let (mut size_bytes, mut mode, mut others) = (None, None, Vec::new());
@@ -164,12 +164,12 @@ fn octal(text: &str) -> Result<u32> {
     u32::from_str_radix(text, 8)
         .ok()
         .filter(|mode| *mode <= 0o7777)
-        .ok_or_else(|| Error::invalid(format!("`{text}` is not a mode such as 1777")))
+        .ok_or_else(|| Error::invalid(format!("invalid mode `{text}`: use an octal value such as 1777")))
 }
 
 /// `--mount type=…,source=…,target=…,…`; the type is `volume` when it is not said.
 pub(crate) fn mount(text: &str, directory: &Path) -> Result<Mount> {
-    let fail = |why: String| Error::invalid(format!("`--mount {text}` is not understood: {why}"));
+    let fail = |why: String| Error::invalid(format!("invalid `--mount {text}`: {why}"));
     let mut fields = Fields::default();
     for field in columns(text).map_err(|why| fail(why.into()))? {
         let (key, value) = field
@@ -182,10 +182,10 @@ pub(crate) fn mount(text: &str, directory: &Path) -> Result<Mount> {
         .clone()
         .filter(|target| target.starts_with('/') && target != "/");
     let target =
-        target.ok_or_else(|| fail("it needs `target=` with an absolute path below `/`".into()))?;
+        target.ok_or_else(|| fail("`target=` is required and must be an absolute path other than `/`".into()))?;
     let kind = fields.kind.clone().unwrap_or_else(|| "volume".into());
     if let Some((key, _)) = fields.used.iter().find(|(_, only)| *only != kind) {
-        return Err(fail(format!("`{key}` does not go with `type={kind}`")));
+        return Err(fail(format!("`{key}` cannot be used with `type={kind}`")));
     }
     match (kind.as_str(), fields.source) {
         ("bind", Some(source)) if is_path(&source) => Ok(Mount::Bind {
@@ -196,7 +196,7 @@ pub(crate) fn mount(text: &str, directory: &Path) -> Result<Mount> {
             create_source: fields.create_source,
             submounts: submounts(fields.submounts, fields.read_only).map_err(fail)?,
         }),
-        ("bind", _) => Err(fail("a bind mount needs `source=` with a path".into())),
+        ("bind", _) => Err(fail("a bind mount requires `source=` with a path".into())),
         ("volume", source) => {
             let name = source.unwrap_or_default();
             if !name.is_empty() {
@@ -217,7 +217,7 @@ pub(crate) fn mount(text: &str, directory: &Path) -> Result<Mount> {
             target,
             subpath: fields.subpath,
         }),
-        ("image", None) => Err(fail("it needs `source=` with an image".into())),
+        ("image", None) => Err(fail("an image mount requires `source=` with an image".into())),
         ("tmpfs", None) => Ok(Mount::Tmpfs {
             target,
             size_bytes: fields.size_bytes,
@@ -228,7 +228,7 @@ pub(crate) fn mount(text: &str, directory: &Path) -> Result<Mount> {
                 Vec::new()
             },
         }),
-        ("tmpfs", Some(_)) => Err(fail("a tmpfs has no source".into())),
+        ("tmpfs", Some(_)) => Err(fail("a tmpfs mount cannot have a source".into())),
         (kind, _) => Err(fail(format!(
             "`type={kind}` is not supported: use bind, volume, tmpfs or image"
         ))),
@@ -249,17 +249,17 @@ fn columns(text: &str) -> std::result::Result<Vec<String>, &'static str> {
             '"' if quoted => {
                 quoted = false;
                 if !matches!(characters.peek(), None | Some(',')) {
-                    return Err("something follows a closing quote");
+                    return Err("unexpected character after a closing quote");
                 }
             }
             '"' if field.is_empty() => quoted = true,
-            '"' => return Err("a quote stands within a field: put the whole field into quotes"),
+            '"' => return Err("quote inside an unquoted field: quote the whole field"),
             ',' if !quoted => fields.push(String::new()),
             other => field.push(other),
         }
     }
     match quoted {
-        true => Err("a quote is not closed"),
+        true => Err("unterminated quote"),
         false => Ok(fields),
     }
 }
@@ -268,7 +268,7 @@ fn columns(text: &str) -> std::result::Result<Vec<String>, &'static str> {
 fn submounts(wish: Submounts, read_only: bool) -> std::result::Result<Submounts, String> {
     match wish {
         Submounts::Writable | Submounts::ReadOnly if !read_only => {
-            Err("`bind-recursive=writable` and `=readonly` need `readonly`".into())
+            Err("`bind-recursive=writable` and `bind-recursive=readonly` require `readonly`".into())
         }
         wish => Ok(wish),
     }
@@ -314,12 +314,12 @@ impl Fields {
             value
                 .filter(|value| !value.is_empty())
                 .map(str::to_owned)
-                .ok_or(format!("`{key}` needs a value"))
+                .ok_or(format!("`{key}` requires a value"))
         };
         let flag = || match value {
             None | Some("true" | "1") => Ok(true),
             Some("false" | "0") => Ok(false),
-            Some(other) => Err(format!("`{key}={other}` is neither true nor false")),
+            Some(other) => Err(format!("`{key}={other}`: use true or false")),
         };
         let mut only = |kind| self.used.push((key.to_owned(), kind));
         match key {
@@ -333,7 +333,7 @@ impl Fields {
                 let propagation = needed()?;
                 if !PROPAGATIONS.contains(&propagation.as_str()) {
                     return Err(format!(
-                        "`{propagation}` is not one of {}",
+                        "invalid bind propagation `{propagation}`: use one of {}",
                         PROPAGATIONS.join(", ")
                     ));
                 }
@@ -380,7 +380,7 @@ impl Fields {
                 only("volume");
                 let driver = needed()?;
                 if driver != "local" {
-                    return Err(format!("there is no volume driver `{driver}`: use local"));
+                    return Err(format!("unknown volume driver `{driver}`: use local"));
                 }
             }
             "image-subpath" => {
@@ -396,9 +396,9 @@ impl Fields {
                 only("tmpfs");
                 self.mode = Some(octal(&needed()?).map_err(|error| error.to_string())?);
             }
-            "" => return Err("a field is empty".into()),
+            "" => return Err("empty field".into()),
             _ => {
-                return Err(format!("there is no field `{key}`"));
+                return Err(format!("unknown field `{key}`"));
             }
         }
         Ok(())

@@ -17,7 +17,7 @@ pub(crate) fn networks(texts: &[String]) -> Result<(NetworkMode, Vec<EndpointSpe
         if let Some(container) = text.strip_prefix("container:") {
             return match container.is_empty() {
                 true => Err(Error::invalid(
-                    "`--network container:` needs the name of a container",
+                    "`--network container:` requires a container name",
                 )),
                 false => Ok((NetworkMode::Container(container.to_owned()), Vec::new())),
             };
@@ -28,7 +28,7 @@ pub(crate) fn networks(texts: &[String]) -> Result<(NetworkMode, Vec<EndpointSpe
         .find(|text| matches!(text.as_str(), "none" | "host") || text.starts_with("container:"))
     {
         return Err(Error::invalid(format!(
-            "`--network {alone}` cannot be joined with other networks"
+            "`--network {alone}` cannot be combined with other networks"
         )));
     }
     let endpoints = texts
@@ -40,7 +40,7 @@ pub(crate) fn networks(texts: &[String]) -> Result<(NetworkMode, Vec<EndpointSpe
 
 /// `NAME`, or `name=NAME,alias=A,ip=10.0.0.2,mac-address=…,gw-priority=1`.
 fn endpoint(text: &str) -> Result<EndpointSpec> {
-    let fail = |why: String| Error::invalid(format!("`--network {text}` is not understood: {why}"));
+    let fail = |why: String| Error::invalid(format!("invalid `--network {text}`: {why}"));
     let mut endpoint = EndpointSpec::default();
     if !text.contains('=') {
         endpoint.network = named(text);
@@ -63,14 +63,14 @@ fn endpoint(text: &str) -> Result<EndpointSpec> {
                 }
                 _ => {
                     return Err(fail(format!(
-                        "there is no field `{key}`, or orc does not support it yet"
+                        "unknown or unsupported field `{key}`"
                     )));
                 }
             }
         }
     }
     match endpoint.network.is_empty() {
-        true => Err(fail("it names no network".into())),
+        true => Err(fail("a network name is required".into())),
         false => Ok(endpoint),
     }
 }
@@ -85,19 +85,19 @@ fn named(name: &str) -> String {
 /// `--ip`.
 pub(crate) fn ipv4(text: &str) -> Result<Ipv4Addr> {
     text.parse()
-        .map_err(|_| Error::invalid(format!("`{text}` is not an address such as 172.20.0.10")))
+        .map_err(|_| Error::invalid(format!("invalid IPv4 address `{text}`: use a form such as 172.20.0.10")))
 }
 
 /// `--ip6`.
 pub(crate) fn ipv6(text: &str) -> Result<Ipv6Addr> {
     text.parse()
-        .map_err(|_| Error::invalid(format!("`{text}` is not an address such as fd00:20::10")))
+        .map_err(|_| Error::invalid(format!("invalid IPv6 address `{text}`: use a form such as fd00:20::10")))
 }
 
 /// `--link-local-ip`.
 pub(crate) fn address(text: &str) -> Result<IpAddr> {
     text.parse()
-        .map_err(|_| Error::invalid(format!("`{text}` is not an address such as 169.254.1.1")))
+        .map_err(|_| Error::invalid(format!("invalid IP address `{text}`: use a form such as 169.254.1.1")))
 }
 
 /// `--link CONTAINER:NAME`; without a name, its own.
@@ -113,7 +113,7 @@ pub(crate) fn link(text: &str) -> Link {
 pub(crate) fn add_host(text: &str) -> Result<(String, String)> {
     let fail = || {
         Error::invalid(format!(
-            "`--add-host {text}`: use NAME:ADDRESS; `host-gateway` is this machine"
+            "`--add-host {text}`: use NAME:ADDRESS, or NAME:host-gateway for the host"
         ))
     };
     let (name, address) = text

@@ -8,19 +8,19 @@ use orc_host::network::{Port, PortBinding, Protocol};
 /// The bindings that one `-p` asks for: two ranges of one length are paired, and one port of the
 /// container takes a free one of a range.
 pub(crate) fn publish(text: &str) -> Result<Vec<PortBinding>> {
-    let fail = |why: &str| Error::invalid(format!("`-p {text}` is not understood: {why}"));
+    let fail = |why: &str| Error::invalid(format!("invalid `-p {text}`: {why}"));
     let (rest, protocol) = protocol(text)?;
     let (rest, container) = rest
         .rsplit_once(':')
         .map_or(("", rest), |(rest, container)| (rest, container));
     let (host_ip, host) = address(rest).map_err(|why| fail(&why))?;
     let (first, last) = range(container)
-        .ok_or_else(|| fail("the container's port must be 1 to 65535 or a range of them"))?;
+        .ok_or_else(|| fail("the container port must be a number or range from 1 to 65535"))?;
     let host = match host {
         "" => None,
         host => Some(
             range(host)
-                .ok_or_else(|| fail("the machine's port must be 1 to 65535 or a range of them"))?,
+                .ok_or_else(|| fail("the host port must be a number or range from 1 to 65535"))?,
         ),
     };
     let binding = |number: u16, host_ports| PortBinding {
@@ -35,7 +35,7 @@ pub(crate) fn publish(text: &str) -> Result<Vec<PortBinding>> {
             .zip(low..=high)
             .map(|(number, port)| binding(number, Some((port, port))))
             .collect()),
-        Some(_) => Err(fail("the two ranges must have the same length")),
+        Some(_) => Err(fail("the host and container port ranges must have the same length")),
     }
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn expose(text: &str) -> Result<Vec<Port>> {
     let (numbers, protocol) = protocol(text)?;
     let (first, last) = range(numbers).ok_or_else(|| {
         Error::invalid(format!(
-            "`--expose {text}`: use a port from 1 to 65535 or a range of them"
+            "`--expose {text}`: use a port or port range from 1 to 65535"
         ))
     })?;
     Ok((first..=last)
@@ -69,7 +69,7 @@ fn address(text: &str) -> std::result::Result<(Option<IpAddr>, &str), String> {
                 host.strip_prefix(':')
                     .ok_or("`]` must be followed by `:`")?,
             ),
-            None => return Err("`[` has no `]`".into()),
+            None => return Err("missing `]`".into()),
         },
         None => match text.rsplit_once(':') {
             Some((address, host)) => (address, host),
@@ -84,7 +84,7 @@ fn address(text: &str) -> std::result::Result<(Option<IpAddr>, &str), String> {
     }
     match address.parse() {
         Ok(address) => Ok((Some(address), host)),
-        Err(_) => Err(format!("`{address}` is not an address")),
+        Err(_) => Err(format!("invalid IP address `{address}`")),
     }
 }
 

@@ -14,10 +14,10 @@ pub(crate) fn publish(text: &str) -> Result<Vec<ServicePort>> {
     let bindings = port::publish(text)?;
     let port = |binding: &PortBinding| match (binding.host_ip, binding.host_ports) {
         (Some(_), _) => Err(Error::unsupported(format!(
-            "`--publish {text}`: a service is published at all addresses of its nodes: leave the address out"
+            "`--publish {text}`: service ports are published on all node addresses: omit the IP address"
         ))),
         (None, Some((first, last))) if first != last => Err(Error::invalid(format!(
-            "`--publish {text}`: a port of a service is published at one port"
+            "`--publish {text}`: a service port cannot be published on a port range"
         ))),
         (None, ports) => Ok(ServicePort {
             protocol: binding.port.protocol,
@@ -30,11 +30,11 @@ pub(crate) fn publish(text: &str) -> Result<Vec<ServicePort>> {
 }
 
 fn long_port(text: &str) -> Result<ServicePort> {
-    let fail = |why: &str| Error::invalid(format!("`--publish {text}` is not understood: {why}"));
+    let fail = |why: &str| Error::invalid(format!("invalid `--publish {text}`: {why}"));
     let number = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
     let mut port = ServicePort::default();
     for (key, value) in fields(text) {
-        let wrong = || fail(&format!("`{key}={value}` is not a port"));
+        let wrong = || fail(&format!("`{key}={value}` is not a valid port"));
         match key {
             "target" => port.target = number(value).ok_or_else(wrong)?,
             "published" => port.published = Some(number(value).ok_or_else(wrong)?),
@@ -43,14 +43,14 @@ fn long_port(text: &str) -> Result<ServicePort> {
                 port.on_host = match value {
                     "ingress" => false,
                     "host" => true,
-                    _ => return Err(fail("`mode` is ingress or host")),
+                    _ => return Err(fail("`mode` must be ingress or host")),
                 }
             }
-            _ => return Err(fail(&format!("there is no field `{key}`"))),
+            _ => return Err(fail(&format!("unknown field `{key}`"))),
         }
     }
     match port.target {
-        0 => Err(fail("it needs `target=` with the port of the tasks")),
+        0 => Err(fail("`target=` with the container port is required")),
         _ => Ok(port),
     }
 }
@@ -68,7 +68,7 @@ pub(crate) fn file(kind: SourceKind, text: &str) -> Result<SourceFile> {
         SourceKind::Secret => ("secret", "/run/secrets/"),
         SourceKind::Config => ("config", "/"),
     };
-    let fail = |why: String| Error::invalid(format!("`--{flag} {text}` is not understood: {why}"));
+    let fail = |why: String| Error::invalid(format!("invalid `--{flag} {text}`: {why}"));
     let mut file = SourceFile {
         source: String::new(),
         target: String::new(),
@@ -93,13 +93,13 @@ pub(crate) fn file(kind: SourceKind, text: &str) -> Result<SourceFile> {
                 let mode = u32::from_str_radix(value, 8).ok();
                 let mode = mode.filter(|mode| *mode <= 0o7777);
                 file.mode =
-                    mode.ok_or_else(|| fail(format!("`{value}` is no mode such as 0400")))?;
+                    mode.ok_or_else(|| fail(format!("invalid mode `{value}`: use an octal value such as 0400")))?;
             }
-            _ => return Err(fail(format!("there is no field `{key}`"))),
+            _ => return Err(fail(format!("unknown field `{key}`"))),
         }
     }
     if file.source.is_empty() {
-        return Err(fail(format!("it names no {flag}")));
+        return Err(fail(format!("a {flag} name is required")));
     }
     if file.target.is_empty() {
         file.target.clone_from(&file.source);

@@ -24,7 +24,7 @@ pub(crate) fn moment(text: &str, now: Time) -> Result<Time> {
     let time = zoned.iter().find_map(|text| text.parse().ok());
     time.ok_or_else(|| {
         Error::invalid(format!(
-            "`{text}` is not a time: use 2026-01-31T12:00:00Z, seconds since 1970, or how long ago, such as 10m"
+            "invalid time `{text}`: use a timestamp such as 2026-01-31T12:00:00Z, a Unix timestamp, or a relative time such as 10m"
         ))
     })
 }
