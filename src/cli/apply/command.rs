@@ -22,70 +22,70 @@ use crate::ui::color::Ansi;
 use crate::ui::progress::{Mode, Progress};
 use crate::ui::{error, out};
 
-/// Who judges what would be done.
+/// Dry-run modes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum DryRun {
-    /// No cluster is asked
+    /// Validate locally, without contacting the cluster
     Client,
-    /// The cluster, which changes nothing
+    /// Validate on the cluster, without persisting changes
     Server,
-    /// It is done
+    /// Apply the changes
     None,
 }
 
-/// How what was done is told.
+/// Output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// Kinds and names
+    /// Kind and name of each object
     Name,
-    /// The objects as they are now
+    /// The resulting objects as JSON
     Json,
-    /// The same
+    /// The resulting objects as YAML
     Yaml,
 }
 
-/// Which texts, and for which namespace.
+/// Manifest files and their namespace.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct FileFlags {
-    /// File, directory or web address with objects of Kubernetes; - is standard input; may be repeated
+    /// File, directory or URL of Kubernetes manifests, or - for standard input; may be repeated
     #[arg(short, long = "filename", value_name = "FILE", required = true)]
     files: Vec<String>,
-    /// Directories inside directories, too
+    /// Read directories recursively
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Where objects are that do not say it
+    /// Namespace for objects that do not specify one
     #[arg(short, long, value_name = "NAME")]
     namespace: Option<String>,
 }
 
-/// Make the cluster's objects what files say
+/// Create or update Kubernetes objects from manifests
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  \
-    orc apply -f deploy.yaml                 on a machine without a cluster it begins one\n  \
-    orc apply -f k8s/ --wait                 back when everything runs\n  \
-    orc apply -f k8s/ --applyset shop --prune   what is no longer in the files goes")]
+    orc apply -f deploy.yaml                    initializes a swarm if there is no cluster\n  \
+    orc apply -f k8s/ --wait                    wait until all objects are ready\n  \
+    orc apply -f k8s/ --applyset shop --prune   also delete objects that are no longer in the files")]
 pub(crate) struct Apply {
     #[command(flatten)]
     what: FileFlags,
-    /// Only say what would be done; who judges it is client or server
-    #[arg(long, value_name = "WHO", value_enum, num_args = 0..=1, require_equals = true, default_missing_value = "client", default_value = "none", hide_default_value = true)]
+    /// Only show what would be done, validating on the client or the server
+    #[arg(long, value_name = "MODE", value_enum, num_args = 0..=1, require_equals = true, default_missing_value = "client", default_value = "none", hide_default_value = true)]
     dry_run: DryRun,
-    /// Take over fields that somebody else has set
+    /// Take ownership of fields set by other field managers
     #[arg(long)]
     force_conflicts: bool,
-    /// Name of a set that all objects belong to from now on
+    /// Name of the apply set that tracks these objects
     #[arg(long, value_name = "NAME")]
     applyset: Option<String>,
-    /// Remove what was applied with the set before and is not in the files any more
+    /// Delete objects of the apply set that are no longer in the files
     #[arg(long, requires = "applyset")]
     prune: bool,
-    /// Be done when everything runs
+    /// Wait until all objects are ready
     #[arg(long)]
     wait: bool,
-    /// How long that may take
+    /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = units::parse_duration)]
     timeout: Duration,
-    /// Print names, json or yaml instead of what became of each
+    /// Output format (name, json or yaml), instead of a status line per object
     #[arg(short, long, value_name = "FORMAT", value_enum)]
     output: Option<Output>,
     // kubectl's word for how orc always applies.
@@ -112,7 +112,7 @@ impl FileFlags {
             .map_err(|mistakes| all_told(&mistakes))?;
         match all.is_empty() {
             true => Err(Error::invalid(format!(
-                "{}: nothing is in there to apply",
+                "{}: no objects to apply",
                 self.files.join(", ")
             ))
             .into()),
@@ -176,7 +176,7 @@ impl Apply {
         for manifest in all.iter().filter(|_| !self.prints_objects()) {
             out::line(&match self.output {
                 Some(Output::Name) => manifest.title(),
-                _ => format!("{} is well written (dry run)", manifest.title()),
+                _ => format!("{} is valid (dry run)", manifest.title()),
             });
         }
         let objects: Vec<&Object> = all.iter().map(|manifest| &manifest.object).collect();
@@ -245,7 +245,7 @@ impl Apply {
         match self.output {
             Some(Output::Json) => {
                 let text = serde_json::to_string_pretty(&whole);
-                out::line(&text.context(|| "print the objects")?);
+                out::line(&text.context(|| "serialize the objects")?);
             }
             Some(Output::Yaml) => out::bytes(document(&whole)?.as_bytes()),
             Some(Output::Name) | None => {}
@@ -279,7 +279,7 @@ fn refused(manifest: &Manifest, status: &Status) -> Vec<Error> {
     let is_taken = |cause: &orc_kube::field::Cause| cause.reason == "FieldManagerConflict";
     if status.causes().iter().any(is_taken) {
         all.push(Error::conflict(format!(
-            "{}: somebody else has set these fields: leave them out of the file, or take them over by `--force-conflicts`",
+            "{}: these fields are owned by another field manager: remove them from the file, or take ownership with `--force-conflicts`",
             manifest.title()
         )));
     }

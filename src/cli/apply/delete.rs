@@ -18,18 +18,18 @@ use crate::ui::{error, out};
 /// Between two looks at what is to go.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
 
-/// Remove the cluster's objects that files name
+/// Delete the Kubernetes objects defined in manifests
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Delete {
     #[command(flatten)]
     what: FileFlags,
-    /// What is not there is no mistake
+    /// Do not fail if an object does not exist
     #[arg(long)]
     ignore_not_found: bool,
-    /// Be done at once, not when all is gone
+    /// Return immediately instead of waiting for the objects to be deleted
     #[arg(long)]
     no_wait: bool,
-    /// How long that may take
+    /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = units::parse_duration)]
     timeout: Duration,
     #[command(flatten)]
@@ -53,7 +53,7 @@ impl Delete {
                 Ok(true) => out::line(&format!("{title} deleted")),
                 Ok(false) if self.ignore_not_found => {}
                 Ok(false) => {
-                    error::print(&Error::not_found(format!("{title} is not there")));
+                    error::print(&Error::not_found(format!("{title} not found")));
                     code = 1;
                 }
                 Err(status) => {
@@ -85,7 +85,7 @@ async fn until_gone(objects: &dyn Objects, all: &[Manifest], limit: Duration) ->
             if Instant::now() >= deadline {
                 let title = manifest.title();
                 return Err(Error::timeout(format!(
-                    "{title} is still there: {}",
+                    "timed out waiting for {title} to be deleted: {}",
                     why(&object)
                 )));
             }
@@ -97,7 +97,7 @@ async fn until_gone(objects: &dyn Objects, all: &[Manifest], limit: Duration) ->
 
 fn why(object: &orc_kube::Object) -> String {
     match object.finalizers().as_slice() {
-        [] => "its node has not ended it".to_owned(),
-        all => format!("it waits for {}", all.join(", ")),
+        [] => "its node has not terminated it".to_owned(),
+        all => format!("blocked by finalizers: {}", all.join(", ")),
     }
 }

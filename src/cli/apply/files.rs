@@ -55,11 +55,11 @@ async fn read_one(name: &str, recursive: bool) -> Result<Vec<(String, String)>> 
             inside(path, depth, &mut files)?;
             if files.is_empty() {
                 return Err(Error::not_found(format!(
-                    "{name} has no files that end in .json, .yaml or .yml{}",
+                    "{name} contains no .json, .yaml or .yml files{}",
                     if recursive {
                         ""
                     } else {
-                        ": `-R` looks into its directories, too"
+                        ": use `-R` to include subdirectories"
                     }
                 )));
             }
@@ -91,7 +91,7 @@ fn inside(directory: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<()
         if files.len() > MAX_FILES {
             let directory = directory.display();
             return Err(Error::exhausted(format!(
-                "{directory} has more than {MAX_FILES} files"
+                "{directory} contains more than {MAX_FILES} files"
             )));
         }
     }
@@ -107,7 +107,7 @@ fn stdin() -> Result<String> {
     read.context(|| "read standard input")?;
     match bytes.len() as u64 > MAX_BYTES {
         true => Err(Error::exhausted(format!(
-            "standard input has more than {} MiB",
+            "standard input exceeds {} MiB",
             MAX_BYTES >> 20
         ))),
         false => text("standard input", bytes),
@@ -115,5 +115,5 @@ fn stdin() -> Result<String> {
 }
 
 fn text(name: &str, bytes: Vec<u8>) -> Result<String> {
-    String::from_utf8(bytes).map_err(|_| Error::invalid(format!("{name} is not text")))
+    String::from_utf8(bytes).map_err(|_| Error::invalid(format!("{name} is not valid UTF-8")))
 }

@@ -122,7 +122,7 @@ fn collect(
         .is_some_and(|kind| kind.ends_with("List"));
     match document.items("items").filter(|_| is_list) {
         Some(_) if lists == 0 => {
-            mistakes.push(document.mistake("items", "a list inside too many lists"));
+            mistakes.push(document.mistake("items", "lists are nested too deeply"));
         }
         Some(items) => items
             .into_iter()
@@ -142,13 +142,13 @@ fn one(document: Document, namespace: Namespace<'_>) -> Result<Manifest, Error> 
     if kind.is_empty() && json["services"].is_object() {
         return wrong(
             "services",
-            "this is a Compose file: `orc stack deploy -c FILE NAME` runs it on the cluster",
+            "this is a Compose file: deploy it to the cluster with `orc stack deploy -c FILE NAME`",
         );
     }
     if !json.is_object() || api.is_empty() || kind.is_empty() {
         return wrong(
             "",
-            "no object of Kubernetes: it has to say its `apiVersion` and its `kind`",
+            "not a Kubernetes object: `apiVersion` and `kind` are required",
         );
     }
     let Some(known) = kinds::by_kind(&api, &kind) else {
@@ -160,12 +160,12 @@ fn one(document: Document, namespace: Namespace<'_>) -> Result<Manifest, Error> 
         .at(&["metadata"])
         .is_some_and(serde_json::Value::is_object)
     {
-        return wrong("metadata", "it has to say its name: `metadata: {name: …}`");
+        return wrong("metadata", "a name is required: `metadata: {name: …}`");
     }
     if object.name().is_empty() {
         return wrong(
             "metadata.name",
-            "it has to have a name: what the cluster names itself cannot be applied twice",
+            "a name is required: objects with generated names cannot be reapplied",
         );
     }
     if let Some(mistake) = place(known, &mut object, namespace) {
@@ -189,7 +189,7 @@ fn place(kind: &ObjectKind, object: &mut Object, namespace: Namespace<'_>) -> Op
         "" => object.set(&["metadata", "namespace"], namespace.name),
         own if namespace.is_typed && own != namespace.name => {
             return Some(format!(
-                "it is for the namespace {own}, and `--namespace {}` says another one",
+                "the object's namespace {own} does not match `--namespace {}`",
                 namespace.name
             ));
         }
@@ -215,18 +215,18 @@ fn unknown(api: &str, kind: &str) -> String {
     let mut same = KINDS.iter().filter(|known| known.kind == kind);
     if let Some(known) = same.next() {
         return format!(
-            "{kind} is of `apiVersion: {}` here, not {api}",
+            "{kind} requires `apiVersion: {}`, not {api}",
             known.api_version()
         );
     }
     let near = spelling::nearest(kind, KINDS.iter().map(|known| known.kind));
     match near {
-        Some(near) => format!("the cluster has no kind {kind}: is {near} meant?"),
+        Some(near) => format!("unknown kind {kind}: did you mean {near}?"),
         None => {
             let all: BTreeSet<&str> = KINDS.iter().map(|known| known.kind).collect();
             let all: Vec<&str> = all.into_iter().collect();
             format!(
-                "the cluster has no kind {kind} of {api}; it has {}",
+                "unknown kind {kind} in {api}; supported kinds: {}",
                 all.join(", ")
             )
         }
@@ -247,7 +247,7 @@ fn twice(all: &[Manifest]) -> Vec<Error> {
             .and_then(|first| first.document.as_ref())
             .map(Document::place);
         if let (Some(place), Some(document)) = (place, &manifest.document) {
-            let text = format!("{} is already at {place}", manifest.title());
+            let text = format!("{} is already defined at {place}", manifest.title());
             mistakes.push(document.mistake("metadata.name", &text));
         }
     }

@@ -22,7 +22,7 @@ pub(crate) fn readiness(object: &Object) -> Readiness {
     let late = || seen.unwrap_or_default() < object.generation();
     match object.kind() {
         "Deployment" | "DaemonSet" | "ReplicaSet" | "ReplicationController" if late() => {
-            Waiting("nobody has looked at it yet".into())
+            Waiting("not yet observed by its controller".into())
         }
         "Deployment" => deployment(object),
         "DaemonSet" => daemon_set(object),
@@ -67,10 +67,10 @@ fn deployment(object: &Object) -> Readiness {
     let (updated, wanted) = (count(object, "updatedReplicas"), wanted(object));
     let old = count(object, "replicas") - updated;
     if updated < wanted {
-        return Waiting(format!("{updated} of {wanted} made"));
+        return Waiting(format!("{updated} of {wanted} updated"));
     }
     if old > 0 {
-        return Waiting(format!("{old} of before to end"));
+        return Waiting(format!("{old} old replicas pending termination"));
     }
     enough(count(object, "availableReplicas"), wanted, "ready")
 }
@@ -79,7 +79,7 @@ fn daemon_set(object: &Object) -> Readiness {
     let wanted = count(object, "desiredNumberScheduled");
     let updated = count(object, "updatedNumberScheduled");
     match updated < wanted {
-        true => Waiting(format!("{updated} of {wanted} made")),
+        true => Waiting(format!("{updated} of {wanted} updated")),
         false => enough(count(object, "numberAvailable"), wanted, "ready"),
     }
 }
@@ -94,16 +94,16 @@ fn job(object: &Object) -> Readiness {
     let wanted = object.number(&["spec", "completions"]).unwrap_or(1);
     match condition(object, "Complete") {
         Some((true, ..)) => Ready,
-        _ => Waiting(format!("{} of {wanted} done", count(object, "succeeded"))),
+        _ => Waiting(format!("{} of {wanted} completed", count(object, "succeeded"))),
     }
 }
 
 fn pod(object: &Object) -> Readiness {
     match object.text(&["status", "phase"]) {
         "Succeeded" => Ready,
-        "Failed" => Failed(trouble(object).unwrap_or_else(|| "it ended with an error".into())),
+        "Failed" => Failed(trouble(object).unwrap_or_else(|| "pod failed".into())),
         _ if matches!(condition(object, "Ready"), Some((true, ..))) => Ready,
-        _ => Waiting(trouble(object).unwrap_or_else(|| "it starts".into())),
+        _ => Waiting(trouble(object).unwrap_or_else(|| "pod is starting".into())),
     }
 }
 
@@ -132,13 +132,13 @@ fn of_container(container: &Value) -> Option<String> {
     match (reason.as_str(), last) {
         ("" | "ContainerCreating" | "PodInitializing", _) => {}
         ("CrashLoopBackOff", Some(code)) => {
-            return Some(format!("it ended with {code}, and starts again later"));
+            return Some(format!("exited with code {code}, waiting to restart"));
         }
         _ if message.is_empty() => return Some(reason),
         _ => return Some(format!("{reason}: {message}")),
     }
     let code = ended["exitCode"].as_i64().filter(|code| *code != 0)?;
-    Some(format!("it ended with {code}"))
+    Some(format!("exited with code {code}"))
 }
 
 #[cfg(test)]
@@ -161,7 +161,7 @@ mod tests {
         for (status, expected) in [
             (
                 json!({"observedGeneration": 1}),
-                "nobody has looked at it yet",
+                "not yet observed by its controller",
             ),
             (
                 json!({"observedGeneration": 2, "updatedReplicas": 1}),
@@ -233,7 +233,7 @@ mod tests {
         let creating = json!({"waiting": {"reason": "ContainerCreating"}});
         assert_eq!(
             pod(container(creating, json!({}))),
-            Waiting("it starts".into())
+            Waiting("pod is starting".into())
         );
     }
 }

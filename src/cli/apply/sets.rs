@@ -111,17 +111,17 @@ impl Set {
         let Some(parent) = send::current(objects, &self.target()).await? else {
             return Ok(Inside::default());
         };
-        let wrong = |why: String| Error::conflict(format!("the set {}: {why}", self.name));
+        let wrong = |why: String| Error::conflict(format!("ApplySet {}: {why}", self.name));
         if parent.label(ID) != Some(self.id.as_str()) {
             return Err(wrong(format!(
-                "there is a Secret of this name in {} that is no set: take another name",
+                "a Secret with this name exists in namespace {} and is not the parent of this ApplySet: choose another name",
                 self.namespace
             )));
         }
         let tool = parent.annotation(TOOLING).unwrap_or_default();
         if !tool.starts_with("orc/") {
             return Err(wrong(format!(
-                "{tool} keeps it, and may know it otherwise: use that, or take another name"
+                "managed by {tool}, which may track it differently: use that tool, or choose another name"
             )));
         }
         let list = |key: &str| -> BTreeSet<String> {

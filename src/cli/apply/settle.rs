@@ -129,7 +129,7 @@ fn told(awaited: &[Awaited], seen: &Seen, states: &mut [Option<Readiness>], disp
         );
         let now = match seen.get(&place) {
             Some(object) => with_trouble(readiness(object), object, seen),
-            None => Readiness::Waiting("it is not there yet".into()),
+            None => Readiness::Waiting("not created yet".into()),
         };
         if state.as_ref() == Some(&now) {
             continue;
@@ -206,5 +206,5 @@ fn late(awaited: &[Awaited], states: &[Option<Readiness>]) -> Error {
             None => Some(one.subject.clone()),
         });
     let open: Vec<String> = open.collect();
-    Error::timeout(format!("not all runs in time: {}", open.join("; ")))
+    Error::timeout(format!("timed out waiting for readiness: {}", open.join("; ")))
 }

@@ -65,7 +65,7 @@ pub(crate) fn load(paths: &[PathBuf]) -> Result<Value> {
     };
     match found {
         true => Ok(all),
-        false => Err(Error::not_found(format!("there is no file {}", names()))),
+        false => Err(Error::not_found(format!("kubeconfig not found: {}", names()))),
     }
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn load_plain(path: &Path) -> Result<Value> {
     let name = path.display().to_string();
     let bytes = fs::read_limited(path, MAX_BYTES)?;
     let text = String::from_utf8(bytes)
-        .map_err(|_| Error::invalid(format!("{name} is no kubeconfig: it is not text")))?;
+        .map_err(|_| Error::invalid(format!("invalid kubeconfig {name}: not valid UTF-8")))?;
     parse(&name, &text)
 }
 
@@ -128,7 +128,7 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<Value> {
     match config {
         Some(config) if config.is_object() => Ok(config),
         None => Ok(empty()),
-        Some(_) => Err(Error::invalid(format!("{name} is no kubeconfig"))),
+        Some(_) => Err(Error::invalid(format!("{name} is not a valid kubeconfig"))),
     }
 }
 
@@ -152,11 +152,11 @@ pub(crate) fn access(config: &Value, context: Option<&str>) -> Result<Access> {
     let current = text(&config["current-context"]);
     let context = context.unwrap_or(&current);
     let missing = |what: &str, name: &str| {
-        Error::not_found(format!("the kubeconfig has no {what} called `{name}`"))
+        Error::not_found(format!("{what} `{name}` not found in the kubeconfig"))
     };
     if context.is_empty() {
         return Err(Error::invalid(
-            "the kubeconfig has no current context: name one by `--context`",
+            "the kubeconfig has no current context: select one with `--context`",
         ));
     }
     let chosen = named(config, "contexts", context).ok_or_else(|| missing("context", context))?;
@@ -173,12 +173,12 @@ pub(crate) fn access(config: &Value, context: Option<&str>) -> Result<Access> {
     };
     if cluster["insecure-skip-tls-verify"] == true {
         return Err(Error::unsupported(
-            "the kubeconfig asks not to check the cluster's certificate, which orc always does: give it `certificate-authority-data`",
+            "the kubeconfig sets `insecure-skip-tls-verify`, but orc always verifies the cluster's certificate: use `certificate-authority-data` instead",
         ));
     }
     let roots = pem(cluster, "certificate-authority-data")?.ok_or_else(|| {
         Error::unsupported(
-            "the kubeconfig does not say who vouches for the cluster's certificate: give it `certificate-authority-data`",
+            "the kubeconfig has no certificate authority for the cluster: set `certificate-authority-data`",
         )
     })?;
     let namespace = match text(&chosen["namespace"]) {
@@ -203,7 +203,7 @@ fn identity(user: &Value) -> Result<Identity> {
         (Some(certificate), Some(key), _) => Ok(Identity::Certificate(certificate, key)),
         (_, _, Some(token)) => Ok(Identity::Token(token.to_owned())),
         _ => Err(Error::unsupported(
-            "the kubeconfig's user has neither a client certificate nor a token, and orc runs no plug-ins for more: use kubectl",
+            "the kubeconfig's user has no client certificate or token, and orc does not support credential plugins: use kubectl",
         )),
     }
 }
@@ -215,14 +215,14 @@ fn pem(entry: &Value, field: &str) -> Result<Option<String>> {
     let bytes = STANDARD.decode(data).ok();
     let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
     text.map(Some)
-        .ok_or_else(|| Error::invalid(format!("the kubeconfig's `{field}` is no PEM in base64")))
+        .ok_or_else(|| Error::invalid(format!("invalid `{field}` in the kubeconfig: expected base64-encoded PEM")))
 }
 
 /// Host and port of `https://host:port`.
 fn address(server: &str) -> Result<(String, u16)> {
     let wrong = || {
         Error::unsupported(format!(
-            "the kubeconfig's server `{server}` is not of the form https://HOST:PORT"
+            "invalid server `{server}` in the kubeconfig: expected https://HOST:PORT"
         ))
     };
     let rest = server.strip_prefix("https://").ok_or_else(wrong)?;

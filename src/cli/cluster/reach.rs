@@ -32,13 +32,13 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Between two looks.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
 
-/// Which cluster is meant.
+/// Cluster selection flags.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ClusterFlags {
-    /// File that says how to reach the cluster [default: this machine's own cluster, else KUBECONFIG]
+    /// Path to the kubeconfig file [default: this host's cluster, otherwise KUBECONFIG]
     #[arg(long, value_name = "FILE", help_heading = "Cluster")]
     pub(crate) kubeconfig: Option<PathBuf>,
-    /// Which of the file's contexts [default: its current one]
+    /// Kubeconfig context to use [default: the current context]
     #[arg(long, value_name = "NAME", help_heading = "Cluster")]
     pub(crate) context: Option<String>,
 }
@@ -106,7 +106,7 @@ impl ClusterFlags {
         let access = kubeconfig::access(&found.config, self.context.as_deref())?;
         if !found.is_own && self.kubeconfig.is_none() {
             out::note(&format!(
-                "The cluster is {}, as KUBECONFIG says",
+                "Using cluster {} from KUBECONFIG",
                 access.server
             ));
         }
@@ -120,7 +120,7 @@ impl ClusterFlags {
 /// There is no cluster, and what to do about it.
 pub(crate) fn nowhere() -> Error {
     Error::not_found(
-        "this machine is in no cluster: begin one with `orc swarm init`, or name the way to another one by `--kubeconfig`",
+        "this host is not part of a cluster: create one with `orc swarm init`, or connect to another with `--kubeconfig`",
     )
 }
 
@@ -136,14 +136,14 @@ fn from_environment() -> Result<Option<Found>> {
         })),
         // kubectl makes it when it has something to write.
         Err(error) if error.kind() == Kind::NotFound => Ok(None),
-        Err(error) => Err(error.within("read what KUBECONFIG names")),
+        Err(error) => Err(error.within("load KUBECONFIG")),
     }
 }
 
 async fn own(membership: &dyn Membership) -> Result<Found> {
     let text = membership.kubeconfig().await.map_err(|error| match error.kind() {
         Kind::Unavailable => error.within(
-            "this machine cannot say how to reach its cluster: ask a manager, or name the file of one by `--kubeconfig`",
+            "cannot get the cluster's kubeconfig on this node: run the command on a manager, or pass a manager's kubeconfig with `--kubeconfig`",
         ),
         _ => error,
     })?;
@@ -172,9 +172,9 @@ async fn begin(membership: &dyn Membership) -> Result<()> {
     membership
         .init(&spec)
         .await
-        .context(|| "begin a cluster on this machine")?;
+        .context(|| "initialize a swarm on this host")?;
     out::note(
-        "There was no cluster, so one begins on this machine alone (`orc swarm leave --force` ends it)",
+        "No cluster found; initialized a single-node swarm on this host (undo with `orc swarm leave --force`)",
     );
     let access = kubeconfig::access(&own(membership).await?.config, None)?;
     ready(&objects(&access).await?).await
@@ -189,7 +189,7 @@ async fn ready(objects: &dyn Objects) -> Result<()> {
             Ok(_) => return Ok(()),
             Err(status) if Instant::now() >= deadline => {
                 return Err(Error::from(status).within(format!(
-                    "the new cluster is not ready after {} s",
+                    "the new cluster is not ready after {}s",
                     PATIENCE.as_secs()
                 )));
             }
@@ -201,10 +201,10 @@ async fn ready(objects: &dyn Objects) -> Result<()> {
 /// The objects behind an access; nobody is asked yet.
 pub(crate) async fn objects(access: &Access) -> Result<RemoteObjects> {
     let addresses = tokio::net::lookup_host((access.host.as_str(), access.port)).await;
-    let addresses = addresses.context(|| format!("find the cluster's host {}", access.host))?;
+    let addresses = addresses.context(|| format!("resolve cluster host {}", access.host))?;
     let name = access.name.clone().try_into();
     let name =
-        name.map_err(|_| Error::invalid(format!("`{}` is no name of a server", access.name)))?;
+        name.map_err(|_| Error::invalid(format!("invalid server name `{}`", access.name)))?;
     let member = |address| Member {
         address,
         name: Clone::clone(&name),

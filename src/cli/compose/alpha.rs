@@ -15,39 +15,39 @@ use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::ui::{escape, out};
 
-/// Docker compose's experiments
+/// Run experimental Docker Compose commands
 #[derive(Debug, Subcommand)]
 pub(crate) enum Alpha {
-    /// Draw the project for Graphviz; see `orc compose graph`
+    /// Generate a Graphviz graph of the project; see `orc compose graph`
     Viz(Viz),
-    /// Print what a verb would do; see `--dry-run`
+    /// Show what a command would do; see `--dry-run`
     DryRun(DryRun),
-    /// Make a Compose file of containers
+    /// Generate a Compose file from existing containers
     Generate(Generate),
-    /// Send the project to a registry; see `orc compose publish`
+    /// Publish the project to a registry; see `orc compose publish`
     Publish(Publish),
-    /// Change how many containers services have; see `orc compose scale`
+    /// Scale services; see `orc compose scale`
     Scale(Scale),
-    /// Follow changes of files; see `orc compose watch`
+    /// Watch files for changes; see `orc compose watch`
     Watch(Watch),
 }
 
-/// Draw the project for Graphviz; see `orc compose graph`
+/// Generate a Graphviz graph of the project; see `orc compose graph`
 #[derive(Debug, Args)]
 pub(crate) struct Viz {
-    /// Networks, too; the picture always has them
+    /// Include networks (always on)
     #[arg(long)]
     networks: bool,
-    /// Ports, too; the picture always has them
+    /// Include ports (always on)
     #[arg(long)]
     ports: bool,
-    /// Images, too; the picture always has them
+    /// Include images (always on)
     #[arg(long)]
     image: bool,
-    /// How many tabs or spaces a line begins with
+    /// Number of tabs or spaces to indent with
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     indentation_size: u8,
-    /// Spaces instead of tabs
+    /// Indent with spaces instead of tabs
     #[arg(long)]
     spaces: bool,
 }
@@ -66,10 +66,10 @@ impl Viz {
     }
 }
 
-/// Print what a verb would do; see `--dry-run`
+/// Show what a command would do; see `--dry-run`
 #[derive(Debug, Args)]
 pub(crate) struct DryRun {
-    /// The verb and what it takes
+    /// Command and its arguments
     #[arg(
         required = true,
         value_name = "VERB",
@@ -104,7 +104,7 @@ impl Alpha {
             Self::Publish(publish) => publish.run(session, flags).await,
             Self::Scale(scale) => scale.run(session, flags).await,
             Self::Watch(watch) => watch.run(session, flags).await,
-            Self::DryRun(_) => Err(Error::internal("a verb that nobody leads").into()),
+            Self::DryRun(_) => Err(Error::internal("`alpha dry-run` was not dispatched to its command").into()),
         }
     }
 }

@@ -19,61 +19,61 @@ use crate::cli::session::Session;
 use crate::ui::format::{Column, Format, Row};
 use crate::ui::{escape, out};
 
-/// Turn the project into files for other systems
+/// Convert the project to other formats
 #[derive(Debug, Subcommand)]
 pub(crate) enum Bridge {
-    /// Turn the project into files for Kubernetes
+    /// Convert the project to Kubernetes manifests
     Convert(Convert),
-    /// Ways to turn it into something
+    /// Manage transformation images
     #[command(subcommand)]
     Transformations(Transformations),
 }
 
-/// Turn the project into files for Kubernetes
+/// Convert the project to Kubernetes manifests
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     orc compose bridge convert && kubectl apply -k out\n  \
-    orc compose bridge convert -t example/to-helm -o chart   an image does it\n\n\
-    What has no meaning in Kubernetes is a warning with the key's name.")]
+    orc compose bridge convert -t example/to-helm -o chart   use a transformation image\n\n\
+    Each key that has no Kubernetes equivalent is named in a warning.")]
 pub(crate) struct Convert {
-    /// Directory for the files; what is in it from an earlier time is taken away
+    /// Output directory; previously generated files in it are removed
     #[arg(short, long, value_name = "DIR", default_value = "out")]
     output: PathBuf,
-    /// Directory with templates of one's own, for the image of -t
+    /// Directory of custom templates for the -t image
     #[arg(long, value_name = "DIR")]
     templates: Option<PathBuf>,
-    /// An image that turns it into something, instead of orc; may be repeated
+    /// Transformation image to use instead of the built-in converter; may be repeated
     #[arg(short, long, value_name = "IMAGE")]
     transformation: Vec<String>,
 }
 
-/// Ways to turn a project into something
+/// Manage transformation images
 #[derive(Debug, Subcommand)]
 pub(crate) enum Transformations {
-    /// Begin a way of one's own
+    /// Create a custom transformation
     Create(Create),
-    /// List the ways there are
+    /// List transformation images
     #[command(visible_alias = "ls")]
     List(List),
 }
 
-/// Begin a way of one's own, with the templates of an image
+/// Create a custom transformation from the templates of an image
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Begin with this image
+    /// Transformation image to copy the templates from
     #[arg(short, long, value_name = "IMAGE")]
     from: Option<String>,
-    /// Directory for it
+    /// Directory to create the transformation in
     path: PathBuf,
 }
 
-/// List the images that turn projects into something
+/// List transformation images
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// table, json or a template
+    /// Output format: table, json or a template
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// Only names
+    /// Only show names
     #[arg(short, long)]
     quiet: bool,
 }
@@ -111,7 +111,7 @@ impl Convert {
         }
         if self.templates.is_some() {
             return Err(Error::invalid(
-                "`--templates` are for an image that turns the project into something: name it by `-t`",
+                "`--templates` requires a transformation image: specify one with `-t`",
             )
             .into());
         }
@@ -128,7 +128,7 @@ impl Convert {
         }
         let count = manifests::write(&bundle, &self.output)?;
         out::note(&format!(
-            "{count} objects in {0}: `kubectl apply -k {0}` makes them",
+            "Wrote {count} objects to {0}; apply them with `kubectl apply -k {0}`",
             self.output.display()
         ));
         Ok(OK)

@@ -18,37 +18,37 @@ use crate::cli::session::Session;
 use crate::ui::out;
 use crate::ui::progress::Mode;
 
-/// Build the images of the project
+/// Build the project's images
 #[derive(Debug, Args)]
 pub(crate) struct Build {
-    /// Value of an ARG, over the file's
+    /// Set a build argument, overriding the Compose file
     #[arg(long, value_name = "NAME=VALUE")]
     build_arg: Vec<String>,
-    /// Use no results of earlier builds
+    /// Do not use the build cache
     #[arg(long)]
     no_cache: bool,
-    /// Ask for base images anew
+    /// Always pull base images
     #[arg(long)]
     pull: bool,
-    /// Send the images to their registries
+    /// Push the images after building
     #[arg(long)]
     push: bool,
-    /// No progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
-    /// Memory of a step
+    /// Memory limit for each build step
     #[arg(short, long, value_name = "BYTES")]
     memory: Option<String>,
-    /// An ssh agent for the builds: default or ID=SOCKET
+    /// SSH agent to expose to the build: default or ID=SOCKET
     #[arg(long, value_name = "AGENT", num_args = 0..=1, default_missing_value = "default")]
     ssh: Vec<String>,
-    /// And what the services depend on
+    /// Also build the services' dependencies
     #[arg(long)]
     with_dependencies: bool,
-    /// Only look for what is wrong or will surprise
+    /// Check for errors and warnings without building
     #[arg(long)]
     check: bool,
-    /// Only print the builds, as `docker buildx bake` takes them
+    /// Print the equivalent `docker buildx bake` file without building
     #[arg(long)]
     print: bool,
     // What Docker's flags promise and is not made here.
@@ -58,7 +58,7 @@ pub(crate) struct Build {
     provenance: Option<String>,
     #[arg(long, hide = true, num_args = 0..=1, default_missing_value = "")]
     sbom: Option<String>,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -77,7 +77,7 @@ impl Build {
         if self.print {
             let (services, over) = (&self.services, self.overrides()?);
             let file = bake::bake(&project, services, self.with_dependencies, &over)?;
-            out::line(&serde_json::to_string_pretty(&file).context(|| "print the builds")?);
+            out::line(&serde_json::to_string_pretty(&file).context(|| "serialize the bake file")?);
             return Ok(OK);
         }
         let goal = Goal::Build(Wanted {
@@ -104,7 +104,7 @@ impl Build {
                 .and_then(|name| project.service(name))
                 .is_some_and(|service| service.image.is_some());
             if !named {
-                out::warning(&format!("{image} has no name of its own and is not pushed"));
+                out::warning(&format!("not pushing {image}: its service does not set `image`"));
                 continue;
             }
             let steps = work.host.push_image(image, None).await?;
@@ -117,20 +117,20 @@ impl Build {
     fn unmade(&self) {
         if let Some(builder) = &self.builder {
             out::warning(&format!(
-                "`--builder {builder}` is ignored: the daemon builds, and there is one"
+                "`--builder {builder}` is ignored: the daemon is the only builder"
             ));
         }
         for (flag, value) in [("provenance", &self.provenance), ("sbom", &self.sbom)] {
             let off = |value: &String| matches!(value.as_str(), "false" | "0" | "disabled=true");
             if value.as_ref().is_some_and(|value| !off(value)) {
-                out::warning(&format!("`--{flag}` is ignored: attestations are not made"));
+                out::warning(&format!("`--{flag}` is ignored: attestations are not supported"));
             }
         }
     }
 
     fn overrides(&self) -> Result<Overrides> {
         let here = |name: &str| std::env::var(name).ok();
-        let directory = std::env::current_dir().context(|| "find the working directory")?;
+        let directory = std::env::current_dir().context(|| "get the working directory")?;
         let mut args = BTreeMap::new();
         for text in &self.build_arg {
             if let Some((name, value)) = env::variable(text, &here)?.split_once('=') {

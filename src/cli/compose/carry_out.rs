@@ -53,7 +53,7 @@ impl Work<'_> {
             lock => lock?,
         };
         while lock.try_next().await? == Some(false) {
-            out::note(&format!("Waiting for another command on project {name}"));
+            out::note(&format!("Waiting for another command on project {name} to finish"));
         }
         Ok(ProjectLock {
             _connection: Some(lock),
@@ -123,7 +123,7 @@ impl Work<'_> {
         let mut renew_volumes = BTreeSet::new();
         for name in changed {
             let question = format!(
-                "Volume {name} exists and is not as the file says now. It can be made anew, and all that is in it is lost."
+                "Volume {name} exists but does not match the Compose file. Recreating it deletes all its data."
             );
             if yes || (asks && prompt::ask(question).await?) {
                 renew_volumes.insert(name);

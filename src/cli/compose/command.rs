@@ -10,7 +10,7 @@ use crate::cli::failure::{Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 
-/// Run projects of several services from a Compose file
+/// Run multi-container applications defined in a Compose file
 #[derive(Debug, Args)]
 pub(crate) struct Compose {
     #[command(flatten)]
@@ -27,23 +27,23 @@ enum Verb {
     Down(down::Down),
     /// Show what `up` would do, and why
     Plan(Box<plan::Plan>),
-    /// Show what ran before
+    /// Show the project's revision history
     History(history::History),
-    /// Run again what ran before
+    /// Roll back to a previous revision
     Rollback(rollback::Rollback),
-    /// Build the images of the project
+    /// Build the project's images
     Build(build::Build),
     /// List the project's containers
     Ps(list::Ps),
-    /// Show what the project's containers wrote
+    /// Show container logs
     Logs(logs::Logs),
-    /// Run a command in a running container of a service
+    /// Run a command in a running service container
     Exec(exec::Exec),
-    /// Run a command in a new container of a service
+    /// Run a one-off command in a new service container
     Run(Box<run::Run>),
-    /// Take part in a running container of a service
+    /// Attach to a running service container's input and output
     Attach(exec::Attach),
-    /// Make the containers of the project and start none
+    /// Create the project's containers without starting them
     Create(up::Create),
     /// Start the project's containers
     Start(verbs::Start),
@@ -55,56 +55,56 @@ enum Verb {
     Kill(verbs::Kill),
     /// Remove the project's stopped containers
     Rm(verbs::Rm),
-    /// Change how many containers services have
+    /// Scale services
     Scale(verbs::Scale),
-    /// Freeze all processes of the project's containers
+    /// Pause the project's containers
     Pause(pause::Pause),
-    /// Let the project's frozen containers go on
+    /// Unpause the project's containers
     Unpause(pause::Unpause),
-    /// Copy files between a service and this machine
+    /// Copy files between a service container and the local filesystem
     Cp(copy::Cp),
-    /// Make an image of a service's container
+    /// Create an image from a service container
     Commit(copy::Commit),
-    /// Write the files of a service's container to a tar archive
+    /// Export a service container's filesystem as a tar archive
     Export(copy::Export),
-    /// Fetch the images of the project
+    /// Pull the project's images
     Pull(pull::Pull),
-    /// Send the images that the project builds to their registries
+    /// Push the images that the project builds
     Push(push::Push),
-    /// Send the project to a registry, for others to run
+    /// Publish the project to a registry as an OCI artifact
     Publish(publish::Publish),
-    /// Print the project as it is understood, or one of its lists
+    /// Validate and print the resolved Compose file
     #[command(visible_alias = "convert")]
     Config(Box<config::Config>),
-    /// Say what could be better in the project's files
+    /// Check the Compose files for problems
     Lint(lint::Lint),
-    /// Draw the project: services, what they wait for, networks and volumes
+    /// Show a graph of services, dependencies, networks and volumes
     Graph(graph::Graph),
     /// List projects
     Ls(list::Ls),
-    /// List the images of the project's containers
+    /// List the images used by the project's containers
     Images(list::Images),
-    /// List the volumes of the project
+    /// List the project's volumes
     Volumes(list::Volumes),
-    /// Show where a port of a service is reachable
+    /// Print the host address of a service's published port
     Port(look::PortOf),
-    /// Show the processes of the project's containers
+    /// Show the processes running in the project's containers
     Top(look::Top),
-    /// Show what the project's containers use
+    /// Show CPU, memory and other resource usage of the project's containers
     Stats(look::Stats),
-    /// Show what happens to the project's containers, as it happens
+    /// Stream events from the project's containers
     Events(look::Events),
-    /// Wait until the first container of services ends
+    /// Wait until the first container of the given services exits
     Wait(look::Wait),
-    /// Bring the project up, and follow changes of its files
+    /// Start the project and watch its files for changes
     Watch(watch::Watch),
-    /// Turn the project into files for other systems
+    /// Convert the project to other formats
     #[command(subcommand)]
     Bridge(bridge::Bridge),
-    /// Docker compose's experiments
+    /// Run experimental Docker Compose commands
     #[command(subcommand, hide = true)]
     Alpha(alpha::Alpha),
-    /// Show the version of orc
+    /// Show the orc version
     Version(look::Version),
 }
 
@@ -189,7 +189,7 @@ impl Compose {
     }
 }
 
-/// `orc up`: the same as `orc compose up`, with the flags of both behind it.
+/// `orc up`: shorthand for `orc compose up`; accepts the flags of both `compose` and `up`.
 #[derive(Debug, Args)]
 pub(crate) struct ShortUp {
     #[command(flatten)]
@@ -206,7 +206,7 @@ impl ShortUp {
     }
 }
 
-/// `orc down`: the same as `orc compose down`, with the flags of both behind it.
+/// `orc down`: shorthand for `orc compose down`; accepts the flags of both `compose` and `down`.
 #[derive(Debug, Args)]
 pub(crate) struct ShortDown {
     #[command(flatten)]
@@ -223,7 +223,7 @@ impl ShortDown {
     }
 }
 
-/// `orc plan`: the same as `orc compose plan`, with the flags of both behind it.
+/// `orc plan`: shorthand for `orc compose plan`; accepts the flags of both `compose` and `plan`.
 #[derive(Debug, Args)]
 pub(crate) struct ShortPlan {
     #[command(flatten)]

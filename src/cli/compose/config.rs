@@ -18,79 +18,79 @@ use crate::cli::session::Session;
 use crate::ui::out;
 use crate::ui::table::Table;
 
-/// The languages.
+/// Output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Language {
-    /// For people
+    /// YAML
     Yaml,
-    /// For programs
+    /// JSON
     Json,
 }
 
-/// Print the project as it is understood, or one of its lists
+/// Validate and print the resolved Compose file
 #[derive(Debug, Args)]
 pub(crate) struct Config {
-    /// The language; variables are a table without it
+    /// Output format; --variables prints a table by default
     #[arg(long, value_enum)]
     format: Option<Language>,
-    /// Only check
+    /// Only validate the configuration
     #[arg(short, long)]
     quiet: bool,
-    /// Write to a file
+    /// Write to a file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Only the names of services
+    /// Print the service names
     #[arg(long = "services")]
     only_services: bool,
-    /// Only the names of networks
+    /// Print the network names
     #[arg(long)]
     networks: bool,
-    /// Only the names of volumes
+    /// Print the volume names
     #[arg(long)]
     volumes: bool,
-    /// Only the names of images
+    /// Print the image names
     #[arg(long)]
     images: bool,
-    /// Only the names of models
+    /// Print the model names
     #[arg(long)]
     models: bool,
-    /// Only the names of profiles
+    /// Print the profile names
     #[arg(long)]
     profiles: bool,
-    /// Only the variables the files are read with
+    /// Print the environment used for interpolation
     #[arg(long)]
     environment: bool,
-    /// Only the variables the files ask for, and what stands there without them
+    /// Print the variables that the files reference, with their default values
     #[arg(long)]
     variables: bool,
-    /// Only the digests of services: one or *
+    /// Print the config hash of a service, or * for all
     #[arg(long, value_name = "SERVICE")]
     hash: Option<String>,
-    /// Leave variables as they are
+    /// Do not interpolate variables
     #[arg(long)]
     no_interpolate: bool,
     /// Do not fill in defaults
     #[arg(long)]
     no_normalize: bool,
-    /// Do not check references
+    /// Do not check that references are consistent
     #[arg(long)]
     no_consistency: bool,
-    /// Leave paths as they are
+    /// Do not resolve paths
     #[arg(long)]
     no_path_resolution: bool,
-    /// Leave `env_file` as it is
+    /// Do not resolve `env_file`
     #[arg(long)]
     no_env_resolution: bool,
-    /// Say where each value comes from: the file, the line, and what stands there for variables
+    /// Show the source of each value: file, line and interpolated variables
     #[arg(long, conflicts_with_all = ["format", "no_interpolate", "hash"])]
     explain: bool,
-    /// Pin images to what their tags lead to at their registries now
+    /// Pin image tags to their current registry digests
     #[arg(long)]
     resolve_image_digests: bool,
-    /// Only the pinned images, as a further file that pins them
+    /// Print only an override file that pins images to digests
     #[arg(long)]
     lock_image_digests: bool,
-    /// Only these services and what they need
+    /// Limit to these services and their dependencies
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -119,7 +119,7 @@ impl Config {
         if self.lock_image_digests {
             for name in pins::unpinned_steps(&loaded.project) {
                 out::warning(&format!(
-                    "service {name}: images of pre_start cannot be pinned by a further file: use what `--resolve-image-digests` prints"
+                    "service {name}: an override file cannot pin pre_start images: use the output of `--resolve-image-digests`"
                 ));
             }
             pins::keep_images(&mut loaded.project);

@@ -19,7 +19,7 @@ use crate::cli::session::Session;
 use crate::cli::target;
 use crate::ui::out;
 
-/// Copy files between a service and this machine
+/// Copy files between a service container and the local filesystem
 #[derive(Debug, Args)]
 #[command(
     override_usage = "orc compose cp [OPTIONS] SERVICE:SRC_PATH DEST_PATH|-\n       \
@@ -28,16 +28,16 @@ use crate::ui::out;
 pub(crate) struct Cp {
     #[command(flatten)]
     copy: CopyFlags,
-    /// Containers that `run` made, too
+    /// Include containers created by `run`
     #[arg(long)]
     all: bool,
-    /// Only the container with this number of the service
+    /// Index of the container, if the service has several replicas
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     index: u64,
-    /// What is copied: DIRECTORY/. is what is in it, - a tar archive on standard input
+    /// Source path; DIRECTORY/. copies a directory's contents, - reads a tar archive from standard input
     #[arg(value_name = "SRC_PATH")]
     source: String,
-    /// Where it goes; - is standard output, as a tar archive
+    /// Destination path; - writes a tar archive to standard output
     #[arg(value_name = "DEST_PATH")]
     target: String,
 }
@@ -63,7 +63,7 @@ impl Cp {
                 }
                 if found.len() > 1 && from == End::Pipe {
                     return Err(Error::invalid(format!(
-                        "the service `{name}` has {} containers, and standard input is there once: name one with `--index`",
+                        "service `{name}` has {} containers, but standard input can be copied to only one: select it with `--index`",
                         found.len()
                     ))
                     .into());
@@ -114,11 +114,11 @@ impl Cp {
         match found.is_empty() {
             false => Ok(found),
             true if self.index > 0 => Err(Error::not_found(format!(
-                "the service `{service}` has no container with number {}",
+                "service `{service}` has no container with index {}",
                 self.index
             ))),
             true => Err(Error::not_found(format!(
-                "the service `{service}` of project {} has no container: make it with `orc compose create`",
+                "service `{service}` of project {} has no containers: create them with `orc compose create`",
                 project.name
             ))),
         }
@@ -132,17 +132,17 @@ fn inside(container: &Container, path: String) -> End {
     }
 }
 
-/// Make an image of a service's container
+/// Create an image from a service container
 #[derive(Debug, Args)]
 pub(crate) struct Commit {
     #[command(flatten)]
     commit: CommitFlags,
-    /// Which container of the service
+    /// Index of the container, if the service has several replicas
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     index: u64,
-    /// The service
+    /// Service name
     service: String,
-    /// What to call the image
+    /// Name of the new image
     #[arg(value_name = "NAME[:TAG]")]
     name: Option<String>,
 }
@@ -153,7 +153,7 @@ impl Commit {
         let host = session.host().await?;
         let container = one(&*host, flags, &self.service, self.index).await?;
         if flags.dry_run {
-            let name = self.name.as_deref().unwrap_or("an image without a name");
+            let name = self.name.as_deref().unwrap_or("an untagged image");
             out::line(&format!("commit {} as {name}", container.name));
             return Ok(OK);
         }
@@ -161,16 +161,16 @@ impl Commit {
     }
 }
 
-/// Write the files of a service's container to a tar archive
+/// Export a service container's filesystem as a tar archive
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// The archive; standard output when absent
+    /// Write to a file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Which container of the service
+    /// Index of the container, if the service has several replicas
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     index: u64,
-    /// The service
+    /// Service name
     service: String,
 }
 

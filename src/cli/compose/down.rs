@@ -13,37 +13,37 @@ use crate::cli::stacks::remove::{down, until_gone};
 use crate::cli::stacks::volumes;
 use crate::ui::progress::Progress;
 
-/// Which images go.
+/// Which images to remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Images {
-    /// Those without a name of their own in the file
+    /// Images with no custom name in the Compose file
     Local,
-    /// All that the services use
+    /// All images used by the services
     All,
 }
 
 /// Stop and remove the project
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  \
-    orc down        containers and networks\n  \
-    orc down -v     volumes, too")]
+    orc down        remove containers and networks\n  \
+    orc down -v     also remove volumes")]
 pub(crate) struct Down {
-    /// Remove volumes, too
+    /// Also remove volumes
     #[arg(short, long)]
     volumes: bool,
-    /// Seconds a container may take to stop
+    /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
     timeout: Option<i64>,
-    /// Remove images, too
+    /// Also remove images
     #[arg(long, value_enum, value_name = "WHICH")]
     rmi: Option<Images>,
-    /// Remove containers of services that the files do not know
+    /// Remove containers of services that are not defined in the Compose file
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
-    /// Remove the project from the cluster; with -v also its volumes on all nodes
+    /// Remove the project from the cluster; with -v, also remove its volumes on all nodes
     #[arg(long)]
     cluster: bool,
-    /// Only these services; networks and volumes stay
+    /// Limit to these services; networks and volumes are kept
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }

@@ -17,37 +17,37 @@ use crate::cli::start::{self, Attaching};
 use crate::cli::target;
 use crate::ui::terminal;
 
-/// Run a command in a running container of a service
+/// Run a command in a running service container
 #[derive(Debug, Args)]
 pub(crate) struct Exec {
-    /// Run it in the background
+    /// Run the command in the background
     #[arg(short, long)]
     detach: bool,
     /// Set an environment variable
     #[arg(short, long, value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// Which container of the service
+    /// Index of the container, if the service has several replicas
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     index: u64,
-    /// Give it no terminal
+    /// Do not allocate a TTY
     #[arg(short = 'T', long)]
     no_tty: bool,
-    /// Standard input is open and there is a terminal anyway
+    /// Keep standard input open (already the default)
     #[arg(short, long, hide = true)]
     interactive: bool,
-    /// As above
+    /// Allocate a TTY (already the default)
     #[arg(short, long, hide = true)]
     tty: bool,
-    /// All capabilities
+    /// Give the process all capabilities
     #[arg(long)]
     privileged: bool,
     /// User to run as
     #[arg(short, long)]
     user: Option<String>,
-    /// Directory to start in
+    /// Working directory inside the container
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
-    /// Service, command and its arguments
+    /// Service, command and arguments
     #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_names = ["SERVICE", "COMMAND"])]
     service_and_command: Vec<String>,
 }
@@ -56,7 +56,7 @@ impl Exec {
     /// Ends with the command's exit code.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let Some((service, command)) = self.service_and_command.split_first() else {
-            return Err(Error::invalid("name a service and a command").into());
+            return Err(Error::invalid("a service and a command are required").into());
         };
         let host = session.host().await?;
         let id = match one(&*host, flags, service, self.index).await {
@@ -107,30 +107,30 @@ pub(crate) async fn one(
         .find(wanted)
         .ok_or_else(|| match index {
             0 => Error::not_found(format!(
-                "the service `{service}` does not run: start it with `orc up`"
+                "service `{service}` is not running: start it with `orc up`"
             )),
             index => Error::not_found(format!(
-                "the service `{service}` has no container with number {index}"
+                "service `{service}` has no container with index {index}"
             )),
         })
 }
 
-/// Take part in a running container of a service
+/// Attach to a running service container's input and output
 #[derive(Debug, Args)]
 pub(crate) struct Attach {
-    /// Keys that leave the container running
+    /// Key sequence for detaching from the container
     #[arg(long, value_name = "KEYS")]
     detach_keys: Option<String>,
-    /// Which container of the service
+    /// Index of the container, if the service has several replicas
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     index: u64,
-    /// Only show its output
+    /// Do not attach standard input
     #[arg(long)]
     no_stdin: bool,
-    /// Pass signals on to the program
+    /// Forward signals to the process
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     sig_proxy: bool,
-    /// The service
+    /// Service name
     service: String,
 }
 

@@ -201,14 +201,14 @@ impl Follower {
                     News::Ended(id) => return self.ended(&id).await,
                     News::Broken(id, error) => {
                         if error.kind() != Kind::NotFound {
-                            out::warning(&format!("the log of {id} cannot be read: {error}"));
+                            out::warning(&format!("cannot read the logs of {id}: {error}"));
                         }
                         return self.ended(&id).await;
                     }
                 },
                 event = self.events.next() => {
                     let Some(event) = event else {
-                        return Err(Error::unavailable("the daemon closed the stream of events"));
+                        return Err(Error::unavailable("the daemon closed the event stream"));
                     };
                     if let Some(exited) = self.event(&event?).await? {
                         return Ok(Some(exited));

@@ -19,19 +19,19 @@ enum Format {
     Json,
 }
 
-/// Make a Compose file of containers
+/// Generate a Compose file from existing containers
 #[derive(Debug, Args)]
 pub(crate) struct Generate {
-    /// The language
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
-    /// Name of the project in the file
+    /// Project name to set in the Compose file
     #[arg(long)]
     name: Option<String>,
-    /// Directory of the project; the file has absolute paths alone
+    /// Project directory; the generated file uses only absolute paths
     #[arg(long, value_name = "DIR", hide = true)]
     project_dir: Option<String>,
-    /// The containers
+    /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
     containers: Vec<String>,
 }

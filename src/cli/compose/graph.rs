@@ -10,27 +10,27 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::ui::{escape, out};
 
-/// The languages of a picture.
+/// Graph formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
-    /// A tree for the terminal
+    /// Text tree for the terminal
     #[default]
     Text,
-    /// For Graphviz
+    /// Graphviz DOT
     Dot,
-    /// For Markdown pages
+    /// Mermaid diagram for Markdown
     Mermaid,
-    /// For a browser
+    /// SVG image
     Svg,
 }
 
-/// Draw the project: services, what they wait for, networks and volumes
+/// Show a graph of services, dependencies, networks and volumes
 #[derive(Debug, Args)]
 pub(crate) struct Graph {
-    /// The language
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
-    /// Write to a file
+    /// Write to a file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
 }

@@ -13,24 +13,24 @@ use crate::cli::session::Session;
 use crate::ui::format::{Column, Format, Row};
 use crate::ui::{escape, out};
 
-/// Show what ran before: each revision with its file and its images
+/// Show the project's revision history, with the Compose file and images of each revision
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc compose history           the last revisions of the project here\n  \
-    orc compose history 3         the file of the third, and its images\n  \
-    orc compose rollback 3        back to it\n\n\
-    A revision is written when `up` or `rollback` has changed something; the last 20 are kept, also\n\
-    over `down`. Files of secrets and configs are not kept.")]
+    orc compose history           list recent revisions of the current project\n  \
+    orc compose history 3         show the Compose file and images of revision 3\n  \
+    orc compose rollback 3        roll back to revision 3\n\n\
+    A revision is recorded when `up` or `rollback` changes something. The last 20 are kept, even\n\
+    after `down`. Secret and config files are not saved.")]
 pub(crate) struct History {
     #[command(flatten)]
     format: FormatFlags,
-    /// Only numbers
+    /// Only show revision numbers
     #[arg(short, long)]
     quiet: bool,
-    /// Forget all revisions
+    /// Delete all revisions
     #[arg(long, conflicts_with_all = ["format", "json", "quiet", "revision"])]
     clear: bool,
-    /// Show the file of this revision
+    /// Revision whose Compose file to show
     #[arg(value_name = "REVISION")]
     revision: Option<u64>,
 }
@@ -112,7 +112,7 @@ fn changes(revision: &Revision, earlier: Option<&Revision>) -> String {
         .map(|(service, what)| format!("{service} ({})", what.join(", ")))
         .collect();
     match words.is_empty() {
-        true => "what no container is made from".into(),
+        true => "no container changes".into(),
         false => words.join(", "),
     }
 }

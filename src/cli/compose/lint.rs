@@ -10,24 +10,24 @@ use crate::ui::{escape, out};
 /// The exit code when there is something to say; errors have the same one, as they are no less.
 const REMARKS: u8 = 1;
 
-/// How remarks are printed.
+/// Output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
-    /// For people
+    /// Human-readable text
     #[default]
     Text,
-    /// For programs
+    /// JSON
     Json,
 }
 
-/// Say what could be better in the project's files
+/// Check the Compose files for problems
 ///
-/// Each remark names its rule, file, line and column, and how to mend it. A file leaves rules out by
-/// `x-orc-lint: {ignore: [rule, …]}`, at its top or in a service. Exits with 0 when there is nothing
-/// to say, else with 1.
+/// Each finding gives its rule, file, line and column, and a fix. To disable rules, set
+/// `x-orc-lint: {ignore: [rule, …]}` at the top level of a file or in a service. Exits with 0 if there
+/// are no findings, otherwise with 1.
 #[derive(Debug, Args)]
 pub(crate) struct Lint {
-    /// How remarks are printed
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
 }

@@ -26,33 +26,33 @@ use crate::ui::out;
 /// List the project's containers
 #[derive(Debug, Args)]
 pub(crate) struct Ps {
-    /// Also those that do not run
+    /// Include containers that are not running
     #[arg(short, long)]
     all: bool,
-    /// Only some: status=…
+    /// Filter containers: status=…
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
-    /// Whole ids and commands
+    /// Do not truncate IDs and commands
     #[arg(long)]
     no_trunc: bool,
-    /// Containers of services that the files do not know, too
+    /// Include containers of services that are not defined in the Compose file
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     orphans: bool,
-    /// Only ids
+    /// Only show IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Only the names of services
+    /// Only show service names
     #[arg(long = "services")]
     only_services: bool,
-    /// Only those in a state: running, exited, paused, …
+    /// Filter by status: running, exited, paused, …
     #[arg(long, value_name = "STATE")]
     status: Vec<String>,
-    /// The tasks of what runs on the cluster
+    /// List the project's tasks on the cluster
     #[arg(long, conflicts_with = "filter")]
     cluster: bool,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -175,16 +175,16 @@ fn row(container: &Container, project: &str, now: Time, whole: bool) -> Row {
 /// List projects
 #[derive(Debug, Args)]
 pub(crate) struct Ls {
-    /// Also those that do not run
+    /// Include projects that are not running
     #[arg(short, long)]
     all: bool,
-    /// Only some: name=…
+    /// Filter projects: name=…
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// table, json, or a template such as '{{.Name}}'
+    /// Output format: table, json, or a template such as '{{.Name}}'
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// Only names
+    /// Only show names
     #[arg(short, long)]
     quiet: bool,
 }
@@ -255,16 +255,16 @@ fn project(name: &str, containers: &[&Container]) -> Row {
         .with("ConfigFiles", files.cloned().unwrap_or_default())
 }
 
-/// List the volumes of the project
+/// List the project's volumes
 #[derive(Debug, Args)]
 pub(crate) struct Volumes {
-    /// table, json, or a template such as '{{.Name}}'
+    /// Output format: table, json, or a template such as '{{.Name}}'
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// Only names
+    /// Only show names
     #[arg(short, long)]
     quiet: bool,
-    /// Only those that containers of these services have
+    /// Limit to volumes used by these services' containers
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -315,16 +315,16 @@ fn known(project: &Project, services: &[String]) -> Result<()> {
     project.select(services).map(drop)
 }
 
-/// List the images of the project's containers
+/// List the images used by the project's containers
 #[derive(Debug, Args)]
 pub(crate) struct Images {
-    /// table, json, or a template
+    /// Output format: table, json or a template
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// Only ids
+    /// Only show IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -363,7 +363,7 @@ impl Images {
             let image = images.iter().find(|image| image.id == container.image_id);
             let image = image.ok_or_else(|| {
                 Error::not_found(format!(
-                    "the image {} of {} is gone",
+                    "image {} of container {} no longer exists",
                     container.image_id, container.name
                 ))
             })?;

@@ -23,24 +23,24 @@ use crate::ui::color::Ansi;
 use crate::ui::out;
 use crate::ui::prefix::Prefixes;
 
-/// Show what the project's containers wrote
+/// Show container logs
 #[derive(Debug, Default, Args)]
 pub(crate) struct Logs {
     #[command(flatten)]
     logs: LogFlags,
-    /// Only the container with this number of the service
+    /// Index of the container, if the service has several replicas
     #[arg(long, value_name = "NUMBER")]
     index: Option<u64>,
-    /// No colours
+    /// Disable colored output
     #[arg(long)]
     no_color: bool,
-    /// No names before lines
+    /// Do not prefix log lines with the container name
     #[arg(long)]
     no_log_prefix: bool,
-    /// Of what runs on the cluster
+    /// Show the logs of the project's tasks on the cluster
     #[arg(long, conflicts_with = "index")]
     cluster: bool,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -66,7 +66,7 @@ impl Logs {
             }
         }
         if self.index.is_some() && self.services.len() != 1 {
-            return Err(Error::invalid("`--index` needs one service").into());
+            return Err(Error::invalid("`--index` requires exactly one service").into());
         }
         let ansi = if self.no_color {
             Ansi::Never

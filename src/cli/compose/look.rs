@@ -23,10 +23,10 @@ use crate::cli::stats::{self, StatsFlags};
 use crate::cli::target;
 use crate::ui::{escape, out, prefix};
 
-/// Show the processes of the project's containers
+/// Show the processes running in the project's containers
 #[derive(Debug, Args)]
 pub(crate) struct Top {
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -57,12 +57,12 @@ impl Top {
     }
 }
 
-/// Show what the project's containers use
+/// Show CPU, memory and other resource usage of the project's containers
 #[derive(Debug, Args)]
 pub(crate) struct Stats {
     #[command(flatten)]
     flags: StatsFlags,
-    /// Only this service
+    /// Limit to this service
     #[arg(value_name = "SERVICE")]
     service: Option<String>,
 }
@@ -92,18 +92,18 @@ impl Stats {
     }
 }
 
-/// Show where a port of a service is reachable
+/// Print the host address of a service's published port
 #[derive(Debug, Args)]
 pub(crate) struct PortOf {
-    /// Which container of the service
+    /// Index of the container, if the service has several replicas
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     index: u64,
-    /// tcp or udp
+    /// Protocol: tcp or udp
     #[arg(long, default_value = "tcp")]
     protocol: String,
-    /// The service
+    /// Service name
     service: String,
-    /// Its port
+    /// Container port
     port: String,
 }
 
@@ -118,7 +118,7 @@ impl PortOf {
         let found = container.published.iter().find(|port| port.port == wanted);
         let found = found.ok_or_else(|| {
             Error::not_found(format!(
-                "the port {wanted} of {} is not published",
+                "port {wanted} of container {} is not published",
                 container.name
             ))
         })?;
@@ -127,19 +127,19 @@ impl PortOf {
     }
 }
 
-/// Show what happens to the project's containers, as it happens
+/// Stream events from the project's containers
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// A JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
-    /// Begin with what happened from then on: a time, or how long ago
+    /// Show events since a timestamp or relative time
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// End then
+    /// Stream events until this time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -205,13 +205,13 @@ impl Events {
     }
 }
 
-/// Wait until the first container of services ends
+/// Wait until the first container of the given services exits
 #[derive(Debug, Args)]
 pub(crate) struct Wait {
-    /// Then remove the project
+    /// Remove the project afterwards
     #[arg(long)]
     down_project: bool,
-    /// The services
+    /// Service names
     #[arg(required = true, value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -235,7 +235,7 @@ impl Wait {
         }
         if waits.is_empty() {
             return Err(Error::not_found(format!(
-                "no container of {} exists: start them with `orc up`",
+                "no containers found for {}: start them with `orc up`",
                 self.services.join(", ")
             ))
             .into());
@@ -260,13 +260,13 @@ impl Wait {
     }
 }
 
-/// Show the version of orc
+/// Show the orc version
 #[derive(Debug, Args)]
 pub(crate) struct Version {
-    /// json, or pretty
+    /// Output format: pretty or json
     #[arg(short, long, value_name = "FORMAT", default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
-    /// Only the number
+    /// Only show the version number
     #[arg(long)]
     short: bool,
 }

@@ -22,7 +22,7 @@ const LIST: &str = "kustomization.yaml";
 /// Writes all files. The answer is how many objects there are.
 pub(crate) fn write(bundle: &Bundle, directory: &Path) -> Result<usize> {
     clear(directory)?;
-    fs::create_dir_all(directory).context(|| format!("make {}", directory.display()))?;
+    fs::create_dir_all(directory).context(|| format!("create {}", directory.display()))?;
     let names: Vec<String> = bundle
         .objects
         .iter()
@@ -60,7 +60,7 @@ fn clear(directory: &Path) -> Result<()> {
             .path();
         if !is_own(&path) {
             return Err(Error::conflict(format!(
-                "{} has {}, which is not of this command: name another directory by `-o`",
+                "{} contains {}, which this command did not generate: choose another directory with `-o`",
                 directory.display(),
                 path.file_name().unwrap_or_default().to_string_lossy()
             )));

@@ -89,10 +89,10 @@ pub(crate) fn make_room() {
 fn instead(byte: u8) -> Option<&'static str> {
     match byte {
         b'v' | b'V' => Some(
-            "orc opens no window: `orc compose graph` draws this project, `orc compose ps` lists it",
+            "orc has no GUI: use `orc compose graph` for a graph of this project, or `orc compose ps` to list its containers",
         ),
         b'o' | b'O' => Some(
-            "orc opens no window: `orc compose config` shows the configuration of this project",
+            "orc has no GUI: use `orc compose config` to view this project's configuration",
         ),
         _ => None,
     }

@@ -16,18 +16,18 @@ use crate::cli::session::Session;
 use crate::ui::out;
 use crate::ui::progress::Progress;
 
-/// Freeze all processes of the project's containers
+/// Pause the project's containers
 #[derive(Debug, Args)]
 pub(crate) struct Pause {
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
 
-/// Let the project's frozen containers go on
+/// Unpause the project's containers
 #[derive(Debug, Args)]
 pub(crate) struct Unpause {
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }

@@ -18,48 +18,48 @@ use crate::ui::{escape, out};
 /// The exit code when there is something to do.
 const TO_DO: u8 = 2;
 
-/// How the plan is printed.
+/// Output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
-    /// A line a step
+    /// One line per step
     #[default]
     Text,
-    /// One object
+    /// A single JSON object
     Json,
 }
 
-/// Show what `up` would do, and why; ends with 2 when there is something to do
+/// Show what `up` would do, and why; exits with 2 if changes are pending
 #[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Examples:\n  \
-    orc plan                    each step with its number, its cause, and what it comes after\n  \
-    orc plan --json | jq .      the same for programs\n  \
-    orc plan -q || orc up -d    only when something changed\n\n\
-    Exit codes: 0 nothing to do, 2 something to do, 1 it cannot be done.")]
+    orc plan                    list each step with its number, cause and dependencies\n  \
+    orc plan --json | jq .      the same as JSON\n  \
+    orc plan -q || orc up -d    run `up` only if something changed\n\n\
+    Exit codes: 0 no changes, 2 changes pending, 1 error.")]
 pub(crate) struct Plan {
-    /// How it is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
-    /// The same as --format json
+    /// Same as --format json
     #[arg(long, conflicts_with = "format")]
     json: bool,
-    /// Print nothing; the exit code says it
+    /// Print nothing; only set the exit code
     #[arg(short, long)]
     quiet: bool,
-    /// Leave alone what the services need
+    /// Do not start dependencies
     #[arg(long)]
     no_deps: bool,
-    /// Make the containers and start none
+    /// Create containers without starting them
     #[arg(long)]
     no_start: bool,
-    /// As if `up` should wait until everything runs or is healthy
+    /// Plan as for `up --wait`, which waits for services to be running or healthy
     #[arg(long)]
     wait: bool,
-    /// Fresh anonymous volumes for containers that are replaced
+    /// Give recreated containers new anonymous volumes
     #[arg(short = 'V', long)]
     renew_anon_volumes: bool,
     #[command(flatten)]
     make: MakeFlags,
-    /// Only these services and what they need
+    /// Limit to these services and their dependencies
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }

@@ -62,7 +62,7 @@ impl Programs for OfThisMachine {
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let path = find(&call.program, &call.environment).ok_or_else(|| {
-                Error::not_found(format!("`{}` is not on this machine", call.program))
+                Error::not_found(format!("`{}` not found on this host", call.program))
             })?;
             run(&path, call, RUN_LIMIT, heard).await
         })
@@ -111,7 +111,7 @@ async fn ask(project: &Project, name: &str) -> Program {
     match run(&path, &call, QUESTION_LIMIT, &mut heard).await {
         Ok(()) => Program::Found(Metadata::parse(&answer)),
         Err(error) => {
-            tracing::debug!(%error, program = name, "it does not say what it takes");
+            tracing::debug!(%error, program = name, "provider returned no metadata");
             Program::Found(None)
         }
     }
@@ -171,18 +171,18 @@ async fn run(
         tokio::select! {
             said = &mut listening => {
                 said?;
-                running.child.wait().await.context(|| "wait for its end")
+                running.child.wait().await.context(|| "wait for the process")
             }
             ended = running.child.wait() => {
                 if let Ok(said) = tokio::time::timeout(AFTER_THE_END, listening).await {
                     said?;
                 }
-                ended.context(|| "wait for its end")
+                ended.context(|| "wait for the process")
             }
         }
     });
     let ended = ended.await.map_err(|_| {
-        Error::timeout(format!("it has not ended after {}", format_duration(limit)))
+        Error::timeout(format!("process did not exit within {}", format_duration(limit)))
     })??;
     judge(ended, &words)
 }
@@ -193,8 +193,8 @@ fn judge(ended: ExitStatus, words: &LastWords) -> Result<()> {
     }
     let words = words.text();
     Err(Error::conflict(match words.is_empty() {
-        true => format!("it ended with {ended}"),
-        false => format!("it ended with {ended}: {words}"),
+        true => format!("process failed ({ended})"),
+        false => format!("process failed ({ended}): {words}"),
     }))
 }
 
@@ -240,11 +240,11 @@ async fn listen(
         let read = stdout
             .read(&mut chunk)
             .await
-            .context(|| "read its output")?;
+            .context(|| "read standard output")?;
         total += read;
         if total > MAX_OUTPUT_BYTES {
             return Err(Error::exhausted(format!(
-                "it printed more than {} MiB",
+                "output exceeds {} MiB",
                 MAX_OUTPUT_BYTES >> 20
             )));
         }
@@ -258,7 +258,7 @@ async fn listen(
             }
             if line.len() > MAX_LINE_BYTES {
                 return Err(Error::exhausted(format!(
-                    "it printed a line of more than {} KiB",
+                    "an output line exceeds {} KiB",
                     MAX_LINE_BYTES >> 10
                 )));
             }
@@ -284,7 +284,7 @@ impl LastWords {
         let mut chunk = [0; 4 << 10];
         loop {
             let read = stderr.read(&mut chunk).await;
-            let read = read.context(|| "read its standard error")?;
+            let read = read.context(|| "read standard error")?;
             if read == 0 {
                 return Ok(());
             }

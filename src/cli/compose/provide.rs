@@ -63,5 +63,5 @@ async fn rounds(
             out::warning(&warning);
         }
     }
-    Err(Error::internal("the providers of the project find no end"))
+    Err(Error::internal("the project's providers did not converge"))
 }

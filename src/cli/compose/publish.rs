@@ -24,36 +24,36 @@ use crate::cli::prompt;
 use crate::cli::session::Session;
 use crate::ui::{escape, out, terminal};
 
-/// The versions of the image specification.
+/// OCI image specification versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OciVersion {
-    /// Artefacts are told by their config
+    /// Identify the artifact by its config media type
     #[value(name = "1.0")]
     V1_0,
-    /// Artefacts have a type
+    /// Identify the artifact by its artifact type
     #[value(name = "1.1")]
     V1_1,
 }
 
-/// Send the project to a registry, for others to run
+/// Publish the project to a registry as an OCI artifact
 #[derive(Debug, Args)]
 pub(crate) struct Publish {
-    /// The images with it, as one application
+    /// Publish the project and its images as one application
     #[arg(long, hide = true)]
     app: bool,
-    /// Version of the image specification; 1.0 only where the registry does not take 1.1
+    /// OCI image specification version; by default 1.1, falling back to 1.0 if the registry rejects it
     #[arg(long, value_enum, value_name = "VERSION")]
     oci_version: Option<OciVersion>,
-    /// Pin images to what their tags lead to now
+    /// Pin image tags to their current digests
     #[arg(long)]
     resolve_image_digests: bool,
-    /// With values of environment variables and the content of `env_file`s
+    /// Include environment variable values and `env_file` contents
     #[arg(long)]
     with_env: bool,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short = 'y', long)]
     yes: bool,
-    /// What it is called there
+    /// Repository to publish to
     #[arg(value_name = "REPOSITORY[:TAG]")]
     repository: String,
 }
@@ -63,7 +63,7 @@ impl Publish {
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
         if self.app {
             return Err(Error::unsupported(
-                "`--app` is not supported: images are pushed under their own names, which the published file has",
+                "`--app` is not supported: images are pushed under their own names, which the published file references",
             )
             .into());
         }
@@ -138,12 +138,12 @@ impl Publish {
             .collect();
         if !terminal::stdin_is_terminal() {
             return Err(Error::denied(format!(
-                "everybody who may read {} would see:{list}\nsay `-y` if they may, or take it out of the files",
+                "anyone with read access to {} would see:{list}\nuse `-y` to publish anyway, or remove this from the files",
                 self.repository
             )));
         }
         prompt::ask(format!(
-            "Everybody who may read {} will see:{list}",
+            "Anyone with read access to {} will see:{list}",
             self.repository
         ))
         .await

@@ -16,25 +16,25 @@ use crate::cli::session::Session;
 use crate::ui::out;
 use crate::ui::progress::{Mode, Progress};
 
-/// Fetch the images of the project
+/// Pull the project's images
 #[derive(Debug, Args)]
 pub(crate) struct Pull {
-    /// Leave out images that can be built
+    /// Skip images that can be built
     #[arg(long)]
     ignore_buildable: bool,
-    /// Fetch what can be fetched, and end well if something cannot
+    /// Continue and exit with 0 if some images cannot be pulled
     #[arg(long)]
     ignore_pull_failures: bool,
-    /// And those of what the services need
+    /// Also pull the images of dependencies
     #[arg(long)]
     include_deps: bool,
-    /// When images are fetched
+    /// Image pull policy
     #[arg(long, value_enum, value_name = "WHEN")]
     policy: Option<When>,
-    /// No progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }

@@ -15,19 +15,19 @@ use crate::cli::session::Session;
 use crate::ui::out;
 use crate::ui::progress::{Mode, Progress};
 
-/// Send the images that the project builds to their registries
+/// Push the images that the project builds
 #[derive(Debug, Args)]
 pub(crate) struct Push {
-    /// Go on when one cannot be sent
+    /// Continue if an image cannot be pushed
     #[arg(long)]
     ignore_push_failures: bool,
-    /// And those of what the services need
+    /// Also push the images of dependencies
     #[arg(long)]
     include_deps: bool,
-    /// No progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }

@@ -18,28 +18,28 @@ use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::ui::out;
 
-/// Run again what ran before, by file and by the digests of its images
+/// Roll back to the Compose file and image digests of a previous revision
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc compose rollback             back to what ran before\n  \
-    orc compose rollback 3           back to the third revision of `orc compose history`\n  \
-    orc compose --dry-run rollback   show what that would do\n\n\
-    The files of the project stay as they are: the next `up` goes forward again. Services follow\n\
-    `deploy.rollback_config`. Data in volumes stays as it is.")]
+    orc compose rollback             roll back to the previous revision\n  \
+    orc compose rollback 3           roll back to revision 3 of `orc compose history`\n  \
+    orc compose --dry-run rollback   show what a rollback would do\n\n\
+    The project's files are not modified, so the next `up` applies them again. Services follow\n\
+    `deploy.rollback_config`. Volume data is not rolled back.")]
 pub(crate) struct Rollback {
-    /// Be done when everything runs or is healthy
+    /// Wait for services to be running or healthy
     #[arg(long)]
     wait: bool,
-    /// Seconds that may take
+    /// Maximum time in seconds to wait for services to be running or healthy
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
-    /// Seconds a container may take to stop
+    /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
     timeout: Option<i64>,
-    /// Remove containers of services that the revision did not have
+    /// Remove containers of services that are not defined in the revision
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
-    /// The number of the revision; the one before the last when absent
+    /// Revision number [default: the previous revision]
     #[arg(value_name = "REVISION")]
     revision: Option<u64>,
 }
@@ -71,7 +71,7 @@ impl Rollback {
         if !flags.dry_run {
             let by = format!("rollback to {}", revision.number);
             revisions::record(session, &project, &by).await;
-            out::note(&format!("Back at revision {}", revision.number));
+            out::note(&format!("Rolled back to revision {}", revision.number));
         }
         Ok(OK)
     }
@@ -93,9 +93,9 @@ pub(crate) async fn take_back(
     let mut failure = failure;
     for (service, was) in services {
         failure = match one_back(work, session, service, was.as_deref()).await {
-            Ok(number) => failure.within(format!("{service} is back at revision {number}")),
+            Ok(number) => failure.within(format!("{service} was rolled back to revision {number}")),
             Err(error) => {
-                let text = format!("{service} could not be taken back: {error}");
+                let text = format!("cannot roll back {service}: {error}");
                 Error::new(failure.kind(), format!("{failure}\n{text}"))
             }
         };
@@ -109,7 +109,7 @@ async fn one_back(
     service: &str,
     was: Option<&str>,
 ) -> Result<u64> {
-    let unknown = || Error::not_found("what ran before is not known (`orc compose history`)");
+    let unknown = || Error::not_found("previous revision not found (see `orc compose history`)");
     let history = revisions::read(session, &work.project.name).await?;
     let hash = was.ok_or_else(unknown)?;
     let revision = history.with_service(service, hash).ok_or_else(unknown)?;
@@ -127,7 +127,7 @@ async fn one_back(
         ..Wanted::default()
     };
     out::note(&format!(
-        "Taking the update of {service} back to revision {}",
+        "Rolling back {service} to revision {}",
         revision.number
     ));
     before.reach(&Goal::Up(wanted), "rollback").await?;

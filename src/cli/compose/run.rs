@@ -26,15 +26,15 @@ use crate::cli::stacks;
 use crate::cli::stdio::Wishes;
 use crate::ui::{out, terminal};
 
-/// Run a command in a new container of a service
+/// Run a one-off command in a new service container
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  orc compose run --rm web python manage.py migrate")]
 pub(crate) struct Run {
     /// Run in the background and print the container's name
     #[arg(short, long)]
     detach: bool,
-    /// Program to run instead of the entry point
-    #[arg(long, value_name = "PROGRAM")]
+    /// Override the image's entrypoint
+    #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
     /// Set an environment variable
     #[arg(short, long, value_name = "NAME=VALUE")]
@@ -45,77 +45,77 @@ pub(crate) struct Run {
     /// Keep standard input open
     #[arg(short, long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     interactive: bool,
-    /// A label
+    /// Set a label
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Name of the container
+    /// Container name
     #[arg(long)]
     name: Option<String>,
-    /// Leave alone what the service needs
+    /// Do not start dependencies
     #[arg(long)]
     no_deps: bool,
-    /// Give it no terminal
+    /// Do not allocate a TTY
     #[arg(short = 'T', long = "no-TTY", visible_alias = "no-tty")]
     no_tty: bool,
-    /// There is a terminal anyway
+    /// Allocate a TTY (already the default)
     #[arg(short, long, hide = true)]
     tty: bool,
     /// Publish a port
     #[arg(short, long, value_name = "PORT")]
     publish: Vec<String>,
-    /// Publish the ports of the service, too
+    /// Also publish the service's ports
     #[arg(short = 'P', long)]
     service_ports: bool,
-    /// Be found under the names of the service, too
+    /// Give the container the service's network aliases
     #[arg(long)]
     use_aliases: bool,
-    /// When images are fetched
+    /// Image pull policy
     #[arg(long, value_enum, value_name = "WHEN")]
     pull: Option<Pull>,
-    /// Build the image before, even if it is here
+    /// Build the image first, even if it exists
     #[arg(long)]
     build: bool,
-    /// No progress of pulls
+    /// Suppress pull progress output
     #[arg(long)]
     quiet_pull: bool,
-    /// No progress of builds
+    /// Suppress build progress output
     #[arg(long)]
     quiet_build: bool,
-    /// No progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
-    /// Remove containers of services that the files do not know
+    /// Remove containers of services that are not defined in the Compose file
     #[arg(long)]
     remove_orphans: bool,
-    /// Remove the container when it ends
+    /// Remove the container when it exits
     #[arg(long)]
     rm: bool,
-    /// Run it on the cluster, on whichever node
+    /// Run on any node of the cluster
     #[arg(long, conflicts_with_all = ["publish", "name", "remove_orphans"])]
     cluster: bool,
     /// User to run as
     #[arg(short, long)]
     user: Option<String>,
-    /// Mount a path or a volume
+    /// Bind mount a path or mount a volume
     #[arg(short, long, value_name = "VOLUME")]
     volume: Vec<String>,
-    /// Directory to start in
+    /// Working directory inside the container
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
-    /// A further capability
+    /// Add a Linux capability
     #[arg(long, value_name = "CAP")]
     cap_add: Vec<String>,
-    /// A capability less
+    /// Drop a Linux capability
     #[arg(long, value_name = "CAP")]
     cap_drop: Vec<String>,
-    /// Service, command and its arguments
+    /// Service, command and arguments
     #[arg(required = true, trailing_var_arg = true, value_names = ["SERVICE", "COMMAND"])]
     service_and_command: Vec<String>,
 }
 
 impl Run {
     fn options(&self, command: &[String]) -> Result<RunOptions> {
-        let here = std::env::current_dir().context(|| "find the working directory")?;
+        let here = std::env::current_dir().context(|| "get the working directory")?;
         let mounts = self
             .volume
             .iter()
@@ -167,7 +167,7 @@ impl Run {
     /// Ends with the command's exit code.
     pub(crate) async fn run(self, session: &Session, mut flags: ProjectFlags) -> Outcome {
         let Some((service, command)) = self.service_and_command.split_first() else {
-            return Err(Error::invalid("name a service").into());
+            return Err(Error::invalid("a service is required").into());
         };
         if self.quiet || self.quiet_build {
             flags.progress = crate::ui::progress::Mode::Quiet;

@@ -42,7 +42,7 @@ impl Settings {
             let words = words.filter_map(ValueEnum::to_possible_value);
             let words: Vec<String> = words.map(|word| word.get_name().to_owned()).collect();
             Error::invalid(format!(
-                "{name} in `.env` is `{value}`: use one of {}",
+                "invalid value `{value}` for {name} in `.env`: use one of {}",
                 words.join(", ")
             ))
         })
@@ -54,7 +54,7 @@ impl Settings {
             return Ok(None);
         };
         value.parse().map(Some).map_err(|_| {
-            Error::invalid(format!("{name} in `.env` is `{value}`: use a whole number"))
+            Error::invalid(format!("invalid value `{value}` for {name} in `.env`: use an integer"))
         })
     }
 }

@@ -69,7 +69,7 @@ pub(crate) async fn all(
     let host = session.host().await?;
     let input = Input::make(&document(&whole(project, contents)?)?)?;
     std::fs::create_dir_all(places.output)
-        .context(|| format!("make {}", places.output.display()))?;
+        .context(|| format!("create {}", places.output.display()))?;
     let mut mounts = vec![
         bind(&input.0, "/in", true)?,
         bind(places.output, "/out", false)?,
@@ -111,7 +111,7 @@ async fn one(host: &Arc<dyn Host>, image: &str, mounts: &[Mount]) -> Outcome {
 }
 
 fn bind(source: &Path, target: &str, read_only: bool) -> Result<Mount> {
-    let source = std::path::absolute(source).context(|| format!("find {}", source.display()))?;
+    let source = std::path::absolute(source).context(|| format!("resolve {}", source.display()))?;
     Ok(Mount::Bind {
         source,
         target: target.to_owned(),
@@ -131,10 +131,10 @@ impl Input {
         std::fs::DirBuilder::new()
             .mode(0o700)
             .create(&directory)
-            .context(|| format!("make {}", directory.display()))?;
+            .context(|| format!("create {}", directory.display()))?;
         let input = Self(directory);
         std::fs::write(input.0.join("compose.yaml"), text)
-            .context(|| format!("write into {}", input.0.display()))?;
+            .context(|| format!("write to {}", input.0.display()))?;
         Ok(input)
     }
 }
@@ -142,7 +142,7 @@ impl Input {
 impl Drop for Input {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            tracing::warn!(%error, directory = %self.0.display(), "could not be removed");
+            tracing::warn!(%error, directory = %self.0.display(), "cannot remove the temporary directory");
         }
     }
 }
@@ -152,7 +152,7 @@ impl Drop for Input {
 fn whole(project: &Project, contents: &Contents) -> Result<Value> {
     let text = render(project, Format::Json, &[], false)?;
     let mut whole: Value = serde_json::from_str(&text)
-        .map_err(|error| Error::internal(format!("read the project again: {error}")))?;
+        .map_err(|error| Error::internal(format!("parse the rendered project: {error}")))?;
     // Nobody puts variables in place any more.
     single_dollars(&mut whole);
     for (section, contents) in [
@@ -205,7 +205,7 @@ fn single_dollars(value: &mut Value) {
 pub(crate) async fn create(session: &Session, from: Option<&str>, path: &Path) -> Outcome {
     if path.exists() {
         return Err(Error::conflict(format!(
-            "{} is there already: name another directory",
+            "{} already exists: choose another directory",
             path.display()
         ))
         .into());
@@ -229,7 +229,7 @@ pub(crate) async fn create(session: &Session, from: Option<&str>, path: &Path) -
 }
 
 async fn copy(host: &dyn Host, container: &str, path: &Path) -> Result<()> {
-    std::fs::create_dir_all(path).context(|| format!("make {}", path.display()))?;
+    std::fs::create_dir_all(path).context(|| format!("create {}", path.display()))?;
     let from = End::Container {
         name: container.to_owned(),
         path: TEMPLATES.to_owned(),

@@ -46,14 +46,14 @@ use crate::ui::prefix::Prefixes;
 use crate::ui::progress::Mode;
 use crate::ui::{escape, out};
 
-/// When images are fetched.
+/// Image pull policies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Pull {
-    /// Each time
+    /// Always pull
     Always,
-    /// When they are not here
+    /// Pull if the image is not present locally
     Missing,
-    /// Not at all
+    /// Never pull
     Never,
 }
 
@@ -67,37 +67,37 @@ impl From<Pull> for PullPolicy {
     }
 }
 
-/// What `up`, `create` and `plan` share.
+/// Flags shared by `up`, `create` and `plan`.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct MakeFlags {
-    /// Replace containers even if nothing changed
+    /// Recreate containers even if nothing changed
     #[arg(long, conflicts_with = "no_recreate")]
     force_recreate: bool,
-    /// Replace no containers even if something changed
+    /// Do not recreate existing containers, even if something changed
     #[arg(long)]
     no_recreate: bool,
-    /// Remove containers of services that the files do not know
+    /// Remove containers of services that are not defined in the Compose file
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
-    /// When images are fetched
+    /// Image pull policy
     #[arg(long, value_enum, value_name = "WHEN")]
     pull: Option<Pull>,
-    /// No progress of pulls
+    /// Suppress pull progress output
     #[arg(long)]
     quiet_pull: bool,
-    /// How many containers of a service: SERVICE=NUMBER
+    /// Set the number of containers for a service
     #[arg(long, value_name = "SERVICE=NUMBER")]
     scale: Vec<String>,
-    /// Build images even if they are here
+    /// Build images even if they exist
     #[arg(long, conflicts_with = "no_build")]
     build: bool,
-    /// Build no images even if they are missing
+    /// Do not build images, even if they are missing
     #[arg(long)]
     no_build: bool,
-    /// No progress of builds
+    /// Suppress build progress output
     #[arg(long)]
     quiet_build: bool,
-    /// Answer all questions with yes; none are asked
+    /// Answer yes to all prompts
     #[arg(short = 'y', long)]
     yes: bool,
 }
@@ -141,18 +141,18 @@ pub(crate) fn scales(texts: &[String]) -> Result<BTreeMap<String, u64>> {
             .split_once('=')
             .and_then(|(service, number)| Some((service, number.parse().ok()?)));
         let (service, number) =
-            pair.ok_or_else(|| Error::invalid(format!("`{text}`: use SERVICE=NUMBER to scale")))?;
+            pair.ok_or_else(|| Error::invalid(format!("invalid scale `{text}`: use SERVICE=NUMBER")))?;
         Ok((service.to_owned(), number))
     };
     texts.iter().map(scale).collect()
 }
 
-/// Make the containers of the project and start none
+/// Create the project's containers without starting them
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     #[command(flatten)]
     make: MakeFlags,
-    /// Only these services and what they need
+    /// Limit to these services and their dependencies
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -232,69 +232,68 @@ fn quiet_pull(make: &MakeFlags, flags: &mut ProjectFlags) {
 /// Create and start the project
 #[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Examples:\n  \
-    orc up                       run the project here, Ctrl-C stops it\n  \
-    orc up -d --wait             in the background, back when everything is healthy\n  \
-    orc up -d --scale web=3 web  three containers of one service")]
+    orc up                       run in the foreground; Ctrl-C stops the project\n  \
+    orc up -d --wait             run in the background; return once all services are healthy\n  \
+    orc up -d --scale web=3 web  run three containers of one service")]
 pub(crate) struct Up {
     /// Run in the background
     #[arg(short, long)]
     detach: bool,
-    /// Be done when everything runs or is healthy; implies -d
+    /// Wait for services to be running or healthy; implies -d
     #[arg(long)]
     wait: bool,
-    /// Seconds that may take
+    /// Maximum time in seconds to wait for services to be running or healthy
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
-    /// Leave alone what the services need
+    /// Do not start dependencies
     #[arg(long)]
     no_deps: bool,
-    /// Make the containers and start none
+    /// Create containers without starting them
     #[arg(long)]
     no_start: bool,
-    /// Seconds a container may take to stop
+    /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
     timeout: Option<i64>,
-    /// Replace what the named services need, even if nothing changed
+    /// Recreate the dependencies of the given services, even if nothing changed
     #[arg(long, conflicts_with = "no_recreate")]
     always_recreate_deps: bool,
-    /// Fresh anonymous volumes for containers that are replaced
+    /// Give recreated containers new anonymous volumes
     #[arg(short = 'V', long)]
     renew_anon_volumes: bool,
-    /// Show when each line was written
+    /// Show timestamps
     #[arg(long)]
     timestamps: bool,
-    /// No names before lines
+    /// Do not prefix log lines with the container name
     #[arg(long)]
     no_log_prefix: bool,
-    /// No colours
+    /// Disable colored output
     #[arg(long)]
     no_color: bool,
-    /// Stop everything when one container ends
+    /// Stop all containers if any container exits
     #[arg(long)]
     abort_on_container_exit: bool,
-    /// Stop everything when one container fails
+    /// Stop all containers if any container fails
     #[arg(long)]
     abort_on_container_failure: bool,
-    /// End with the exit code of a service; implies --abort-on-container-exit
+    /// Exit with this service's exit code; implies --abort-on-container-exit
     #[arg(long, value_name = "SERVICE")]
     exit_code_from: Option<String>,
-    /// Show only the lines of these services
+    /// Only show logs from these services
     #[arg(long, value_name = "SERVICE")]
     attach: Vec<String>,
-    /// Do not show the lines of these services
+    /// Do not show logs from these services
     #[arg(long, value_name = "SERVICE")]
     no_attach: Vec<String>,
-    /// Show the lines of what the services need, too
+    /// Also show logs from dependencies
     #[arg(long)]
     attach_dependencies: bool,
-    /// Follow changes of files, as `develop.watch` says
+    /// Watch files for changes, as configured in `develop.watch`
     #[arg(short, long)]
     watch: bool,
-    /// Heed keys: d leaves the containers running, w turns watching on and off; on a terminal, unless
-    /// false
+    /// Enable keyboard shortcuts: d to detach, w to toggle watch; on by default in a terminal
     #[arg(long, env = "COMPOSE_MENU", hide_env = true, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new())]
     menu: Option<bool>,
-    /// Run it on the cluster; on a machine without one it begins one
+    /// Run on the cluster; initializes a swarm if this host is not in one
     #[arg(long)]
     cluster: bool,
     /// With --cluster: start services without their volumes' data if its node is down, drained, removed or excluded by a constraint
@@ -302,7 +301,7 @@ pub(crate) struct Up {
     allow_empty_volumes: bool,
     #[command(flatten)]
     make: MakeFlags,
-    /// Only these services and what they need
+    /// Limit to these services and their dependencies
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -315,12 +314,12 @@ impl Up {
         let shows = follows || self.watch || !self.attach.is_empty();
         if (self.detach || self.wait) && shows {
             return Err(Error::invalid(
-                "`-d` and `--wait` exclude `--attach`, `--watch`, `--exit-code-from` and `--abort-on-…`: nobody would be there to see it",
+                "`-d` and `--wait` cannot be combined with `--attach`, `--watch`, `--exit-code-from` or `--abort-on-…`, which require running in the foreground",
             ));
         }
         if self.watch && follows {
             return Err(Error::invalid(
-                "`--watch` excludes `--exit-code-from` and `--abort-on-…`: it replaces containers, and their end is no reason to stop",
+                "`--watch` cannot be combined with `--exit-code-from` or `--abort-on-…`: watch recreates containers, so their exit must not stop the project",
             ));
         }
         Ok(())
@@ -410,7 +409,7 @@ impl Up {
         ];
         match alone.iter().find(|(_, is_said)| *is_said) {
             Some((flag, _)) => Err(Error::unsupported(format!(
-                "`{flag}` is for one machine, and `--cluster` for all: leave one away"
+                "`{flag}` cannot be combined with `--cluster`: it applies only to a single host"
             ))),
             None => Ok(()),
         }
@@ -475,7 +474,7 @@ impl Up {
         let is_shown = |name: &str| services.shown.as_ref().is_none_or(|all| all.contains(name));
         let colored = !self.no_color && work.flags.ansi.stdout();
         let prefixes = Prefixes::new(colored, self.no_log_prefix, self.timestamps);
-        out::note("The services go on when you leave: `orc down --cluster` ends them");
+        out::note("Services keep running after you detach; remove them with `orc down --cluster`");
         let options = LogOptions {
             follow: true,
             ..LogOptions::default()
@@ -546,7 +545,7 @@ struct Signals {
 impl Signals {
     fn listen() -> Result<Self> {
         use orc_base::Context;
-        let listen = |kind| signal(kind).context(|| "listen for signals");
+        let listen = |kind| signal(kind).context(|| "install signal handlers");
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
@@ -723,7 +722,7 @@ impl Foreground<'_> {
                 }
                 exited = follower.next() => exited?,
                 error = self.switch.broken(), if started => {
-                    out::warning(&format!("{error}; files are not watched any more"));
+                    out::warning(&format!("{error}; watch is disabled"));
                     None
                 }
                 () = self.signals.next() => break End::Interrupted,

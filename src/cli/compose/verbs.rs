@@ -40,13 +40,13 @@ async fn reach(
 /// Start the project's containers
 #[derive(Debug, Args)]
 pub(crate) struct Start {
-    /// Be done when everything runs or is healthy
+    /// Wait for services to be running or healthy
     #[arg(long)]
     wait: bool,
-    /// Seconds that may take
+    /// Maximum time in seconds to wait for services to be running or healthy
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -66,10 +66,10 @@ impl Start {
 /// Stop the project's containers
 #[derive(Debug, Args)]
 pub(crate) struct Stop {
-    /// Seconds a container may take
+    /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
     timeout: Option<i64>,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -88,13 +88,13 @@ impl Stop {
 /// Restart the project's containers
 #[derive(Debug, Args)]
 pub(crate) struct Restart {
-    /// Seconds a container may take to stop
+    /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
     timeout: Option<i64>,
-    /// Leave alone those that ask to be restarted with them
+    /// Do not restart dependent services
     #[arg(long)]
     no_deps: bool,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -114,13 +114,13 @@ impl Restart {
 /// Send a signal to the project's containers
 #[derive(Debug, Args)]
 pub(crate) struct Kill {
-    /// The signal
+    /// Signal to send
     #[arg(short, long, value_name = "SIGNAL")]
     signal: Option<String>,
-    /// Containers of services that the files do not know, too
+    /// Include containers of services that are not defined in the Compose file
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -140,16 +140,16 @@ impl Kill {
 /// Remove the project's stopped containers
 #[derive(Debug, Args)]
 pub(crate) struct Rm {
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
-    /// Stop them first
+    /// Stop the containers before removing them
     #[arg(short, long)]
     stop: bool,
-    /// Remove their anonymous volumes, too
+    /// Also remove their anonymous volumes
     #[arg(short, long)]
     volumes: bool,
-    /// Only these services
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -183,14 +183,14 @@ impl Rm {
     }
 }
 
-/// Change how many containers services have
+/// Scale services
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  orc compose scale web=3 worker=0")]
 pub(crate) struct Scale {
-    /// Leave alone what the services need
+    /// Do not start dependencies
     #[arg(long)]
     no_deps: bool,
-    /// How many each should have
+    /// Number of containers for each service
     #[arg(required = true, value_name = "SERVICE=NUMBER")]
     services: Vec<String>,
 }

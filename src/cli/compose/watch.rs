@@ -20,26 +20,26 @@ use crate::cli::session::Session;
 use crate::cli::stacks::bring::{Wish, bring, narrow};
 use crate::ui::{escape, out};
 
-/// Bring the project up, and follow changes of its files as `develop.watch` says
+/// Start the project and watch its files for changes, as configured in `develop.watch`
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  \
-    orc compose watch             until Ctrl-C; the containers go on running\n  \
-    orc compose watch --no-up     the project runs already\n  \
-    orc compose --dry-run watch   only say what would be watched")]
+    orc compose watch             watch until Ctrl-C; the containers keep running\n  \
+    orc compose watch --no-up     watch a project that is already running\n  \
+    orc compose --dry-run watch   show what would be watched")]
 pub(crate) struct Watch {
     /// Do not build and start the project first
     #[arg(long)]
     no_up: bool,
-    /// Remove images whose name a rebuild gave to another
+    /// Remove images left dangling by a rebuild
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     prune: bool,
-    /// No progress of builds
+    /// Suppress build progress output
     #[arg(long)]
     quiet: bool,
-    /// Run it on the cluster; changes reach the containers on all nodes
+    /// Run on the cluster; changes are applied to containers on all nodes
     #[arg(long)]
     cluster: bool,
-    /// Only these services and what they need
+    /// Limit to these services and their dependencies
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }

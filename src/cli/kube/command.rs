@@ -9,15 +9,15 @@ use crate::cli::failure::{Outcome, or_interrupted};
 use crate::cli::kube::{config, kubectl};
 use crate::cli::session::Session;
 
-/// Reach the cluster with kubectl, or give others the way in
+/// Run kubectl against the cluster, or export its kubeconfig
 #[derive(Debug, Args)]
 #[command(
     subcommand_required = true,
     arg_required_else_help = true,
     disable_help_subcommand = true,
     after_help = "Examples:\n  \
-        orc kube get pods -A          any command of kubectl, if it is installed\n  \
-        orc kube config --merge       kubectl itself knows the cluster from now on"
+    orc kube get pods -A          run any kubectl command (kubectl must be installed)\n  \
+    orc kube config --merge       add the cluster to your kubeconfig"
 )]
 pub(crate) struct Kube {
     #[command(flatten)]
@@ -28,9 +28,9 @@ pub(crate) struct Kube {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Print the file by which kubectl reaches the cluster, or put it where kubectl looks
+    /// Print the cluster's kubeconfig, or merge it into your own
     Config(config::Config),
-    /// Whatever else kubectl knows
+    /// Any other kubectl command
     #[command(external_subcommand)]
     Kubectl(Vec<OsString>),
 }

@@ -15,14 +15,14 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
 use crate::ui::out;
 
-/// Print the file by which kubectl reaches the cluster, or put it where kubectl looks
+/// Print the cluster's kubeconfig, or merge it into your own
 #[derive(Debug, Args)]
 pub(super) struct Config {
-    /// Put it into the first file of KUBECONFIG, or ~/.kube/config, and make it the current context; the
-    /// file as it was is kept beside it
+    /// Merge into the first file in KUBECONFIG, or ~/.kube/config, and switch to the new context; a
+    /// backup of the file is kept next to it
     #[arg(long)]
     merge: bool,
-    /// What cluster, user and context are called there
+    /// Name of the cluster, user and context in the kubeconfig
     #[arg(long, value_name = "NAME", default_value = "orc")]
     name: String,
     // `orc kube config get-contexts` is kubectl's.
@@ -62,11 +62,11 @@ impl Config {
         let path = place()?;
         match merge(&path, &own, &self.name)? {
             true => out::note(&format!(
-                "{} has the context {}, and it is the current one",
+                "Updated {}: the current context is now {}",
                 path.display(),
                 self.name
             )),
-            false => out::note(&format!("{} has it already", path.display())),
+            false => out::note(&format!("{} is already up to date", path.display())),
         }
         Ok(OK)
     }
@@ -79,7 +79,7 @@ fn place() -> Result<PathBuf> {
     let home = || Some(PathBuf::from(set("HOME")?).join(".kube/config"));
     listed
         .or_else(home)
-        .ok_or_else(|| Error::invalid("neither KUBECONFIG nor HOME says where kubectl's file is"))
+        .ok_or_else(|| Error::invalid("cannot locate the kubeconfig: set KUBECONFIG or HOME"))
 }
 
 /// Whether the file is another one now.

@@ -31,7 +31,7 @@ pub(super) async fn run(session: &Session, flags: &ClusterFlags, words: &[OsStri
     let verb = words.first().map(|word| word.to_string_lossy());
     Err(match error.kind() {
         ErrorKind::NotFound => Error::not_found(format!(
-            "`{}` is kubectl's, and kubectl is not installed here: install it, or use `orc apply`, `orc stack`, `orc service` and `orc why`; `orc kube config` shows other clients the way",
+            "`{}` is a kubectl command, but kubectl is not installed: install it, or use `orc apply`, `orc stack`, `orc service` and `orc why`; `orc kube config` prints a kubeconfig for other clients",
             verb.unwrap_or_default()
         )),
         _ => Error::from(error).within("run kubectl"),
@@ -42,8 +42,8 @@ pub(super) async fn run(session: &Session, flags: &ClusterFlags, words: &[OsStri
 /// A file without a name that the next program inherits.
 fn in_memory(config: &Value) -> Result<std::fs::File> {
     let file = memfd_create(c"kubeconfig", MemfdFlags::empty());
-    let mut file = std::fs::File::from(file.context(|| "keep the kubeconfig in memory")?);
+    let mut file = std::fs::File::from(file.context(|| "create a memfd for the kubeconfig")?);
     file.write_all(config.to_string().as_bytes())
-        .context(|| "keep the kubeconfig in memory")?;
+        .context(|| "write the kubeconfig to a memfd")?;
     Ok(file)
 }

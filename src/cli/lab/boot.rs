@@ -50,7 +50,7 @@ pub(crate) fn run() -> i32 {
     match new_boot().and_then(|()| keep_daemon(&log)) {
         Ok(()) => 0,
         Err(error) => {
-            let _ = writeln!(log, "the machine ends: {error}");
+            let _ = writeln!(log, "node is shutting down: {error}");
             1
         }
     }
@@ -81,8 +81,8 @@ fn new_boot() -> Result<()> {
         &digits[20..],
     ];
     let own = Path::new(RUN_ROOT).join("boot_id");
-    std::fs::write(&own, parts.join("-") + "\n").context(|| "name this boot")?;
-    rustix::mount::mount_bind(&own, BOOT_ID).context(|| "name this boot")
+    std::fs::write(&own, parts.join("-") + "\n").context(|| "write the boot ID")?;
+    rustix::mount::mount_bind(&own, BOOT_ID).context(|| "mount the boot ID")
 }
 
 fn keep_daemon(log: &File) -> Result<()> {
@@ -91,7 +91,7 @@ fn keep_daemon(log: &File) -> Result<()> {
         match rustix::process::wait(WaitOptions::empty()) {
             Ok(Some((pid, status))) if pid == first && !Path::new(SOCKET).exists() => {
                 if status.exit_status() != Some(0) {
-                    return Err(Error::unavailable("its daemon does not start"));
+                    return Err(Error::unavailable("the daemon failed to start"));
                 }
             }
             Ok(_) | Err(Errno::INTR) => {}

@@ -19,32 +19,32 @@ use crate::ui::out;
 /// The longest file about a cluster.
 const MAX_CONFIG_BYTES: u64 = 1 << 20;
 
-/// Make a lab: its machines run and are one cluster when this ends
+/// Create a lab: start its nodes and join them into a cluster
 ///
-/// The machines are n1, n2 and so on, managers first. Each has a daemon, containers, addresses and a disk
-/// of its own, and sees the files of this machine.
+/// The nodes are named n1, n2 and so on, managers first. Each has its own daemon, containers, addresses
+/// and disk, and can access the host's files.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     orc lab create                                 three managers and two workers\n  \
     orc lab create small --managers 1 --workers 0\n  \
-    orc lab create --config kind-cluster.yaml      what `kind create cluster` takes")]
+    orc lab create --config kind-cluster.yaml      use a `kind create cluster` config file")]
 pub(crate) struct Create {
-    /// Machines that keep the cluster's state, and run containers too; an odd number
+    /// Number of manager nodes, which store the cluster state and also run containers; use an odd number
     #[arg(long, value_name = "NUMBER", default_value_t = 3)]
     managers: usize,
-    /// Machines that only run containers
+    /// Number of worker nodes, which only run containers
     #[arg(long, value_name = "NUMBER", default_value_t = 2)]
     workers: usize,
-    /// A file that describes the cluster, as kind has them; - for standard input
+    /// Cluster config file in kind's format, or - for standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["managers", "workers"])]
     config: Option<PathBuf>,
-    /// Leave the cluster to you: the machines run, and `orc swarm init` and `join` are yours to type
+    /// Start the nodes without forming a cluster; run `orc swarm init` and `join` yourself
     #[arg(long)]
     no_cluster: bool,
-    /// Leave the machines alone when something fails, to look at them
+    /// Keep the nodes for debugging if creation fails
     #[arg(long)]
     retain: bool,
-    /// What the lab is called [default: lab]
+    /// Lab name [default: lab]
     #[arg(value_name = "NAME")]
     name: Option<Name>,
 }
@@ -76,7 +76,7 @@ impl Create {
         let made = made.await;
         match begun {
             Some(site) if made.is_err() && !self.retain => {
-                out::note("It failed: removing what was made");
+                out::note("Creation failed; removing the lab");
                 site.remove().await?;
             }
             _ => {}
@@ -93,17 +93,17 @@ fn read(path: &Path) -> Result<Wish> {
     let bytes = fs::read_limited(path, MAX_CONFIG_BYTES)?;
     let name = path.display().to_string();
     let text = String::from_utf8(bytes);
-    let text = text.map_err(|_| orc_base::Error::invalid(format!("{name} is not text")))?;
+    let text = text.map_err(|_| orc_base::Error::invalid(format!("{name} is not valid UTF-8")))?;
     let documents = documents::read(&name, &text)?;
     let [document] = documents.as_slice() else {
         return Err(orc_base::Error::invalid(format!(
-            "{name} describes {} clusters: one is expected",
+            "{name} defines {} clusters, expected one",
             documents.len()
         )));
     };
     let wish = kind::read(&document.json());
     wish.map_err(|mistake| document.mistake(&mistake.field, &mistake.why))
-        .context(|| "read the description of the cluster")
+        .context(|| "read the cluster config")
 }
 
 async fn make(site: &mut Site, wish: &Wish, joined: bool) -> Result<()> {
@@ -111,14 +111,14 @@ async fn make(site: &mut Site, wish: &Wish, joined: bool) -> Result<()> {
     let name = site.record.name.clone();
     let began = Instant::now();
     let seconds = || format!("{:.1} s", began.elapsed().as_secs_f64());
-    out::note(&format!("Lab `{name}`: starting {} machines", nodes.len()));
+    out::note(&format!("Lab `{name}`: starting {} nodes", nodes.len()));
     site.start(&nodes).await?;
     if !joined {
-        out::note(&format!("They run ({})", seconds()));
+        out::note(&format!("Nodes started ({})", seconds()));
         return Ok(());
     }
     out::note(&format!(
-        "They run ({}); joining them to a cluster",
+        "Nodes started ({}); forming the cluster",
         seconds()
     ));
     let mut members: Vec<Member> = Vec::new();
@@ -127,7 +127,7 @@ async fn make(site: &mut Site, wish: &Wish, joined: bool) -> Result<()> {
         members.push((node, client));
     }
     join::join(&members, wish.pods.as_deref()).await?;
-    out::note(&format!("All are ready ({})", seconds()));
+    out::note(&format!("All nodes are ready ({})", seconds()));
     out::note(&next(&name));
     Ok(())
 }
@@ -142,7 +142,7 @@ fn next(lab: &Name) -> String {
         "\nTry:\n  \
          orc lab exec {lab}n1 -- orc node ls\n  \
          orc lab exec {lab}n1 -- kubectl get nodes\n  \
-         orc lab kill {lab}n1          what becomes of the cluster?\n  \
-         orc lab                  what else there is"
+         orc lab kill {lab}n1          simulate a node failure\n  \
+         orc lab                  show more commands"
     )
 }

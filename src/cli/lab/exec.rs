@@ -30,20 +30,20 @@ const FOREIGN: [&str; 9] = [
     "DOCKER_CERT_PATH",
 ];
 
-/// Run a command on a machine of a lab
+/// Run a command on a lab node
 ///
-/// `orc`, `docker` and `kubectl` mean that machine and its cluster there. It sees the files of this
-/// machine, and processes and networks of its own.
+/// On the node, `orc`, `docker` and `kubectl` connect to that node and its cluster. The command can
+/// access the host's files, but runs in the node's PID and network namespaces.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     orc lab exec n1 -- orc node ls\n  \
     orc lab exec n1 -- kubectl get pods -A\n  \
-    orc lab exec shop/n2                     a shell on n2 of the lab `shop`")]
+    orc lab exec shop/n2                     open a shell on node n2 of lab `shop`")]
 pub(crate) struct Exec {
-    /// The machine: n1, or LAB/n1
+    /// Node: n1 or LAB/n1
     #[arg(value_name = "[LAB/]NODE")]
     node: String,
-    /// The command and its arguments; a shell when absent
+    /// Command and arguments [default: a shell]
     #[arg(
         trailing_var_arg = true,
         allow_hyphen_values = true,
@@ -58,7 +58,7 @@ impl Exec {
         let target = Target::parse([&self.node])?;
         let [name] = target.nodes.as_slice() else {
             return Err(
-                Error::invalid(format!("`{}`: name one machine, such as n1", self.node)).into(),
+                Error::invalid(format!("invalid node `{}`: specify exactly one node, such as n1", self.node)).into(),
             );
         };
         let labs = shelf.all()?;
@@ -90,7 +90,7 @@ impl Exec {
 
 fn asleep(name: &str, state: &str, verb: &str) -> Error {
     Error::conflict(format!(
-        "machine `{name}` is {state}: use `orc lab {verb} {name}` first"
+        "node `{name}` is {state}: run `orc lab {verb} {name}` first"
     ))
 }
 
@@ -129,7 +129,7 @@ struct Listening {
 
 impl Listening {
     fn begin() -> Result<Self> {
-        let listen = |kind| signal(kind).context(|| "listen for signals");
+        let listen = |kind| signal(kind).context(|| "install signal handlers");
         Ok(Self {
             typed: [
                 listen(SignalKind::interrupt())?,
@@ -145,7 +145,7 @@ impl Listening {
     async fn pass_on(mut self, mut child: Child) -> Result<ExitStatus> {
         let pid = Pid::from_child(&child);
         let process = rustix::process::pidfd_open(pid, PidfdFlags::empty());
-        let process = process.context(|| "watch the command")?;
+        let process = process.context(|| "open a pidfd for the command")?;
         let mut end = tokio::task::spawn_blocking(move || child.wait());
         let [interrupt, quit] = &mut self.typed;
         let [terminate, hangup] = &mut self.sent;

@@ -31,7 +31,7 @@ pub(crate) async fn join(members: &[Member], pods: Option<&str>) -> Result<()> {
         ..InitSpec::default()
     };
     let begun = leader.init(&spec).await;
-    begun.context(|| format!("begin the cluster on machine `{}`", first.name))?;
+    begun.context(|| format!("initialize the swarm on node `{}`", first.name))?;
     let cluster = leader.cluster().await?;
     let joins = others.iter().map(|(node, member)| {
         let token = match node.role {
@@ -61,13 +61,13 @@ async fn join_one(node: &Node, member: &dyn Membership, token: &str, first: &Nod
         ..JoinSpec::default()
     };
     let joined = member.join(&spec).await;
-    joined.context(|| format!("join machine `{}` to the cluster", node.name))
+    joined.context(|| format!("join node `{}` to the cluster", node.name))
 }
 
 /// Where the others reach a machine.
 fn address(node: &Node) -> Result<std::net::SocketAddr> {
     let address = node.address();
-    let address = address.ok_or_else(|| Error::internal("a machine without an address"))?;
+    let address = address.ok_or_else(|| Error::internal("the node has no address"))?;
     Ok((address, PORT).into())
 }
 
@@ -88,7 +88,7 @@ async fn wait(leader: &dyn Membership, members: &[Member]) -> Result<()> {
         }
         if Instant::now() >= deadline {
             return Err(Error::timeout(format!(
-                "{} of {} machines are not ready within {} s: {}",
+                "{} of {} nodes are not ready after {}s: {}",
                 late.len(),
                 members.len(),
                 PATIENCE.as_secs(),

@@ -17,26 +17,26 @@ const VERSION: &str = "kind.x-k8s.io/v1alpha4";
 
 /// Fields of kind that mean nothing here, and why.
 const REFUSED: &[(&str, &str)] = &[
-    ("image", "machines of a lab run this very orc, not an image"),
+    ("image", "lab nodes run the current orc binary, not an image"),
     (
         "extraMounts",
-        "machines of a lab see the files of this machine where they are",
+        "lab nodes already see the host's files at the same paths",
     ),
-    ("kubeadmConfigPatches", "there is no kubeadm here"),
-    ("kubeadmConfigPatchesJSON6902", "there is no kubeadm here"),
+    ("kubeadmConfigPatches", "orc does not use kubeadm"),
+    ("kubeadmConfigPatchesJSON6902", "orc does not use kubeadm"),
     (
         "containerdConfigPatches",
-        "there is no containerd here; `orc --registries FILE lab create` tells the machines of registries",
+        "orc does not use containerd; configure registries with `orc --registries FILE lab create`",
     ),
     ("featureGates", "orc has no feature gates"),
-    ("runtimeConfig", "orc serves all the API versions it has"),
-    ("ipFamily", "clusters have addresses of IPv4"),
-    ("apiServerAddress", "`orc lab kubeconfig` knows the address"),
-    ("apiServerPort", "`orc lab kubeconfig` knows the port"),
-    ("serviceSubnet", "services have addresses of 10.96.0.0/16"),
-    ("disableDefaultCNI", "the network is a part of orc"),
-    ("kubeProxyMode", "orc leads services by nftables"),
-    ("dnsSearch", "the network is a part of orc"),
+    ("runtimeConfig", "all API versions that orc supports are always enabled"),
+    ("ipFamily", "clusters use IPv4 only"),
+    ("apiServerAddress", "`orc lab kubeconfig` provides the address"),
+    ("apiServerPort", "`orc lab kubeconfig` provides the port"),
+    ("serviceSubnet", "the service subnet is always 10.96.0.0/16"),
+    ("disableDefaultCNI", "networking is built into orc"),
+    ("kubeProxyMode", "orc always routes services with nftables"),
+    ("dnsSearch", "networking is built into orc"),
 ];
 
 /// What is wrong with a field, `nodes[0].role`.
@@ -63,7 +63,7 @@ pub(crate) fn read(document: &Value) -> Read<Wish> {
     for (field, wanted) in [("kind", KIND), ("apiVersion", VERSION)] {
         match top.get(field).and_then(Value::as_str) {
             Some(text) if text == wanted => {}
-            _ => return mistake(field, format!("`{wanted}` is expected")),
+            _ => return mistake(field, format!("expected `{wanted}`")),
         }
     }
     only(
@@ -111,7 +111,7 @@ fn machine(node: &Value, at: &str) -> Read<Machine> {
             other => {
                 return mistake(
                     child(at, "role"),
-                    format!("`{other}` is not `control-plane` or `worker`"),
+                    format!("invalid role `{other}`: use `control-plane` or `worker`"),
                 );
             }
         },
@@ -138,7 +138,7 @@ fn port(mapping: &Value, at: &str) -> Read<PortSpec> {
     let Some(container_port) = inner.filter(|port| *port != 0) else {
         return mistake(
             child(at, "containerPort"),
-            "a port from 1 to 65535 is expected",
+            "expected a port from 1 to 65535",
         );
     };
     let host_port = number(mapping, "hostPort", at)?.filter(|port| *port != 0);
@@ -153,7 +153,7 @@ fn port(mapping: &Value, at: &str) -> Read<PortSpec> {
             other => {
                 return mistake(
                     child(at, "protocol"),
-                    format!("`{other}` is not supported: use TCP or UDP"),
+                    format!("unsupported protocol `{other}`: use TCP or UDP"),
                 );
             }
         },
@@ -166,7 +166,7 @@ fn port(mapping: &Value, at: &str) -> Read<PortSpec> {
         Some(value) => match text(value, &child(at, "listenAddress"))?.parse::<Ipv4Addr>() {
             Ok(address) if address.is_unspecified() => None,
             Ok(address) => Some(address.into()),
-            Err(_) => return mistake(child(at, "listenAddress"), "an IPv4 address is expected"),
+            Err(_) => return mistake(child(at, "listenAddress"), "expected an IPv4 address"),
         },
     };
     Ok(PortSpec {
@@ -184,7 +184,7 @@ fn number(map: &Map<String, Value>, key: &str, at: &str) -> Read<Option<u16>> {
         Some(value) if value.as_i64() == Some(-1) => Ok(None),
         Some(value) => match value.as_u64().and_then(|port| u16::try_from(port).ok()) {
             Some(port) => Ok(Some(port)),
-            None => mistake(child(at, key), "a port from 1 to 65535 is expected"),
+            None => mistake(child(at, key), "expected a port from 1 to 65535"),
         },
     }
 }
@@ -198,8 +198,8 @@ fn only(map: &Map<String, Value>, at: &str, known: &[&str]) -> Read<()> {
     mistake(
         child(at, other),
         match reason {
-            Some((_, why)) => format!("this is not supported: {why}; leave it out"),
-            None => format!("there is no such field: use {}", known.join(", ")),
+            Some((_, why)) => format!("unsupported field: {why}; remove the field"),
+            None => format!("unknown field: expected one of {}", known.join(", ")),
         },
     )
 }
@@ -214,20 +214,20 @@ fn items<'v>(map: &'v Map<String, Value>, key: &str, at: &str) -> Read<Vec<(Stri
                 .map(|(index, item)| (format!("{place}[{index}]"), item))
                 .collect())
         }
-        Some(_) => mistake(place, "a list is expected"),
+        Some(_) => mistake(place, "expected a list"),
     }
 }
 
 fn object<'v>(value: &'v Value, at: &str) -> Read<&'v Map<String, Value>> {
     value
         .as_object()
-        .map_or_else(|| mistake(at, "a mapping is expected"), Ok)
+        .map_or_else(|| mistake(at, "expected a mapping"), Ok)
 }
 
 fn text<'v>(value: &'v Value, at: &str) -> Read<&'v str> {
     value
         .as_str()
-        .map_or_else(|| mistake(at, "a string is expected"), Ok)
+        .map_or_else(|| mistake(at, "expected a string"), Ok)
 }
 
 fn parsed<T: std::str::FromStr<Err = Error>>(value: &Value, at: &str) -> Read<T> {

@@ -20,13 +20,13 @@ use crate::ui::out;
 /// How long a machine is waited for that may be cut off or without a leader.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Print the file by which kubectl reaches the cluster
+/// Print the kubeconfig of the lab's cluster
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
     orc lab kubeconfig > lab.yaml\n  \
     kubectl --kubeconfig lab.yaml get nodes")]
 pub(crate) struct Kubeconfig {
-    /// The lab; the only one when absent
+    /// Lab name; optional if there is only one
     #[arg(value_name = "LAB")]
     lab: Option<String>,
 }
@@ -41,7 +41,7 @@ impl Kubeconfig {
         let managers = managers(record, &machines).await?;
         if managers.is_empty() {
             return Err(Error::unavailable(format!(
-                "no manager of lab `{0}` runs: switch one on with `orc lab start {0}/n1`",
+                "no manager of lab `{0}` is running: start one with `orc lab start {0}/n1`",
                 record.name
             ))
             .into());
@@ -122,7 +122,7 @@ async fn answer<T>(question: impl Future<Output = Result<T>>) -> Result<T> {
     match tokio::time::timeout(PATIENCE, question).await {
         Ok(answer) => answer,
         Err(_) => Err(Error::timeout(format!(
-            "no answer within {} s: has the cluster a leader?",
+            "no response within {}s: the cluster may have no leader",
             PATIENCE.as_secs()
         ))),
     }

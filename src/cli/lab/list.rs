@@ -21,15 +21,15 @@ const COLUMNS: &[Column] = &[
     ("PORTS", "Ports"),
 ];
 
-/// List the machines of all labs
+/// List the nodes of all labs
 #[derive(Debug, Args)]
 pub(crate) struct List {
     #[command(flatten)]
     format: FormatFlags,
-    /// Only the names of the labs
+    /// Only show lab names
     #[arg(short, long)]
     quiet: bool,
-    /// Only this lab
+    /// Limit to this lab
     #[arg(value_name = "LAB")]
     lab: Option<String>,
 }
@@ -85,7 +85,7 @@ fn status(lab: &Record, node: &Node, power: &str) -> String {
         true => power.to_owned(),
         false => {
             let cut: Vec<&str> = cut.into_iter().collect();
-            format!("{power}, cut off from {}", cut.join(", "))
+            format!("{power}, partitioned from {}", cut.join(", "))
         }
     }
 }

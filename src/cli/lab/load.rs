@@ -14,14 +14,14 @@ use crate::cli::lab::target::{self, Target};
 use crate::cli::session::Session;
 use crate::ui::out;
 
-/// Bring images of this machine to those of a lab
+/// Load images from the host into lab nodes
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  orc build -t web . && orc lab load web")]
 pub(crate) struct Load {
-    /// Only to these machines: n1, or n1,n2, or LAB/n1
+    /// Limit to these nodes: n1, or n1,n2, or LAB/n1
     #[arg(short, long, value_name = "[LAB/]NODE")]
     node: Vec<String>,
-    /// The images
+    /// Images to load
     #[arg(required = true, value_name = "IMAGE")]
     images: Vec<String>,
 }
@@ -44,10 +44,10 @@ impl Load {
                 Power::On(_) => on.push(node),
                 _ if asked => {
                     return Err(
-                        Error::conflict(format!("machine `{}` does not run", node.name)).into(),
+                        Error::conflict(format!("node `{}` is not running", node.name)).into(),
                     );
                 }
-                other => out::note(&format!("{} is {}: left out", node.name, other.name())),
+                other => out::note(&format!("Skipping {}: node is {}", node.name, other.name())),
             }
         }
         target
@@ -67,7 +67,7 @@ impl Load {
 
 async fn load(from: &dyn Host, to: &dyn Host, images: &[String], node: &Node) -> Result<()> {
     let archive = from.save_images(images).await?;
-    let what = || format!("bring images to machine `{}`", node.name);
+    let what = || format!("load images into node `{}`", node.name);
     let mut steps = to.load_images(archive).await.context(what)?;
     while let Some(step) = steps.next().await {
         step.context(what)?;

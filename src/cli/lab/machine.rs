@@ -90,7 +90,7 @@ impl Machines {
             return Ok(Power::Off);
         }
         let found = self.runtime.adopt(&directory).await;
-        match found.context(|| format!("look at machine `{}`", node.name))? {
+        match found.context(|| format!("inspect node `{}`", node.name))? {
             Adopted::Running(monitor) => match self.group(node)?.is_frozen()? {
                 true => Ok(Power::Paused(monitor)),
                 false => Ok(Power::On(monitor)),
@@ -101,8 +101,8 @@ impl Machines {
 
     /// Gives a machine power. It must be off and on the wire.
     pub(crate) async fn start(&self, record: &Record, node: &Node) -> Result<Monitor> {
-        let what = || format!("start machine `{}`", node.name);
-        let program = std::env::current_exe().context(|| "find this program")?;
+        let what = || format!("start node `{}`", node.name);
+        let program = std::env::current_exe().context(|| "find the orc executable")?;
         let tops = tops(Path::new("/"))?;
         self.furnish(record, node, &program, &tops).context(what)?;
         let devices = DEVICES.iter().filter(|(path, ..)| Path::new(path).exists());
@@ -120,7 +120,7 @@ impl Machines {
 
     /// Cuts the power of a machine and removes what the kernel has of its containers; fine when it is off.
     pub(crate) async fn kill(&self, node: &Node) -> Result<()> {
-        let what = || format!("kill machine `{}`", node.name);
+        let what = || format!("kill node `{}`", node.name);
         let group = self.group(node)?;
         if let Power::On(monitor) | Power::Paused(monitor) = self.look(node).await? {
             match monitor.signal(signal::KILL) {
@@ -134,7 +134,7 @@ impl Machines {
             let ended = tokio::time::timeout(PATIENCE, monitor.wait()).await;
             ended.map_err(|_| {
                 Error::timeout(format!(
-                    "machine `{}` does not end within {} s: is there an `orc lab exec` that is stopped? Let it go on, or end it",
+                    "node `{}` did not stop within {}s: if an `orc lab exec` process is suspended, resume or kill it",
                     node.name,
                     PATIENCE.as_secs()
                 ))
@@ -243,7 +243,7 @@ fn tops(root: &Path) -> Result<Vec<Top>> {
         };
         let kind = path
             .symlink_metadata()
-            .context(|| format!("look at {}", path.display()))?;
+            .context(|| format!("stat {}", path.display()))?;
         match kind.file_type() {
             _ if OWN.iter().any(|own| name == Path::new(own)) => {}
             kind if kind.is_symlink() => {
@@ -264,7 +264,7 @@ fn link(target: &Path, path: &Path) -> Result<()> {
         return Ok(());
     }
     fs::remove_file(path)?;
-    std::os::unix::fs::symlink(target, path).context(|| format!("make the link {}", path.display()))
+    std::os::unix::fs::symlink(target, path).context(|| format!("create symlink {}", path.display()))
 }
 
 /// What [`spec`] decides by.

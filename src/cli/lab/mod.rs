@@ -38,23 +38,23 @@ use crate::ui::out;
 
 /// Said when somebody types `orc lab` and nothing else.
 const EXPLANATION: &str = "\
-A lab is a whole cluster on this machine: several machines with a daemon each, joined by a network of
-their own. It is there to learn, to test, and to break.
+A lab is a multi-node cluster on this host, for learning, testing and fault injection. Each node runs its
+own daemon, and the nodes share a private network.
 
-  orc lab create                          three managers and two workers: n1 to n5
-  orc lab ls                              what runs
-  orc lab exec n1 -- orc node ls          a command on one of them; `docker` and `kubectl` work too
-  orc lab exec n1                         a shell there
+  orc lab create                          create three managers and two workers: n1 to n5
+  orc lab ls                              list the nodes
+  orc lab exec n1 -- orc node ls          run a command on a node; `docker` and `kubectl` also work
+  orc lab exec n1                         open a shell on a node
 
-  orc lab kill n1                         cut its power; `orc lab start n1` switches it on again
-  orc lab pause n2                        stop it where it is; `orc lab unpause n2`
-  orc lab partition n1,n2                 those two no longer hear the others; `orc lab heal`
+  orc lab kill n1                         simulate a power failure; undo with `orc lab start n1`
+  orc lab pause n2                        freeze a node; undo with `orc lab unpause n2`
+  orc lab partition n1,n2                 isolate n1 and n2 from the others; undo with `orc lab heal`
 
-  orc lab rm                              remove all of it
+  orc lab rm                              remove the lab
 
-Each command tells more with `--help`.";
+Run a command with `--help` for details.";
 
-/// A cluster of several machines on this one, to learn, to test and to break
+/// Run a multi-node cluster on this host for learning, testing and fault injection
 #[derive(Debug, Args)]
 pub(crate) struct Lab {
     #[command(subcommand)]
@@ -63,30 +63,30 @@ pub(crate) struct Lab {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make a lab: its machines run and are one cluster when this ends
+    /// Create a lab: start its nodes and join them into a cluster
     Create(create::Create),
-    /// List the machines of all labs
+    /// List the nodes of all labs
     #[command(visible_alias = "list")]
     Ls(list::List),
-    /// Run a command on a machine of a lab
+    /// Run a command on a lab node
     Exec(exec::Exec),
-    /// Cut the power of machines
+    /// Kill nodes, simulating a power failure
     Kill(power::Kill),
-    /// Give machines power again
+    /// Start stopped nodes
     Start(power::Start),
-    /// Stop machines where they are
+    /// Pause nodes
     Pause(power::Pause),
-    /// Let paused machines go on
+    /// Unpause nodes
     Unpause(power::Unpause),
-    /// Cut the network between machines
+    /// Partition the network between nodes
     Partition(partition::Partition),
-    /// Make the network whole again
+    /// Remove network partitions
     Heal(partition::Heal),
-    /// Bring images of this machine to those of a lab
+    /// Load images from the host into lab nodes
     Load(load::Load),
-    /// Print the file by which kubectl reaches the cluster
+    /// Print the kubeconfig of the lab's cluster
     Kubeconfig(kubeconfig::Kubeconfig),
-    /// Remove labs with all that is in them
+    /// Remove labs and all their data
     #[command(visible_alias = "remove")]
     Rm(remove::Remove),
 }
@@ -100,7 +100,7 @@ impl Lab {
         };
         if !rustix::process::geteuid().is_root() {
             return Err(Error::denied(
-                "a lab is made of network and process namespaces, which only root can make: use sudo",
+                "`orc lab` requires root to create network and PID namespaces: use sudo",
             )
             .into());
         }

@@ -10,31 +10,31 @@ use crate::cli::lab::power::open;
 use crate::cli::lab::record::Shelf;
 use crate::cli::lab::target::Target;
 
-/// Cut the network between machines
+/// Partition the network between nodes
 ///
-/// Whoever is named no longer hears the others, and they do not hear him. This machine still reaches
-/// all of them. More cuts can follow; `orc lab heal` ends them all.
+/// Traffic between the given nodes and the others is dropped in both directions. The host can still
+/// reach all nodes. Partitions accumulate; `orc lab heal` removes them all.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc lab partition n1                n1 is alone\n  \
-    orc lab partition n1,n2 n3,n4,n5    two sides\n  \
-    orc lab partition --one-way n1 n2   n2 does not hear n1, but n1 hears n2")]
+    orc lab partition n1                isolate n1\n  \
+    orc lab partition n1,n2 n3,n4,n5    split the cluster in two\n  \
+    orc lab partition --one-way n1 n2   drop traffic from n1 to n2, but not from n2 to n1")]
 pub(crate) struct Partition {
-    /// Only what the first say to the others is lost
+    /// Only drop traffic from the first group to the second
     #[arg(long)]
     one_way: bool,
-    /// The machines on one side: n1, or n1,n2, or LAB/n1
+    /// Nodes on one side: n1, or n1,n2, or LAB/n1
     #[arg(value_name = "[LAB/]NODES")]
     these: String,
-    /// Those on the other side; all others when absent
+    /// Nodes on the other side [default: all other nodes]
     #[arg(value_name = "NODES")]
     those: Option<String>,
 }
 
-/// Make the network whole again
+/// Remove network partitions
 #[derive(Debug, Args)]
 pub(crate) struct Heal {
-    /// The machines whose cuts end: n1, or n1,n2, or LAB/n1; all of the lab when absent
+    /// Nodes to reconnect: n1, or n1,n2, or LAB/n1 [default: all nodes of the lab]
     #[arg(value_name = "[LAB/]NODE")]
     nodes: Vec<String>,
 }
@@ -77,12 +77,12 @@ impl Heal {
 fn cuts(these: &[Name], those: &[Name], one_way: bool) -> Result<BTreeSet<(Name, Name)>> {
     if let Some(both) = these.iter().find(|name| those.contains(name)) {
         return Err(Error::invalid(format!(
-            "`{both}` cannot be on both sides of a cut"
+            "node `{both}` cannot be on both sides of a partition"
         )));
     }
     if these.is_empty() || those.is_empty() {
         return Err(Error::invalid(
-            "there is nobody on the other side: name fewer machines",
+            "the other side of the partition is empty: specify fewer nodes",
         ));
     }
     let mut cuts = BTreeSet::new();

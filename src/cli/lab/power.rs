@@ -10,41 +10,41 @@ use crate::cli::lab::site::Site;
 use crate::cli::lab::target::{self, Target};
 use crate::ui::out;
 
-/// Cut the power of machines
+/// Kill nodes, simulating a power failure
 ///
-/// Everything on them ends at once and nothing is said to anybody, as when somebody pulls the plug. What
-/// is on their disks stays: `orc lab start` switches them on again.
+/// All their processes stop immediately, without a graceful shutdown or notice to other nodes. Their
+/// disks are kept: `orc lab start` starts them again.
 #[derive(Debug, Args)]
 pub(crate) struct Kill {
-    /// The machines: n1, or n1,n2, or LAB/n1
+    /// Nodes: n1, or n1,n2, or LAB/n1
     #[arg(required = true, value_name = "[LAB/]NODE")]
     nodes: Vec<String>,
 }
 
-/// Give machines power again
+/// Start stopped nodes
 ///
-/// They begin with what was on their disks, and have the addresses they had.
+/// The nodes keep their disk contents and addresses.
 #[derive(Debug, Args)]
 pub(crate) struct Start {
-    /// The machines: n1, or n1,n2, or LAB/n1; all of the lab when absent
+    /// Nodes: n1, or n1,n2, or LAB/n1 [default: all nodes of the lab]
     #[arg(value_name = "[LAB/]NODE")]
     nodes: Vec<String>,
 }
 
-/// Stop machines where they are
+/// Pause nodes
 ///
-/// They do nothing and answer nothing until `orc lab unpause`, and do not notice themselves.
+/// Their processes are frozen without being notified, and do not respond until `orc lab unpause`.
 #[derive(Debug, Args)]
 pub(crate) struct Pause {
-    /// The machines: n1, or n1,n2, or LAB/n1
+    /// Nodes: n1, or n1,n2, or LAB/n1
     #[arg(required = true, value_name = "[LAB/]NODE")]
     nodes: Vec<String>,
 }
 
-/// Let paused machines go on
+/// Unpause nodes
 #[derive(Debug, Args)]
 pub(crate) struct Unpause {
-    /// The machines: n1, or n1,n2, or LAB/n1; all of the lab when absent
+    /// Nodes: n1, or n1,n2, or LAB/n1 [default: all nodes of the lab]
     #[arg(value_name = "[LAB/]NODE")]
     nodes: Vec<String>,
 }
@@ -66,7 +66,7 @@ impl Kill {
         let mut on = Vec::new();
         for node in nodes {
             match site.machines.look(&node).await? {
-                Power::Off => out::note(&format!("{} is off already", node.name)),
+                Power::Off => out::note(&format!("{} is already off", node.name)),
                 Power::On(_) | Power::Paused(_) => on.push(node),
             }
         }
@@ -84,9 +84,9 @@ impl Start {
         for node in nodes {
             match site.machines.look(&node).await? {
                 Power::Off => off.push(node),
-                Power::On(_) => out::note(&format!("{} runs already", node.name)),
+                Power::On(_) => out::note(&format!("{} is already running", node.name)),
                 Power::Paused(_) => out::note(&format!(
-                    "{0} is paused: let it go on with `orc lab unpause {0}`",
+                    "{0} is paused: resume it with `orc lab unpause {0}`",
                     node.name
                 )),
             }
@@ -118,7 +118,7 @@ async fn freeze(shelf: &Shelf, words: &[String], frozen: bool) -> Outcome {
         match (site.machines.look(&node).await?, frozen) {
             (Power::Off, true) => {
                 return Err(Error::conflict(format!(
-                    "machine `{0}` is off and cannot be paused: switch it on with `orc lab start {0}`",
+                    "cannot pause node `{0}` because it is off: start it with `orc lab start {0}`",
                     node.name
                 ))
                 .into());

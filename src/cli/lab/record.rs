@@ -116,7 +116,7 @@ impl Record {
         found.ok_or_else(|| {
             let names: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
             Error::not_found(format!(
-                "lab `{}` has no machine `{name}`: it has {}",
+                "lab `{}` has no node `{name}`; available nodes: {}",
                 self.name,
                 names.join(", ")
             ))

@@ -9,13 +9,13 @@ use crate::cli::lab::site::Site;
 use crate::cli::lab::target;
 use crate::ui::out;
 
-/// Remove labs with all that is in them
+/// Remove labs and all their data
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// All labs
+    /// Remove all labs
     #[arg(short, long, conflicts_with = "labs")]
     all: bool,
-    /// The labs; the only one when absent
+    /// Lab names; optional if there is only one lab
     #[arg(value_name = "LAB")]
     labs: Vec<String>,
 }

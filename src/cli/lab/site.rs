@@ -39,7 +39,7 @@ impl Site {
     /// Opens a lab that exists.
     pub(crate) fn open(shelf: &Shelf, name: &Name) -> Result<Self> {
         let places = shelf.places(name);
-        let gone = || Error::not_found(format!("there is no lab `{name}`"));
+        let gone = || Error::not_found(format!("lab `{name}` not found"));
         if places.load()?.is_none() {
             return Err(gone());
         }
@@ -56,7 +56,7 @@ impl Site {
         let lock = places.lock(true)?;
         if places.load()?.is_some() {
             return Err(Error::conflict(format!(
-                "there is a lab `{0}` already: remove it with `orc lab rm {0}`, or give this one another name",
+                "lab `{0}` already exists: remove it with `orc lab rm {0}`, or choose another name",
                 record.name
             )));
         }
@@ -115,7 +115,7 @@ impl Site {
             self.places.save(&self.record)?;
         }
         let Some(network) = &self.record.network else {
-            return Err(Error::internal("a lab without a network"));
+            return Err(Error::internal("the lab has no network"));
         };
         let place = self.wires().await?.plug(network, &node).await?;
         node.ports = wires::fixed(&place.ports);
@@ -173,7 +173,7 @@ pub(crate) async fn client(
     node: &Node,
 ) -> Result<Arc<Client>> {
     let off = || {
-        let text = format!("machine `{}` is off{}", node.name, last_words(places, node));
+        let text = format!("node `{}` is off{}", node.name, last_words(places, node));
         Error::unavailable(text)
     };
     let monitor = match machines.look(node).await? {
@@ -192,7 +192,7 @@ pub(crate) async fn client(
         }
         if Instant::now() >= deadline {
             return Err(error.within(format!(
-                "the daemon of machine `{}` does not answer within {} s{}",
+                "the daemon on node `{}` did not respond within {}s{}",
                 node.name,
                 PATIENCE.as_secs(),
                 last_words(places, node)
@@ -206,7 +206,7 @@ pub(crate) async fn client(
 fn last_words(places: &Places, node: &Node) -> String {
     let log = places.node(node).join("data/daemon.log");
     match last_line(&log, 0) {
-        Some(line) => format!("; the last line of its log {} is: {line}", log.display()),
+        Some(line) => format!("; last line of {}: {line}", log.display()),
         None => String::new(),
     }
 }

@@ -32,7 +32,7 @@ impl Target {
                     && one != other
                 {
                     return Err(Error::invalid(format!(
-                        "labs `{one}` and `{other}`: name machines of one lab at a time"
+                        "cannot mix nodes of labs `{one}` and `{other}`: specify one lab at a time"
                     )));
                 }
                 target.lab = target.lab.or(lab);
@@ -58,13 +58,13 @@ pub(crate) fn lab<'r>(labs: &'r [Record], name: Option<&str>) -> Result<&'r Reco
     }
     let names: Vec<&str> = labs.iter().map(|lab| lab.name.as_str()).collect();
     Err(match (name, names.is_empty()) {
-        (_, true) => Error::not_found("there is no lab: make one with `orc lab create`"),
+        (_, true) => Error::not_found("no labs found: create one with `orc lab create`"),
         (Some(name), false) => Error::not_found(format!(
-            "there is no lab `{name}`: there is {}",
+            "lab `{name}` not found; available labs: {}",
             names.join(", ")
         )),
         (None, false) => Error::invalid(format!(
-            "there are several labs, {}: say which one, as in `{}/n1`",
+            "multiple labs exist ({}): specify one, as in `{}/n1`",
             names.join(", "),
             names[0]
         )),

@@ -128,7 +128,7 @@ pub(crate) fn check_ports(record: &Record, others: &[Record]) -> Result<()> {
             let mut theirs = theirs.flat_map(|place| &place.ports);
             if theirs.any(|their| their.overlaps(&port)) {
                 return Err(Error::conflict(format!(
-                    "port {port} leads to lab `{}`: choose another one, or remove that lab",
+                    "port {port} is already published by lab `{}`: choose another port, or remove that lab",
                     other.name
                 )));
             }

@@ -102,10 +102,10 @@ impl Wish {
             .filter(|machine| machine.role == Role::Manager);
         match (managers.count(), self.machines.len()) {
             (0, _) => Err(Error::invalid(
-                "a cluster needs a manager: use `--managers 1` or more",
+                "a cluster requires at least one manager: use `--managers 1` or more",
             )),
             (_, all) if all > MAX_MACHINES => Err(Error::invalid(format!(
-                "a lab of {all} machines: it can have {MAX_MACHINES}"
+                "too many nodes: {all} requested, a lab can have at most {MAX_MACHINES}"
             ))),
             _ => Ok(()),
         }

@@ -69,7 +69,7 @@ pub(crate) fn lower(project: &Project, contents: &Contents) -> Result<Bundle> {
         .values()
         .filter(|one| one.provider.is_some())
     {
-        let text = "left out: its program does not run in a cluster";
+        let text = "ignored: providers do not run in a cluster";
         lowering.notes.service(&service.name, "provider", text);
     }
     distinct(&lowering.objects)?;
@@ -105,7 +105,7 @@ fn sources_of(project: &Project) -> Result<Names> {
 fn facts(project: &Project) -> Result<Value> {
     let text = render(project, Format::Json, &[], false)?;
     let whole: Value = serde_json::from_str(&text)
-        .map_err(|error| Error::internal(format!("read the project again: {error}")))?;
+        .map_err(|error| Error::internal(format!("parse the rendered project: {error}")))?;
     Ok(whole["services"].clone())
 }
 
@@ -118,7 +118,7 @@ fn distinct(objects: &[Object]) -> Result<()> {
         let is_new = seen.insert((kind.to_string(), name.to_string()));
         if !is_new || !stems.insert(&object.stem) {
             return Err(Error::conflict(format!(
-                "two things would be the {} {} in Kubernetes: rename one",
+                "two objects would both become {} {} in Kubernetes: rename one",
                 kind.as_str().unwrap_or_default(),
                 name.as_str().unwrap_or_default()
             )));
@@ -190,7 +190,7 @@ impl Lowering<'_> {
         for key in configs.chain(secrets).collect::<Vec<_>>() {
             self.notes.say(
                 &key,
-                "has to be made in the cluster, with its key as the name of the file",
+                "must be created in the cluster, with the file name as its data key",
             );
         }
     }
@@ -231,7 +231,7 @@ impl Lowering<'_> {
                 continue;
             }
             if volume.external {
-                let text = format!("the claim {name} has to be there");
+                let text = format!("PersistentVolumeClaim {name} must already exist");
                 self.notes.say(&format!("volumes.{key}"), &text);
                 continue;
             }
@@ -239,12 +239,12 @@ impl Lowering<'_> {
                 1 => "ReadWriteOnce",
                 _ => "ReadWriteMany",
             };
-            let text = format!("asks for {CLAIM}: the file does not say how much it needs");
+            let text = format!("requests {CLAIM} of storage: the Compose file specifies no size");
             self.notes.say(&format!("volumes.{key}"), &text);
             if !volume.driver_opts.is_empty() {
                 let key = format!("volumes.{key}.driver_opts");
                 self.notes
-                    .say(&key, "left out: the cluster's storage class decides");
+                    .say(&key, "ignored: determined by the cluster's storage class");
             }
             let json = json!({
                 "apiVersion": "v1",
@@ -268,7 +268,7 @@ impl Lowering<'_> {
             if network
                 .is_some_and(|network| network.ipam.is_some() || !network.driver_opts.is_empty())
             {
-                let text = "its addresses and options are left out: the cluster decides";
+                let text = "IPAM and driver options are ignored: the cluster manages networking";
                 self.notes.say(&format!("networks.{key}"), text);
             }
             if policies::are_needed(self.project) {
@@ -291,7 +291,7 @@ impl Lowering<'_> {
     fn service(&mut self, service: &Service) {
         let name = self.services[&service.name].clone();
         if name != service.name {
-            let text = format!("is called {name}: Kubernetes takes no other name");
+            let text = format!("renamed to {name}: the original is not a valid Kubernetes name");
             self.notes.say(&format!("services.{}", service.name), &text);
         }
         let selector = json!({
@@ -366,7 +366,7 @@ impl Lowering<'_> {
                 object.json["kind"] == "Service" && object.json["metadata"]["name"] == *found_by
             });
             if found_by != *alias || (found_by != name && (is_service || taken)) {
-                let text = format!("the alias {alias} is left out: Kubernetes cannot have it");
+                let text = format!("alias {alias} is ignored: it is not a valid Service name or is already in use");
                 self.notes.service(&service.name, "networks", &text);
                 continue;
             }

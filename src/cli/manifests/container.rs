@@ -89,7 +89,7 @@ pub(super) fn before(
         notes.service(
             &service.name,
             "pre_start",
-            "runs before each replica: Kubernetes does not run it once for all",
+            "runs before each replica: Kubernetes cannot run it once per service",
         );
     }
     let hooks = (1..).zip(hooks);
@@ -125,7 +125,7 @@ fn before_one(
         notes.service(
             &service.name,
             "pre_start",
-            "runs as the service's own user, with its privileges",
+            "runs with the service's user and privileges",
         );
     }
     all.into()
@@ -149,7 +149,7 @@ fn words(
         notes.service(
             &service.name,
             key,
-            "the image's own is used: Kubernetes cannot take it away",
+            "the image's default is used: Kubernetes cannot clear it",
         );
         return None;
     }
@@ -168,7 +168,7 @@ fn environment(
         match value.as_ref().or_else(|| project.environment.get(name)) {
             Some(value) => all.push(json!({"name": name, "value": literal(value)})),
             None => {
-                let text = format!("{name} has no value here, so the image's own is used");
+                let text = format!("{name} is not set, so the image's default is used");
                 notes.service(&service.name, key, &text);
             }
         }
@@ -226,7 +226,7 @@ fn security(service: &Service, notes: &mut Notes) -> Option<Value> {
                 all.insert("seccompProfile".into(), json!({"type": "Unconfined"}));
             }
             other => {
-                let text = format!("`{other}` is left out: say it for the node");
+                let text = format!("`{other}` is ignored: configure it on the node");
                 notes.service(&service.name, "security_opt", &text);
             }
         }
@@ -243,7 +243,7 @@ fn user(service: &Service, notes: &mut Notes) -> (Option<Value>, Option<Value>) 
         ("root", _) => Some(json!(0)),
         (_, Ok(number)) => Some(json!(number)),
         (name, Err(_)) => {
-            let text = format!("`{name}` is a name that only the image knows: say its number");
+            let text = format!("`{name}` can only be resolved inside the image: use a numeric ID");
             notes.service(&service.name, "user", &text);
             None
         }
@@ -295,7 +295,7 @@ fn host_aliases(service: &Service, notes: &mut Notes) -> Option<Value> {
         match address.parse::<std::net::IpAddr>() {
             Ok(_) => by_address.entry(address).or_default().push(name),
             Err(_) => {
-                let text = format!("{name} is left out: `{address}` is no address in a cluster");
+                let text = format!("{name} is ignored: `{address}` is not a valid IP address in a cluster");
                 notes.service(&service.name, "extra_hosts", &text);
             }
         }
@@ -340,7 +340,7 @@ fn pod_security(service: &Service, notes: &mut Notes) -> Option<Value> {
         match group.parse() {
             Ok(number) => groups.push(number),
             Err(_) => {
-                let text = format!("`{group}` is a name that only the image knows: say its number");
+                let text = format!("`{group}` can only be resolved inside the image: use a numeric GID");
                 notes.service(&service.name, "group_add", &text);
             }
         }

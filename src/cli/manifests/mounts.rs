@@ -100,7 +100,7 @@ impl Mounts {
                     if fills && !external {
                         notes.say(
                             &format!("volumes.{source}"),
-                            "begins empty: Kubernetes copies nothing from the image into it",
+                            "starts empty: Kubernetes does not populate volumes from the image",
                         );
                     }
                     let what = json!({"persistentVolumeClaim": {"claimName": claim}});
@@ -110,7 +110,7 @@ impl Mounts {
             },
             "bind" => {
                 let text = format!(
-                    "{source} is taken from whichever node it runs on: put it there, or into a config or a volume"
+                    "{source} is mounted from whichever node runs the pod: create it there, or use a config or a volume"
                 );
                 notes.service(&service.name, "volumes", &text);
                 (self.free("bind"), json!({"hostPath": {"path": source}}))
@@ -122,7 +122,7 @@ impl Mounts {
             }
             "image" => (self.free("image"), json!({"image": {"reference": source}})),
             kind => {
-                let text = format!("a mount of type {kind} is left out: Kubernetes has none");
+                let text = format!("mount of type {kind} is ignored: Kubernetes has no equivalent");
                 return notes.service(&service.name, "volumes", &text);
             }
         };
@@ -143,7 +143,7 @@ impl Mounts {
         };
         if grant.uid.is_some() || grant.gid.is_some() {
             let key = format!("{kind}s");
-            let text = format!("{} belongs to root: Kubernetes sets no owner", grant.source);
+            let text = format!("{} is owned by root: Kubernetes cannot set its owner", grant.source);
             notes.service(&service.name, &key, &text);
         }
         let file = label_of_file(&grant.source);

@@ -32,12 +32,12 @@ pub(super) fn labels<'a>(
         let label = label(name);
         if label.is_empty() {
             return Err(Error::invalid(format!(
-                "{kind} {name}: nothing of the name can be a name in Kubernetes: use letters or digits"
+                "{kind} {name}: cannot derive a valid Kubernetes name: use letters or digits"
             )));
         }
         if let Some(other) = taken.insert(label.clone(), name) {
             return Err(Error::conflict(format!(
-                "{kind}s {other} and {name} would both be called {label} in Kubernetes: rename one"
+                "{kind}s {other} and {name} would both be named {label} in Kubernetes: rename one"
             )));
         }
         all.insert(name.clone(), label);

@@ -137,7 +137,7 @@ fn published(service: &Service, port: &Port, notes: &mut Notes) -> Option<u16> {
     let address: Option<std::net::IpAddr> = address.parse().ok();
     if address.is_some_and(|address| address.is_loopback()) {
         let text = format!(
-            "port {} is for one machine alone, so it is not published: use `kubectl port-forward`",
+            "port {} is bound to a loopback address, so it is not published: use `kubectl port-forward`",
             port.target
         );
         notes.service(name, key, &text);
@@ -145,7 +145,7 @@ fn published(service: &Service, port: &Port, notes: &mut Notes) -> Option<u16> {
     }
     if address.is_some_and(|address| !address.is_unspecified()) {
         let text = format!(
-            "port {} is published at the address that the cluster gives",
+            "port {} is published on an address assigned by the cluster",
             port.target
         );
         notes.service(name, key, &text);
@@ -155,7 +155,7 @@ fn published(service: &Service, port: &Port, notes: &mut Notes) -> Option<u16> {
         Some(text) => {
             let first = text.split('-').next().unwrap_or_default();
             if text.contains('-') {
-                let text = format!("of the ports {text} only {first} is published");
+                let text = format!("only port {first} of the range {text} is published");
                 notes.service(name, key, &text);
             }
             first.parse().ok()

@@ -41,7 +41,7 @@ fn command(service: &str, check: &Healthcheck, notes: &mut Notes) -> Option<Vec<
             notes.service(
                 service,
                 "healthcheck",
-                "the image's own check is not known to Kubernetes: say it by `test`",
+                "Kubernetes does not use the image's health check: set `test`",
             );
             None
         }
@@ -69,7 +69,7 @@ pub(super) fn lifecycle(service: &Service, notes: &mut Notes) -> Option<Value> {
             _ => notes.service(
                 &service.name,
                 key,
-                "left out: Kubernetes runs one command there, as the container's own user and with its variables",
+                "ignored: Kubernetes supports only one command per hook, run with the container's user and environment",
             ),
         }
     }

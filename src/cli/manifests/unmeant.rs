@@ -4,51 +4,51 @@ use serde_json::Value;
 
 use crate::cli::manifests::notes::Notes;
 
-const NODE: &str = "left out: the node decides";
-const CLUSTER: &str = "left out: the cluster decides";
-const OF_POD: &str = "left out: Kubernetes has no such limit for a pod";
-const CLASS: &str = "left out: Kubernetes has no word for it";
+const NODE: &str = "ignored: determined by the node";
+const CLUSTER: &str = "ignored: determined by the cluster";
+const OF_POD: &str = "ignored: Kubernetes has no such limit for pods";
+const CLASS: &str = "ignored: Kubernetes has no equivalent";
 
 /// Keys that are left out, and why. Others are meant, or have nothing to do with where it runs.
 const UNMEANT: &[(&str, &str)] = &[
     (
         "annotations",
-        "left out: they are for the runtime of containers",
+        "ignored: these annotations are for the container runtime",
     ),
     ("blkio_config", OF_POD),
     ("cgroup", NODE),
     ("cgroup_parent", NODE),
     (
         "container_name",
-        "left out: pods have names of their own; the service's name is found",
+        "ignored: pod names are generated; use the service name for DNS",
     ),
     ("cpu_count", OF_POD),
     ("cpu_percent", OF_POD),
     ("cpu_period", OF_POD),
-    ("cpu_quota", "left out: say `cpus`"),
+    ("cpu_quota", "ignored: use `cpus`"),
     ("cpu_rt_period", OF_POD),
     ("cpu_rt_runtime", OF_POD),
     (
         "cpu_shares",
-        "left out: say `deploy.resources.reservations.cpus`",
+        "ignored: use `deploy.resources.reservations.cpus`",
     ),
     ("cpuset", NODE),
     ("credential_spec", CLASS),
     ("device_cgroup_rules", NODE),
     (
         "devices",
-        "left out: devices come from plug-ins of the cluster",
+        "ignored: devices are provided by the cluster's device plugins",
     ),
     ("domainname", CLUSTER),
     ("external_links", CLASS),
     (
         "gpus",
-        "left out: say the plug-in's resource where it is deployed",
+        "ignored: request the device plugin's resource when deploying",
     ),
     ("isolation", CLASS),
     (
         "links",
-        "left out: services are found by their own names and aliases",
+        "ignored: services are reached by their names and aliases",
     ),
     ("logging", CLUSTER),
     ("mac_address", CLUSTER),
@@ -60,55 +60,55 @@ const UNMEANT: &[(&str, &str)] = &[
     ("pids_limit", NODE),
     (
         "runtime",
-        "left out: say a RuntimeClass where it is deployed",
+        "ignored: set a RuntimeClass when deploying",
     ),
     (
         "stop_signal",
-        "left out: the image's own, or SIGTERM, is sent",
+        "ignored: the image's stop signal, or SIGTERM, is sent",
     ),
     ("storage_opt", CLASS),
     ("ulimits", NODE),
     (
         "use_api_socket",
-        "left out: there is no such engine in a cluster",
+        "ignored: a cluster has no Docker API socket",
     ),
     ("userns_mode", CLUSTER),
     ("uts", CLASS),
-    ("volumes_from", "left out: mount the volumes by their names"),
+    ("volumes_from", "ignored: mount the volumes by name"),
 ];
 
 /// The same inside `deploy`.
 const UNMEANT_DEPLOY: &[(&[&str], &str)] = &[
     (
         &["labels"],
-        "left out: they are for the service, of which there is none",
+        "ignored: these labels are for a Swarm service, which is not created",
     ),
     (
         &["placement", "preferences"],
-        "left out: the cluster spreads pods itself",
+        "ignored: the scheduler spreads pods itself",
     ),
     (&["placement", "max_replicas_per_node"], CLUSTER),
     (&["resources", "limits", "pids"], NODE),
     (
         &["resources", "reservations", "devices"],
-        "left out: devices come from plug-ins of the cluster",
+        "ignored: devices are provided by the cluster's device plugins",
     ),
     (&["resources", "reservations", "generic_resources"], CLASS),
     (
         &["rollback_config"],
-        "left out: `kubectl rollout undo` goes back as updates go forward",
+        "ignored: `kubectl rollout undo` uses the update strategy",
     ),
     (
         &["update_config", "delay"],
-        "left out: pods follow each other when they are ready",
+        "ignored: a rollout proceeds as pods become ready",
     ),
     (
         &["update_config", "failure_action"],
-        "left out: an update that fails stops there",
+        "ignored: a failed rollout stops without further action",
     ),
     (
         &["update_config", "max_failure_ratio"],
-        "left out: an update stops at the first pod that is not ready",
+        "ignored: a rollout stops at the first pod that is not ready",
     ),
     (&["restart_policy", "delay"], CLUSTER),
     (&["restart_policy", "window"], CLUSTER),
@@ -148,7 +148,7 @@ pub(super) fn tell(service: &str, facts: &Value, notes: &mut Notes) {
     for key in ["network_mode", "ipc", "pid"] {
         let mode = facts[key].as_str().unwrap_or_default();
         if mode.contains(':') || (key == "network_mode" && mode == "none") {
-            let text = format!("`{mode}` is left out: a pod shares nothing with another one");
+            let text = format!("`{mode}` is ignored: each pod has its own namespaces and network");
             notes.service(service, key, &text);
         }
     }

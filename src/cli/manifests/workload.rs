@@ -116,7 +116,7 @@ fn job(service: &Service, mut template: Value) -> Workload {
 
 /// Pods of Deployments are always started again.
 fn restarts(service: &Service, notes: &mut Notes) {
-    let says = "a pod that ends is always started again: only services that others wait for, and jobs, may end";
+    let says = "pods are always restarted: only jobs, and services that others wait on to complete, may exit";
     let restart = service.restart.as_deref().unwrap_or_default();
     if restart.starts_with("on-failure") {
         notes.service(&service.name, "restart", says);
@@ -166,7 +166,7 @@ fn template(wanted: &Wanted<'_>, notes: &mut Notes) -> Value {
     let mut all = json!({"metadata": metadata(wanted, notes), "spec": spec});
     if build_only(service) {
         let text = format!(
-            "{} has to be pushed where the cluster finds it: give it a name by `image`",
+            "{} must be pushed to a registry that the cluster can reach: name it with `image`",
             service.image_name(&project.name)
         );
         notes.service(&service.name, "build", &text);
@@ -194,7 +194,7 @@ fn metadata(wanted: &Wanted<'_>, notes: &mut Notes) -> Value {
         match is_qualified(key) {
             true => drop(annotations.insert(key.clone(), json!(value))),
             false => {
-                let text = format!("`{key}` is left out: Kubernetes takes no such name");
+                let text = format!("`{key}` is ignored: not a valid Kubernetes annotation key");
                 notes.service(&service.name, "labels", &text);
             }
         }
@@ -205,7 +205,7 @@ fn metadata(wanted: &Wanted<'_>, notes: &mut Notes) -> Value {
         depends_on.push(format!("{name}:{condition}:{}", dependency.restart));
         if dependency.condition != Condition::ServiceStarted {
             let text = format!(
-                "Kubernetes starts all at once: {} has to try again until {name} is there",
+                "Kubernetes starts all services at once: {} must retry until {name} is available",
                 service.name
             );
             notes.service(&service.name, &format!("depends_on.{name}"), &text);
@@ -249,7 +249,7 @@ fn place(service: &Service, facts: &Value, pod: &mut Map<String, Value>, notes: 
         match constraint(text) {
             Some(term) => terms.push(term),
             None => {
-                let text = format!("`{text}` is left out: say a label of nodes");
+                let text = format!("`{text}` is ignored: use a node label");
                 notes.service(&service.name, "deploy.placement.constraints", &text);
             }
         }

@@ -17,28 +17,28 @@ use crate::cli::service::{converge, pretty, show};
 use crate::cli::session::Session;
 use crate::ui::out;
 
-/// Containers of one kind that the cluster runs and keeps running
+/// Manage services on the cluster
 #[derive(Debug, Subcommand)]
 pub(crate) enum Service {
-    /// Run containers of one kind on the cluster
+    /// Create a service
     Create(Box<Create>),
-    /// Show all that is known of services
+    /// Show detailed information about services
     Inspect(Inspect),
-    /// Show what the tasks of a service wrote
+    /// Show the logs of a service or task
     Logs(Logs),
     /// List services
     #[command(visible_alias = "list")]
     Ls(List),
-    /// Show the tasks of services
+    /// List the tasks of services
     Ps(Ps),
     /// Remove services and all their tasks
     #[command(visible_alias = "remove")]
     Rm(Remove),
-    /// Make services what they were before their last update
+    /// Roll back a service to its previous configuration
     Rollback(Rollback),
-    /// Set how many tasks services have
+    /// Scale services
     Scale(Scale),
-    /// Change a service; what is not named stays as it is
+    /// Update a service; unspecified settings are kept
     Update(Box<Update>),
 }
 
@@ -62,15 +62,15 @@ impl Service {
     }
 }
 
-/// Which services are shown, and how.
+/// Filter and output flags.
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only some: name=…, id=…, label=…, mode=replicated|global|replicated-job|global-job
+    /// Filter services: name=…, id=…, label=…, mode=replicated|global|replicated-job|global-job
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
-    /// Only ids
+    /// Only show IDs
     #[arg(short, long)]
     quiet: bool,
 }
@@ -98,12 +98,12 @@ impl List {
     }
 }
 
-/// Show all that is known of services
+/// Show detailed information about services
 #[derive(Debug, Args)]
 pub(crate) struct Inspect {
     #[command(flatten)]
     flags: InspectFlags,
-    /// The services
+    /// Service names
     #[arg(required = true, value_name = "SERVICE")]
     names: Vec<String>,
 }
@@ -146,13 +146,13 @@ async fn sources(
     }
 }
 
-/// Set how many tasks services have
+/// Scale services
 #[derive(Debug, Args)]
 pub(crate) struct Scale {
-    /// Do not wait until the tasks run
+    /// Do not wait for the service to converge
     #[arg(short, long)]
     detach: bool,
-    /// The services, each with its number
+    /// Number of replicas for each service
     #[arg(required = true, value_name = "SERVICE=NUMBER")]
     wishes: Vec<String>,
 }
@@ -184,7 +184,7 @@ fn wish(text: &str) -> Result<(&str, u64)> {
     text.split_once('=')
         .and_then(|(name, number)| Some((name, number.parse().ok()?)))
         .filter(|(name, _)| !name.is_empty())
-        .ok_or_else(|| Error::invalid(format!("`{text}`: use SERVICE=NUMBER, such as web=3")))
+        .ok_or_else(|| Error::invalid(format!("invalid scale `{text}`: use SERVICE=NUMBER, such as web=3")))
 }
 
 fn scaled(name: &str, mode: ServiceMode, number: u64) -> Result<ServiceMode> {
@@ -195,17 +195,17 @@ fn scaled(name: &str, mode: ServiceMode, number: u64) -> Result<ServiceMode> {
             completions: number,
         }),
         ServiceMode::Global | ServiceMode::GlobalJob => Err(Error::invalid(format!(
-            "service {name} has one task on each node: it cannot be scaled"
+            "cannot scale service {name}: a global service runs one task per node"
         ))),
     }
 }
 
-/// Make services what they were before their last update
+/// Roll back a service to its previous configuration
 #[derive(Debug, Args)]
 pub(crate) struct Rollback {
     #[command(flatten)]
     wait: WaitFlags,
-    /// The service
+    /// Service name
     service: String,
 }
 
@@ -226,7 +226,7 @@ impl Rollback {
 /// Remove services and all their tasks
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// The services
+    /// Service names
     #[arg(required = true, value_name = "SERVICE")]
     names: Vec<String>,
 }

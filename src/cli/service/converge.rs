@@ -76,7 +76,7 @@ pub(crate) async fn wait(services: &dyn Services, name: &str, quiet: bool) -> Re
     match ended? {
         Some(service) => tell(&service, quiet),
         None => out::note(&format!(
-            "The cluster goes on with it: `orc service ps {name}` shows how far it is"
+            "The operation continues in the background; check its progress with `orc service ps {name}`"
         )),
     }
     Ok(())
@@ -120,7 +120,7 @@ fn tell(service: &Service, quiet: bool) {
     let update = service.update.as_ref();
     match update.filter(|update| update.state == UpdateState::RollbackCompleted) {
         Some(update) => out::warning(&format!(
-            "service {} is what it was before: {}",
+            "service {} was rolled back: {}",
             service.spec.name, update.message
         )),
         None if quiet => {}

@@ -19,24 +19,24 @@ use crate::ui::out;
 /// Whether the command waits for the service.
 #[derive(Debug, Default, Clone, Copy, Args)]
 pub(crate) struct WaitFlags {
-    /// Do not wait until the tasks run
+    /// Do not wait for the service to converge
     #[arg(short, long)]
     pub(crate) detach: bool,
-    /// Do not show how far they are
+    /// Suppress progress output
     #[arg(short, long)]
     pub(crate) quiet: bool,
 }
 
-/// Run containers of one kind on the cluster
+/// Create a service
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     orc service create --name web --replicas 3 -p 8080:80 nginx\n  \
     orc service create --name agent --mode global --mount type=bind,source=/proc,target=/host busybox top")]
 pub(crate) struct Create {
-    /// Its name, by which the others find it
+    /// Service name, also its DNS name
     #[arg(long, help_heading = "Tasks")]
     name: Option<String>,
-    /// How many tasks it has
+    /// Service mode
     #[arg(long, value_enum, default_value_t, help_heading = "Tasks")]
     mode: Mode,
     /// Read environment variables from a file
@@ -50,22 +50,22 @@ pub(crate) struct Create {
     lists: Lists,
     #[command(flatten)]
     flags: ServiceFlags,
-    /// Image, command and its arguments
+    /// Image, command and arguments
     #[arg(required = true, trailing_var_arg = true, value_names = ["IMAGE", "COMMAND"])]
     image_and_command: Vec<String>,
 }
 
-/// How many tasks a service has.
+/// Service modes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 enum Mode {
-    /// So many
+    /// Run a fixed number of tasks
     #[default]
     Replicated,
-    /// One on each node
+    /// Run one task on each node
     Global,
-    /// So many that succeed
+    /// Run a fixed number of tasks to completion
     ReplicatedJob,
-    /// One on each node that succeeds
+    /// Run one task to completion on each node
     GlobalJob,
 }
 
@@ -96,7 +96,7 @@ impl Create {
         let (image, command) = self
             .image_and_command
             .split_first()
-            .ok_or_else(|| Error::invalid("name an image"))?;
+            .ok_or_else(|| Error::invalid("an image is required"))?;
         let mode = match self.mode {
             Mode::Replicated => ServiceMode::default(),
             Mode::Global => ServiceMode::Global,
@@ -150,28 +150,28 @@ fn random_name(image: &str) -> String {
 /// What the flags may refer to here.
 fn around() -> Result<Around<'static>> {
     Ok(Around {
-        directory: std::env::current_dir().context(|| "find the working directory")?,
+        directory: std::env::current_dir().context(|| "get the working directory")?,
         variable: &|name| std::env::var(name).ok(),
         read: &|file| read_file(file),
     })
 }
 
-/// Change a service; what is not named stays as it is
+/// Update a service; unspecified settings are kept
 #[derive(Debug, Args)]
 #[command(mut_args = as_added, after_help = "Examples:\n  \
     orc service update --image nginx:2 --update-order start-first web\n  \
     orc service update --env-add LEVEL=debug --publish-rm 80 web")]
 pub(crate) struct Update {
-    /// Another image
+    /// New image
     #[arg(long, help_heading = "Container")]
     image: Option<String>,
-    /// Other arguments of its program
+    /// New command arguments
     #[arg(long, value_name = "COMMAND", help_heading = "Container")]
     args: Option<String>,
-    /// Replace all tasks, also when nothing changes
+    /// Replace all tasks even if nothing changed
     #[arg(long, help_heading = "Tasks")]
     force: bool,
-    /// Make it what it was before its last update
+    /// Roll back to the previous configuration
     #[arg(long, help_heading = "Tasks")]
     rollback: bool,
     #[command(flatten)]
@@ -184,7 +184,7 @@ pub(crate) struct Update {
     removals: Removals,
     #[command(flatten)]
     flags: ServiceFlags,
-    /// The service
+    /// Service name
     service: String,
 }
 

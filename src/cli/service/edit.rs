@@ -82,7 +82,7 @@ pub(crate) fn add(lists: &Lists, spec: &mut ServiceSpec, around: &Around<'_>) ->
         }
         NetworkMode::None | NetworkMode::Container(_) => {
             return Err(Error::unsupported(format!(
-                "`--network {}` is not supported: name overlay networks, or host",
+                "`--network {}` is not supported: use overlay networks or host",
                 lists.network.join(" ")
             )));
         }

@@ -6,90 +6,90 @@ use clap::{Args, ValueEnum};
 
 use crate::cli::health_flags::HealthFlags;
 
-/// Flags of `create` and `update` alike.
+/// Flags shared by `create` and `update`.
 #[derive(Debug, Default, Clone, Args)]
 pub(crate) struct ServiceFlags {
-    /// How many tasks
+    /// Number of tasks
     #[arg(long, value_name = "NUMBER", help_heading = "Tasks")]
     pub(crate) replicas: Option<u64>,
-    /// At most so many tasks on one node; 0 is no limit
+    /// Maximum number of tasks per node; 0 for unlimited
     #[arg(long, value_name = "NUMBER", help_heading = "Tasks")]
     pub(crate) replicas_max_per_node: Option<u64>,
-    /// How many tasks of a job run at once
+    /// Number of job tasks to run concurrently
     #[arg(long, value_name = "NUMBER", help_heading = "Tasks")]
     pub(crate) max_concurrent: Option<u64>,
-    /// What its name stands for
+    /// How the service name resolves in DNS
     #[arg(long, value_name = "MODE", help_heading = "Tasks")]
     pub(crate) endpoint_mode: Option<EndpointMode>,
-    /// When a task that ended starts again
+    /// When to restart a task that has exited
     #[arg(long, value_name = "CONDITION", help_heading = "Tasks")]
     pub(crate) restart_condition: Option<Condition>,
-    /// The pause before it starts again
+    /// Delay between restart attempts
     #[arg(long, value_name = "DURATION", help_heading = "Tasks")]
     pub(crate) restart_delay: Option<String>,
-    /// How often it starts again at most
+    /// Maximum number of restart attempts
     #[arg(long, value_name = "NUMBER", help_heading = "Tasks")]
     pub(crate) restart_max_attempts: Option<u32>,
-    /// Starts that lasted so long do not count
+    /// Time a task must run for a restart not to count toward the attempt limit
     #[arg(long, value_name = "DURATION", help_heading = "Tasks")]
     pub(crate) restart_window: Option<String>,
 
-    /// Program to run instead of the image's entry point, with its first arguments
+    /// Override the image's entrypoint (command and leading arguments)
     #[arg(long, value_name = "COMMAND", help_heading = "Container")]
     pub(crate) entrypoint: Option<String>,
-    /// Its host name
+    /// Container hostname
     #[arg(long, value_name = "NAME", help_heading = "Container")]
     pub(crate) hostname: Option<String>,
     /// User to run as: NAME|UID[:GROUP|GID]
     #[arg(short, long, help_heading = "Container")]
     pub(crate) user: Option<String>,
-    /// Directory to start in
+    /// Working directory inside the container
     #[arg(short, long, value_name = "DIR", help_heading = "Container")]
     pub(crate) workdir: Option<String>,
-    /// Give it a terminal
+    /// Allocate a TTY
     #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", help_heading = "Container")]
     pub(crate) tty: Option<bool>,
-    /// The root file system cannot be written
+    /// Mount the root filesystem read-only
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", help_heading = "Container")]
     pub(crate) read_only: Option<bool>,
-    /// A first process that reaps orphans and passes signals on
+    /// Run an init process that reaps zombies and forwards signals
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", help_heading = "Container")]
     pub(crate) init: Option<bool>,
-    /// Signal that asks it to end
+    /// Signal to stop the container with
     #[arg(long, value_name = "SIGNAL", help_heading = "Container")]
     pub(crate) stop_signal: Option<String>,
-    /// How long it may take to end
+    /// Time to wait for the container to stop before killing it
     #[arg(long, value_name = "DURATION", help_heading = "Container")]
     pub(crate) stop_grace_period: Option<String>,
-    /// A further capability, or ALL
+    /// Add a Linux capability, or ALL
     #[arg(long, value_name = "CAP", help_heading = "Container")]
     pub(crate) cap_add: Vec<String>,
-    /// A capability less, or ALL
+    /// Drop a Linux capability, or ALL
     #[arg(long, value_name = "CAP", help_heading = "Container")]
     pub(crate) cap_drop: Vec<String>,
-    /// Where its output is kept: local, json-file or none
+    /// Logging driver: local, json-file or none
     #[arg(long, value_name = "DRIVER", help_heading = "Container")]
     pub(crate) log_driver: Option<String>,
-    /// max-size=10m, max-file=3
+    /// Logging driver option: max-size=10m, max-file=3
     #[arg(long, value_name = "KEY=VALUE", help_heading = "Container")]
     pub(crate) log_opt: Vec<String>,
 
-    /// Processors that a task may use, such as 1.5
+    /// CPU limit per task, such as 1.5
     #[arg(long, value_name = "NUMBER", help_heading = "Limits")]
     pub(crate) limit_cpu: Option<String>,
-    /// Memory that a task may use
+    /// Memory limit per task
     #[arg(long, value_name = "BYTES", help_heading = "Limits")]
     pub(crate) limit_memory: Option<String>,
-    /// Processes and threads that a task may have; 0 is no limit
+    /// Maximum number of processes and threads per task; 0 for unlimited
     #[arg(long, value_name = "NUMBER", help_heading = "Limits")]
     pub(crate) limit_pids: Option<u32>,
-    /// Processors that are kept for a task
+    /// CPUs to reserve per task
     #[arg(long, value_name = "NUMBER", help_heading = "Limits")]
     pub(crate) reserve_cpu: Option<String>,
-    /// Memory that is kept for a task
+    /// Memory to reserve per task
     #[arg(long, value_name = "BYTES", help_heading = "Limits")]
     pub(crate) reserve_memory: Option<String>,
-    /// How soon the kernel kills it when memory is out, -1000 to 1000
+    /// OOM score adjustment, -1000 to 1000
     #[arg(
         long,
         value_name = "NUMBER",
@@ -115,16 +115,16 @@ pub(crate) struct ServiceFlags {
     pub(crate) isolation: Option<String>,
 }
 
-/// What a service's name stands for.
+/// Endpoint modes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum EndpointMode {
-    /// One address in front of all tasks
+    /// One virtual IP for all tasks
     Vip,
-    /// The addresses of the tasks
+    /// DNS round robin over the tasks' addresses
     Dnsrr,
 }
 
-/// When a task that ended starts again.
+/// Restart conditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Condition {
     /// Never
@@ -135,23 +135,23 @@ pub(crate) enum Condition {
     Any,
 }
 
-/// What happens when tasks that are replaced fail.
+/// What to do when an update fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum FailureAction {
-    /// It stops there
+    /// Pause the update
     Pause,
-    /// It goes on
+    /// Continue the update
     Continue,
-    /// The service becomes what it was before
+    /// Roll back to the previous configuration
     Rollback,
 }
 
-/// Which task is there first.
+/// Update orders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Order {
-    /// The old one ends, then the new one starts
+    /// Stop the old task before starting the new one
     StopFirst,
-    /// The new one starts, then the old one ends
+    /// Start the new task before stopping the old one
     StartFirst,
 }
 
@@ -172,22 +172,22 @@ macro_rules! policy {
         #[doc = concat!("How tasks are replaced by `", $way, "`.")]
         #[derive(Debug, Default, Clone, Args)]
         pub(crate) struct $name {
-            /// How many tasks are replaced at once; 0 is all
+            /// Maximum number of tasks replaced at once; 0 for all
             #[arg(id = concat!($way, "-parallelism"), long = concat!($way, "-parallelism"), value_name = "NUMBER", help_heading = $heading)]
             parallelism: Option<u64>,
-            /// The pause between two lots
+            /// Delay between batches
             #[arg(id = concat!($way, "-delay"), long = concat!($way, "-delay"), value_name = "DURATION", help_heading = $heading)]
             delay: Option<String>,
-            /// What happens when new tasks fail
+            /// Action to take when new tasks fail
             #[arg(id = concat!($way, "-failure-action"), long = concat!($way, "-failure-action"), value_name = "ACTION", help_heading = $heading)]
             failure_action: Option<FailureAction>,
-            /// How long a new task is watched
+            /// Time to monitor each new task for failure
             #[arg(id = concat!($way, "-monitor"), long = concat!($way, "-monitor"), value_name = "DURATION", help_heading = $heading)]
             monitor: Option<String>,
-            /// Which share of the tasks may fail, 0 to 1
+            /// Fraction of tasks that may fail, 0 to 1
             #[arg(id = concat!($way, "-max-failure-ratio"), long = concat!($way, "-max-failure-ratio"), value_name = "RATIO", help_heading = $heading)]
             max_failure_ratio: Option<f64>,
-            /// Which task is there first
+            /// Order of stopping old tasks and starting new ones
             #[arg(id = concat!($way, "-order"), long = concat!($way, "-order"), value_name = "ORDER", help_heading = $heading)]
             order: Option<Order>,
         }

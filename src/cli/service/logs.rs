@@ -14,30 +14,30 @@ use crate::cli::session::Session;
 use crate::ui::out;
 use crate::ui::prefix::timestamp;
 
-/// Show what the tasks of a service wrote
+/// Show the logs of a service or task
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc service logs -f web              all tasks of a service\n  \
-    orc service logs --raw --tail 20 ID  one task, without its name before each line")]
+    orc service logs -f web              follow the logs of all tasks of a service\n  \
+    orc service logs --raw --tail 20 ID  show the logs of one task, without the name prefix")]
 pub(crate) struct Logs {
     #[command(flatten)]
     logs: LogFlags,
-    /// Show ids of tasks and nodes, not their names
+    /// Show task and node IDs instead of names
     #[arg(long)]
     no_resolve: bool,
-    /// Leave the ids of tasks out
+    /// Do not show task IDs
     #[arg(long)]
     no_task_ids: bool,
-    /// Show all of the ids of tasks
+    /// Do not truncate task IDs
     #[arg(long)]
     no_trunc: bool,
-    /// Only what was written, with nothing before it
+    /// Print log lines without a prefix
     #[arg(long)]
     raw: bool,
     // What a driver of Docker's adds to each line when its options say so; orc's have no such options.
     #[arg(long, hide = true)]
     details: bool,
-    /// A service, or the id of a task
+    /// Service name or task ID
     #[arg(value_name = "SERVICE|TASK")]
     name: String,
 }

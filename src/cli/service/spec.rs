@@ -25,7 +25,7 @@ pub(crate) fn apply(flags: &ServiceFlags, spec: &mut ServiceSpec) -> Result<()> 
     let isolation = flags.isolation.as_deref().unwrap_or_default();
     if !matches!(isolation, "" | "default") {
         return Err(Error::unsupported(format!(
-            "`--isolation {isolation}` is not supported: there are others on Windows only"
+            "`--isolation {isolation}` is not supported: other isolation modes exist only on Windows"
         )));
     }
     spec.mode = mode(flags, spec.mode)?;
@@ -43,7 +43,7 @@ pub(crate) fn apply(flags: &ServiceFlags, spec: &mut ServiceSpec) -> Result<()> 
 fn mode(flags: &ServiceFlags, mode: ServiceMode) -> Result<ServiceMode> {
     let misplaced = |flag: &str, modes: &str| {
         Err(Error::invalid(format!(
-            "`--{flag}` goes with the mode {modes} only"
+            "`--{flag}` can only be used with mode {modes}"
         )))
     };
     match (mode, flags.replicas, flags.max_concurrent) {
@@ -229,7 +229,7 @@ fn policy(way: &str, typed: Policy<'_>, held: &mut Option<UpdatePolicy>) -> Resu
             flags::FailureAction::Rollback if way == "update" => FailureAction::Rollback,
             flags::FailureAction::Rollback => {
                 return Err(Error::invalid(
-                    "`--rollback-failure-action rollback`: a way back that fails has none of its own: use pause or continue",
+                    "invalid `--rollback-failure-action rollback`: a failed rollback cannot be rolled back; use pause or continue",
                 ));
             }
         };
@@ -237,7 +237,7 @@ fn policy(way: &str, typed: Policy<'_>, held: &mut Option<UpdatePolicy>) -> Resu
     if let Some(ratio) = typed.max_failure_ratio {
         if !(0.0..=1.0).contains(&ratio) {
             return Err(Error::invalid(format!(
-                "`--{}` {ratio} is not between 0 and 1",
+                "`--{}` must be between 0 and 1, got {ratio}",
                 named("max-failure-ratio")
             )));
         }

@@ -11,31 +11,31 @@ use crate::cli::service::show::{self, Names};
 use crate::cli::session::Session;
 use crate::ui::out;
 
-/// Which tasks are shown, and how.
+/// Filter and output flags.
 #[derive(Debug, Default, Clone, Args)]
 pub(crate) struct TaskFlags {
-    /// Only some: id=…, name=…, node=…, desired-state=running|shutdown|accepted
+    /// Filter tasks: id=…, name=…, node=…, desired-state=running|shutdown|accepted
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
-    /// Show ids of services and nodes, not their names
+    /// Show service and node IDs instead of names
     #[arg(long)]
     no_resolve: bool,
-    /// Show all of ids and errors
+    /// Do not truncate IDs and errors
     #[arg(long)]
     no_trunc: bool,
-    /// Only ids
+    /// Only show IDs
     #[arg(short, long)]
     quiet: bool,
 }
 
-/// Show the tasks of services
+/// List the tasks of services
 #[derive(Debug, Args)]
 pub(crate) struct Ps {
     #[command(flatten)]
     flags: TaskFlags,
-    /// The services
+    /// Service names
     #[arg(required = true, value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -106,7 +106,7 @@ impl TaskFlags {
             .find(|(key, value)| key == "desired-state" && !known(value))
         {
             return Err(Error::invalid(format!(
-                "`--filter desired-state={other}`: use one of {}",
+                "invalid filter `desired-state={other}`: use one of {}",
                 states.join(", ")
             )));
         }

@@ -6,23 +6,23 @@ use crate::cli::failure::{Outcome, or_interrupted};
 use crate::cli::session::Session;
 use crate::cli::stacks::{deploy, inside, list, remove};
 
-/// Projects on the cluster
+/// Manage stacks (Compose projects on the cluster)
 #[derive(Debug, Subcommand)]
 pub(crate) enum Stack {
-    /// Run a project on the cluster, or change it there
+    /// Deploy or update a stack
     #[command(visible_alias = "up")]
     Deploy(deploy::Deploy),
     /// List stacks
     #[command(visible_alias = "list")]
     Ls(list::List),
-    /// Show the tasks of a stack
+    /// List the tasks of a stack
     Ps(inside::Ps),
-    /// End stacks, and remove what is their own
+    /// Remove stacks and the resources they own
     #[command(visible_aliases = ["remove", "down"])]
     Rm(remove::Remove),
     /// List the services of a stack
     Services(inside::Services),
-    /// Print a project as `deploy` understands it
+    /// Print the resolved configuration that `deploy` would use
     Config(deploy::Config),
 }
 

@@ -19,32 +19,32 @@ use crate::cli::stacks::volumes::EmptyVolumes;
 use crate::ui::out;
 use crate::ui::progress::Mode;
 
-/// Run a project on the cluster, or change it there
+/// Deploy or update a stack
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc stack deploy -c compose.yaml shop             on a machine without a cluster it begins one\n  \
-    orc stack deploy -c compose.yaml --prune shop     what is no longer in the file goes")]
+    orc stack deploy -c compose.yaml shop             initializes a swarm if this host is not in one\n  \
+    orc stack deploy -c compose.yaml --prune shop     also remove what is no longer in the file")]
 pub(crate) struct Deploy {
-    /// Compose file; may be repeated, later ones change earlier ones; - is standard input
+    /// Compose file, or - for standard input; may be repeated, later files override earlier ones
     #[arg(short = 'c', long = "compose-file", value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Be done at once; with =false, when everything runs
+    /// Return immediately; use --detach=false to wait until all services are running
     #[arg(short, long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     detach: bool,
-    /// Remove services, secrets and configs that are not in the files any more
+    /// Remove services, secrets and configs that are no longer in the Compose file
     #[arg(long)]
     prune: bool,
-    /// No progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
-    /// When registries are asked what the names of images mean
+    /// When to query the registry to resolve image tags to digests
     #[arg(long, value_name = "WHEN", value_enum, default_value = "always")]
     resolve_image: Resolve,
     #[command(flatten)]
     registry_auth: RegistryAuth,
     #[command(flatten)]
     volumes: EmptyVolumes,
-    /// What the stack is called
+    /// Stack name
     #[arg(value_name = "STACK")]
     name: String,
 }
@@ -85,13 +85,13 @@ impl Deploy {
     }
 }
 
-/// Print a project as `deploy` understands it
+/// Print the resolved configuration that `deploy` would use
 #[derive(Debug, Args)]
 pub(crate) struct Config {
-    /// Compose file; may be repeated, later ones change earlier ones; - is standard input
+    /// Compose file, or - for standard input; may be repeated, later files override earlier ones
     #[arg(short = 'c', long = "compose-file", value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Leave variables as they stand in the files
+    /// Do not interpolate variables
     #[arg(long)]
     skip_interpolation: bool,
 }

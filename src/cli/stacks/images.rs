@@ -22,14 +22,14 @@ const DIGITS: usize = 12;
 /// How long a registry may take to say what a name means.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// When a registry is asked what a name means.
+/// When to resolve image tags to digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Resolve {
-    /// Each time
+    /// On every deploy
     Always,
-    /// When the file names another image than before
+    /// Only when the image in the Compose file has changed
     Changed,
-    /// Not at all
+    /// Never
     Never,
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn names(
 async fn built(host: &dyn Host, project: &Project, service: &Service) -> Result<String> {
     let image = service.image_name(&project.name);
     let found = host.inspect_image(&image).await;
-    let found = found.context(|| format!("service {}: find what was built", service.name))?;
+    let found = found.context(|| format!("service {}: inspect the built image", service.name))?;
     let name = own_name(&image, &found.id);
     host.tag_image(&found.id, &name).await?;
     Ok(name)
@@ -128,7 +128,7 @@ async fn pinned(
         Ok(Ok(found)) => Ok(Some(format!("{image}@{}", found.digest))),
         _ => {
             out::warning(&format!(
-                "image {image} could not be looked up on its registry: each node takes what the name means to it"
+                "cannot resolve image {image} on its registry: each node resolves the tag independently"
             ));
             Ok(before)
         }

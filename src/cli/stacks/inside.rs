@@ -11,12 +11,12 @@ use crate::cli::service::tasks::TaskFlags;
 use crate::cli::session::Session;
 use crate::ui::out;
 
-/// Show the tasks of a stack
+/// List the tasks of a stack
 #[derive(Debug, Args)]
 pub(crate) struct Ps {
     #[command(flatten)]
     flags: TaskFlags,
-    /// Its name
+    /// Stack name
     #[arg(value_name = "STACK")]
     stack: String,
 }
@@ -40,7 +40,7 @@ impl Ps {
 pub(crate) struct Services {
     #[command(flatten)]
     flags: List,
-    /// Its name
+    /// Stack name
     #[arg(value_name = "STACK")]
     stack: String,
 }

@@ -59,7 +59,7 @@ pub(crate) async fn run(
         .as_ref()
         .is_err_and(|failure| failure.code == INTERRUPTED);
     if is_left {
-        out::note(&format!("{name} goes on: `orc service rm {name}` ends it"));
+        out::note(&format!("{name} is still running; remove it with `orc service rm {name}`"));
     } else if remove || interrupted {
         services.remove_service(&name).await?;
     }
@@ -83,7 +83,7 @@ async fn begun(services: &dyn Services, name: &str) -> Result<String> {
                     true => task.message,
                     false => task.error,
                 };
-                out::note(&format!("{name} waits: {why}"));
+                out::note(&format!("{name} is pending: {why}"));
             }
             _ => {}
         }

@@ -14,7 +14,7 @@ const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services")];
 /// List stacks
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// table, json, or a template such as '{{.Name}}'
+    /// Output format: table, json, or a template such as '{{.Name}}'
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
 }

@@ -21,13 +21,13 @@ const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
 /// How long they may take.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// End stacks, and remove what is their own
+/// Remove stacks and the resources they own
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// Be done at once; with =false, when all tasks have ended
+    /// Return immediately; use --detach=false to wait until all tasks have stopped
     #[arg(short, long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     detach: bool,
-    /// Their names
+    /// Stack names
     #[arg(value_name = "STACK", required = true)]
     stacks: Vec<String>,
 }
@@ -91,7 +91,7 @@ pub(crate) async fn until_gone(stack: &str, host: &dyn Host) -> Result<()> {
     while !host.list_containers(&own).await?.is_empty() {
         if Instant::now() >= deadline {
             return Err(Error::timeout(format!(
-                "containers of {stack} are still here after {} s",
+                "containers of {stack} still exist after {}s",
                 PATIENCE.as_secs()
             )));
         }
@@ -111,7 +111,7 @@ async fn until_ended(ids: &[String], services: &dyn Services, display: &Progress
     while runs(ids, services).await? {
         if Instant::now() >= deadline {
             return Err(Error::timeout(format!(
-                "not all tasks have ended within {} s",
+                "some tasks did not stop within {}s",
                 PATIENCE.as_secs()
             )));
         }

@@ -90,8 +90,8 @@ fn files(artifact: &Artifact) -> Result<BTreeMap<String, String>> {
             .into_iter()
             .find(|text| !text.is_empty());
         return Err(Error::invalid(format!(
-            "it is no Compose project but `{}`",
-            what.unwrap_or("nothing that has a name")
+            "not a Compose project: the artifact type is `{}`",
+            what.unwrap_or("unknown")
         )));
     }
     let mut main = String::new();
@@ -116,15 +116,15 @@ fn files(artifact: &Artifact) -> Result<BTreeMap<String, String>> {
         if let Some(other) = files.insert(name.clone(), layer.text.clone())
             && other != layer.text
         {
-            return Err(Error::invalid(format!("it has `{name}` twice")));
+            return Err(Error::invalid(format!("the artifact contains `{name}` twice")));
         }
     }
     if main.is_empty() {
-        return Err(Error::invalid("it has no Compose file"));
+        return Err(Error::invalid("the artifact contains no Compose file"));
     }
     match files.insert(MAIN.to_owned(), main) {
         None => Ok(files),
-        Some(_) => Err(Error::invalid(format!("it has `{MAIN}` twice"))),
+        Some(_) => Err(Error::invalid(format!("the artifact contains `{MAIN}` twice"))),
     }
 }
 
@@ -144,7 +144,7 @@ fn plain<'a>(name: &'a str, annotation: &str) -> Result<&'a str> {
                 .flat_map(char::escape_default)
                 .collect();
             Err(Error::denied(format!(
-                "its annotation `{annotation}` says `{shown}`, which is not the plain name of a file: it may be an attack"
+                "annotation `{annotation}` is `{shown}`, which is not a plain file name: the artifact may be malicious"
             )))
         }
     }

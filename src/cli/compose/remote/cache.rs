@@ -40,7 +40,7 @@ impl Cache {
     /// The cache in this directory, which is made when it is missing.
     pub(crate) fn at(directory: &Path) -> Result<Self> {
         let made = fs::create_dir_all(directory, 0o700);
-        made.context(|| format!("make {}", directory.display()))?;
+        made.context(|| format!("create {}", directory.display()))?;
         let directory =
             std::fs::canonicalize(directory).context(|| format!("open {}", directory.display()))?;
         Ok(Self {
@@ -67,7 +67,7 @@ impl Cache {
     pub(crate) fn draft(&self) -> Result<Draft> {
         let name = format!(".draft-{}", id::hex(&random_bytes::<8>()));
         let path = self.directory.join(name);
-        fs::create_dir_all(&path, 0o755).context(|| format!("make {}", path.display()))?;
+        fs::create_dir_all(&path, 0o755).context(|| format!("create {}", path.display()))?;
         Ok(Draft { path })
     }
 
@@ -77,7 +77,7 @@ impl Cache {
         match std::fs::rename(&draft.path, &place) {
             Err(_) if place.is_dir() => Ok(place),
             done => done
-                .context(|| format!("keep {}", place.display()))
+                .context(|| format!("store {} in the cache", place.display()))
                 .map(|()| place),
         }
     }
@@ -99,7 +99,7 @@ impl Drop for Draft {
     fn drop(&mut self) {
         // After `keep` there is nothing.
         if let Err(error) = fs::remove_dir_all(&self.path) {
-            tracing::debug!(%error, "a draft stays");
+            tracing::debug!(%error, "cannot remove the temporary directory");
         }
     }
 }
@@ -110,7 +110,7 @@ fn home() -> Result<PathBuf> {
     let cache = set("XDG_CACHE_HOME").map(PathBuf::from);
     cache
         .or_else(|| Some(std::env::home_dir()?.join(".cache")))
-        .ok_or_else(|| Error::invalid("neither XDG_CACHE_HOME nor HOME says where caches are"))
+        .ok_or_else(|| Error::invalid("cannot locate the cache directory: set XDG_CACHE_HOME or HOME"))
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub(crate) async fn ask(place: &Place, project: &Project, yes: bool) -> Result<(
         return Ok(());
     }
     out::note(&format!(
-        "The files of project {} from elsewhere are in {}",
+        "The remote files of project {} are stored in {}",
         project.name,
         escape::line(&project.working_dir.display().to_string())
     ));
@@ -39,10 +39,10 @@ pub(crate) async fn ask(place: &Place, project: &Project, yes: bool) -> Result<(
         out::note(&told);
     } else if !terminal::stdin_is_terminal() {
         return Err(Error::denied(format!(
-            "{told}\nif that is meant, agree with `up -y` or `create -y`"
+            "{told}\nto allow this, confirm with `up -y` or `create -y`"
         )));
     } else if !prompt::ask(told.clone()).await? {
-        return Err(Error::denied("nothing was made: nobody agreed"));
+        return Err(Error::denied("not confirmed: nothing was created"));
     }
     write_atomic(&given, told.as_bytes(), Durability::Process)
 }
@@ -58,7 +58,7 @@ pub(crate) fn refuse_programs(place: &Place, project: &Project) -> Result<()> {
     match given.is_file() {
         true => Ok(()),
         false => Err(Error::denied(format!(
-            "{}\nif that is meant, agree with `up -y` or `create -y`",
+            "{}\nto allow this, confirm with `up -y` or `create -y`",
             told(foreign)
         ))),
     }
@@ -77,7 +77,7 @@ fn told(foreign: &Foreign) -> String {
         texts.iter().map(line).collect()
     };
     format!(
-        "These files are not of this machine:{}\nThey ask for what others should get from whom you trust only:{}",
+        "These files come from remote sources:{}\nThey request access that you should grant only to sources you trust:{}",
         lines(&foreign.sources),
         lines(&foreign.wishes)
     )

@@ -55,7 +55,7 @@ impl Remotes for Fetcher {
         let value = value.unwrap_or_default();
         if !is_on(switch, &value)? {
             return Err(Error::denied(format!(
-                "{} is not fetched: {switch} is {value}",
+                "cannot fetch {}: disabled by {switch}={value}",
                 address.shown()
             )));
         }
@@ -63,7 +63,7 @@ impl Remotes for Fetcher {
             let thread = scope.spawn(|| apart(self.find(address)));
             thread
                 .join()
-                .map_err(|_| Error::internal("the thread that fetches files ended early"))?
+                .map_err(|_| Error::internal("the fetch thread exited unexpectedly"))?
         })
     }
 }
@@ -73,7 +73,7 @@ fn is_on(switch: &str, value: &str) -> Result<bool> {
         "" | "1" | "t" | "true" => Ok(true),
         "0" | "f" | "false" => Ok(false),
         _ => Err(Error::invalid(format!(
-            "{switch} is `{value}`: use true or false"
+            "invalid value `{value}` for {switch}: use true or false"
         ))),
     }
 }
@@ -83,9 +83,9 @@ fn apart<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .context(|| "start a runtime")?;
+        .context(|| "start the async runtime")?;
     let done = runtime.block_on(async {
-        let listen = |kind| signal(kind).context(|| "listen for signals");
+        let listen = |kind| signal(kind).context(|| "install signal handlers");
         let mut interrupt = listen(SignalKind::interrupt())?;
         let mut terminate = listen(SignalKind::terminate())?;
         tokio::select! {

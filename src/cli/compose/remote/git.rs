@@ -84,7 +84,7 @@ async fn resolve(repository: &Repository) -> Result<Meant> {
     let listed = git(Path::new("/"), &words, None).await;
     let listed = listed.map_err(|error| match error.kind() {
         Kind::NotFound => Error::not_found(format!(
-            "the repository has no branch or tag `{wanted}`; a commit is named by all its digits"
+            "the repository has no branch or tag `{wanted}`; to select a commit, use its full hash"
         )),
         _ => error,
     })?;
@@ -140,7 +140,7 @@ async fn check_out(tree: &Path, url: &str, meant: &Meant) -> Result<()> {
     let fetched = git(tree, &verify, None).await?;
     if fetched.trim() != meant.object {
         return Err(Error::unavailable(format!(
-            "`{}` was {} and is {} now: it was changed meanwhile, try again",
+            "`{}` moved from {} to {} during the fetch: try again",
             meant.name,
             meant.object,
             fetched.trim()
@@ -167,7 +167,7 @@ fn measure(listing: &str) -> Result<()> {
     }
     if bytes > MAX_BYTES || files > MAX_FILES {
         return Err(Error::exhausted(format!(
-            "the repository has {files} files of {}, more than {MAX_FILES} files or {}",
+            "the repository is too large: {files} files, {} (limit: {MAX_FILES} files, {})",
             units::format_bytes_binary(bytes),
             units::format_bytes_binary(MAX_BYTES)
         )));
@@ -182,7 +182,7 @@ fn compose_file(root: &Path, path: Option<&str>) -> Result<PathBuf> {
         return match meant.exists() {
             true => Ok(meant),
             false => Err(Error::not_found(format!(
-                "the repository has no `{}`",
+                "`{}` not found in the repository",
                 path.unwrap_or_default()
             ))),
         };
@@ -193,8 +193,8 @@ fn compose_file(root: &Path, path: Option<&str>) -> Result<PathBuf> {
         .find(|file| file.is_file())
         .ok_or_else(|| {
             Error::not_found(format!(
-                "there is no {} in `{}` of the repository",
-                COMPOSE_FILES.join(", no "),
+                "no Compose file ({}) found in `{}` of the repository",
+                COMPOSE_FILES.join(", "),
                 path.unwrap_or("/")
             ))
         })
@@ -230,7 +230,7 @@ async fn git(directory: &Path, words: &[&str], growing: Option<&Path>) -> Result
     }
     let mut child = command.spawn().map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => Error::unsupported(
-            "there is no program `git` here, which fetches repositories: install it",
+            "`git` not found: install it to fetch repositories",
         ),
         _ => Error::from(error).within("start git"),
     })?;
@@ -243,7 +243,7 @@ async fn git(directory: &Path, words: &[&str], growing: Option<&Path>) -> Result
         done = work => done?,
         error = too_large(growing) => return Err(error),
         () = tokio::time::sleep(PATIENCE) => {
-            return Err(Error::timeout(format!("git took longer than {} s", PATIENCE.as_secs())));
+            return Err(Error::timeout(format!("git timed out after {}s", PATIENCE.as_secs())));
         }
     };
     if status.success() {
@@ -270,7 +270,7 @@ async fn read(pipe: Option<impl AsyncRead + Unpin>, limit: u64) -> Result<String
     }
     match bytes.len() as u64 > limit {
         true => Err(Error::exhausted(format!(
-            "git says more than {limit} bytes"
+            "git output exceeds {limit} bytes"
         ))),
         false => Ok(String::from_utf8_lossy(&bytes).into_owned()),
     }

@@ -84,14 +84,14 @@ pub(crate) struct Listener {
 /// when it takes a while until [`Heard::Beginning`].
 pub(crate) fn listen(rules: &[Rule]) -> Result<Listener> {
     let flags = CreateFlags::CLOEXEC | CreateFlags::NONBLOCK;
-    let kernel = inotify::init(flags).context(|| "listen for changes of files")?;
+    let kernel = inotify::init(flags).context(|| "initialize inotify")?;
     let trees = rules
         .iter()
         .enumerate()
         .map(|(index, rule)| Ok(Tree::new(index, rule.path.clone(), Patterns::of(rule)?)))
         .collect::<Result<_>>()?;
     let (stopped, stop) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)
-        .context(|| "listen for changes of files")?;
+        .context(|| "create a pipe for the file watcher")?;
     let (sender, heard) = mpsc::channel(QUEUE);
     let mut listening = Listening {
         trees,
@@ -111,7 +111,7 @@ pub(crate) fn listen(rules: &[Rule]) -> Result<Listener> {
                 let _ = listening.sender.blocking_send(Heard::Broken(error));
             }
         })
-        .context(|| "start a thread")?;
+        .context(|| "start the file watcher thread")?;
     Ok(Listener { heard, _stop: stop })
 }
 
@@ -139,7 +139,7 @@ impl Listening {
         let mut told = false;
         while going {
             if let (Some(why), false) = (&self.kernel.silent, told) {
-                let text = format!("{why}: looking at all files every second instead");
+                let text = format!("{why}: falling back to polling all files every second");
                 going &= self.tell(Heard::Note(text));
                 told = true;
             }
@@ -225,7 +225,7 @@ impl Listening {
         let ready = loop {
             match poll(&mut files, timeout.as_ref()) {
                 Err(Errno::INTR) => {}
-                other => break other.context(|| "wait for changes of files")?,
+                other => break other.context(|| "wait for file changes")?,
             }
         };
         Ok(match ready {
@@ -269,7 +269,7 @@ impl Kernel {
             let event = match reader.next() {
                 Err(Errno::AGAIN) => return Ok(()),
                 Err(Errno::INTR) => continue,
-                other => other.context(|| "read which files changed")?,
+                other => other.context(|| "read inotify events")?,
             };
             if event.events().contains(ReadFlags::QUEUE_OVERFLOW) {
                 dirty.all = true;
@@ -296,7 +296,7 @@ impl Ears for Kernel {
         if remote {
             return self.fall_silent(|| {
                 format!(
-                    "{} is on a file system that tells of no changes",
+                    "{} is on a filesystem that does not report changes",
                     directory.display()
                 )
             });
@@ -310,7 +310,7 @@ impl Ears for Kernel {
             Err(Errno::NOSPC | Errno::NOMEM) => {
                 let count = self.watches.len();
                 self.fall_silent(|| format!(
-                    "the system lets nobody watch more than {count} directories (raise fs.inotify.max_user_watches)"
+                    "inotify watch limit reached at {count} directories (raise fs.inotify.max_user_watches)"
                 ));
             }
             // It is gone, or not for us: whoever looks at it will see.

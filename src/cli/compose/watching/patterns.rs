@@ -43,7 +43,7 @@ impl Patterns {
             .map(|pattern| (*pattern).to_owned())
             .chain(rule.ignore.iter().cloned())
             .collect();
-        let about = || format!("watch of service {}: {}", rule.service, rule.path.display());
+        let about = || format!("watch rule of service {}: {}", rule.service, rule.path.display());
         let context = match &rule.context {
             Some(context) => ignore_file(&context.directory, &context.dockerfile)?
                 .map(|ignore| (context.directory.clone(), ignore)),
@@ -115,14 +115,14 @@ impl Patterns {
 pub(crate) fn remark(rule: &Rule) -> Result<Option<String>> {
     let say = |text: &str| {
         let (service, path, action) = (&rule.service, rule.path.display(), rule.action.as_str());
-        Some(format!("watch of {service}: {path} ({action}): {text}"))
+        Some(format!("watch rule of service {service}: {path} ({action}): {text}"))
     };
     Ok(if Patterns::of(rule)?.leave_out_all() {
         say(
-            "nothing counts: `ignore`, `include` or the ignore file of the build context leaves out all of it",
+            "no files are watched: `ignore`, `include` or the build context's ignore file excludes them all",
         )
     } else if !rule.path.exists() {
-        say("it is not there; it counts as soon as it is")
+        say("the path does not exist; it will be watched once it is created")
     } else {
         None
     })

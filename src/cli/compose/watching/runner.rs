@@ -90,12 +90,12 @@ impl<S: Stage> Runner<S> {
             tokio::select! {
                 heard = self.watch.listener.heard.recv() => match heard {
                     Some(heard) => self.hear(heard).await?,
-                    None => return Err(Error::internal("nobody watches the files any more")),
+                    None => return Err(Error::internal("the file watcher stopped unexpectedly")),
                 },
                 started = starts.next(), if self.there.is_some() => match started {
                     Some(replica) => self.welcome(&replica?).await,
                     None => {
-                        return Err(Error::unavailable("the daemon closed the stream of events"));
+                        return Err(Error::unavailable("the daemon closed the event stream"));
                     }
                 },
             }
@@ -198,7 +198,7 @@ impl<S: Stage> Runner<S> {
             // Another one will come.
             Err(error) if error.kind() == Kind::NotFound => {}
             Err(error) => {
-                say(&format!("sync of {} failed: {error}", container.name));
+                say(&format!("sync to {} failed: {error}", container.name));
                 if matches!(error.kind(), Kind::Unavailable | Kind::Timeout) {
                     // It is sent what it missed when it is heard of next.
                     self.known.remove(&container.id);
@@ -210,7 +210,7 @@ impl<S: Stage> Runner<S> {
 
     async fn rebuild(&self, services: &BTreeSet<String>) -> Result<()> {
         if !self.stage.rebuild(services).await? {
-            say("the image is the same as before");
+            say("the image is unchanged");
         }
         Ok(())
     }
@@ -224,7 +224,7 @@ impl<S: Stage> Runner<S> {
             let name = &container.name;
             let code = self.exec_in(&container, spec).await?;
             if code != 0 {
-                say(&format!("exec in {name} ended with {code}"));
+                say(&format!("exec in {name} exited with code {code}"));
             }
         }
         Ok(())

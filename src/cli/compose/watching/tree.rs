@@ -176,7 +176,7 @@ impl Tree {
         let stamp = match std::fs::metadata(&self.root) {
             Ok(meta) => Some(Stamp::of(&meta)),
             Err(error) if is_gone(&error) => None,
-            Err(error) => return Err(error).context(|| format!("look at {}", self.root.display())),
+            Err(error) => return Err(error).context(|| format!("stat {}", self.root.display())),
         };
         let was_directory = matches!(self.seen, Seen::Directory(_));
         match stamp {
@@ -220,7 +220,7 @@ impl Tree {
         let path = self.root.join(below);
         if depth > MAX_DEPTH {
             return Err(Error::exhausted(format!(
-                "{} lies deeper than {MAX_DEPTH} directories: leave it out with `ignore`",
+                "{} is nested more than {MAX_DEPTH} directories deep: exclude it with `ignore`",
                 path.display()
             )));
         }
@@ -235,7 +235,7 @@ impl Tree {
         self.files = (self.files + now.len()).saturating_sub(before.len());
         if self.files > MAX_FILES {
             return Err(Error::exhausted(format!(
-                "there are more than {MAX_FILES} files at {}: leave some out with `ignore`",
+                "{} contains more than {MAX_FILES} files: exclude some with `ignore`",
                 self.root.display()
             )));
         }
@@ -272,13 +272,13 @@ impl Tree {
         };
         let entries = match std::fs::read_dir(path) {
             Err(error) if is_gone(&error) => return Ok(now),
-            other => other.context(|| format!("read the directory {}", path.display()))?,
+            other => other.context(|| format!("read directory {}", path.display()))?,
         };
         for entry in entries {
-            let entry = entry.context(|| format!("read the directory {}", path.display()))?;
+            let entry = entry.context(|| format!("read directory {}", path.display()))?;
             let meta = match entry.metadata() {
                 Err(error) if is_gone(&error) => continue,
-                other => other.context(|| format!("look at {}", entry.path().display()))?,
+                other => other.context(|| format!("stat {}", entry.path().display()))?,
             };
             let (name, stamp) = (entry.file_name(), Stamp::of(&meta));
             // Patterns take longer than looking; what mattered last time does.
