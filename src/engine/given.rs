@@ -174,7 +174,7 @@ mod tests {
             ),
             (vec![file("/taken", 0)], "Duplicate mount point: /taken"),
             (vec![file("/a", MAX_GIVEN_FILE + 1)], "larger than"),
-            (large.collect(), "together"),
+            (large.collect(), "in total"),
             (vec![file("relative", 0)], "relative"),
         ] {
             let error = refused(files);

@@ -492,7 +492,7 @@ mod tests {
             ),
             (
                 Kind::Invalid,
-                "joined twice",
+                "specified more than once",
                 refused(|spec| spec.networks = vec![on("a"), on("a")]),
             ),
             (
@@ -547,7 +547,7 @@ mod tests {
             ),
             (
                 Kind::Invalid,
-                "one word",
+                "without whitespace",
                 refused(|spec| spec.extra_hosts = vec![("a\n1.2.3.4 b".into(), "1.2.3.4".into())]),
             ),
             (
@@ -557,7 +557,7 @@ mod tests {
             ),
             (
                 Kind::Invalid,
-                "not an address",
+                "not an IP address",
                 refused(|spec| spec.dns = vec!["dns.example".into()]),
             ),
             (

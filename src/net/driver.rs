@@ -84,7 +84,7 @@ pub(crate) mod fake {
         fn existing(&self, name: &str) -> Result<()> {
             match self.0.contains_key(name) {
                 true => Ok(()),
-                false => Err(Error::not_found(format!("there is no interface {name}"))),
+                false => Err(Error::not_found(format!("interface {name} not found"))),
             }
         }
     }

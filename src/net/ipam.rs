@@ -350,7 +350,7 @@ mod tests {
             choose_subnet(Pool::defaults().iter().flat_map(Pool::subnets), &lans).unwrap_err();
         assert_eq!(error.kind(), Kind::Exhausted);
         assert!(
-            error.to_string().contains("/12 on the host's tun0"),
+            error.to_string().contains("/12 on host interface tun0"),
             "{error}"
         );
         assert!(choose_subnet([], &[]).is_err());

@@ -277,15 +277,15 @@ mod tests {
         assert!(overlay(&[("192.0.2.2", "10.1.1.0/24")]).check().is_ok());
         assert_eq!(
             refusal(&[("192.0.2.2", "10.2.0.0/24")]),
-            "10.2.0.0/24 of node 192.0.2.2 is not within 10.1.0.0/16, the addresses of the cluster"
+            "subnet 10.2.0.0/24 of node 192.0.2.2 is outside the cluster address range 10.1.0.0/16"
         );
         assert_eq!(
             refusal(&[("192.0.2.2", "10.1.4.0/22"), ("192.0.2.3", "10.1.6.0/24")]),
-            "nodes 192.0.2.2 and 192.0.2.3 both have addresses of 10.1.6.0/24"
+            "nodes 192.0.2.2 and 192.0.2.3 have overlapping subnets at 10.1.6.0/24"
         );
         assert_eq!(
             refusal(&[("192.0.2.2", "10.1.0.0/24")]),
-            "nodes 192.0.2.1 and 192.0.2.2 both have addresses of 10.1.0.0/24"
+            "nodes 192.0.2.1 and 192.0.2.2 have overlapping subnets at 10.1.0.0/24"
         );
     }
 
@@ -306,19 +306,19 @@ mod tests {
         assert_eq!(
             words(&two, &moved),
             [
-                "delete the way to 02:42:0a:01:03:00 by 192.0.2.3",
-                "add the way to 02:42:0a:01:03:00 by 192.0.2.9"
+                "delete FDB entry for 02:42:0a:01:03:00 via 192.0.2.3",
+                "add FDB entry for 02:42:0a:01:03:00 via 192.0.2.9"
             ]
         );
         assert_eq!(
             words(&moved, &other),
             [
-                "delete route to 10.1.3.0/24 by 10.1.3.0",
-                "delete the way to 02:42:0a:01:03:00 by 192.0.2.9",
+                "delete route to 10.1.3.0/24 via 10.1.3.0",
+                "delete FDB entry for 02:42:0a:01:03:00 via 192.0.2.9",
                 "delete neighbour 10.1.3.0",
-                "add the way to 02:42:0a:01:04:00 by 192.0.2.9",
+                "add FDB entry for 02:42:0a:01:04:00 via 192.0.2.9",
                 "add neighbour 10.1.4.0",
-                "add route to 10.1.4.0/24 by 10.1.4.0"
+                "add route to 10.1.4.0/24 via 10.1.4.0"
             ]
         );
     }

@@ -319,23 +319,23 @@ mod tests {
     fn refuses_what_cannot_be_meant() {
         refused(|s| s.process.args.clear(), "no command");
         refused(|s| s.process.args = vec![String::new()], "no command");
-        refused(|s| s.process.args.push("a\0b".into()), "zero byte");
+        refused(|s| s.process.args.push("a\0b".into()), "NUL byte");
         refused(|s| s.process.env = vec!["=x".into()], "NAME=value");
         refused(|s| s.process.env = vec!["x".into()], "NAME=value");
         refused(|s| s.process.cwd = "relative".into(), "absolute");
         refused(|s| s.process.umask = Some(0o1000), "umask");
-        refused(|s| s.hostname = "a b".into(), "host name");
-        refused(|s| s.hostname = "x".repeat(1 << 20), "host name");
+        refused(|s| s.hostname = "a b".into(), "hostname");
+        refused(|s| s.hostname = "x".repeat(1 << 20), "hostname");
         refused(
             |s| s.domainname = Some("a\n127.0.0.1".into()),
             "domain name",
         );
         refused(|s| s.rootfs.lowers.clear(), "0 layers");
         refused(|s| s.rootfs.lowers = vec!["/l".into(); 501], "501 layers");
-        refused(|s| s.rootfs.upper = "u".into(), "not absolute");
-        refused(|s| s.cgroup = "/other/x".into(), "not below");
-        refused(|s| s.cgroup = "/orcx/x".into(), "not below");
-        refused(|s| s.cgroup = "/orc".into(), "not below");
+        refused(|s| s.rootfs.upper = "u".into(), "not an absolute path");
+        refused(|s| s.cgroup = "/other/x".into(), "not under");
+        refused(|s| s.cgroup = "/orcx/x".into(), "not under");
+        refused(|s| s.cgroup = "/orc".into(), "not under");
         refused(|s| s.oom_score_adj = Some(-1001), "oom_score_adj");
         refused(|s| s.state_dir = "/tmp/x".into(), "state directory");
         refused(|s| s.masked_paths = vec!["proc".into()], "absolute");
@@ -343,7 +343,7 @@ mod tests {
             |s| {
                 s.sysctls.insert("kernel.core_pattern".into(), "x".into());
             },
-            "whole machine",
+            "not namespaced",
         );
         refused(
             |s| {
@@ -353,7 +353,7 @@ mod tests {
                     hard: Some(5),
                 }];
             },
-            "above the hard limit",
+            "exceeds hard limit",
         );
     }
 
@@ -368,9 +368,9 @@ mod tests {
         };
         refused(|s| s.mounts = vec![bind("/x", "relative")], "absolute");
         refused(|s| s.mounts = vec![bind("x", "/x")], "mount source");
-        refused(|s| s.mounts = vec![bind("/x", "/")], "whole root");
-        refused(|s| s.mounts = vec![bind("/x", "//../.")], "whole root");
-        refused(|s| s.mounts = vec![bind("/x", "/x"); 5000], "at most");
+        refused(|s| s.mounts = vec![bind("/x", "/")], "root directory");
+        refused(|s| s.mounts = vec![bind("/x", "//../.")], "root directory");
+        refused(|s| s.mounts = vec![bind("/x", "/x"); 5000], "the limit is");
         for path in [
             "/etc/passwd",
             "/dev/",
@@ -388,7 +388,7 @@ mod tests {
                 gid: 0,
                 access: "rwm".into(),
             };
-            refused(|s| s.devices = vec![device], "below /dev");
+            refused(|s| s.devices = vec![device], "under /dev");
         }
     }
 }

@@ -258,15 +258,15 @@ mod tests {
         for (with, sequence, text) in [
             (false, vec![END], "was killed"),
             (true, vec![terminal(), END], "was killed"),
-            (true, vec![executing()], "before its terminal"),
-            (false, vec![terminal()], "not due"),
-            (true, vec![terminal(), terminal()], "not due"),
-            (false, vec![executing(), executing()], "after the last"),
-            (false, vec![executing(), warning()], "after the last"),
+            (true, vec![executing()], "before the terminal"),
+            (false, vec![terminal()], "unexpected terminal"),
+            (true, vec![terminal(), terminal()], "unexpected terminal"),
+            (false, vec![executing(), executing()], "after the final"),
+            (false, vec![executing(), warning()], "after the final"),
             (
                 true,
                 vec![terminal(), executing(), terminal()],
-                "after the last",
+                "after the final",
             ),
             (false, vec![warning(); MAX_WARNINGS + 1], "too many"),
         ] {

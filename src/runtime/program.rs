@@ -167,7 +167,7 @@ mod tests {
                 Errno::NOENT,
                 true,
                 Kind::NotFound,
-                "exec `/bin/x`: no such file or directory: it is in the image, but its interpreter or loader is not",
+                "exec `/bin/x`: no such file or directory: the file exists in the image, but its interpreter or dynamic loader does not",
             ),
             (
                 "x",

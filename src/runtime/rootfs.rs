@@ -565,32 +565,32 @@ mod tests {
             text(&spec()),
             "\
 open mount source /srv/data as #0 (recursive, ro, Private)
-leave the host's mounts
-open etc of 2 layers of an image as #1
-put files into memory, /var/secret as #2 (7:8 400)
-stack 2 layers on / (overlay, changes in /u)
+isolate mounts from the host
+open etc in an image of 2 layers as #1
+copy files to tmpfs, /var/secret as #2 (7:8 400)
+mount 2 layers on / (overlay, upperdir /u)
 mount proc on /proc
 set sysctl net/core/somaxconn to `9`
 mount sysfs on /sys (ro)
 mount tmpfs on /dev
-make device /dev/null (c 1:3 666)
-make device /dev/zero (c 1:5 666)
-make device /dev/full (c 1:7 666)
-make device /dev/random (c 1:8 666)
-make device /dev/urandom (c 1:9 666)
-make device /dev/tty (c 5:0 666)
-link /dev/fd to /proc/self/fd
-link /dev/stdin to /proc/self/fd/0
-link /dev/stdout to /proc/self/fd/1
-link /dev/stderr to /proc/self/fd/2
-link /dev/core to /proc/kcore
-link /dev/ptmx to pts/ptmx
+create device /dev/null (c 1:3 666)
+create device /dev/zero (c 1:5 666)
+create device /dev/full (c 1:7 666)
+create device /dev/random (c 1:8 666)
+create device /dev/urandom (c 1:9 666)
+create device /dev/tty (c 5:0 666)
+symlink /dev/fd to /proc/self/fd
+symlink /dev/stdin to /proc/self/fd/0
+symlink /dev/stdout to /proc/self/fd/1
+symlink /dev/stderr to /proc/self/fd/2
+symlink /dev/core to /proc/kcore
+symlink /dev/ptmx to pts/ptmx
 mount devpts on /dev/pts
 mount tmpfs on /dev/shm (64 bytes)
 mount mqueue on /dev/mqueue
-make the terminal on /dev/console
-enter the control groups
-mount own control groups on /sys/fs/cgroup (ro)
+set up the terminal on /dev/console
+join the cgroups
+mount the container's cgroups on /sys/fs/cgroup (ro)
 mount #1 on /image
 mount tmpfs on /data (rw, noexec, size=1024, uid=7)
 mount #0 on /data/inner/deep
@@ -598,7 +598,7 @@ mount #2 on /run/secrets/s
 make /proc/sys read-only
 mask /proc/kcore
 make / read-only
-enter the root"
+pivot_root"
         );
     }
 
@@ -612,9 +612,9 @@ enter the root"
         spec.rootfs.readonly = false;
         spec.process.cwd = "/srv/./app".into();
         let text = text(&spec);
-        assert!(text.contains("make directory /srv/app"));
+        assert!(text.contains("create directory /srv/app"));
         assert!(text.contains("sysfs on /sys (rw)"));
-        assert!(text.contains("the host's control groups on /sys/fs/cgroup (rw)"));
+        assert!(text.contains("the host's cgroups on /sys/fs/cgroup (rw)"));
         assert!(!text.contains("read-only") && !text.contains("mask"));
     }
 }

@@ -203,7 +203,10 @@ pub(crate) async fn a_boot_takes_sandboxes_and_leaves_their_containers(bed: Arc<
     assert!(matches!(container.state, State::Exited { .. }));
     let error = engine.start_container("c").await.expect_err("no sandbox");
     assert_eq!(error.kind(), Kind::Conflict, "{error}");
-    assert!(error.to_string().contains("its sandbox is gone"), "{error}");
+    assert!(
+        error.to_string().contains("sandbox no longer exists"),
+        "{error}"
+    );
     let again = engine.create_sandbox(&pod("pod")).await;
     again.expect("the name is free");
     remove_all(&engine).await;

@@ -432,7 +432,7 @@ mod tests {
                 nano_cpus: Some(5),
                 ..Resources::default()
             },
-            "too little",
+            "too low",
         );
         refused(
             Resources {
@@ -440,14 +440,14 @@ mod tests {
                 memory_swap_bytes: Some(1 << 20),
                 ..Resources::default()
             },
-            "not larger",
+            "requires a memory limit of at most",
         );
         refused(
             Resources {
                 cpuset_cpus: Some("0\n1".into()),
                 ..Resources::default()
             },
-            "not a list",
+            "expected a list",
         );
     }
 

@@ -365,7 +365,7 @@ fn a_profile_compares_whole_arguments() {
 #[test]
 fn profiles_that_cannot_be_meant_are_refused() {
     for (text, why) in [
-        ("{", "read the seccomp profile"),
+        ("{", "parse the seccomp profile"),
         ("{}", "defaultAction"),
         (r#"{"defaultAction": "SCMP_ACT_MAYBE"}"#, "SCMP_ACT_MAYBE"),
         (
@@ -374,7 +374,7 @@ fn profiles_that_cannot_be_meant_are_refused() {
         ),
         (
             r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["read"], "action": "SCMP_ACT_LOG", "args": [{"index": 6, "value": 0, "op": "SCMP_CMP_EQ"}]}]}"#,
-            "argument 6",
+            "argument index 6",
         ),
         (
             r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["read"], "action": "SCMP_ACT_LOG", "args": [{"index": 1, "value": 0, "op": "LIKE"}]}]}"#,

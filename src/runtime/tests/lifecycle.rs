@@ -326,7 +326,10 @@ async fn a_full_disk_costs_output_and_nothing_else(bed: Bed) {
     );
     let note = &outcome.stderr;
     assert!(
-        note.starts_with("orc: ") && note.ends_with("bytes of output could not be kept here\n"),
+        note.starts_with("orc: ")
+            && note.ends_with(
+                "bytes of output were dropped because they could not be written to the log\n"
+            ),
         "{note}"
     );
 }

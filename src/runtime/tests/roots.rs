@@ -181,7 +181,7 @@ async fn kernel_directories_must_be_directories(bed: Bed) {
             assert!(
                 error
                     .to_string()
-                    .contains("of the image is not a directory"),
+                    .contains("in the image must be a directory"),
                 "{error}"
             );
             std::fs::remove_file(&place).unwrap();
@@ -301,7 +301,7 @@ async fn huge_account_files_are_refused(bed: Bed) {
     let error = bed.refusal(&bed.spec(["/bin/true"])).await;
     assert_eq!(error.kind(), Kind::Exhausted, "{error}");
     assert!(
-        error.to_string().contains("/etc/group of the image"),
+        error.to_string().contains("/etc/group in the image"),
         "{error}"
     );
 }
@@ -348,7 +348,7 @@ async fn a_directory_of_another_container_can_be_joined(bed: Bed) {
                 path: "/".into(),
                 target: "/x".into(),
             },
-            "enter the mounts",
+            "join the mount namespace",
         ),
     ] {
         spec.mounts = vec![mount];
@@ -569,7 +569,7 @@ async fn copies_are_in_memory(bed: Bed) {
     assert_eq!(std::fs::read_to_string(&source).unwrap(), "geheim\n");
     bed.assert_nothing_left(&spec);
 
-    for (bytes, word) in [(None, "no such file"), (Some(2 << 20), "larger than")] {
+    for (bytes, word) in [(None, "no such file"), (Some(2 << 20), "file exceeds")] {
         std::fs::remove_file(&source).unwrap();
         if let Some(bytes) = bytes {
             std::fs::write(&source, vec![b'x'; bytes]).unwrap();
@@ -586,5 +586,5 @@ async fn copies_are_in_memory(bed: Bed) {
         mode: 0,
     }];
     let error = bed.refusal(&spec).await.to_string();
-    assert!(error.contains("not a file"), "{error}");
+    assert!(error.contains("not a regular file"), "{error}");
 }

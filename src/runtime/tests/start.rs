@@ -67,7 +67,7 @@ async fn says_why_a_program_cannot_be_executed(bed: Bed) {
         (
             "/no-interpreter",
             Kind::NotFound,
-            "its interpreter or loader is not",
+            "its interpreter or dynamic loader does not",
         ),
         ("/no-permission", Kind::Denied, "permission denied"),
         ("/etc", Kind::Denied, "permission denied"),
