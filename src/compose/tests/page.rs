@@ -17,10 +17,11 @@ const HEAD: &str = "\
 This page lists the attributes of the Compose Specification and how orc handles each one. It is generated from orc's
 schema tables by `BLESS=1 cargo test -p orc-compose page`; do not edit it.
 
-The *Status* column has one of three values:
+The *Status* column has one of four values:
 
 - **supported**: orc implements the attribute. For exceptions, see [Value-dependent support](#value-dependent-support).
-- **ignored**: orc does not apply the attribute as written. It prints a warning and continues.
+- **warning**: orc accepts the value and prints a warning that explains its effect or limits.
+- **ignored**: orc does not apply the attribute. It prints a warning and continues.
 - **rejected**: `up` does not create the service and reports the reason. `config` still prints the attribute.
 
 The *Merge* column shows how a value in a later file is combined with the value in an earlier file, unless it is
@@ -455,7 +456,8 @@ fn said(service: &str, top: &str) -> String {
 fn sentence(finding: &Finding) -> String {
     let text = after_path(&finding.text);
     let (word, prefix) = match finding.severity {
-        Severity::Warning => ("ignored", "ignored: "),
+        Severity::Warning if text.starts_with("ignored: ") => ("ignored", "ignored: "),
+        Severity::Warning => ("warning", ""),
         Severity::Unsupported => ("rejected", "not supported: "),
         Severity::Missing => ("rejected", ""),
     };
@@ -466,9 +468,10 @@ fn sentence(finding: &Finding) -> String {
     }
 }
 
-/// A message without its place and key.
+/// The first line of a message, without its place and key. A source excerpt would break the table.
 fn after_path(text: &str) -> &str {
-    text.splitn(3, ": ").nth(2).unwrap_or(text)
+    let first = text.lines().next().unwrap_or_default();
+    first.splitn(3, ": ").nth(2).unwrap_or(first)
 }
 
 fn cell(text: &str) -> String {
