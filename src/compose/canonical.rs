@@ -564,7 +564,7 @@ mod tests {
             ),
             (
                 "services:\n  web:\n    image: 3\n",
-                "compose.yaml:3:12: services.web.image: must be a string, not a number: put it in quotes\n",
+                "compose.yaml:3:12: services.web.image: must be a string, not a number: quote the value\n",
             ),
             (
                 "services:\n  web:\n    ports:\n      - a:80\n",
@@ -580,11 +580,11 @@ mod tests {
             ),
             (
                 "services:\n  web:\n    ports:\n",
-                "compose.yaml:3:5: services.web.ports: must be a list, not nothing",
+                "compose.yaml:3:5: services.web.ports: must be a list, not null",
             ),
             (
                 "services: {../x: {}}\n",
-                "compose.yaml:1:12: services.../x: `../x` is not a valid name",
+                "compose.yaml:1:12: services.../x: invalid name `../x`",
             ),
             (
                 "services:\n  web:\n    volumes: ['/a:/b:ro:x']\n",

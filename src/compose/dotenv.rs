@@ -354,7 +354,7 @@ mod tests {
             ),
             ("A='x\n", ".env:1:1: unterminated quoted value"),
             ("\n\nlol$wut\n", ".env:3:1: unexpected character '$'"),
-            ("=1", ".env:1:1: a variable has no name"),
+            ("=1", ".env:1:1: empty variable name"),
             (
                 "A='\n\n'\nB=${X:?no}",
                 ".env:4:1: required variable X is missing a value: no",

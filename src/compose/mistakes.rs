@@ -139,7 +139,7 @@ mod tests {
             (1..).find_map(|line| mistakes.note(&Trail::ROOT, &span(&file, line), "no").err());
         let error = mistakes.with(last.unwrap());
         assert_eq!(error.to_string().lines().count(), MAX_TOLD + 1);
-        assert!(error.to_string().ends_with("mend these first"));
+        assert!(error.to_string().ends_with("fix these first"));
     }
 
     #[test]

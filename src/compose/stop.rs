@@ -113,7 +113,7 @@ mod tests {
         let container = stopped(ContainerSpec::default()).await;
         assert_eq!(
             deaf(&container, None, seconds(10)).unwrap(),
-            "a-1 ignored SIGTERM for 10s and was killed: set `init: true`, or `stop_signal` to one that it handles"
+            "a-1 ignored SIGTERM for 10s and was killed: set `init: true`, or set `stop_signal` to a signal that it handles"
         );
         assert_eq!(deaf(&container, None, seconds(9)), None);
         assert!(deaf(&container, Some(seconds(2)), seconds(2)).is_some());
@@ -143,7 +143,7 @@ mod tests {
         container.stop_signal = "USR1".into();
         assert_eq!(
             deaf(&container, None, Duration::from_secs(2)).unwrap(),
-            "a-1 ignored SIGUSR1 for 1.5s and was killed: set `stop_signal` to one that it handles"
+            "a-1 ignored SIGUSR1 for 1.5s and was killed: set `stop_signal` to a signal that it handles"
         );
     }
 }

@@ -492,8 +492,8 @@ mod tests {
             ("1: x\n", "t.yaml:1:1: non-string key at top level: 1"),
             ("a: {2: x}\n", "t.yaml:1:5: non-string key in a: 2"),
             ("a: &x [*x]\n", "t.yaml:1:8: a[0]: cycle"),
-            ("a: *x\n", "t.yaml:1:4: not valid YAML"),
-            ("a: [\n", "t.yaml:1:4: not valid YAML: unclosed bracket"),
+            ("a: *x\n", "t.yaml:1:4: invalid YAML"),
+            ("a: [\n", "t.yaml:1:4: invalid YAML: unclosed bracket"),
             ("a: {<<: 3}\n", "t.yaml:1:9: a: `<<` must be a mapping"),
         ] {
             let text = refusal(text);
@@ -510,7 +510,7 @@ mod tests {
             bomb.push_str(&format!("a{level}: &a{level} [{items}]\n"));
         }
         assert!(refusal(&bomb).contains("excessive aliasing"));
-        assert!(refusal(&"[".repeat(100_000)).contains("not valid YAML"));
+        assert!(refusal(&"[".repeat(100_000)).contains("invalid YAML"));
         assert_eq!(
             all(&"a: 1\n---\n".repeat(3)).unwrap().len(),
             4,

@@ -120,7 +120,7 @@ mod tests {
             ),
             (
                 r#"{"type":"setEnv","message":"A=b"}"#,
-                "the type info, error, debug",
+                "expected type info, error, debug",
             ),
         ] {
             let error = Message::parse(line).unwrap_err().to_string();

@@ -255,7 +255,7 @@ mod tests {
         (service.wanted, service.running) = (1, 1);
         tasks[0].desired = TaskState::Shutdown;
         let waits = outcome(&service, &tasks, Until::Steady);
-        assert_eq!(waits, Progress::Waits("1 to end".to_owned()));
+        assert_eq!(waits, Progress::Waits("1 shutting down".to_owned()));
         tasks[0].state = TaskState::Shutdown;
         assert_eq!(outcome(&service, &tasks, Until::Steady), Progress::There);
     }
@@ -288,12 +288,12 @@ mod tests {
             (
                 UpdateState::Paused,
                 TaskState::Rejected,
-                ["failed: its update is paused: a task failed"; 2],
+                ["failed: update paused: a task failed"; 2],
             ),
             (
                 UpdateState::RollbackCompleted,
                 TaskState::Running,
-                ["there", "failed: it was taken back: a task failed"],
+                ["there", "failed: update rolled back: a task failed"],
             ),
             (
                 UpdateState::Completed,

@@ -33,7 +33,7 @@ fn mistakes_have_an_end() {
     let keys = lines(1_000, |index| format!("    key{index}: v\n"));
     let text = refusal(&format!("services:\n  a:\n{keys}"));
     assert_eq!(text.matches("not allowed").count(), 20);
-    assert!(text.ends_with("there is more: mend these first"), "{text}");
+    assert!(text.ends_with("too many errors; fix these first"), "{text}");
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn warnings_have_an_end() {
     assert!(
         warnings
             .iter()
-            .any(|line| line.ends_with("more variables are not set"))
+            .any(|line| line.ends_with("further warnings about unset variables are omitted"))
     );
 }
 

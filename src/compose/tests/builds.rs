@@ -64,7 +64,7 @@ async fn a_missing_image_is_built() {
         0 build demo-web  (image is missing)
         1 create network demo_default  (network is missing)  after 0
         2 create demo-web-1  (does not exist)  after 0 1
-        3 start demo-web-1  (does not run)  after 2
+        3 start demo-web-1  (not running)  after 2
         ",
     );
     reach(&host, &project, &up()).await.unwrap();
@@ -80,7 +80,7 @@ async fn a_new_build_replaces_the_container() {
     let refresh = Goal::Refresh(asked);
     assert_plan(
         &plan_of(&host, &project, &refresh).await.unwrap(),
-        "0 build demo-web  (asked to build)",
+        "0 build demo-web  (build requested)",
     );
     reach(&host, &project, &refresh).await.unwrap();
     let rest = Goal::Up(up_with(BuildPolicy::Always, true));
@@ -103,7 +103,7 @@ async fn a_policy_of_build_builds_each_time() {
     let project = brought_up(&host, &text).await;
     let refresh = |build| Goal::Refresh(up_with(build, false));
     let plan = plan_of(&host, &project, &refresh(BuildPolicy::Missing)).await;
-    assert_plan(&plan.unwrap(), "0 build demo-web  (policy is build)");
+    assert_plan(&plan.unwrap(), "0 build demo-web  (pull policy is build)");
     let plan = plan_of(&host, &project, &refresh(BuildPolicy::Never)).await;
     assert_plan(&plan.unwrap(), "");
     let without = "services:\n  a: {image: busybox, pull_policy: build}\n";
@@ -112,7 +112,7 @@ async fn a_policy_of_build_builds_each_time() {
         error
             .unwrap_err()
             .to_string()
-            .contains("no `build` section")
+            .contains("requires a `build` section")
     );
 }
 
@@ -123,7 +123,7 @@ async fn nothing_is_built_that_is_not_to_be() {
     let error = plan_of(&host, &project(WEB), &goal).await.unwrap_err();
     assert_eq!(error.kind(), orc_base::Kind::NotFound);
     assert!(
-        error.to_string().contains("image demo-web is not there"),
+        error.to_string().contains("image demo-web not found"),
         "{error}"
     );
 }
@@ -167,8 +167,8 @@ services:
     assert_plan(
         &plan,
         "
-        0 build demo-base  (the build of app takes files of it)
-        1 build demo-app  (asked for)  after 0
+        0 build demo-base  (build context of app)
+        1 build demo-app  (requested)  after 0
         ",
     );
     let Action::BuildImage { build: lowered, .. } = &plan.operations()[1].action else {
@@ -186,9 +186,9 @@ services:
     assert_plan(
         &all,
         "
-        0 build demo-base  (asked for)
-        1 build demo-app  (asked for)  after 0
-        2 build demo-unused  (asked for)
+        0 build demo-base  (requested)
+        1 build demo-app  (requested)  after 0
+        2 build demo-unused  (requested)
         ",
     );
     let looped = text.replace(
@@ -196,7 +196,7 @@ services:
         "base:\n    build: {dockerfile_inline: FROM busybox, additional_contexts: {x: 'service:app'}}",
     );
     let error = plan_of(&host, &super::support::project(&looped), &app).await;
-    assert!(error.unwrap_err().to_string().contains("need each other"));
+    assert!(error.unwrap_err().to_string().contains("build dependency cycle detected"));
 }
 
 #[tokio::test]
@@ -333,7 +333,7 @@ async fn what_cannot_be_meant_is_refused() {
     );
     assert!(both.contains("mutually exclusive"), "{both}");
     let nothing = planned(&project("services:\n  a: {image: busybox}\n")).await;
-    assert!(nothing.is_empty() && nothing.warnings[0].contains("no service to build"));
+    assert!(nothing.is_empty() && nothing.warnings[0].contains("no services to build"));
 }
 
 #[tokio::test]

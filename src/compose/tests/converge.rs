@@ -153,7 +153,7 @@ services:
     let error = reach(&host, &project, &up()).await.unwrap_err().to_string();
     assert_eq!(
         error,
-        "job (web depends on it): demo-job-1 did not complete successfully: exit code 3\nlast lines of demo-job-1:\n| no disk left"
+        "job (web depends on it): demo-job-1 did not complete successfully: exit code 3\nlast log lines of demo-job-1:\n| no disk left"
     );
 }
 
@@ -315,7 +315,7 @@ secrets: {s: {environment: TOKEN}, p: {file: ./plain}}
         .project;
     let plan = plan_of(&host, &project, &up()).await.unwrap();
     assert!(
-        plan.to_string().contains("(what it is given changed)"),
+        plan.to_string().contains("(secret, config, seccomp profile or provider variable changed)"),
         "{plan}"
     );
 }

@@ -31,8 +31,8 @@ async fn stops_in_reverse_and_leaves_nothing() {
         2 stop demo-db-1  (down)  after 1
         3 remove demo-db-1  (down)  after 2
         4 remove network demo_default  (down)  after 1 3
-        5 remove volume demo_data  (down with volumes)  after 1 3
-        6 remove image busybox  (down with images)  after 1 3
+        5 remove volume demo_data  (down --volumes)  after 1 3
+        6 remove image busybox  (down --rmi)  after 1 3
         ",
     );
     reach(&host, &project, &down).await.unwrap();
@@ -74,7 +74,7 @@ async fn works_by_name_when_the_files_are_gone() {
         2 stop demo-db-1  (down)  after 1
         3 remove demo-db-1  (down)  after 2
         4 remove network demo_default  (down)  after 1 3
-        5 remove volume demo_data  (down with volumes)  after 1 3
+        5 remove volume demo_data  (down --volumes)  after 1 3
         ",
     );
 }
@@ -116,7 +116,7 @@ async fn a_network_that_somebody_else_is_on_stays() {
         .unwrap();
     assert!(!plan.to_string().contains("remove network"), "{plan}");
     assert!(
-        plan.warnings[0].contains("guest is on it"),
+        plan.warnings[0].contains("still in use by container guest"),
         "{:?}",
         plan.warnings
     );

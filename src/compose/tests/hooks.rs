@@ -33,11 +33,11 @@ async fn hooks_run_after_starts_and_before_stops() {
         "
         0 create network demo_default  (network is missing)
         1 create demo-a-1  (does not exist)  after 0
-        2 start demo-a-1  (does not run)  after 1
-        3 run post_start 1 in demo-a-1: echo one  (after its start)  after 2
-        4 run post_start 2 in demo-a-1: echo two  (after its start)  after 3
+        2 start demo-a-1  (not running)  after 1
+        3 run post_start 1 in demo-a-1: echo one  (after start)  after 2
+        4 run post_start 2 in demo-a-1: echo two  (after start)  after 3
         5 create demo-b-1  (does not exist)  after 0
-        6 start demo-b-1  (does not run)  after 4 5
+        6 start demo-b-1  (not running)  after 4 5
         ",
     );
     let project = brought_up(&host, BOTH).await;
@@ -50,7 +50,7 @@ async fn hooks_run_after_starts_and_before_stops() {
         &plan,
         "
         0 stop demo-b-1  (stop)
-        1 run pre_stop 1 in demo-a-1: echo bye  (before its stop)  after 0
+        1 run pre_stop 1 in demo-a-1: echo bye  (before stop)  after 0
         2 stop demo-a-1  (stop)  after 1
         ",
     );
@@ -61,10 +61,10 @@ async fn hooks_run_after_starts_and_before_stops() {
     assert_plan(
         &plan_of(&host, &project, &goal).await.unwrap(),
         "
-        0 run pre_stop 1 in demo-a-1: echo bye  (before its stop)
+        0 run pre_stop 1 in demo-a-1: echo bye  (before stop)
         1 restart demo-a-1  (restart)  after 0
-        2 run post_start 1 in demo-a-1: echo one  (after its start)  after 1
-        3 run post_start 2 in demo-a-1: echo two  (after its start)  after 2
+        2 run post_start 1 in demo-a-1: echo one  (after start)  after 1
+        3 run post_start 2 in demo-a-1: echo two  (after start)  after 2
         ",
     );
     let changed = super::support::project(&BOTH.replacen("sleep 1", "sleep 2", 1));
@@ -72,13 +72,13 @@ async fn hooks_run_after_starts_and_before_stops() {
         &plan_of(&host, &changed, &up()).await.unwrap(),
         "
         0 create <id>_demo-a-1  (configuration changed)
-        1 run pre_stop 1 in demo-a-1: echo bye  (before its stop)  after 0
+        1 run pre_stop 1 in demo-a-1: echo bye  (before stop)  after 0
         2 stop demo-a-1  (configuration changed)  after 1
         3 remove demo-a-1  (configuration changed)  after 2
         4 rename <id>_demo-a-1 to demo-a-1  (replaces the old container)  after 3
         5 start demo-a-1  (configuration changed)  after 4
-        6 run post_start 1 in demo-a-1: echo one  (after its start)  after 5
-        7 run post_start 2 in demo-a-1: echo two  (after its start)  after 6
+        6 run post_start 1 in demo-a-1: echo one  (after start)  after 5
+        7 run post_start 2 in demo-a-1: echo two  (after start)  after 6
         ",
     );
     reach(&host, &project, &Goal::Stop(Stop::default()))
@@ -92,8 +92,8 @@ async fn hooks_run_after_starts_and_before_stops() {
         &plan_of(&host, &project, &goal).await.unwrap(),
         "
         0 start demo-a-1  (start)
-        1 run post_start 1 in demo-a-1: echo one  (after its start)  after 0
-        2 run post_start 2 in demo-a-1: echo two  (after its start)  after 1
+        1 run post_start 1 in demo-a-1: echo one  (after start)  after 0
+        2 run post_start 2 in demo-a-1: echo two  (after start)  after 1
         ",
     );
     // What does not run needs no hook before it goes.
@@ -146,7 +146,7 @@ async fn what_a_hook_says_is_told_and_its_failure_ends_up() {
     assert_eq!(error.kind(), Kind::Conflict);
     assert_eq!(
         error.to_string(),
-        "post_start 2 of demo-a-1: it exited with code 3: broken"
+        "post_start 2 of demo-a-1: exited with code 3: broken"
     );
     assert_eq!(
         *said.0.lock().unwrap(),
@@ -196,7 +196,7 @@ async fn containers_run_to_their_end_before_the_service() {
     assert_plan(
         &plan,
         "
-        0 pull tools  (image of pre_start is missing)
+        0 pull tools  (pre_start image is missing)
         1 create network demo_default  (network is missing)  after 0
         2 create demo-a-1  (does not exist)  after 0 1
         3 create demo-a-pre_start-1  (pre_start 1 of a)  after 0 2
@@ -207,13 +207,13 @@ async fn containers_run_to_their_end_before_the_service() {
         8 start demo-a-1-pre_start-2  (pre_start 2 of a)  after 7
         9 wait for demo-a-1-pre_start-2: completed  (pre_start 2 of a)  after 8
         10 remove demo-a-1-pre_start-2  (pre_start 2 of a)  after 9
-        11 start demo-a-1  (does not run)  after 9
+        11 start demo-a-1  (not running)  after 9
         12 create demo-a-2  (does not exist)  after 0 1
         13 create demo-a-2-pre_start-2  (pre_start 2 of a)  after 0 5 12
         14 start demo-a-2-pre_start-2  (pre_start 2 of a)  after 13
         15 wait for demo-a-2-pre_start-2: completed  (pre_start 2 of a)  after 14
         16 remove demo-a-2-pre_start-2  (pre_start 2 of a)  after 15
-        17 start demo-a-2  (does not run)  after 15
+        17 start demo-a-2  (not running)  after 15
         ",
     );
     let specs: Vec<_> = plan
@@ -269,7 +269,7 @@ services:
     let fixed = project(&text.replace("exit 4", "exit 0"));
     let plan = plan_of(&host, &fixed, &up()).await.unwrap().to_string();
     assert!(
-        plan.contains("remove demo-a-pre_start-1  (left by an earlier attempt)"),
+        plan.contains("remove demo-a-pre_start-1  (left over from an earlier attempt)"),
         "{plan}"
     );
     reach(&host, &fixed, &up()).await.unwrap();

@@ -140,7 +140,7 @@ async fn pull_fetches_each_image_once() {
     let plan = plan_of(&host, &project, &Goal::Pull(Pull::default()))
         .await
         .unwrap();
-    assert_plan(&plan, "0 pull busybox  (asked for)");
+    assert_plan(&plan, "0 pull busybox  (requested)");
     assert!(plan.warnings[0].contains("service c has no image to pull"));
     let missing = Goal::Pull(Pull {
         policy: Some(PullPolicy::Missing),

@@ -52,7 +52,7 @@ fn unused_anchor() {
     check(
         Rule::UnusedAnchor,
         "x-a: &used {image: 'x:1'}\nx-b: &idle {image: 'y:1'}\nservices:\n  a: *used\n",
-        &["compose.yaml:2:6: unused-anchor: &idle: no alias names this anchor"],
+        &["compose.yaml:2:6: unused-anchor: &idle: anchor is never referenced"],
     );
 }
 
@@ -74,8 +74,8 @@ services:
     tty: false
 ",
         &[
-            "compose.yaml:7:5: shadowed-merge: services.one.environment: this hides the 2 entries of the `environment` that `<<` brings",
-            "compose.yaml:8:9: shadowed-merge: services.two.image: two of the merged mappings have `image`: the first one counts",
+            "compose.yaml:7:5: shadowed-merge: services.one.environment: overrides the 2 entries of `environment` merged by `<<`",
+            "compose.yaml:8:9: shadowed-merge: services.two.image: two merged mappings define `image`: the first takes precedence",
         ],
     );
 }
@@ -91,9 +91,9 @@ fn repeated_override() {
             &[("compose.yaml", base), ("compose.override.yaml", over)]
         ),
         [
-            "compose.override.yaml:4:5: repeated-override: services.a.tty: compose.yaml:2:26 says the same",
-            "compose.override.yaml:5:5: repeated-override: services.a.command: compose.yaml:2:41 says the same",
-            "compose.override.yaml:6:19: repeated-override: services.a.environment.A: compose.yaml:2:65 says the same",
+            "compose.override.yaml:4:5: repeated-override: services.a.tty: same value as in compose.yaml:2:26",
+            "compose.override.yaml:5:5: repeated-override: services.a.command: same value as in compose.yaml:2:41",
+            "compose.override.yaml:6:19: repeated-override: services.a.environment.A: same value as in compose.yaml:2:65",
         ]
     );
 }
@@ -119,9 +119,9 @@ services:
     assert_eq!(
         found(Rule::ShadowedVariable, &files),
         [
-            "b.env:2:1: shadowed-variable: services.a.env_file[1]: TWICE: a.env:2 sets it, too; the later file counts",
-            "compose.yaml:6:7: shadowed-variable: services.a.environment.BOTH: a.env:1 sets it, too; `environment` counts",
-            "compose.yaml:7:7: shadowed-variable: services.a.environment.MODE: .env:1 sets it to another value, which only `${MODE}` would bring here",
+            "b.env:2:1: shadowed-variable: services.a.env_file[1]: TWICE: also set in a.env:2; the later file takes precedence",
+            "compose.yaml:6:7: shadowed-variable: services.a.environment.BOTH: also set in a.env:1; `environment` takes precedence",
+            "compose.yaml:7:7: shadowed-variable: services.a.environment.MODE: .env:1 sets a different value, which only applies here through `${MODE}`",
         ]
     );
     let mut options = options();
@@ -147,9 +147,9 @@ services:
   b: {image: 'x:1', network_mode: host, ports: ['70:70']}
 ",
         &[
-            "compose.yaml:5:9: open-port: services.a.ports[0]: port 8080 is open on every address of this machine",
-            "compose.yaml:7:9: open-port: services.a.ports[2]: port 3000 is open on every address of this machine",
-            "compose.yaml:8:9: open-port: services.a.ports[5]: a free port for 90 is open on every address of this machine",
+            "compose.yaml:5:9: open-port: services.a.ports[0]: port 8080 is published on all host addresses",
+            "compose.yaml:7:9: open-port: services.a.ports[2]: port 3000 is published on all host addresses",
+            "compose.yaml:8:9: open-port: services.a.ports[5]: container port 90 is published on an ephemeral port on all host addresses",
         ],
     );
 }
@@ -167,8 +167,8 @@ services:
   e: {image: 'x:1', ports: ['127.0.0.3:90:80'], scale: 3}
 ",
         &[
-            "compose.yaml:3:29: duplicate-port: services.b.ports[0]: port 80/tcp of the machine is `a`'s already (compose.yaml:2:29)",
-            "compose.yaml:6:29: duplicate-port: services.e.ports[0]: 3 replicas want port 90/tcp of the machine",
+            "compose.yaml:3:29: duplicate-port: services.b.ports[0]: host port 80/tcp is already published by `a` (compose.yaml:2:29)",
+            "compose.yaml:6:29: duplicate-port: services.e.ports[0]: 3 replicas publish host port 90/tcp",
         ],
     );
 }
@@ -186,8 +186,8 @@ services:
   e: {image: mine, build: /}
 ",
         &[
-            "compose.yaml:2:14: floating-tag: services.a.image: `nginx` has no tag, which means `latest`",
-            "compose.yaml:3:14: floating-tag: services.b.image: `localhost:5000/x:latest` names whatever is newest",
+            "compose.yaml:2:14: floating-tag: services.a.image: `nginx` has no tag and defaults to `latest`",
+            "compose.yaml:3:14: floating-tag: services.b.image: `localhost:5000/x:latest` uses a floating tag",
         ],
     );
 }
@@ -211,8 +211,8 @@ services:
   unneeded: {image: 'x:1'}
 ",
         &[
-            "compose.yaml:5:7: missing-healthcheck: services.a.depends_on.none: `none` has no health check in the file, so it must come with the image",
-            "compose.yaml:6:7: missing-healthcheck: services.a.depends_on.off: `off` switches its health check off",
+            "compose.yaml:5:7: missing-healthcheck: services.a.depends_on.none: `none` has no healthcheck in the Compose file, so its image must define one",
+            "compose.yaml:6:7: missing-healthcheck: services.a.depends_on.off: `off` disables its healthcheck",
         ],
     );
 }
@@ -238,15 +238,15 @@ services:
         Rule::StartedJob,
         text,
         &[
-            "compose.yaml:4:18: started-job: services.a.depends_on.db-migrate: `db-migrate` looks like a job (it is called `migrate`), and only its start is waited for",
-            "compose.yaml:4:30: started-job: services.a.depends_on.load: `load` looks like a job (`b` waits for its end), and only its start is waited for",
+            "compose.yaml:4:18: started-job: services.a.depends_on.db-migrate: `db-migrate` looks like a job (its name contains `migrate`), but the dependency only waits for it to start",
+            "compose.yaml:4:30: started-job: services.a.depends_on.load: `load` looks like a job (`b` waits for it to complete), but the dependency only waits for it to start",
         ],
     );
     check(
         Rule::EndlessJob,
         text,
         &[
-            "compose.yaml:9:7: endless-job: services.b.depends_on.loop: `loop` has `restart: unless-stopped`, and its end is waited for",
+            "compose.yaml:9:7: endless-job: services.b.depends_on.loop: `loop` has `restart: unless-stopped`, but the dependency waits for it to complete",
         ],
     );
 }
@@ -257,7 +257,7 @@ fn fixed_name() {
         Rule::FixedName,
         "services:\n  a: {image: 'x:1', container_name: one, scale: 1}\n  b: {image: 'x:1', container_name: two}\n",
         &[
-            "compose.yaml:2:37: fixed-name: services.a.container_name: the name is fixed, and there is `scale`",
+            "compose.yaml:2:37: fixed-name: services.a.container_name: a fixed container name is combined with `scale`",
         ],
     );
 }
@@ -358,8 +358,8 @@ services:
         shown,
         [
             "unknown-rule x-orc-lint.ignore[1] did you mean `open-port`?",
-            "open-port services.b.ports[0] write `127.0.0.1:81:80` when only this machine needs it; else ignore the rule in `x-orc-lint`",
-            "unknown-rule services.b.x-orc-lint write `x-orc-lint: {ignore: [rule, …]}`",
+            "open-port services.b.ports[0] use `127.0.0.1:81:80` if only local access is needed; otherwise ignore the rule in `x-orc-lint`",
+            "unknown-rule services.b.x-orc-lint use `x-orc-lint: {ignore: [rule, …]}`",
         ]
     );
 }
@@ -376,9 +376,9 @@ fn formats() {
     assert_eq!(
         remark.to_string(),
         "\
-compose.yaml:1:23: floating-tag: services.a.image: `x` has no tag, which means `latest`
-    why: what it names changes over time, so two machines may run different programs
-    fix: name a version (`name:1.2`) or a digest (`name@sha256:…`)
+compose.yaml:1:23: floating-tag: services.a.image: `x` has no tag and defaults to `latest`
+    why: the tag moves over time, so two hosts may run different images
+    fix: pin a version (`name:1.2`) or a digest (`name@sha256:…`)
 "
     );
     assert_eq!(
@@ -387,12 +387,12 @@ compose.yaml:1:23: floating-tag: services.a.image: `x` has no tag, which means `
   {
     "column": 23,
     "file": "compose.yaml",
-    "fix": "name a version (`name:1.2`) or a digest (`name@sha256:…`)",
+    "fix": "pin a version (`name:1.2`) or a digest (`name@sha256:…`)",
     "line": 1,
     "path": "services.a.image",
     "rule": "floating-tag",
-    "what": "`x` has no tag, which means `latest`",
-    "why": "what it names changes over time, so two machines may run different programs"
+    "what": "`x` has no tag and defaults to `latest`",
+    "why": "the tag moves over time, so two hosts may run different images"
   }
 ]
 "#

@@ -39,7 +39,7 @@ async fn starts_what_the_service_needs() {
         0 create network demo_default  (network is missing)
         1 create volume demo_data  (volume is missing)
         2 create demo-db-1  (does not exist)  after 0
-        3 start demo-db-1  (does not run)  after 2
+        3 start demo-db-1  (not running)  after 2
         ",
     );
     assert_eq!(run.name, "demo-web-run-0123456789ab");

@@ -108,9 +108,9 @@ async fn a_dry_run_has_everything_in_one_plan() {
         &plan,
         "
         0 create network demo_default  (network is missing)
-        1 run provider cloud: up my-db  (asked each time)
+        1 run provider cloud: up my-db  (providers always run)
         2 create demo-web-1  (does not exist)  after 0 1
-        3 start demo-web-1  (does not run)  after 1 2
+        3 start demo-web-1  (not running)  after 1 2
         ",
     );
 }
@@ -127,7 +127,7 @@ async fn variables_reach_those_who_depend_on_it() {
     );
     assert_eq!(
         told,
-        ["provider my-db gives KEY another value than service web has in its file"]
+        ["provider my-db overrides the value of KEY that service web sets in the Compose file"]
     );
     brought_up(&host, &mut project, &programs).await;
     assert_eq!(programs.called(), [""; 0]);
@@ -150,7 +150,7 @@ async fn only_other_variables_replace_containers() {
     assert!(
         changed
             .to_string()
-            .contains("remove demo-web-1  (what it is given changed)"),
+            .contains("remove demo-web-1  (secret, config, seccomp profile or provider variable changed)"),
         "{changed}"
     );
     assert!(
@@ -160,11 +160,11 @@ async fn only_other_variables_replace_containers() {
     );
     // Who only looks cannot know, and says so.
     let dry = plan_of(&host, &project(CLOUD), &up()).await.unwrap();
-    assert_plan(&dry, "0 run provider cloud: up my-db  (asked each time)");
+    assert_plan(&dry, "0 run provider cloud: up my-db  (providers always run)");
     assert_eq!(
         dry.warnings,
         [
-            "containers of web are replaced when what its providers give has changed, which is known when they have run"
+            "containers of web are recreated if the variables from its providers change, which is only known after the providers run"
         ]
     );
 }
@@ -183,7 +183,7 @@ services:
     let mut project = project(text);
     let goal = Goal::Provide(Up::default());
     let one = plan_of(&host, &project, &goal).await.unwrap();
-    assert_plan(&one, "0 run provider cloud: up first  (asked each time)");
+    assert_plan(&one, "0 run provider cloud: up first  (providers always run)");
     let programs = Said::new(&[("cloud compose", &[URL])]);
     let outcome = carry_out(&one, &host, &programs, &Quiet).await;
     outcome.done.unwrap();
@@ -194,8 +194,8 @@ services:
         "
         0 create network demo_default  (network is missing)
         1 create demo-cache-1  (does not exist)  after 0
-        2 start demo-cache-1  (does not run)  after 1
-        3 run provider cloud: up second  (asked each time)  after 2
+        2 start demo-cache-1  (not running)  after 1
+        3 run provider cloud: up second  (providers always run)  after 2
         ",
     );
     let plan = brought_up(&host, &mut project, &programs).await;
@@ -246,13 +246,13 @@ async fn what_a_program_says_of_itself_decides_what_it_is_told() {
     let error = plan(up(), needs_more).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "service my-db: provider cloud needs the option `region`: say it in `provider.options`"
+        "service my-db: provider cloud requires option `region`: set it in `provider.options`"
     );
     let error = plan(up(), "missing").await.unwrap_err();
     assert_eq!(error.kind(), Kind::NotFound);
     assert_eq!(
         error.to_string(),
-        "service my-db: the provider `cloud` is not on this machine: install the Docker plug-in `docker-cloud`, or a program `cloud` in a directory of `PATH`"
+        "service my-db: provider `cloud` not found: install the Docker plugin `docker-cloud`, or an executable `cloud` in `PATH`"
     );
     let made = plan(up(), "no JSON").await.unwrap();
     assert_eq!(
@@ -312,7 +312,7 @@ async fn down_takes_it_away_after_those_who_depend_on_it() {
     let without = with_metadata(&project, &down, "missing").await.unwrap();
     assert!(without.is_empty());
     assert!(
-        without.warnings[0].starts_with("what provides my-db stays as it is: the provider `cloud`"),
+        without.warnings[0].starts_with("skipping the provider of service my-db: provider `cloud`"),
         "{:?}",
         without.warnings
     );
@@ -346,7 +346,7 @@ async fn what_it_says_is_told_and_its_failure_ends_up() {
         (error, "service my-db: provider cloud: no quota left"),
         (
             "Hello!",
-            "service my-db: provider cloud: it printed what is no answer of a provider, `Hello!`",
+            "service my-db: provider cloud: invalid provider message `Hello!`",
         ),
     ] {
         let told = Told::default();
@@ -379,13 +379,13 @@ async fn what_has_no_containers_is_not_scaled_run_or_pulled() {
     let error = plan_of(&host, &project, &scaled).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "service my-db cannot be scaled: the provider cloud stands for it"
+        "cannot scale service my-db: it is managed by provider cloud"
     );
     let observed = look(&host, &project).await;
     let run = one_off(&project, &observed, "my-db", &RunOptions::default(), "0");
     assert_eq!(
         run.unwrap_err().to_string(),
-        "service my-db has no containers to run a command in: the provider cloud stands for it"
+        "cannot run a command in service my-db: it is managed by provider cloud and has no containers"
     );
     let pull = plan_of(&host, &project, &Goal::Pull(Default::default())).await;
     assert_eq!(pull.unwrap().warnings, [""; 0]);
@@ -403,7 +403,7 @@ async fn left_alone_it_gives_nothing_and_that_is_said() {
     assert_eq!(
         plan.warnings,
         [
-            "what web depends on is left alone, its providers too: containers of web get no variables of theirs"
+            "dependencies of web are skipped, including its providers: containers of web get no provider variables"
         ]
     );
     let programs = Said::new(&[("cloud compose", &[URL])]);
@@ -414,7 +414,7 @@ async fn left_alone_it_gives_nothing_and_that_is_said() {
     // Once they are known, the container is made with them.
     let plan = brought_up(&host, &mut project(CLOUD), &programs).await;
     assert!(
-        plan.to_string().contains("(what it is given changed)"),
+        plan.to_string().contains("(secret, config, seccomp profile or provider variable changed)"),
         "{plan}"
     );
     // And then it is left as it is.
@@ -441,12 +441,12 @@ async fn models_are_prepared_and_their_users_told() {
         &dry,
         "
         0 create network demo_default  (network is missing)
-        1 prepare model my-llm: ai/smollm2  (chat uses it)
-        2 prepare model other: ai/other  (chat uses it)
+        1 prepare model my-llm: ai/smollm2  (used by chat)
+        2 prepare model other: ai/other  (used by chat)
         3 create demo-chat-1  (does not exist)  after 0 1 2
-        4 start demo-chat-1  (does not run)  after 3
+        4 start demo-chat-1  (not running)  after 3
         5 create demo-idle-1  (does not exist)  after 0
-        6 start demo-idle-1  (does not run)  after 5
+        6 start demo-idle-1  (not running)  after 5
         ",
     );
     let programs = Said::new(&[
@@ -499,7 +499,7 @@ async fn without_the_plug_in_models_are_refused() {
     let error = plan(&project, &observed, &Goal::Provide(Up::default())).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "service chat uses models, which the Docker plug-in `docker-model` runs, and it is not on this machine: install it, or run a model server as a service and give its address by `environment`"
+        "service chat uses models, but the Docker plugin `docker-model` is not installed: install it, or run a model server as a service and pass its address in `environment`"
     );
     // Who uses none is made all the same.
     let idle = Goal::Up(Up {
@@ -512,11 +512,11 @@ async fn without_the_plug_in_models_are_refused() {
 #[test]
 fn programs_are_named_and_no_paths() {
     for (name, expected) in [
-        ("./cloud", "is no name of a program"),
-        ("/bin/sh", "is no name of a program"),
-        ("--help", "is no name of a program"),
-        ("compose", "`compose` is no provider"),
-        ("''", "say which program provides it"),
+        ("./cloud", "invalid provider name"),
+        ("/bin/sh", "invalid provider name"),
+        ("--help", "invalid provider name"),
+        ("compose", "`compose` is not a valid provider"),
+        ("''", "missing provider name"),
     ] {
         let project = project(&format!("services:\n  a: {{provider: {{type: {name}}}}}\n"));
         let text = &project.findings[0].text;

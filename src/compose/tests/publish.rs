@@ -75,8 +75,8 @@ fn one_document_with_what_is_included_and_variables_as_they_are() {
         "service web: values of environment variables (COLOR)",
         "service db: values of environment variables (API_TOKEN)",
         "./conf",
-        "configs.note: its content",
-        "a secret stands in the file",
+        "configs.note: inline content",
+        "plaintext secret in the file",
     ] {
         assert!(told.contains(concern), "{concern} is not in\n{told}");
     }
@@ -99,12 +99,12 @@ fn what_readers_would_miss_is_refused_or_sent() {
     let (name, text) = made.env_files.first_key_value().unwrap();
     assert_eq!((made.env_files.len(), text.as_str()), (1, "TOKEN=abc\n"));
     assert!(made.document.contains(name) && !made.document.contains("secret.env"));
-    assert_eq!(made.concerns, ["service a: the content of its env_file"]);
+    assert_eq!(made.concerns, ["service a: content of its env_file"]);
 
     let built = [("compose.yaml", "services: {a: {build: .}}\n")];
     let refused = publish(&built, false, &[]).unwrap_err().to_string();
     assert!(
-        refused.contains("service a is built and has no `image`"),
+        refused.contains("service a has `build` but no `image`"),
         "{refused}"
     );
 }

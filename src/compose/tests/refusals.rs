@@ -48,11 +48,11 @@ fn files_that_are_wrong() {
         ),
         (
             "services:\n  a: {image: x, restart: sometimes}\n",
-            "compose.yaml:2:26: services.a.restart: `sometimes` is not a restart policy: use no, always, on-failure[:n] or unless-stopped",
+            "compose.yaml:2:26: services.a.restart: invalid restart policy `sometimes`: use no, always, on-failure[:n] or unless-stopped",
         ),
         (
             "services:\n  a: {image: x, networks: {default: {ipv4_address: 1.2.3}}}\n",
-            "compose.yaml:2:52: services.a.networks.default.ipv4_address: `1.2.3` is not an IPv4 address",
+            "compose.yaml:2:52: services.a.networks.default.ipv4_address: invalid IPv4 address `1.2.3`",
         ),
         (
             "services:\n  a: {image: x, scale: 2, deploy: {replicas: 3}}\n",
@@ -64,7 +64,7 @@ fn files_that_are_wrong() {
         ),
         (
             "services:\n  a: {image: x, mem_limit: lots}\n",
-            "compose.yaml:2:28: services.a.mem_limit: `lots` is not a size such as 512k, 64m or 1g",
+            "compose.yaml:2:28: services.a.mem_limit: invalid size `lots`: use a value such as 512k, 64m or 1g",
         ),
         (
             "services:\n  a: {image: x, scale: -1}\n",
@@ -101,7 +101,7 @@ fn files_that_are_missing() {
 
     check(
         "services:\n  a: {image: x, env_file: [gone.env]}\n",
-        "compose.yaml:2:28: services.a.env_file[0]: env file /home/demo/gone.env not found: make it, or say `required: false`",
+        "compose.yaml:2:28: services.a.env_file[0]: env file /home/demo/gone.env not found: create it or set `required: false`",
     );
     let error = refusal("services:\n  a: {extends: {file: gone.yaml, service: b}}\n");
     assert!(
@@ -151,7 +151,7 @@ fn names_that_are_no_names() {
         "volumes: {v: {name: -rf}}",
         "services: {a: {image: x, container_name: ../x}}",
     ] {
-        assert!(refusal(text).contains("is not a valid name"), "{text}");
+        assert!(refusal(text).contains("invalid name `"), "{text}");
     }
 }
 
@@ -165,39 +165,39 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
         ),
         (
             "services:\n  a: {image: x, gpus: all}\n",
-            "compose.yaml:2:23: services.a.gpus: not supported: orc hands out no devices by driver and count: name the device nodes by `devices`",
+            "compose.yaml:2:23: services.a.gpus: not supported: GPU and device requests by driver and count: list the device nodes under `devices`",
         ),
         (
             "services:\n  a: {image: x, runtime: nvidia}\n",
-            "services.a.runtime: not supported: orc has one runtime, its own: take it away",
+            "services.a.runtime: not supported: orc only uses its built-in runtime: remove it",
         ),
         (
             "services:\n  a: {image: x, deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}}\n",
-            "services.a.deploy.resources.reservations.devices: not supported: orc hands out no devices",
+            "services.a.deploy.resources.reservations.devices: not supported: GPU and device requests",
         ),
         (
             "services:\n  a: {image: x, credential_spec: {file: x.json}}\n",
-            "services.a.credential_spec: not supported: credential specs are for accounts of Windows: take it away",
+            "services.a.credential_spec: not supported: credential specs only apply to Windows accounts: remove it",
         ),
         (
             "services:\n  a: {image: x, isolation: hyperv}\n",
-            "services.a.isolation: not supported: it means something on Windows only: take it away",
+            "services.a.isolation: not supported: only applies to Windows: remove it",
         ),
         (
             "services:\n  a: {image: x, userns_mode: keep-id}\n",
-            "services.a.userns_mode: not supported: containers of orc share the machine's users: take it away",
+            "services.a.userns_mode: not supported: containers use the host's user namespace: remove it",
         ),
         (
             "services:\n  a: {image: x, storage_opt: {size: 1G}}\n",
-            "services.a.storage_opt: not supported: the layers of orc's containers have no quota: take it away",
+            "services.a.storage_opt: not supported: container layers have no storage quota: remove it",
         ),
         (
             "services:\n  a: {image: x, pull_policy: sometimes}\n",
-            "services.a.pull_policy: `sometimes` is not a policy: use always, missing, never, build, daily, weekly or every_",
+            "services.a.pull_policy: invalid pull policy `sometimes`: use always, missing, never, build, daily, weekly or every_",
         ),
         (
             "services:\n  a: {image: x, pull_policy: every_12x}\n",
-            "services.a.pull_policy: `12x` is not a time such as 12h or 1d12h",
+            "services.a.pull_policy: invalid duration `12x`: use numbers with the units w, d, h, m or s, such as 12h or 1d12h",
         ),
         (
             "services:\n  a: {image: x, logging: {options: {max-speed: '1'}}}\n",
@@ -205,15 +205,15 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
         ),
         (
             "services:\n  a: {image: x, volumes: [{type: cluster, source: c, target: /c}]}\n",
-            "services.a.volumes[0]: not supported: volumes of type `cluster` belong to a cluster",
+            "services.a.volumes[0]: not supported: volumes of type `cluster`: use type volume",
         ),
         (
             "services:\n  a: {image: x, volumes: [{type: npipe, source: c, target: /c}]}\n",
-            "services.a.volumes[0]: not supported: named pipes exist on Windows only",
+            "services.a.volumes[0]: not supported: named pipes only exist on Windows",
         ),
         (
             "services:\n  a: {image: x, volumes: [{type: image, target: /c}]}\n",
-            "services.a.volumes[0]: a mount of an image must name one in `source`",
+            "services.a.volumes[0]: an image mount requires an image in `source`",
         ),
         (
             "services:\n  a: {image: x, ports: ['53:53/sctp']}\n",
@@ -233,7 +233,7 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
         ),
         (
             "services:\n  a: {image: x, secrets: [s]}\nsecrets: {s: {external: true}}\n",
-            "services.a.secrets[0]: unsupported external secret s: one machine has no store of secrets: use file, environment or content",
+            "services.a.secrets[0]: unsupported external secret s: a standalone host does not store secrets: use file, environment or content",
         ),
         (
             "services:\n  a: {image: x, configs: [c]}\nconfigs: {c: {external: true, name: real}}\n",
@@ -241,7 +241,7 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
         ),
         (
             "services:\n  a: {image: x, secrets: [s]}\nsecrets: {s: {driver: vault}}\n",
-            "compose.yaml:3:23: secrets.s.driver: not supported: drivers of secrets",
+            "compose.yaml:3:23: secrets.s.driver: not supported: drivers for secrets",
         ),
         (
             "services:\n  a: {image: x, post_start: [{user: x}]}\n",
@@ -253,7 +253,7 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
         ),
         (
             "services:\n  a: {image: x, volumes: ['./nginx.conf:/c']}\n",
-            "compose.yaml:2:27: services.a.volumes[0]: bind source path does not exist: /home/demo/nginx.conf: its name looks like a file's",
+            "compose.yaml:2:27: services.a.volumes[0]: bind source path does not exist: /home/demo/nginx.conf: it looks like a file name",
         ),
         (
             "services:\n  a: {image: x, volumes: [{type: bind, source: ./d, target: /d, bind: {create_host_path: false}}]}\n",
@@ -281,11 +281,11 @@ async fn what_is_ignored_is_said() {
     assert_eq!(
         plan.warnings,
         [
-            "compose.yaml:2:0: services.a.cpu_count: ignored: it means something on Windows only"
+            "compose.yaml:2:0: services.a.cpu_count: ignored: only applies to Windows"
                 .replace("2:0", &place(text, "2,")),
-            "compose.yaml:2:79: services.a.deploy.placement: ignored: it means something on a cluster only"
+            "compose.yaml:2:79: services.a.deploy.placement: ignored: only applies to a cluster"
                 .replace("2:79", &place(text, "{constraints")),
-            "compose.yaml:2:0: services.a.logging.driver: `syslog` is not built: the log goes to orc's own files"
+            "compose.yaml:2:0: services.a.logging.driver: logging driver `syslog` is not supported: logs are written to orc's own log files"
                 .replace("2:0", &place(text, "syslog")),
         ]
     );
@@ -321,33 +321,33 @@ async fn numbers_that_cannot_be_meant_are_refused_before_anything_is_made() {
     assert!(
         error(plain, scaled(1_000_000_000))
             .await
-            .contains("1000000000 replicas are more than")
+            .contains("1000000000 replicas exceed the limit")
     );
     let many = "services: {a: {image: busybox, ports: ['1-10001']}}";
     assert!(
         error(many, scaled(2))
             .await
-            .contains("20002 published ports are more than")
+            .contains("20002 published ports exceed the limit")
     );
     let everything = "services: {a: {image: busybox, ports: ['1-65535:1-65535']}}";
-    assert!(refusal(everything).contains("more than 12000 ports"));
+    assert!(refusal(everything).contains("too many ports (limit 12000)"));
     let fixed = "services: {a: {image: busybox, ports: ['80:80']}}";
     assert!(
         error(fixed, scaled(2))
             .await
-            .contains("2 replicas cannot all publish port 80")
+            .contains("2 replicas cannot all publish host port 80")
     );
     let twice = "services: {a: {image: busybox, ports: ['80:80']}, b: {image: busybox, ports: ['127.0.0.1:80:81']}}";
     assert!(
         error(twice, up())
             .await
-            .contains("services a and b both publish port 80/tcp")
+            .contains("services a and b both publish host port 80/tcp")
     );
     let named = "services: {a: {image: busybox, container_name: c}}";
     assert!(
         error(named, scaled(2))
             .await
-            .contains("2 replicas cannot all be called c")
+            .contains("2 replicas cannot share the container name c")
     );
     assert!(host.calls().is_empty());
     // Different addresses, protocols and free ports do not collide.
@@ -426,11 +426,11 @@ async fn all_that_a_plan_is_refused_for_is_told_with_its_place() {
         ("services.a.isolation: not supported", "hyperv"),
         ("services.a.ports[0]: not supported: sctp", "'53"),
         (
-            "services.b.container_name: 2 replicas cannot all be called c",
+            "services.b.container_name: 2 replicas cannot share the container name c",
             "c}",
         ),
         (
-            "services.b.ports[0]: 2 replicas cannot all publish port 81",
+            "services.b.ports[0]: 2 replicas cannot all publish host port 81",
             "'81",
         ),
     ] {
@@ -438,7 +438,7 @@ async fn all_that_a_plan_is_refused_for_is_told_with_its_place() {
         assert!(error.contains(&expected), "{expected}: {error}");
     }
     let up = plan_of(&host, &project(text), &up()).await.unwrap_err();
-    let shared = "services.b.ports[1]: services a and b both publish port 80/tcp";
+    let shared = "services.b.ports[1]: services a and b both publish host port 80/tcp";
     assert!(up.to_string().contains(shared), "{up}");
     assert!(host.calls().is_empty());
 }

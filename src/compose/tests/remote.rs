@@ -266,7 +266,7 @@ fn files_of_this_machine_are_not_for_others() {
     ] {
         let error = refused(text);
         assert!(
-            error.contains("is not among the files of oci://registry.example/x/y:1"),
+            error.contains("is outside the remote project oci://registry.example/x/y:1"),
             "{text}: {error}"
         );
         assert!(error.contains(place), "{text}: {error}");
@@ -296,7 +296,7 @@ fn links_lead_nowhere_else() {
     assert!(load(plain, ("/nowhere", "/else")).is_ok());
     let error = load(plain, ("/cache/2/compose.yaml", "/etc/passwd")).unwrap_err();
     assert!(
-        error.to_string().contains("leads out of what was fetched"),
+        error.to_string().contains("resolves to a path outside the remote project"),
         "{error}"
     );
     for (text, link) in [
@@ -337,7 +337,7 @@ fn links_lead_nowhere_else() {
     ]);
     let linked = Linked(files, vec![("/cache/2/.env", "/etc/passwd")]);
     let error = load_from(&options, &linked).unwrap_err().to_string();
-    assert!(error.contains("leads out of what was fetched"), "{error}");
+    assert!(error.contains("resolves to a path outside the remote project"), "{error}");
 }
 
 #[test]
@@ -442,13 +442,13 @@ fn what_cannot_be_fetched_is_said_with_its_place() {
     assert!(
         error
             .to_string()
-            .contains("files from elsewhere are not read here")
+            .contains("remote files are not supported here")
     );
     let address = "include:\n- https://example.com/compose.yaml\n";
     let error = read(&[("compose.yaml", address)], &options())
         .unwrap_err()
         .to_string();
-    assert!(error.contains("is no repository"), "{error}");
+    assert!(error.contains("is not a Git repository URL"), "{error}");
     let many: String = (0..40)
         .map(|at| format!("- oci://registry.example/x/y:{at}\n"))
         .collect();
@@ -481,7 +481,7 @@ fn what_cannot_be_fetched_is_said_with_its_place() {
     assert!(
         error
             .to_string()
-            .contains("more than 32 files from elsewhere"),
+            .contains("too many remote files (limit 32)"),
         "{error}"
     );
 }

@@ -164,11 +164,11 @@ async fn what_cannot_run_twice_stops_first_and_it_is_said() {
     for (more, why) in [
         (
             "    ports: ['8080:80']\n",
-            "both would publish port 8080 of this machine",
+            "both would publish host port 8080",
         ),
         (
             "    network_mode: host\n",
-            "both would use the machine's own network",
+            "both would use the host network",
         ),
         (
             "    mac_address: 02:00:00:00:00:01\n",
@@ -191,7 +191,7 @@ async fn what_cannot_run_twice_stops_first_and_it_is_said() {
         assert_eq!(
             plan.warnings,
             [format!(
-                "service web: the old container stops before the new one starts, although `order` is start-first: {why}"
+                "service web: stopping the old container before starting the new one, although `order` is start-first: {why}"
             )]
         );
     }
@@ -271,8 +271,8 @@ async fn a_pause_leaves_the_rest_as_it_was_and_the_next_up_goes_on() {
     assert_eq!(
         lines,
         [
-            "start demo-web-1  (does not run)",
-            "wait for demo-web-1: ready for 10ms  (update of web goes on)",
+            "start demo-web-1  (not running)",
+            "wait for demo-web-1: ready for 10ms  (resuming update of web)",
             "stop demo-web-2  (configuration changed)",
         ]
     );
@@ -380,19 +380,19 @@ async fn words_that_mean_nothing_are_refused_before_anything_is_done() {
     for (deploy, error) in [
         (
             "update_config: {failure_action: explode}",
-            "service web: deploy.update_config: failure_action: `explode`: use pause, continue or rollback",
+            "service web: deploy.update_config: failure_action: invalid value `explode`: use pause, continue or rollback",
         ),
         (
             "rollback_config: {failure_action: rollback}",
-            "service web: deploy.rollback_config: failure_action: `rollback`: use pause, continue",
+            "service web: deploy.rollback_config: failure_action: invalid value `rollback`: use pause, continue",
         ),
         (
             "update_config: {max_failure_ratio: 1.5}",
-            "service web: deploy.update_config: max_failure_ratio: `1.5` is not between 0 and 1",
+            "service web: deploy.update_config: max_failure_ratio: must be between 0 and 1, not `1.5`",
         ),
         (
             "mode: everywhere",
-            "service web: deploy.mode: `everywhere`: use replicated, global, replicated-job or global-job",
+            "service web: deploy.mode: invalid value `everywhere`: use replicated, global, replicated-job or global-job",
         ),
     ] {
         let host = machine();
@@ -430,8 +430,8 @@ async fn an_update_that_was_cut_short_is_put_right() {
         tidy(&named(&plan, &before)),
         tidy(
             "
-        0 stop demo-web-1  (another container has its place)
-        1 remove demo-web-1  (another container has its place)  after 0
+        0 stop demo-web-1  (duplicate replica)
+        1 remove demo-web-1  (duplicate replica)  after 0
         2 rename <id>_demo-web-1 to demo-web-1  (replaces the old container)  after 1
         "
         )
@@ -468,7 +468,7 @@ services:
     let plan = plan_of(&host, &project(&text("sleep 2")), &up()).await;
     let plan = plan.unwrap();
     let last = plan.operations().last().unwrap();
-    assert_eq!(last.to_string(), "restart demo-web-1  (db was renewed)");
+    assert_eq!(last.to_string(), "restart demo-web-1  (db was recreated or restarted)");
     assert_eq!(last.after, [1, 5], "{plan}");
 }
 

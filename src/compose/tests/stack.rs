@@ -285,6 +285,6 @@ async fn a_secret_with_another_content_is_another_secret() {
     assert_eq!(source(&old).await, "demo_password");
     first.sources[0].is_fixed = true;
     let error = deploy(&first, &cluster, Options::default(), &told).await;
-    assert!(error.unwrap_err().to_string().contains("fixes its name"));
+    assert!(error.unwrap_err().to_string().contains("sets a fixed name"));
     assert_eq!(cluster.list_services().await.unwrap().len(), 2);
 }

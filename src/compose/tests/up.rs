@@ -36,9 +36,9 @@ async fn makes_everything_in_order() {
         0 create network demo_default  (network is missing)
         1 create volume demo_data  (volume is missing)
         2 create demo-db-1  (does not exist)  after 0
-        3 start demo-db-1  (does not run)  after 2
+        3 start demo-db-1  (not running)  after 2
         4 create demo-web-1  (does not exist)  after 0 1
-        5 start demo-web-1  (does not run)  after 3 4
+        5 start demo-web-1  (not running)  after 3 4
         ",
     );
 }
@@ -104,7 +104,7 @@ async fn pull_policies() {
     let refresh = Goal::Refresh(Up::default());
     assert_plan(
         &plan_of(&host, &project, &refresh).await.unwrap(),
-        "0 pull busybox  (policy is always)",
+        "0 pull busybox  (pull policy is always)",
     );
     let never = Goal::Up(Up {
         pull: Some(PullPolicy::Never),
@@ -114,7 +114,7 @@ async fn pull_policies() {
     let error = plan_of(&host, &missing, &never).await.unwrap_err();
     assert_eq!(error.kind(), orc_base::Kind::NotFound);
     assert!(
-        error.to_string().contains("image nope is not there"),
+        error.to_string().contains("image nope not found"),
         "{error}"
     );
 }
@@ -163,13 +163,13 @@ services:
         "
         0 create network demo_default  (network is missing)
         1 create demo-db-1  (does not exist)  after 0
-        2 start demo-db-1  (does not run)  after 1
+        2 start demo-db-1  (not running)  after 1
         3 create demo-job-1  (does not exist)  after 0
-        4 start demo-job-1  (does not run)  after 3
+        4 start demo-job-1  (not running)  after 3
         5 create demo-web-1  (does not exist)  after 0
         6 wait for demo-db-1: healthy  (web depends on it)  after 2
         7 wait for demo-job-1: completed  (web depends on it)  after 4
-        8 start demo-web-1  (does not run)  after 2 4 5 6 7
+        8 start demo-web-1  (not running)  after 2 4 5 6 7
         ",
     );
 }
@@ -191,7 +191,7 @@ services:
     // What nobody waits for is started again, as docker compose does.
     assert_plan(
         &plan_of(&host, &project, &up()).await.unwrap(),
-        "0 start demo-lone-1  (has ended)",
+        "0 start demo-lone-1  (exited)",
     );
 }
 
@@ -204,8 +204,8 @@ async fn a_service_that_stopped_is_started_after_what_it_needs() {
     assert_plan(
         &plan_of(&host, &project, &up()).await.unwrap(),
         "
-        0 start demo-db-1  (does not run)
-        1 start demo-web-1  (does not run)  after 0
+        0 start demo-db-1  (not running)
+        1 start demo-web-1  (not running)  after 0
         ",
     );
 }
@@ -225,7 +225,7 @@ async fn scales_up_and_down() {
         &plan_of(&host, &project, &scaled(3)).await.unwrap(),
         "
         0 create demo-a-3  (does not exist)
-        1 start demo-a-3  (does not run)  after 0
+        1 start demo-a-3  (not running)  after 0
         ",
     );
     assert_plan(
@@ -364,7 +364,7 @@ services:
     let changed = project(&text.replace("sleep 1", "sleep 2"));
     let plan = plan_of(&host, &changed, &up()).await.unwrap();
     let last = plan.operations().last().unwrap().to_string();
-    assert_eq!(last, "restart demo-web-1  (db was renewed)");
+    assert_eq!(last, "restart demo-web-1  (db was recreated or restarted)");
 }
 
 #[tokio::test]
@@ -398,7 +398,7 @@ services:
     let plan = plan_of(&host, &changed, &up()).await.unwrap();
     assert!(
         plan.to_string()
-            .contains("remove demo-side-1  (a service it shares with was renewed)"),
+            .contains("remove demo-side-1  (shares a namespace with a recreated or restarted service)"),
         "{plan}"
     );
 }
@@ -447,7 +447,7 @@ async fn waiting_is_planned_for_what_is_not_ready() {
     host.set_health("demo-a-1", HealthStatus::Starting).unwrap();
     assert_plan(
         &plan_of(&host, &project, &wait).await.unwrap(),
-        "0 wait for demo-a-1: ready  (asked to wait)",
+        "0 wait for demo-a-1: ready  (wait requested)",
     );
     host.set_health("demo-a-1", HealthStatus::Healthy).unwrap();
     assert_plan(&plan_of(&host, &project, &wait).await.unwrap(), "");

@@ -24,7 +24,7 @@ async fn a_volume_that_changed_is_told_and_made_anew_when_somebody_wants_it() {
     assert_eq!(
         plan.warnings,
         [
-            "volume demo_data is as it was made, not as the file says now: `orc up -y` makes it anew, without its data"
+            "volume demo_data does not match the Compose file: `orc up -y` recreates it and deletes its data"
         ]
     );
     let options = Up {
@@ -78,7 +78,7 @@ async fn down_with_volumes_takes_anonymous_ones_that_moved_on() {
             0 stop demo-a-1  (down)
             1 remove demo-a-1  (down)  after 0
             2 remove network demo_default  (down)  after 1
-            3 remove volume {name}  (down with volumes)  after 1
+            3 remove volume {name}  (down --volumes)  after 1
             "
         ),
     );
@@ -100,16 +100,16 @@ services:
         "
         0 create network demo_default  (network is missing)
         1 create demo-b-1  (does not exist)  after 0
-        2 start demo-b-1  (does not run)  after 1
+        2 start demo-b-1  (not running)  after 1
         3 create demo-a-1  (does not exist)  after 0 1 2
-        4 start demo-a-1  (does not run)  after 2 3
+        4 start demo-a-1  (not running)  after 2 3
         ",
     );
     brought_up(&host, text).await;
     let changed = project(&text.replacen("sleep 1, volumes:", "sleep 2, volumes:", 1));
     let plan = plan_of(&host, &changed, &up()).await.unwrap().to_string();
     assert!(
-        plan.contains("remove demo-a-1  (a service it shares with was renewed)"),
+        plan.contains("remove demo-a-1  (shares a namespace with a recreated or restarted service)"),
         "{plan}"
     );
     reach(&host, &changed, &up()).await.unwrap();

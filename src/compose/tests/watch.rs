@@ -108,13 +108,13 @@ volumes:
             "restart web: ~/src",
         ],
         &[
-            "watch of web: ~/src/web (sync): not watched: ~/src is mounted at /app, so the files are there",
-            "watch of web: ~/src (sync+restart): no files are sent: ~/src is mounted at /app, so the files are there",
-            "watch of web: ~/src (sync): not watched: /other/x is ~/other/x of this machine by a bind mount, and would be written",
+            "watch of web: ~/src/web (sync): not watched: ~/src is already bind-mounted at /app",
+            "watch of web: ~/src (sync+restart): files are not synced: ~/src is already bind-mounted at /app",
+            "watch of web: ~/src (sync): not watched: /other/x is a bind mount, so syncing would write to ~/other/x on the host",
             "watch of web: ~/src (sync): not watched: ~/ro is mounted read-only at /ro",
-            "watch of web: ~/src (sync): not watched: the service is `read_only`, and nothing that can be written is mounted there",
-            "watch of web: ~/src (restart): `target` means nothing: this action sends no files",
-            "watch of web: ~/src (restart): `initial_sync` means nothing: this action sends no files",
+            "watch of web: ~/src (sync): not watched: the service is `read_only` and the target is not on a writable mount",
+            "watch of web: ~/src (restart): `target` is ignored: this action does not sync files",
+            "watch of web: ~/src (restart): `initial_sync` is ignored: this action does not sync files",
         ],
     );
     check(
@@ -137,7 +137,7 @@ volumes:
             "rebuild web: ~/elsewhere",
         ],
         &[
-            "watch of web: ~/elsewhere (rebuild): it is in no build context of the service, so the image will be the same",
+            "watch of web: ~/elsewhere (rebuild): path is outside the service's build contexts, so a rebuild will not change the image",
         ],
     );
 }
@@ -147,15 +147,15 @@ fn rules_that_cannot_be_followed_are_refused() {
     for (service, wanted) in [
         (
             "{image: busybox, develop: {watch: [{path: ., action: rebuild}]}}",
-            "watch of service web: the action rebuild needs a `build` section: there is nothing to build",
+            "watch of service web: action rebuild requires a `build` section",
         ),
         (
             "{build: ., develop: {watch: [{path: ., action: sync+exec, target: /app}]}}",
-            "watch of service web: the action sync+exec needs `exec` with a `command`: there is nothing to run",
+            "watch of service web: action sync+exec requires `exec` with a `command`",
         ),
         (
             "{build: .}",
-            "none of the selected services is configured for watch: give one a `develop` section with `watch`",
+            "none of the selected services is configured for watch: add a `develop` section with `watch`",
         ),
     ] {
         let project = project(&format!("services:\n  web: {service}\n"));
@@ -244,7 +244,7 @@ fn leads_to(texts: &[&str], expected: &[&str]) {
 fn changes_lead_to_operations() {
     leads_to(&[], &[]);
     leads_to(&["0 app.py"], &["sync web: 1 file  (app.py changed)"]);
-    leads_to(&["-0 app.py"], &["sync web: 1 removed  (app.py is gone)"]);
+    leads_to(&["-0 app.py"], &["sync web: 1 removed  (app.py was removed)"]);
     leads_to(
         &["0 b", "0 a", "-0 c", "5 a"],
         &["sync web: 3 files, 1 removed  (a and 2 more changed)"],
@@ -342,7 +342,7 @@ fn new_containers_are_sent_what_the_old_ones_were() {
     let again = renew(&rules, "web", &[], &sent).unwrap();
     assert_eq!(
         again.to_string(),
-        "sync web: 2 files, 2 removed  (its container is new, and was sent these before)"
+        "sync web: 2 files, 2 removed  (new container, replaying earlier syncs)"
     );
     // The project's own files are no part of an initial sync, but of a change.
     let rules = watched(

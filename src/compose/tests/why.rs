@@ -103,7 +103,7 @@ async fn an_unhealthy_dependency_shows_its_probe_and_its_lines() {
     let (done, ()) = tokio::join!(converge(&plan, &host, &notes), story);
     assert_eq!(
         done.unwrap_err().to_string(),
-        "db (web depends on it): demo-db-1 is unhealthy\nlast lines of demo-db-1:\n| one\n| two"
+        "db (web depends on it): demo-db-1 is unhealthy\nlast log lines of demo-db-1:\n| one\n| two"
     );
 }
 
@@ -122,7 +122,7 @@ async fn ten_lines_are_enough() {
     let expected: Vec<String> = (21..=30).map(|line| format!(" | line {line}")).collect();
     let warning = format!(
         "optional dependency: job (web depends on it): demo-job-1 did not complete successfully: \
-         exit code 3 last lines of demo-job-1:{}",
+         exit code 3 last log lines of demo-job-1:{}",
         expected.concat()
     );
     assert!(notes.have(&warning), "{:?}", notes.0);
@@ -175,22 +175,22 @@ async fn images_that_are_renewed_come_first_and_once() {
     assert_plan(
         &plan,
         "
-  0 pull busybox  (policy is always)
+  0 pull busybox  (pull policy is always)
   1 create network demo_default  (network is missing)  after 0
   2 create demo-a-1  (does not exist)  after 1
-  3 start demo-a-1  (does not run)  after 2
+  3 start demo-a-1  (not running)  after 2
   4 create demo-b-1  (does not exist)  after 1
-  5 start demo-b-1  (does not run)  after 3 4
+  5 start demo-b-1  (not running)  after 3 4
 ",
     );
     assert_eq!(
         plan.warnings,
-        ["image busybox is renewed: containers of it are replaced when it has changed"]
+        ["image busybox will be pulled or rebuilt: its containers are recreated if it changes"]
     );
     // What runs is only pulled anew.
     brought_up(&host, TWO).await;
     let plan = preview(&host, TWO, &always).await;
-    assert_plan(&plan, "0 pull busybox  (policy is always)");
+    assert_plan(&plan, "0 pull busybox  (pull policy is always)");
 }
 
 #[tokio::test]

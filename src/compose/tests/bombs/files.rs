@@ -12,10 +12,10 @@ pub(crate) struct Bomb {
     pub(crate) refusal: &'static str,
 }
 
-const VALUES: &str = "the project has more than 64000 values";
-const ALIASED: &str = "excessive aliasing: the project has more than 64000 values";
-const DEEP: &str = "recursion limit exceeded: more than 200 values are nested in one another";
-const TEXT: &str = "the project has more than 16 MiB of text";
+const VALUES: &str = "project exceeds the limit of 64000 values";
+const ALIASED: &str = "excessive aliasing: project exceeds the limit of 64000 values";
+const DEEP: &str = "recursion limit exceeded: values are nested more than 200 levels deep";
+const TEXT: &str = "project exceeds the limit of 16 MiB of text";
 
 /// All of them.
 pub(crate) fn all() -> Vec<Bomb> {
@@ -70,7 +70,7 @@ fn of_aliases() -> Vec<Bomb> {
         alone(
             "many aliases of a long text",
             format!("x-a: &a {long}\nx-b: [{some}]\n"),
-            "excessive aliasing: the project has more than 16 MiB of text",
+            "excessive aliasing: project exceeds the limit of 16 MiB of text",
         ),
         alone(
             "many merges of a large mapping",
@@ -80,7 +80,7 @@ fn of_aliases() -> Vec<Bomb> {
         alone(
             "an alias inside its own anchor",
             "x-a: &a [*a]\n".to_owned(),
-            "cycle: this alias is inside its own anchor",
+            "cycle detected: alias is used inside its own anchor",
         ),
     ]
 }
@@ -100,12 +100,12 @@ fn of_size() -> Vec<Bomb> {
         alone(
             "many documents",
             "a: 1\n---\n".repeat(300_000),
-            "more than 1000 documents in one file",
+            "too many YAML documents in one file (limit 1000)",
         ),
         alone(
             "many mistakes",
             format!("services:\n  a:\n{unknown}"),
-            "services.a: additional properties 'key0' not allowed: keys of your own begin with `x-`",
+            "services.a: additional properties 'key0' not allowed: extension keys must start with `x-`",
         ),
     ];
     let opens = [
@@ -140,7 +140,7 @@ fn of_variables() -> Vec<Bomb> {
             "variables of variables",
             plain(),
             format!("A0=xxxxxxxxxxxxxxxx\n{doubling}"),
-            "the value grows beyond 4 MiB",
+            "interpolated value exceeds 4 MiB",
         ),
         with(
             "many uses of a long variable",
@@ -151,7 +151,7 @@ fn of_variables() -> Vec<Bomb> {
         alone(
             "nested variables",
             format!("x-a: \"{opened}x{closed}\"\n"),
-            "more than 64 variables are nested in one another",
+            "variable interpolation is nested more than 64 levels deep",
         ),
         Bomb {
             name: "a long env_file for many services",
@@ -175,7 +175,7 @@ fn of_services() -> Vec<Bomb> {
         alone(
             "extends in a long row",
             format!("services:\n{chain}  s5000: {{image: x}}\n"),
-            "more than 100 services extend one another",
+            "extends chain is longer than 100 services",
         ),
         alone(
             "many services extend a large one",
@@ -190,7 +190,7 @@ fn of_services() -> Vec<Bomb> {
         alone(
             "all ports",
             "services: {a: {image: x, ports: ['1-65535:1-65535', '1-65535']}}\n".to_owned(),
-            "more than 12000 ports: `network_mode: host` needs none published",
+            "too many ports (limit 12000): with `network_mode: host`, ports need not be published",
         ),
         alone(
             "many ranges of ports",
@@ -221,12 +221,12 @@ fn of_files() -> Vec<Bomb> {
         Bomb {
             name: "includes in a long row",
             files: chain.collect(),
-            refusal: "more than 50 files include one another",
+            refusal: "includes are nested more than 50 levels deep",
         },
         Bomb {
             name: "includes of two, each of two",
             files: tree.collect(),
-            refusal: "more than 1000 Compose files",
+            refusal: "too many Compose files (limit 1000)",
         },
         alone(
             "an include of itself",
