@@ -382,8 +382,8 @@ mod tests {
             assert_eq!(sent, archive);
         }
         assert!(error(of(here, "-", None, b" \n").await).contains("is empty"));
-        assert!(error(of(here, "-", Some("-"), b"x").await).contains("cannot both"));
-        assert!(error(of(here, "-", None, b"FROM \xff").await).contains("not text"));
+        assert!(error(of(here, "-", Some("-"), b"x").await).contains("cannot read both"));
+        assert!(error(of(here, "-", None, b"FROM \xff").await).contains("not valid UTF-8"));
     }
 
     #[tokio::test]

@@ -389,9 +389,9 @@ mod tests {
             told(&report.findings[0]),
             "blob sha256:1: missing (needed by app:1)"
         );
-        assert_eq!(verdict(&report), "1 problem, 1 left");
+        assert_eq!(verdict(&report), "1 problem, 1 not repaired");
         report.findings.push(finding(CheckOutcome::Mended));
-        assert_eq!(verdict(&report), "2 problems, 1 left, 1 mended");
+        assert_eq!(verdict(&report), "2 problems, 1 not repaired, 1 repaired");
     }
 
     #[test]

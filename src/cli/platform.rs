@@ -83,7 +83,7 @@ mod tests {
         let error = fits("a", &image, &flag("linux/amd64").wanted().unwrap()).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the image a is here for linux/arm64, not for linux/amd64"
+            "image a has platform linux/arm64, not linux/amd64"
         );
         assert!(flag("linux/").wanted().is_err());
     }

@@ -504,7 +504,7 @@ mod tests {
         );
         check(
             "--runtime nvidia a",
-            "error: `--runtime nvidia` is not supported: orc has one runtime, its own",
+            "error: `--runtime nvidia` is not supported: orc only uses its built-in runtime",
         );
         let spec = read("--pid container:db --annotation a=b a").unwrap();
         assert_eq!(spec.pid, NamespaceMode::Container("db".into()));

@@ -215,7 +215,7 @@ mod tests {
         );
         check(
             "run --gpus all x",
-            "`--gpus` is not supported: orc hands out no devices by driver and count: name the device nodes with `--device`",
+            "`--gpus` is not supported: pass the GPU's device nodes with `--device` instead",
         );
         check(
             "rm",
@@ -223,7 +223,7 @@ mod tests {
         );
         check(
             "stop -t soon web",
-            "invalid value `soon` for `--timeout <SECONDS>`: it is not a whole number; see `orc stop --help`",
+            "invalid value `soon` for `--timeout <SECONDS>`: expected an integer; see `orc stop --help`",
         );
         check(
             "rnu x",
@@ -231,7 +231,7 @@ mod tests {
         );
         check(
             "run --cpu-shares 99999999999999999999 a",
-            "invalid value `99999999999999999999` for `--cpu-shares <WEIGHT>`: it is too large; see `orc run --help`",
+            "invalid value `99999999999999999999` for `--cpu-shares <WEIGHT>`: value is too large; see `orc run --help`",
         );
         check("xyzzy", "unrecognized subcommand `xyzzy`; see `orc --help`");
     }
@@ -240,15 +240,15 @@ mod tests {
     fn what_docker_has_and_orc_has_not_is_refused_by_name() {
         check(
             "search nginx",
-            "`orc search` is not supported: registries have no common way to be searched: use their web page; `orc registry tags NAME` lists the tags of a repository",
+            "`orc search` is not supported: registries have no standard search API: use the registry's website, or `orc registry tags NAME` to list a repository's tags",
         );
         check(
             "container rm -l a/b",
-            "`-l` is not supported: a link is no thing of its own: take the container off the network with `orc network disconnect`",
+            "`-l` is not supported: links cannot be removed individually: use `orc network disconnect`",
         );
         check(
             "--tlsverify ps",
-            "`--tlsverify` is not supported: the daemon listens on a unix socket only",
+            "`--tlsverify` is not supported: the daemon only listens on a Unix socket",
         );
         check(
             "volume update --availability drain x",
@@ -256,7 +256,7 @@ mod tests {
         );
         check(
             "build --isolation=hyperv .",
-            "`--isolation` is not supported: it is for Windows only",
+            "`--isolation` is not supported: it only applies to Windows",
         );
     }
 

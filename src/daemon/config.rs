@@ -311,7 +311,7 @@ mod tests {
             ),
             (
                 r#"{"data-root": "orc"}"#,
-                r#""data-root": use an absolute path"#,
+                r#""data-root": must be an absolute path"#,
             ),
             (r#"{"\u001b[2J": 1}"#, r#""\u{1b}[2J""#),
             ("{\n\"debug\": true,\n}", "trailing comma at line 3"),

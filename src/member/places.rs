@@ -176,7 +176,7 @@ mod tests {
             &none,
             &two,
             None,
-            "this machine has several addresses: say by `--advertise-addr` where the other nodes reach it. it has 10.0.0.5 on eth0, 10.1.0.5 on eth1, fd00::5 on eth0",
+            "this host has multiple addresses: specify the one that other nodes can reach with `--advertise-addr` (available: 10.0.0.5 on eth0, 10.1.0.5 on eth1, fd00::5 on eth0)",
         );
         let on = |interface| Wanted {
             interface: Some(interface),
@@ -188,7 +188,7 @@ mod tests {
             &on("eth9"),
             &two[..1],
             None,
-            "there is no interface eth9 with an address here: it has 10.0.0.5 on eth0",
+            "interface eth9 does not exist or has no address (available: 10.0.0.5 on eth0)",
         );
         let at = |listen: &str, advertise: &str| Wanted {
             listen: listen.parse().ok(),
@@ -211,7 +211,7 @@ mod tests {
             &at("", "[fd00::5]:0"),
             &two,
             None,
-            "nodes reach each other by IPv4 only, and fd00::5 is none: name another address with `--advertise-addr`",
+            "cannot advertise fd00::5: nodes communicate over IPv4 only; specify an IPv4 address with `--advertise-addr`",
         );
     }
 }

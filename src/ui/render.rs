@@ -471,20 +471,20 @@ mod tests {
     fn what_is_refused() {
         check(
             "{{.name}}",
-            "error: no field `.name`: did you mean `.Name`?",
+            "error: unknown field `.name`: did you mean `.Name`?",
         );
         check(
             "{{.State.Health.Status}}",
-            "error: the template asks for `.Status` of nothing, which has no fields",
+            "error: cannot evaluate template field `.Status`: nil has no fields",
         );
         check(
             "{{index .Env 9}}",
-            "error: index 9 is out of range: there are 2 items",
+            "error: index 9 is out of range (length 2)",
         );
-        check("{{$x}}", "error: the template has no variable `$x`");
+        check("{{$x}}", "error: undefined template variable `$x`");
         check(
             "{{.Name 1}}",
-            "error: the template gives arguments to something that is not a function",
+            "error: cannot pass arguments to a non-function in the template",
         );
         check("{{range .Name}}{{end}}", "error: cannot range over /web");
     }

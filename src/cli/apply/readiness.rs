@@ -165,11 +165,11 @@ mod tests {
             ),
             (
                 json!({"observedGeneration": 2, "updatedReplicas": 1}),
-                "1 of 3 made",
+                "1 of 3 updated",
             ),
             (
                 json!({"observedGeneration": 2, "updatedReplicas": 3, "replicas": 4}),
-                "1 of before to end",
+                "1 old replicas pending termination",
             ),
             (
                 json!({"observedGeneration": 2, "updatedReplicas": 3, "replicas": 3, "availableReplicas": 2}),
@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn jobs_end() {
         let job = |status| readiness(&object("Job", json!({"completions": 2}), status));
-        assert_eq!(job(json!({"succeeded": 1})), Waiting("1 of 2 done".into()));
+        assert_eq!(job(json!({"succeeded": 1})), Waiting("1 of 2 completed".into()));
         let ended =
             |kind: &str| json!({"conditions": [{"type": kind, "status": "True", "reason": "R"}]});
         assert_eq!(job(ended("Complete")), Ready);
@@ -228,7 +228,7 @@ mod tests {
             json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 10s"}});
         assert_eq!(
             pod(container(crashing, json!({"terminated": {"exitCode": 3}}))),
-            Waiting("web: it ended with 3, and starts again later".into())
+            Waiting("web: exited with code 3, waiting to restart".into())
         );
         let creating = json!({"waiting": {"reason": "ContainerCreating"}});
         assert_eq!(

@@ -180,7 +180,7 @@ async fn a_set_is_no_secret_of_somebody_else() {
     let options = WriteOptions::by("someone");
     objects.create(&scope, secret, &options).await.unwrap();
     let error = Set::new("shop", "default").begin(&objects, &[]).await;
-    assert!(error.unwrap_err().to_string().contains("that is no set"));
+    assert!(error.unwrap_err().to_string().contains("is not the parent of this ApplySet"));
 }
 
 #[test]
@@ -211,13 +211,13 @@ services: {web: {image: nginx}}
     assert_eq!(
         mistakes(text),
         [
-            "a.yaml:11:18: kind: the cluster has no kind Confg of v1; it has ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, Event, Job, Lease, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicaSet, ReplicationController, Secret, Service, ServiceAccount",
-            "a.yaml:13:34: kind: Deployment is of `apiVersion: apps/v1` here, not extensions/v1beta1",
-            "a.yaml:17:35: metadata.name: it has to have a name: what the cluster names itself cannot be applied twice",
-            "a.yaml:21:1: services: this is a Compose file: `orc stack deploy -c FILE NAME` runs it on the cluster",
+            "a.yaml:11:18: kind: unknown kind Confg in v1; supported kinds: ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, Event, Job, Lease, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicaSet, ReplicationController, Secret, Service, ServiceAccount",
+            "a.yaml:13:34: kind: Deployment requires `apiVersion: apps/v1`, not extensions/v1beta1",
+            "a.yaml:17:35: metadata.name: a name is required: objects with generated names cannot be reapplied",
+            "a.yaml:21:1: services: this is a Compose file: deploy it to the cluster with `orc stack deploy -c FILE NAME`",
             "a.yaml:5:3: spec.replica: unknown field",
             "a.yaml:15:46: metadata.name: Invalid value: \"Upper\": a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')",
-            "a.yaml:19:63: data.n: this is a number, and a string is wanted: write it in quotes",
+            "a.yaml:19:63: data.n: expected string, got number: quote the value",
         ]
     );
 }
@@ -227,7 +227,7 @@ fn an_object_is_there_once_and_where_it_says() {
     let text = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}\n---\n";
     assert_eq!(
         mistakes(&text.repeat(2)),
-        ["a.yaml:3:46: metadata.name: configmap/a is already at a.yaml:1"]
+        ["a.yaml:3:46: metadata.name: configmap/a is already defined at a.yaml:1"]
     );
     let elsewhere = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: b}}";
     let documents = documents::read("a.yaml", elsewhere).unwrap();
@@ -239,7 +239,7 @@ fn an_object_is_there_once_and_where_it_says() {
     assert!(
         told[0]
             .to_string()
-            .contains("`--namespace c` says another one")
+            .contains("does not match `--namespace c`")
     );
 }
 

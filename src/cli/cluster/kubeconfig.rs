@@ -340,9 +340,9 @@ mod tests {
         let robot = access(&config(), Some("robot")).unwrap();
         assert!(robot.identity == Identity::Token("t".into()) && robot.namespace == "default");
         for (context, why) in [
-            ("cloud", "runs no plug-ins"),
-            ("torn", "no user called `gone`"),
-            ("none", "no context called `none`"),
+            ("cloud", "does not support credential plugins"),
+            ("torn", "user `gone` not found"),
+            ("none", "context `none` not found"),
         ] {
             let Err(error) = access(&config(), Some(context)) else {
                 panic!("{context} is fine")

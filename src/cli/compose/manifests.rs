@@ -117,7 +117,7 @@ mod tests {
         fs::write(out.join("mine.yaml"), "kind: Mine\n").unwrap();
         let error = write(&bundle(&["c"]), &out).unwrap_err().to_string();
         assert!(
-            error.contains("has mine.yaml, which is not of this"),
+            error.contains("contains mine.yaml, which this command did not generate"),
             "{error}"
         );
         assert_eq!(names(&out), ["b.yaml", LIST, "mine.yaml"]);

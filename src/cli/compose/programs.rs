@@ -355,17 +355,17 @@ mod tests {
         assert!(
             done.unwrap_err()
                 .to_string()
-                .contains("has not ended after")
+                .contains("did not exit within")
         );
         assert!(begun.elapsed() < Duration::from_secs(10));
         let (_, done) = said("head -c 100000 /dev/zero; sleep 60", PATIENCE).await;
         assert!(
             done.unwrap_err()
                 .to_string()
-                .contains("a line of more than")
+                .contains("an output line exceeds")
         );
         let (_, done) = said("yes", PATIENCE).await;
-        assert!(done.unwrap_err().to_string().contains("more than 16 MiB"));
+        assert!(done.unwrap_err().to_string().contains("output exceeds 16 MiB"));
         let (_, done) = said("trap '' TERM; echo stop; sleep 60", PATIENCE).await;
         assert!(done.unwrap_err().to_string().contains("told to"));
         assert!(begun.elapsed() < Duration::from_secs(25));

@@ -96,7 +96,7 @@ mod tests {
             assert_eq!(settings.word::<Ansi>(unset).unwrap(), None);
         }
         let error = settings.word::<Ansi>("E").unwrap_err().to_string();
-        assert_eq!(error, "E in `.env` is `x`: use one of never, always, auto");
+        assert_eq!(error, "invalid value `x` for E in `.env`: use one of never, always, auto");
         assert!(settings.number("E").is_err());
     }
 }

@@ -297,14 +297,14 @@ mod tests {
         for (rest, field, why) in [
             (json!({"kind": "Pod"}), "kind", "`Cluster`"),
             (json!({"apiVersion": "v1"}), "apiVersion", "v1alpha4"),
-            (json!({"nodez": []}), "nodez", "no such field"),
+            (json!({"nodez": []}), "nodez", "unknown field"),
             (
                 json!({"featureGates": {}}),
                 "featureGates",
                 "no feature gates",
             ),
             (json!({"nodes": {}}), "nodes", "a list"),
-            (json!({"name": "a/b"}), "name", "not a valid name"),
+            (json!({"name": "a/b"}), "name", "invalid name"),
             (
                 json!({"nodes": [{"role": "boss"}]}),
                 "nodes[0].role",
@@ -313,7 +313,7 @@ mod tests {
             (
                 json!({"nodes": [{}, {"image": "x"}]}),
                 "nodes[1].image",
-                "this very orc",
+                "the current orc binary",
             ),
             (
                 json!({"networking": {"ipFamily": "dual"}}),

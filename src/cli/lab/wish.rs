@@ -152,8 +152,8 @@ mod tests {
     #[test]
     fn odd_wishes_are_refused() {
         for (wish, why) in [
-            (Wish::of(0, 2), "a manager"),
-            (Wish::of(3, 200), "203 machines"),
+            (Wish::of(0, 2), "at least one manager"),
+            (Wish::of(3, 200), "too many nodes: 203 requested"),
         ] {
             assert!(wish.check().unwrap_err().to_string().contains(why));
         }

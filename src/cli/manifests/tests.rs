@@ -131,7 +131,7 @@ fn a_name_that_something_else_gets_is_refused() {
         "name: demo\nservices:\n  web: {image: x, ports: ['80:80']}\n  web-published: {image: x}\n";
     assert_eq!(
         result(text, false),
-        "error: two things would be the Service web-published in Kubernetes: rename one\n"
+        "error: two objects would both become Service web-published in Kubernetes: rename one\n"
     );
 }
 
@@ -140,7 +140,7 @@ fn names_that_become_one_are_refused() {
     let text = "name: demo\nservices:\n  a_b: {image: x}\n  a.b: {image: x}\n";
     assert_eq!(
         result(text, false),
-        "error: services a.b and a_b would both be called a-b in Kubernetes: rename one\n"
+        "error: services a.b and a_b would both be named a-b in Kubernetes: rename one\n"
     );
 }
 

@@ -112,7 +112,7 @@ mod tests {
         let error = variables("x.env", "A=1\nB C=2", &here).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "x.env:2: `B C` is not the name of a variable"
+            "x.env:2: invalid variable name `B C`"
         );
     }
 

@@ -540,11 +540,11 @@ mod tests {
             ),
             (
                 r#"{"Spec":{"CAConfig":{"NodeCertExpiry":5}}}"#,
-                "renew themselves",
+                "renewed automatically",
             ),
             (
                 r#"{"Spec":{"CAConfig":{"ExternalCAs":[{"URL":"x"}]}}}"#,
-                "root certificates",
+                "root CA certificates",
             ),
         ] {
             let error = init(body).unwrap_err().to_string();

@@ -136,9 +136,9 @@ mod tests {
             assert!(refusal(text).contains(member), "{text}: {}", refusal(text));
         }
         assert!(refusal("[]").contains("JSON object"), "{}", refusal("[]"));
-        assert!(refusal("nonsense").contains("not JSON"));
-        assert!(refusal(r#"{"Tty""#).contains("too early"));
-        assert!(refusal("").contains("too early"));
+        assert!(refusal("nonsense").contains("invalid JSON"));
+        assert!(refusal(r#"{"Tty""#).contains("truncated request body"));
+        assert!(refusal("").contains("truncated request body"));
     }
 
     #[test]

@@ -57,14 +57,14 @@ async fn docker_begins_a_cluster_and_leaves_it() {
     }
     for (refused, told) in [
         (&["swarm", "unlock-key"][..], "no unlock key"),
-        (&["swarm", "update", "--autolock"], "without being unlocked"),
+        (&["swarm", "update", "--autolock"], "without an unlock key"),
         (
             &["swarm", "update", "--task-history-limit", "3"],
             "Orchestration",
         ),
         (
             &["swarm", "update", "--cert-expiry", "1h"],
-            "renew themselves",
+            "renewed automatically",
         ),
         (&["swarm", "leave"], "--force"),
     ] {

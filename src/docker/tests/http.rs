@@ -197,8 +197,8 @@ async fn a_wrong_body_is_refused() {
     let server = Server::start();
     let create = async |body: &str| server.ask("POST", "/containers/create", body).await;
     for (body, told) in [
-        ("", "the body is missing"),
-        ("{", "ends too early"),
+        ("", "missing request body"),
+        ("{", "truncated request body"),
         ("[]", "JSON object"),
         (r#"{"HostConfig":{"Memory":"64m"}}"#, "`HostConfig.Memory`"),
         (
@@ -302,7 +302,7 @@ async fn a_warning_names_the_member() {
         "{answer}"
     );
     assert!(
-        answer.contains("`HostConfig.Future` is not known"),
+        answer.contains("unknown field `HostConfig.Future`"),
         "{answer}"
     );
     assert!(server.host.inspect_container("web").await.is_ok());
@@ -502,5 +502,5 @@ async fn builds_are_told_line_by_line() {
             body.len()
         ))
         .await;
-    assert!(endless.contains("before the line feed"), "{endless}");
+    assert!(endless.contains("expected a newline after the build spec"), "{endless}");
 }

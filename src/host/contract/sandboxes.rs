@@ -141,7 +141,7 @@ pub(crate) async fn a_sandbox_decides_for_its_containers(bench: Bench) {
         host.create_container(Some(&name), &named).await,
         Kind::Invalid,
     );
-    assert!(text.contains("host name"), "{text}");
+    assert!(text.contains("hostname"), "{text}");
     let nowhere = within(&bench, "no-such-sandbox", &["true"]);
     refused(
         host.create_container(Some(&name), &nowhere).await,

@@ -218,7 +218,7 @@ mod tests {
             ..project(file())
         };
         let error = files(&image).unwrap_err().to_string();
-        assert!(error.contains("no Compose project but `application/vnd.oci.image"));
+        assert!(error.contains("not a Compose project: the artifact type is `application/vnd.oci.image"));
         assert!(files(&project(Vec::new())).is_err(), "no file");
     }
 

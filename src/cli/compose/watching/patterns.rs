@@ -266,9 +266,9 @@ mod tests {
             dockerfile: "Dockerfile".into(),
         });
         let said = remark(&hidden).unwrap().unwrap();
-        assert!(said.contains("(sync): nothing counts"), "{said}");
+        assert!(said.contains("(sync): no files are watched"), "{said}");
         let said = remark(&rule(&context.join("later"), &[], &[])).unwrap();
-        assert!(said.is_some_and(|said| said.contains("not there")));
+        assert!(said.is_some_and(|said| said.contains("does not exist")));
         assert_eq!(remark(&rule(&context, &[], &[])).unwrap(), None);
         check(&with(&context, "dev"), &[("src/a", false), ("other", true)]);
         std::fs::write(context.join("bad.dockerignore"), "[a\n").unwrap();
