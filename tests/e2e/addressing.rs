@@ -111,10 +111,10 @@ fn bad_network_settings_name_the_key_and_the_fix() {
     );
     let error = lab.orc_line("ps").refused();
     for part in [
-        r#""bip": `10.200.0.0/24` is not a bridge address"#,
-        r#""mtu": 20 is not an MTU"#,
+        r#""bip": invalid bridge address `10.200.0.0/24`"#,
+        r#""mtu": invalid MTU 20"#,
         r#""dns": invalid IP address"#,
-        "is not a search domain",
+        "invalid search domain",
         "use a size from 16 to 30",
     ] {
         assert!(error.contains(part), "{part}: {error}");

@@ -462,8 +462,8 @@ fn hostile_archives_stay_inside() {
     let put = |name: &str| lab.sh(lab.path(), &format!("docker cp - c:/ < {name}"));
     for (name, told) in [
         ("up.tar", "`..`"),
-        ("packed.tar.lz", "compressed with lzip"),
-        ("cut.tar", "ends"),
+        ("packed.tar.lz", "unsupported archive compression lzip"),
+        ("cut.tar", "truncated in the middle of an entry"),
     ] {
         let refused = put(name).refused();
         assert!(refused.contains(told), "{name}: {refused}");

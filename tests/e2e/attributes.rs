@@ -345,7 +345,7 @@ services:
     let project = lab.project("attrsocket", file);
     let ran = up(&lab, &project);
     assert!(
-        ran.stderr.contains("can do everything on this machine"),
+        ran.stderr.contains("full control of"),
         "{ran}"
     );
     assert_eq!(

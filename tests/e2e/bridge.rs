@@ -37,7 +37,7 @@ fn kubectl_reads_what_a_project_becomes() {
     assert!(
         converted
             .stderr
-            .contains("services.web.ulimits: left out: the node decides"),
+            .contains("services.web.ulimits: ignored: determined by the node"),
         "{converted}"
     );
     let built = fine(lab.sh(&directory, "kubectl kustomize out"));
@@ -65,7 +65,7 @@ fn kubectl_reads_what_a_project_becomes() {
         .sh(&directory, "orc compose bridge convert --output again")
         .refused();
     assert!(
-        refused.contains("again has mine.yaml, which is not of this command"),
+        refused.contains("again contains mine.yaml, which this command did not generate"),
         "{refused}"
     );
     assert!(directory.join("again/mine.yaml").exists());

@@ -401,7 +401,7 @@ fn failures_are_explained() {
         ("Host", "network.host"),
         ("Program", "/no/such"),
         ("User", "who"),
-        ("Missing", "there is no Dockerfile"),
+        ("Missing", "/Missing not found"),
     ] {
         let text = run(&format!("-f {file}")).refused();
         assert!(text.contains(said), "{said} in {text}");
@@ -605,7 +605,7 @@ fn an_ending_daemon_ends_its_builds() {
     let build = build.wait_with_output().expect("its end");
     let said = String::from_utf8_lossy(&build.stderr);
     assert_eq!(build.status.code(), Some(1), "{said}");
-    assert!(said.contains("the daemon is ending"), "{said}");
+    assert!(said.contains("the daemon is shutting down"), "{said}");
     lab.orc_line("ps").ok();
     before.is_back(&lab);
 }
@@ -684,5 +684,5 @@ fn a_project_is_built() {
     let images = lab.orc_line("images").ok();
     assert!(!images.contains("demo-web"), "{images}");
     let never = lab.sh(&directory, "TOKEN=1 orc up -d --no-build");
-    assert!(never.refused().contains("not to be built"));
+    assert!(never.refused().contains("building is disabled"));
 }

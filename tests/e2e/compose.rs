@@ -423,7 +423,7 @@ fn a_plan_says_what_up_would_do() {
     let start = operations.last().expect("a step");
     assert_eq!(start["verb"], "start");
     assert_eq!(start["subject"], "Container plan-b-1");
-    assert_eq!(start["cause"], "does not run");
+    assert_eq!(start["cause"], "not running");
     assert_eq!(start["id"], operations.len() - 1);
     assert!(
         !start["after"].as_array().expect("a list").is_empty(),
@@ -486,7 +486,7 @@ fn waiting_says_which_probe_and_a_failure_shows_the_last_lines() {
         lines.next(),
         Some("db (a depends on it): why-db-1 is unhealthy: last probe: connection refused")
     );
-    assert_eq!(lines.next(), Some("  last lines of why-db-1:"));
+    assert_eq!(lines.next(), Some("  last log lines of why-db-1:"));
     let shown: Vec<&str> = lines.collect();
     let expected: Vec<String> = (3..=12).map(|i| format!("  | log line {i}")).collect();
     assert_eq!(shown, expected, "{ran}");
@@ -517,7 +517,7 @@ fn who_ignores_its_signal_is_named() {
     let lab = Lab::with_busybox("deaf");
     let file = format!("services:\n  deaf:\n    {BUSY}\n  polite:\n    {BUSY}\n    init: true\n");
     let project = lab.project("deaf", &file);
-    let named = "warning: deaf-deaf-1 ignored SIGTERM for 1s and was killed: set `init: true`, or `stop_signal` to one that it handles";
+    let named = "warning: deaf-deaf-1 ignored SIGTERM for 1s and was killed: set `init: true`, or set `stop_signal` to a signal that it handles";
     for command in ["orc compose stop", "orc down"] {
         lab.sh(&project, "orc up -d").ok();
         let ran = lab.sh(&project, command);

@@ -190,7 +190,7 @@ fn one_host_has_room_for_two() {
         "<h1>Hello from orc</h1>\n"
     );
     let log = std::fs::read_to_string(lab.data_root().join("daemon.log")).expect("the log");
-    assert!(!log.contains("somebody"), "{log}");
+    assert!(!log.contains("externally"), "{log}");
 }
 
 #[test]

@@ -66,7 +66,7 @@ fn each_variable_is_meant_in_the_env_file() {
     .expect("a file");
     let off = with(&lab, &project, switch, "orc compose -f far.yaml config").refused();
     assert!(
-        off.contains("COMPOSE_EXPERIMENTAL_GIT_REMOTE is 0"),
+        off.contains("disabled by COMPOSE_EXPERIMENTAL_GIT_REMOTE=0"),
         "{off}"
     );
 
@@ -122,10 +122,13 @@ fn each_variable_is_meant_in_the_env_file() {
     )
     .ok();
     let wrong = with(&lab, &project, "COMPOSE_ANSI=red", "orc compose ps").refused();
-    assert!(wrong.contains("COMPOSE_ANSI in `.env` is `red`"), "{wrong}");
+    assert!(
+        wrong.contains("invalid value `red` for COMPOSE_ANSI in `.env`"),
+        "{wrong}"
+    );
     let wrong = with(&lab, &project, "COMPOSE_PARALLEL_LIMIT=x", "orc compose ps").refused();
     assert!(
-        wrong.contains("COMPOSE_PARALLEL_LIMIT in `.env` is `x`"),
+        wrong.contains("invalid value `x` for COMPOSE_PARALLEL_LIMIT in `.env`"),
         "{wrong}"
     );
     with(&lab, &project, "COMPOSE_PARALLEL_LIMIT=1", restart).ok();

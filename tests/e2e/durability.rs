@@ -69,7 +69,7 @@ fn a_manager_reports_disk_pressure_and_resumes_after_a_full_disk() {
     pressure("True");
     disk.fill();
     let created = lab.script("for n in $(seq 100); do orc config create c$n large || break; done");
-    lab.eventually("orc config ls 2>&1 | grep 'is full; the manager resumes'");
+    lab.eventually("orc config ls 2>&1 | grep 'no space left .*; the manager resumes'");
     disk.free();
     lab.eventually("rm -f data/most; orc config create after large");
     let listed = lab.script("orc config inspect before >/dev/null; orc config ls -q");

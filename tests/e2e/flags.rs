@@ -61,7 +61,7 @@ fn flags_of_run_are_kept_and_shown() {
     // A file that is there stops everything before there is a container.
     let again = at("orc run --name second --cidfile id example/busybox:1 true");
     assert_eq!(again.code, 125, "{again}");
-    assert!(again.stderr.contains("remove the file"), "{again}");
+    assert!(again.stderr.contains("the file already exists"), "{again}");
     assert_eq!(at("orc inspect second").code, 1);
     // One that fails leaves no file.
     let failed = at("orc run --cidfile other --network nowhere example/busybox:1 true");
@@ -89,7 +89,7 @@ fn an_update_changes_what_runs() {
     let pids = at("orc inspect -f '{{.HostConfig.PidsLimit}} {{.HostConfig.Memory}}' a");
     assert_eq!(pids.ok(), format!("50 {}\n", 96 << 20));
     let nothing = at("orc update a").refused();
-    assert!(nothing.contains("nothing is to be changed"), "{nothing}");
+    assert!(nothing.contains("nothing to update"), "{nothing}");
     let nobody = at("orc update -m 64m nobody a");
     assert_eq!((nobody.code, &*nobody.stdout), (1, "a\n"), "{nobody}");
     assert!(nobody.stderr.contains("nobody"), "{nobody}");
@@ -132,7 +132,7 @@ fn an_image_is_for_one_platform() {
     };
     for verb in ["history", "image inspect", "push", "save -o x.tar", "rmi"] {
         let refused = at(&format!("orc {verb} --platform {other} example/busybox:1")).refused();
-        assert!(refused.contains(&format!("not for {other}")), "{refused}");
+        assert!(refused.contains(&format!(", not {other}")), "{refused}");
     }
     at("orc history --platform linux example/busybox:1").ok();
     assert_eq!(at("orc images -q").ok().lines().count(), 1);
