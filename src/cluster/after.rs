@@ -159,7 +159,7 @@ mod tests {
         let running = json!({"phase": "Running"});
         assert_eq!(
             missing(&world(&[("Pod", object("db", &running))]), &web).unwrap(),
-            "waits for shop_db to be healthy and shop_migrate to complete successfully and shop_cache to run"
+            "waits for shop_db to be healthy and shop_migrate to complete successfully and shop_cache to start"
         );
         let mut all = vec![
             ("Pod", object("db", &condition("Ready"))),
@@ -167,7 +167,7 @@ mod tests {
         ];
         assert_eq!(
             missing(&world(&all), &web).unwrap(),
-            "waits for shop_cache to run"
+            "waits for shop_cache to start"
         );
         all.push(("Pod", object("cache", &running)));
         assert_eq!(missing(&world(&all), &web), None);

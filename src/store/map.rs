@@ -382,7 +382,7 @@ mod tests {
         assert_eq!(error.kind(), Kind::Expired);
         assert_eq!(
             error.to_string(),
-            "revision 1 is too old: the history begins at 2; list again"
+            "revision 1 is too old: the oldest available revision is 2; list again"
         );
         assert!(map.changes("", Revision(1), 9).is_err());
         assert_eq!(map.changes("", Revision(2), 9).unwrap().0.len(), 3);
@@ -411,7 +411,7 @@ mod tests {
         };
         assert_eq!(
             check(vec![put("a", ""), Change::Remove(key("a"))]).unwrap_err(),
-            "a transaction changes a twice"
+            "transaction modifies a more than once"
         );
         let large = "x".repeat((3 << 20) + 1);
         assert!(
@@ -423,7 +423,7 @@ mod tests {
         assert!(
             check(many)
                 .unwrap_err()
-                .contains("10001 guards and changes")
+                .contains("10001 conditions and operations")
         );
     }
 }

@@ -89,7 +89,7 @@ fn tries_again_after_a_while_and_waits_for_the_one_that_leaves() {
     );
     let found = decide(&RULE, SET, &state.replace("ended=4", "ended=11"));
     assert!(
-        found.contains("delete Pod default/a  (it has ended)"),
+        found.contains("delete Pod default/a  (pod terminated)"),
         "{found}"
     );
 }

@@ -41,6 +41,6 @@ fn keeps_only_so_many_ended_ones() {
     let found = decide(&rule, "pod /", state);
     assert_eq!(
         found,
-        "delete Pod default/b grace=0s  (more than 2 have ended)"
+        "delete Pod default/b grace=0s  (more than 2 terminated pods)"
     );
 }

@@ -18,7 +18,7 @@ fn makes_what_is_missing_under_names_that_follow_from_the_set() {
     let expected = r#"
         create Pod default/web-lz92p  (2 of 3 missing)
         create Pod default/web-2pjjp  (2 of 3 missing)
-        patch ReplicaSet default/web status {"availableReplicas":1,"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1}  (its pods changed)"#;
+        patch ReplicaSet default/web status {"availableReplicas":1,"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1}  (pods changed)"#;
     check(&ReplicaSets::RULE, "rs default/web", state, expected);
 }
 
@@ -30,9 +30,9 @@ fn replication_controllers_are_the_same() {
         pod default/stray label:app=web phase=Running
         pod default/other label:app=other";
     let expected = r#"
-        patch Pod default/stray {"ownerReferences":[{"apiVersion":"v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicationController","name":"web","uid":"rc-web"}]}  (picked by ReplicationController default/web)
-        delete Pod default/stray  (2 of 1 are there)
-        patch ReplicationController default/web status {"availableReplicas":1,"fullyLabeledReplicas":2,"observedGeneration":1,"readyReplicas":1,"replicas":2}  (its pods changed)"#;
+        patch Pod default/stray {"ownerReferences":[{"apiVersion":"v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicationController","name":"web","uid":"rc-web"}]}  (matches the selector of ReplicationController default/web)
+        delete Pod default/stray  (2 active, 1 desired)
+        patch ReplicationController default/web status {"availableReplicas":1,"fullyLabeledReplicas":2,"observedGeneration":1,"readyReplicas":1,"replicas":2}  (pods changed)"#;
     check(
         &ReplicaSets::OF_CONTROLLERS,
         "rc default/web",
@@ -82,10 +82,10 @@ fn deletes_what_can_be_spared_most() {
         pod default/d owner=rs/web label:app=web phase=Running ready=10 node=n2
         pod default/e owner=rs/web label:app=web phase=Running ready=20 node=n1";
     let expected = r#"
-        delete Pod default/c  (5 of 2 are there)
-        delete Pod default/b  (5 of 2 are there)
-        delete Pod default/e  (5 of 2 are there)
-        patch ReplicaSet default/web status {"availableReplicas":3,"fullyLabeledReplicas":5,"observedGeneration":1,"readyReplicas":3,"replicas":5}  (its pods changed)"#;
+        delete Pod default/c  (5 active, 2 desired)
+        delete Pod default/b  (5 active, 2 desired)
+        delete Pod default/e  (5 active, 2 desired)
+        patch ReplicaSet default/web status {"availableReplicas":3,"fullyLabeledReplicas":5,"observedGeneration":1,"readyReplicas":3,"replicas":5}  (pods changed)"#;
     check(&ReplicaSets::RULE, "rs default/web", state, expected);
 }
 
@@ -108,9 +108,9 @@ fn adopts_what_it_picks_and_lets_go_what_it_does_not() {
         pod default/lost owner=rs/web label:app=another phase=Running ready
         pod default/theirs owner=rs/other label:app=web phase=Running ready";
     let expected = r#"
-        patch Pod default/lost {"ownerReferences":[]}  (no longer picked by ReplicaSet default/web)
-        patch Pod default/stray {"ownerReferences":[{"apiVersion":"apps/v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicaSet","name":"web","uid":"rs-web"}]}  (picked by ReplicaSet default/web)
-        patch ReplicaSet default/web status {"availableReplicas":1,"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1}  (its pods changed)"#;
+        patch Pod default/lost {"ownerReferences":[]}  (no longer matches the selector of ReplicaSet default/web)
+        patch Pod default/stray {"ownerReferences":[{"apiVersion":"apps/v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicaSet","name":"web","uid":"rs-web"}]}  (matches the selector of ReplicaSet default/web)
+        patch ReplicaSet default/web status {"availableReplicas":1,"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1}  (pods changed)"#;
     check(&ReplicaSets::RULE, "rs default/web", state, expected);
 }
 
@@ -119,13 +119,13 @@ fn makes_nothing_while_it_leaves_and_waits_for_readiness_to_last() {
     let state = "
         rs default/web replicas=3 leaving finalizer=foregroundDeletion
         pod default/a owner=rs/web label:app=web phase=Running leaving";
-    let expected = r#"patch ReplicaSet default/web status {"observedGeneration":1,"terminatingReplicas":1}  (its pods changed)"#;
+    let expected = r#"patch ReplicaSet default/web status {"observedGeneration":1,"terminatingReplicas":1}  (pods changed)"#;
     check(&ReplicaSets::RULE, "rs default/web", state, expected);
     let state = "
         rs default/web replicas=1 spec:minReadySeconds=40
         pod default/a owner=rs/web label:app=web phase=Running ready=30";
     let expected = r#"
-        patch ReplicaSet default/web status {"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1}  (its pods changed)
+        patch ReplicaSet default/web status {"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1}  (pods changed)
         look again in 10 s"#;
     check(&ReplicaSets::RULE, "rs default/web", state, expected);
 }

@@ -81,9 +81,9 @@ fn refuses_in_words() {
          pod default/a node=n4
          pod default/b node=n5 port=8080
          pod default/new cpu=1 select:disk=ssd port=8080",
-        "new: 0 of 5 nodes fit: 1 has taint gpu=yes:NoSchedule, 1 lacks label disk=ssd, 1 lacks cpu (need 1), 1 is full, 1 has port 8080/TCP taken",
+        "new: 0 of 5 nodes fit: 1 has untolerated taint gpu=yes:NoSchedule, 1 lacks label disk=ssd, 1 lacks cpu (need 1), 1 is at the pod limit, 1 has port 8080/TCP in use",
     );
-    check("pod default/new", "new: there are no nodes");
+    check("pod default/new", "new: no nodes available");
 }
 
 #[test]
@@ -100,10 +100,10 @@ fn explains_every_node_and_the_smallest_change() {
     assert_eq!(
         why.to_string(),
         "0 of 3 nodes fit: 2 lack memory (need 2 GiB), 1 is drained\n  \
-         n1: is drained; has taint gpu=yes:NoSchedule; lacks memory: needs 2 GiB, 1 GiB of 1 GiB free\n  \
+         n1: is drained; has untolerated taint gpu=yes:NoSchedule; lacks memory: needs 2 GiB, 1 GiB of 1 GiB free\n  \
          n2: lacks memory: needs 2 GiB, 1 GiB of 4 GiB free\n  \
          n3: lacks memory: needs 2 GiB, 1 GiB of 8 GiB free\n\
-         would fit with 1 GiB memory more on n2"
+         would fit with an additional 1 GiB memory on n2"
     );
 }
 
@@ -128,12 +128,12 @@ fn keeps_together_apart_and_even() {
     assert_eq!(on, ["n1", "n2", "n3"]);
     assert_eq!(
         placed[3].outcome,
-        Err("0 of 3 nodes fit: 3 have a pod it must not be with".to_owned())
+        Err("0 of 3 nodes fit: 3 do not match the pod's anti-affinity rules".to_owned())
     );
     // Who does not mind others is minded by others.
     assert_eq!(
         placed[4].outcome,
-        Err("0 of 3 nodes fit: 3 have a pod that does not want it near".to_owned())
+        Err("0 of 3 nodes fit: 3 conflict with an existing pod's anti-affinity".to_owned())
     );
     check(
         &format!(
@@ -143,7 +143,7 @@ fn keeps_together_apart_and_even() {
          pod default/lone together=app=nobody@zone
          pod default/self label:app=self together=app=self@zone"
         ),
-        "lone: 0 of 3 nodes fit: 3 lack the pods it must be with
+        "lone: 0 of 3 nodes fit: 3 do not match the pod's affinity rules
          self → n3 (3 fit)
          web → n3 (1 fit)",
     );

@@ -61,22 +61,22 @@ fn waiting_pods_hear_of_every_node() {
         &state,
         &[],
         "deploy/web",
-        "default/web-5-x and 1 more: waits: 0 of 2 nodes fit: 1 is drained, 1 lacks memory (need 2 GiB)
+        "default/web-5-x and 1 more: is waiting: 0 of 2 nodes fit: 1 is drained, 1 lacks memory (need 2 GiB)
          n1: is drained; lacks memory: needs 2 GiB, 1 GiB of 1 GiB free
          n2: lacks memory: needs 2 GiB, 1 GiB of 4 GiB free
-         would fit with 1 GiB memory more on n2",
+         would fit with an additional 1 GiB memory on n2",
     );
     check(
         &state,
         &[],
         "gated",
-        "default/gated waits until its scheduling gate quota is taken away",
+        "default/gated is waiting for scheduling gate quota to be removed",
     );
     check(
         &state,
         &[],
         "foreign",
-        "default/foreign waits for the scheduler other, which is none of orc's",
+        "default/foreign is waiting for scheduler other, which is not part of orc",
     );
 }
 
@@ -104,14 +104,14 @@ fn placed_pods_tell_how_far_they_came() {
         &state,
         &events,
         "pod/good",
-        "default/good runs on n2
+        "default/good is running on n2
          created  2026-01-01T00:09:00Z
          bound    2026-01-01T00:09:00.250Z to n2
-         seen     2026-01-01T00:09:01Z     by the agent there
+         seen     2026-01-01T00:09:01Z     by the node agent
          pulled   2026-01-01T00:09:01.100Z Container image \"web:1\" already present on machine
          started  2026-01-01T00:09:01.200Z
          ready    2026-01-01T00:09:30Z
-         without it, 1 of 2 nodes fit: 1 is drained
+         if scheduled again, 1 of 2 nodes fit: 1 is drained
          n1: is drained; lacks memory: needs 2 GiB, 1 GiB of 1 GiB free
          n2: fits, score 125",
     );
@@ -121,9 +121,9 @@ fn placed_pods_tell_how_far_they_came() {
         "bad",
         "default/bad is not ready on n2
          created  2026-01-01T00:09:00Z
-         seen     2026-01-01T00:09:01Z     by the agent there
+         seen     2026-01-01T00:09:01Z     by the node agent
          pulled   no
-         main waits: ErrImagePull: no-such-image
+         main is waiting: ErrImagePull: no-such-image
          Failed: Failed to pull image",
     );
 }

@@ -106,7 +106,7 @@ struct There(SocketAddr);
 impl Find for There {
     async fn find(&self, node: &str) -> Result<SocketAddr> {
         match node {
-            "lost" => Err(Error::unavailable("nobody knows where it listens")),
+            "lost" => Err(Error::unavailable("the node's address is unknown")),
             _ => Ok(self.0),
         }
     }
@@ -244,7 +244,7 @@ async fn says_why_not() {
         .unwrap();
     assert_eq!(
         lost.to_string(),
-        "ask node lost: nobody knows where it listens"
+        "send request to node lost: the node's address is unknown"
     );
     let reaches = worker
         .logs(&target("n1"), &LogOptions::default())
@@ -253,7 +253,7 @@ async fn says_why_not() {
         .unwrap();
     assert_eq!(
         reaches.to_string(),
-        "node w1 is no manager and may not reach into pods"
+        "node w1 is not a manager and may not access pods"
     );
     let denied = worker.daemon("n1").await.err().unwrap();
     assert_eq!(denied.kind(), Kind::Denied);

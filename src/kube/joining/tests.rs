@@ -195,7 +195,7 @@ async fn machines_join_renew_and_leave() {
     assert_eq!(welcome.address, ([10, 0, 0, 9], 4001).into());
     let worker = Machine::new(welcome, &key);
     let seat = super::take_seat(&worker.door()).await.unwrap_err();
-    assert!(seat.to_string().contains("node w1 is no manager"), "{seat}");
+    assert!(seat.to_string().contains("node w1 is not a manager"), "{seat}");
     super::leave(&worker.door()).await.unwrap();
     let again = super::leave(&worker.door()).await.unwrap_err();
     assert_eq!(again.kind(), Kind::Denied, "{again}");
@@ -240,7 +240,7 @@ async fn a_machine_is_told_why_it_cannot_join() {
     let elsewhere = found(&directory.path().join("other")).await;
     let foreign = elsewhere.0.members.create_token(Role::Worker, None, None);
     let error = refusal(&foreign.await.unwrap(), address).await.to_string();
-    assert!(error.contains("nothing of the token was sent"), "{error}");
+    assert!(error.contains("the token was not sent"), "{error}");
     first.members.revoke_token(&token.id).await.unwrap();
     let error = refusal(&token, address).await;
     assert_eq!(error.kind(), Kind::Denied);
@@ -251,5 +251,5 @@ async fn a_machine_is_told_why_it_cannot_join() {
     let question = serde_json::json!({ "Dance": {} });
     let answer = super::ask::ask::<()>(address, address.ip().into(), tls, &question).await;
     let error = answer.unwrap_err().to_string();
-    assert!(error.contains("its orc is another version"), "{error}");
+    assert!(error.contains("runs a different orc version"), "{error}");
 }

@@ -191,10 +191,10 @@ async fn strangers_have_no_part() {
         answer.unwrap_err().to_string()
     };
     let worker = asked(world.link(3, "w1", Role::Worker)).await;
-    assert!(worker.contains("hung up"), "{worker}");
+    assert!(worker.contains("closed the connection"), "{worker}");
     // Another manager that says it is member 2.
     let other = asked(world.link(2, "m9", Role::Manager)).await;
-    assert!(other.contains("hung up"), "{other}");
+    assert!(other.contains("closed the connection"), "{other}");
     let elsewhere = World::new();
     let link = elsewhere.link(2, "m2", Role::Manager);
     let refused = link
@@ -202,7 +202,7 @@ async fn strangers_have_no_part() {
         .await
         .unwrap_err()
         .to_string();
-    assert!(refused.contains("is not of this cluster"), "{refused}");
+    assert!(refused.contains("is not signed by this cluster's CA"), "{refused}");
     // Nobody is there, so it was not sent.
     let nobody = Peer {
         node: 4,

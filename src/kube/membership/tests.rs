@@ -86,7 +86,7 @@ async fn machines_join_and_are_removed() {
     let worker = world.join(&token, "w1").await.unwrap();
     let taken = world.join(&token, "w1").await.unwrap_err().to_string();
     assert!(
-        taken.starts_with("a node named w1 is in the cluster already"),
+        taken.starts_with("node w1 already exists in the cluster"),
         "{taken}"
     );
     let nodes = world.members.nodes().await.unwrap();
@@ -179,7 +179,7 @@ async fn a_token_is_used_up_expires_and_is_rotated() {
         1
     );
     let refused = one.err().or(two.err()).unwrap().to_string();
-    assert!(refused.contains("not one of this cluster's"), "{refused}");
+    assert!(refused.contains("not valid for this cluster"), "{refused}");
 
     let (old, new) = (
         world.worker_token().await,
@@ -201,7 +201,7 @@ async fn a_token_is_used_up_expires_and_is_rotated() {
         "old ones are swept"
     );
     let unknown = world.members.revoke_token("0badcafe").await.unwrap_err();
-    assert_eq!(unknown.to_string(), "there is no join token 0badcafe");
+    assert_eq!(unknown.to_string(), "join token 0badcafe not found");
 }
 
 #[tokio::test]
@@ -223,7 +223,7 @@ async fn certificates_follow_each_other_and_the_role() {
     let gate = known.gate();
     known.roots().wait_for(Option::is_some).await.unwrap();
     let refused = until_refused(&gate, &old).await;
-    assert!(refused.contains("is a manager now"), "{refused}");
+    assert!(refused.contains("is now a manager"), "{refused}");
     assert!(world.members.knows(&old).await.unwrap());
     // An answer that was lost is asked for again.
     let (_, next) = (renewed(&old).await.unwrap(), renewed(&old).await.unwrap());

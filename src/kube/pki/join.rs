@@ -199,7 +199,7 @@ mod tests {
         assert!(accept(&answer, "n3", noon()).is_err());
         case.tokens = vec![used];
         let error = case.admit(&request).unwrap_err().to_string();
-        assert!(error.contains("has been used up"), "{error}");
+        assert!(error.contains("has no uses left"), "{error}");
     }
 
     #[test]
@@ -213,15 +213,15 @@ mod tests {
         let day = Duration::from_secs(86_400);
         assert_eq!(
             refusal("n2", noon().plus(day), |_| ()),
-            "this machine's clock is 24 h 0 min ahead of the cluster's (2026-11-21T12:00:00Z): set it, then join again"
+            "this host's clock is 24h 0m ahead of the cluster's (2026-11-21T12:00:00Z): correct the clock, then join again"
         );
         let taken = refusal("n1", noon(), |_| ());
-        assert!(taken.starts_with("a node named n1 is in the cluster already"));
+        assert!(taken.starts_with("node n1 already exists in the cluster"));
         let name = refusal("../n", noon(), |_| ());
-        assert!(name.contains("is no name of a node"), "{name}");
+        assert!(name.contains("invalid node name"), "{name}");
         let token = refusal("n2", noon(), |request| request.secret.push('x'));
-        assert!(token.starts_with("the join token is not one of this cluster's"));
+        assert!(token.starts_with("the join token is not valid for this cluster"));
         let bytes = refusal("n2", noon(), |request| request.request = "AAAA".to_owned());
-        assert!(bytes.contains("the certificate request"), "{bytes}");
+        assert!(bytes.contains("invalid certificate signing request"), "{bytes}");
     }
 }

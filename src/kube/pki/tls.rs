@@ -313,7 +313,7 @@ mod tests {
         let server = serving(&roots, only_managers(), noon());
         let client = asking_as(&roots, "w1", Role::Worker, noon());
         let (heard, served) = meet(server, client).await;
-        assert!(heard.contains("has another role"), "{heard}");
+        assert!(heard.contains("its role changed"), "{heard}");
         assert_eq!(served, "only managers may do this");
     }
 
@@ -327,7 +327,7 @@ mod tests {
         let server = serving(&roots, removed, noon());
         let client = asking_as(&roots, "w1", Role::Worker, noon());
         let (heard, served) = meet(server, client).await;
-        assert!(heard.contains("it was removed from the cluster"), "{heard}");
+        assert!(heard.contains("the node was removed from the cluster"), "{heard}");
         assert_eq!(served, "w1 was removed");
     }
 
@@ -354,7 +354,7 @@ mod tests {
         let shown = Some(live(&theirs, "m2", Role::Manager));
         let client = client(shown, trust(&ours), open_gate(), &["h2"], clock(noon())).unwrap();
         let (heard, served) = meet(server, client).await;
-        assert!(heard.contains("of another cluster"), "{heard}");
+        assert!(heard.contains("belongs to a different cluster"), "{heard}");
         assert_eq!(
             served,
             "the peer's certificate is not signed by this cluster's CA"
@@ -370,14 +370,14 @@ mod tests {
         let (heard, _) = meet(server, client).await;
         assert_eq!(
             heard,
-            "the other side's certificate begins 23 hours from now by this machine's clock: the clock is probably slow; set it and try again"
+            "the peer's certificate is not valid for another 23 hours: this host's clock is probably behind; correct it and try again"
         );
         let late = noon().plus(NODE_LIFE).plus(DAY);
         let server = serving(&roots, open_gate(), noon());
         let client = asking_as(&roots, "m2", Role::Manager, late);
         let (heard, _) = meet(server, client).await;
         assert!(
-            heard.contains("ended 24 hours ago by this machine's clock"),
+            heard.contains("expired 24 hours ago: this host's clock is ahead"),
             "{heard}"
         );
     }
@@ -405,7 +405,7 @@ mod tests {
         let client = joining(digest, &["h2"], clock(noon())).unwrap();
         let (heard, _) = meet(accept(&other), client).await;
         assert!(
-            heard.starts_with("the cluster's root certificate is not the one"),
+            heard.starts_with("the cluster's root CA does not match the join token"),
             "{heard}"
         );
     }
@@ -420,7 +420,7 @@ mod tests {
         let done = new.step(&[]).unwrap().unwrap();
         let server = serving(&done, open_gate(), noon());
         let client = asking_as(&old, "m2", Role::Manager, noon());
-        assert!(meet(server, client).await.0.contains("not of this cluster"));
+        assert!(meet(server, client).await.0.contains("not signed by this cluster's CA"));
     }
 
     #[tokio::test]
@@ -447,7 +447,7 @@ mod tests {
             meet(config(&shown), client())
                 .await
                 .0
-                .contains("ended 24 hours ago")
+                .contains("expired 24 hours ago")
         );
         let signer: Authority = roots.signer().unwrap();
         let node = subject("m1", Role::Manager);
@@ -467,7 +467,7 @@ mod tests {
             .with_root_certificates(rustls::RootCertStore::empty())
             .with_no_client_auth();
         let (heard, served) = meet(serving(&roots, open_gate(), noon()), old).await;
-        assert!(heard.contains("TLS 1.3 only"), "{heard}");
+        assert!(heard.contains("only TLS 1.3"), "{heard}");
         assert_ne!(served, "ok");
     }
 }

@@ -269,7 +269,7 @@ mod tests {
             &format!("{text}a"),
         ] {
             let error = bad.parse::<JoinToken>().unwrap_err().to_string();
-            assert!(error.starts_with("that is no join token"), "{error}");
+            assert!(error.starts_with("invalid join token"), "{error}");
             assert!(bad.is_empty() || !error.contains(&text[70..]));
         }
     }
@@ -286,7 +286,7 @@ mod tests {
             error.to_string()
         };
         let again = refusal(&[used], &token.id, &token.secret(), noon());
-        assert!(again.contains("has been used up"), "{again}");
+        assert!(again.contains("has no uses left"), "{again}");
         let late = noon().plus(WORKER_LIFE);
         let late = refusal(&records, &token.id, &token.secret(), late);
         assert!(late.contains("expired at 2026-11-22T12:00:00Z"), "{late}");

@@ -342,7 +342,7 @@ mod tests {
         let error = object(&body("v1", "Pod", &bytes(2, &many))).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "Pod: spec: volumes: protobuf: more than 300000 values"
+            "Pod: spec: volumes: protobuf: message has more than 300000 values"
         );
     }
 
@@ -354,7 +354,7 @@ mod tests {
         let error = object(&body("v1", "Pod", &[0x10, 1])).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "Pod: spec: protobuf: the field has another type on the wire than in Kubernetes"
+            "Pod: spec: protobuf: the field's wire type does not match the Kubernetes schema"
         );
     }
 

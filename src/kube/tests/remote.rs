@@ -95,7 +95,7 @@ fn says_who_refused_and_why() {
         assert!(
             refused
                 .message()
-                .contains("certificate is that of another machine"),
+                .contains("certificate was issued for a different node"),
             "{refused}"
         );
         let nobody = RemoteObjects::new(

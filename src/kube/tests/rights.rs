@@ -85,7 +85,7 @@ fn a_node_touches_only_itself() {
                     "-p",
                     r#"{"metadata":{"labels":{"node-role.kubernetes.io/x":"y"}}}"#,
                 ],
-                "a node may not change the labels that others give it",
+                "a node may not modify restricted labels",
             ),
             (
                 vec![
@@ -96,7 +96,7 @@ fn a_node_touches_only_itself() {
                     "-p",
                     r#"{"spec":{"taints":[{"key":"a","effect":"NoSchedule"}]}}"#,
                 ],
-                "a node may not change its own taints",
+                "a node may not modify its own taints",
             ),
             (
                 vec![
@@ -107,7 +107,7 @@ fn a_node_touches_only_itself() {
                     "-p",
                     r#"{"metadata":{"ownerReferences":[{"apiVersion":"v1","kind":"ConfigMap","name":"x","uid":"u"}]}}"#,
                 ],
-                "a node may not give itself an owner",
+                "a node may not set its own ownerReferences",
             ),
             (
                 vec![
@@ -118,7 +118,7 @@ fn a_node_touches_only_itself() {
                     "-p",
                     r#"[{"op":"add","path":"/metadata/labels","value":{}}]"#,
                 ],
-                "a node may not use JSON patches on itself",
+                "a node may not use JSON patch on its own objects",
             ),
             (vec!["delete", "node", "n1"], "cannot delete resource"),
             (vec!["get", "secrets", "-A"], "cannot list resource"),

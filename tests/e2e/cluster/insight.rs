@@ -15,7 +15,7 @@ fn why_a_pod_waits_and_how_far_one_came() {
     cluster.kubectl(scheduled).ok();
     let said = cluster.line("orc why -n why picky").ok();
     let lacks =
-        "why/picky waits: 0 of 5 nodes fit: 5 lack label disk=ssd\n  n1: lacks label disk=ssd\n";
+        "why/picky is waiting: 0 of 5 nodes fit: 5 lack label disk=ssd\n  n1: lacks label disk=ssd\n";
     assert!(said.starts_with(lacks), "{said}");
     assert!(
         said.ends_with("would fit with label disk=ssd on n1\n"),
@@ -29,14 +29,14 @@ fn why_a_pod_waits_and_how_far_one_came() {
         .ok();
     cluster.kubectl("label node n4 disk-").ok();
     let said = cluster.line("orc why picky").ok();
-    assert!(said.starts_with("why/picky runs on n4\n"), "{said}");
+    assert!(said.starts_with("why/picky is running on n4\n"), "{said}");
     let words = said.lines().filter_map(|line| line.strip_prefix("  "));
     let stages: Vec<&str> = words.filter_map(|line| line.split(' ').next()).collect();
     for stage in ["created", "bound", "seen", "started", "ready"] {
         assert!(stages.contains(&stage), "{said}");
     }
     let lost = cluster.line("orc why nobody");
-    assert!(lost.code != 0 && lost.stderr.contains("`nobody`"), "{lost}");
+    assert!(lost.code != 0 && lost.stderr.contains("no such pod, workload or service: nobody"), "{lost}");
 }
 
 #[test]

@@ -175,7 +175,7 @@ fn objects_need_no_cluster() {
     );
     std::fs::write(lab.path().join("pod.yaml"), pod).expect("a file");
     let applied = lab.orc_line("apply -f pod.yaml");
-    assert!(applied.stderr.contains("There was no cluster"), "{applied}");
+    assert!(applied.stderr.contains("No cluster found"), "{applied}");
     assert!(applied.ok().contains("pod/one created"));
     until("the pod has written", || {
         (lab.orc_line("kube logs one").stdout == "hello\n").then_some(())

@@ -377,7 +377,7 @@ fn refuses_what_cannot_be() {
             ("--name other -p 8084:80", "already allocated"),
             (
                 "--name other -p 2377:80",
-                "the nodes of the cluster use this port",
+                "port is reserved for use by the cluster's nodes",
             ),
             ("--name other --secret nothing", "nothing"),
             ("--name other --constraint node.color==red", "node.color"),
@@ -404,7 +404,7 @@ fn refuses_what_cannot_be() {
     prints(
         &cluster,
         why,
-        "\"no suitable node (0 of 5 nodes fit: 5 miss the node affinity)\"\n",
+        "\"no suitable node (0 of 5 nodes fit: 5 do not match the node affinity)\"\n",
     );
 }
 

@@ -100,6 +100,6 @@ mod tests {
             assert_eq!(ask("web", policy, others), expected, "{policy}");
         }
         assert_eq!(ask("sha256:12", "IfNotPresent", &built), "[Node(\"n2\")]");
-        assert!(ask("sha256:99", "IfNotPresent", &built).contains("no node"));
+        assert!(ask("sha256:99", "IfNotPresent", &built).contains("not found on any node"));
     }
 }

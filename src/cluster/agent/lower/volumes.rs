@@ -358,7 +358,7 @@ mod tests {
             (
                 json!({ "emptyDir": {} }),
                 json!({ "subPathExpr": "$(NO)" }),
-                "subPathExpr \"$(NO)\" makes no path below volume \"v\"",
+                "subPathExpr \"$(NO)\" does not expand to a path inside volume \"v\"",
             ),
         ] {
             assert_eq!(lowered(volume.clone(), mount), expected, "{volume}");

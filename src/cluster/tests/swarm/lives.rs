@@ -260,7 +260,7 @@ async fn says_why_a_task_does_not_run() {
     town.pass(3).await;
     assert_eq!(
         town.tasks("lost").await,
-        ["1 Pending web:1: no suitable node (0 of 2 nodes fit: 2 miss the node affinity)"]
+        ["1 Pending web:1: no suitable node (0 of 2 nodes fit: 2 do not match the node affinity)"]
     );
     let many = town.tasks("many").await;
     let count = |state: &str| many.iter().filter(|task| task.contains(state)).count();

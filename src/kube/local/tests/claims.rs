@@ -110,7 +110,7 @@ async fn refuses_what_another_holds() {
         ),
         (
             json!({ "type": "NodePort", "ports": [{ "port": 80, "nodePort": 2377 }] }),
-            "the nodes of the cluster use this port themselves",
+            "provided port is reserved for use by the cluster's nodes",
         ),
         (
             json!({ "ports": [{ "port": 80, "nodePort": 30081 }] }),
@@ -135,7 +135,7 @@ async fn refuses_what_another_holds() {
         status
             .unwrap_err()
             .message()
-            .contains("external IPs are off")
+            .contains("external IPs are disabled")
     );
 }
 

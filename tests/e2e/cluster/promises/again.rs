@@ -14,7 +14,7 @@ fn a_cluster_goes_on_from_its_last_manager() {
     cluster.host().orc_line("lab kill n2,n3").ok();
     cluster.kubectl("create configmap late").refused();
     let told = cluster.line("orc swarm recover --force");
-    assert!(told.stderr.contains("n2: does not answer"), "{told}");
+    assert!(told.stderr.contains("n2: not responding"), "{told}");
     told.ok();
     cluster.kubectl("create configmap late").ok();
     cluster.wait_for_pods("n1", 2, "n2");

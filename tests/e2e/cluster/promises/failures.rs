@@ -153,7 +153,7 @@ fn a_minority_runs_on_and_writes_nothing() {
     let containers = cluster.line("docker ps -q").ok();
     cluster.host().orc_line("lab partition n1").ok();
     let refused = cluster.kubectl("create configmap alone").refused();
-    let why = "more than half of its 3 managers must run and reach each other";
+    let why = "more than half of its 3 managers must be running and able to reach each other";
     assert!(refused.contains(why), "{refused}");
     cluster
         .line_on("n2", "kubectl create configmap together")
@@ -269,7 +269,7 @@ fn a_followed_log_outlives_the_daemon_of_its_node() {
     assert_eq!(Vec::from_iter(numbers.take(49)), Vec::from_iter(2..=50));
     let said = follower.wait_with_output().expect("its end").stderr;
     let said = String::from_utf8_lossy(&said);
-    assert_eq!(said.matches("this log is incomplete").count(), 1, "{said}");
+    assert_eq!(said.matches("incomplete log stream").count(), 1, "{said}");
 }
 
 /// Four busy processes per core, and a disk that is kept syncing.

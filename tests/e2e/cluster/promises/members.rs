@@ -79,7 +79,7 @@ fn members_come_and_go() {
     until("n3 knows that it was removed", || {
         let told = cluster.line_on("n3", "docker info");
         told.stdout
-            .contains("removed from its cluster")
+            .contains("removed from the cluster")
             .then_some(())
     });
     cluster.line_on("n3", "orc swarm leave").ok();
@@ -126,7 +126,7 @@ fn refuses_strangers(cluster: &Cluster) {
     words[2].replace_range(..1, first);
     let other = words.join("-");
     let other = join(&other, "n3");
-    assert!(other.contains("another cluster"), "{other}");
+    assert!(other.contains("the token is for a different cluster"), "{other}");
 
     cluster.line("orc swarm join-token --rotate worker").ok();
     let old = join(token, "n3");

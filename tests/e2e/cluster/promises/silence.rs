@@ -46,7 +46,7 @@ fn ends_only_tasks_that_moved() {
     // Not even a drain starts a second copy while the first may be running.
     cluster.host().orc_line("lab pause n2").ok();
     cluster.line("orc node update --availability drain n2").ok();
-    shows("single", "Pending.*previous copy to stop on node n2");
+    shows("single", "Pending.*previous task to stop on node n2");
     cluster.host().orc_line("lab unpause n2").ok();
     shows("single", "^n1 Running Running");
 }
