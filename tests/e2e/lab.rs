@@ -126,7 +126,7 @@ fn machines_of_a_lab_are_machines() {
         .orc_line("lab create --no-cluster --config kind.yaml")
         .refused();
     assert!(
-        taken.contains("8080/tcp on 127.0.0.1 leads to lab `shop`"),
+        taken.contains("8080/tcp on 127.0.0.1 is already published by lab `shop`"),
         "{taken}"
     );
 
@@ -162,13 +162,13 @@ fn power_and_wires_are_cut() {
 
     host.orc_line("lab partition n1,n3").ok();
     assert!(!from("n2") && from("n3") && from_here());
-    assert_eq!(status(&host, "n2"), "running, cut off from n1, n3");
+    assert_eq!(status(&host, "n2"), "running, partitioned from n1, n3");
     host.orc_line("lab heal").ok();
     host.orc_line("lab partition --one-way n2 n1").ok();
     assert!(!from("n2") && from("n3"));
 
     host.orc_line("lab pause n1").ok();
-    assert_eq!(status(&host, "n1"), "paused, cut off from n2");
+    assert_eq!(status(&host, "n1"), "paused, partitioned from n2");
     assert!(!from("n3"));
     assert!(
         host.orc_line("lab exec n1 -- true")
@@ -184,7 +184,7 @@ fn power_and_wires_are_cut() {
         .ok();
     host.orc_line("lab pause n1").ok();
     assert_eq!(host.orc_line("lab kill n1").ok(), "n1\n");
-    assert_eq!(status(&host, "n1"), "off, cut off from n2");
+    assert_eq!(status(&host, "n1"), "off, partitioned from n2");
     assert!(
         host.orc_line("lab exec n1 -- true")
             .refused()

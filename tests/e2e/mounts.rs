@@ -249,7 +249,7 @@ volumes: {{data: }}
     assert!(failed.code != 0, "{failed}");
     for expected in [
         "a | up as 0 in /tmp b",
-        "post_start 1 of hooks-a-1: it exited with code 3",
+        "post_start 1 of hooks-a-1: exited with code 3",
     ] {
         assert!(failed.stderr.contains(expected), "{failed}");
     }

@@ -19,37 +19,37 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     (
         "orc stop -t soon web",
         125,
-        "orc: invalid value `soon` for `--timeout <SECONDS>`: it is not a whole number; see `orc stop --help`",
+        "orc: invalid value `soon` for `--timeout <SECONDS>`: expected an integer; see `orc stop --help`",
     ),
     (
         "orc --log-level loud ps",
         1,
-        "orc: `--log-level loud`: use one of error, warn, info, debug, trace",
+        "orc: `--log-level loud`: must be one of error, warn, info, debug, trace",
     ),
     (
         "orc search nginx",
         1,
-        "orc: `orc search` is not supported: registries have no common way to be searched: use their web page; `orc registry tags NAME` lists the tags of a repository",
+        "orc: `orc search` is not supported: registries have no standard search API: use the registry's website, or `orc registry tags NAME` to list a repository's tags",
     ),
     (
         "orc run -m lots example/busybox:1",
         125,
-        "orc: `--memory`: `lots` is not a size such as 512k, 64m or 1g",
+        "orc: `--memory`: invalid size `lots`: use a value such as 512k, 64m or 1g",
     ),
     (
         "orc run -p web example/busybox:1",
         125,
-        "orc: `-p web` is not understood: the container's port must be 1 to 65535 or a range of them",
+        "orc: invalid `-p web`: the container port must be a number or range from 1 to 65535",
     ),
     (
         "orc run -v data example/busybox:1",
         125,
-        "orc: `-v data` is not understood: the target must be an absolute path in the container",
+        "orc: invalid `-v data`: the target must be an absolute path in the container",
     ),
     (
         "orc run -it example/busybox:1 sh",
         125,
-        "orc: the input is not a terminal: leave out `-t`, or type the command in a terminal",
+        "orc: the input device is not a TTY: omit `-t`, or run the command in a terminal",
     ),
     // Things that are not there
     (
@@ -71,17 +71,17 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     (
         "orc run --rm --name x example/busybox:1 /etc",
         126,
-        "orc: start x: exec `/etc`: permission denied: it is not an executable file for this user, or its file system is mounted noexec",
+        "orc: start x: exec `/etc`: permission denied: the file is not executable by this user, or its filesystem is mounted noexec",
     ),
     (
         "orc run --rm localhost:1/nothing",
         125,
-        "the image localhost:1/nothing is not here: pulling it\norc: pull localhost:1/nothing:latest: registry localhost:1 did not answer: connection refused",
+        "image localhost:1/nothing not found locally: pulling it\norc: pull localhost:1/nothing:latest: no response from registry localhost:1: connection refused",
     ),
     (
         "orc run --rm localhost:1/sohp:1",
         125,
-        "the image localhost:1/sohp:1 is not here: pulling it\norc: pull localhost:1/sohp:1: registry localhost:1 did not answer: connection refused; did you mean localhost:1/shop:1, which is here?",
+        "image localhost:1/sohp:1 not found locally: pulling it\norc: pull localhost:1/sohp:1: no response from registry localhost:1: connection refused; did you mean the local image localhost:1/shop:1?",
     ),
     (
         "orc run --rm --pull never nothing",
@@ -91,7 +91,7 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     (
         "orc run --rm BusyBox",
         125,
-        "orc: `BusyBox` is not an image name: the repository must be lower case; did you mean `busybox`?",
+        "orc: invalid image reference `BusyBox`: repository name must be lowercase; did you mean `busybox`?",
     ),
     (
         "orc run --env-file none example/busybox:1",
@@ -108,7 +108,7 @@ const MISTAKES: &[(&str, i32, &str)] = &[
         125,
         "orc: invalid mount config for type \"bind\": bind source path does not exist: /nowhere",
     ),
-    ("orc build .", 1, "orc: there is no Dockerfile in ~"),
+    ("orc build .", 1, "orc: no Dockerfile found in ~"),
     (
         "orc load -i none.tar",
         1,
@@ -122,12 +122,12 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     (
         "orc up",
         1,
-        "orc: no configuration file provided: not found: write a compose.yaml, or name a file with `-f`",
+        "orc: no configuration file provided: not found: create a compose.yaml or specify a file with `-f`",
     ),
     (
         "orc top web aux",
         1,
-        "orc: `aux` is not supported: the columns are those of `ps -ef`; where the image has a ps, `orc exec web ps aux` asks it",
+        "orc: `aux` is not supported: the output is always that of `ps -ef`; if the image has ps, run `orc exec web ps aux`",
     ),
     // Things that are in use
     (
@@ -143,7 +143,7 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     (
         "orc rm web",
         1,
-        "orc: cannot remove container web: it is running: stop it first, or remove it by force",
+        "orc: cannot remove container web: container is running: stop it first, or use --force",
     ),
     (
         "orc network rm bridge",
@@ -159,7 +159,7 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     (
         "orc -H unix:///nowhere/x.sock ps",
         1,
-        "orc: nobody listens at /nowhere/x.sock, and the daemon of ~/data listens at ~/run/orc.sock: leave out `--host`, or give it other roots",
+        "orc: no daemon is listening on /nowhere/x.sock, and the daemon for ~/data listens on ~/run/orc.sock: omit `--host`, or use a different `--data-root` and `--run-root`",
     ),
     (
         "setpriv --reuid 65534 --regid 65534 --clear-groups orc ps",
@@ -170,7 +170,7 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     (
         "orc compose -f tabs.yaml up",
         1,
-        "orc: tabs.yaml:2:2: not valid YAML: tabs disallowed within this context (block indentation): indent with spaces\n     2 |  web:\n       |  ^^^",
+        "orc: tabs.yaml:2:2: invalid YAML: tabs disallowed within this context (block indentation): indent with spaces\n     2 |  web:\n       |  ^^^",
     ),
     (
         "orc compose -f typo.yaml up",

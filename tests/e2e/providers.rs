@@ -83,7 +83,7 @@ fn a_provider_stands_for_a_service_from_up_to_down() {
     assert!(
         missing
             .stderr
-            .contains("the provider `awesomecloud` is not on this machine: install"),
+            .contains("provider `awesomecloud` not found: install"),
         "{missing}"
     );
     program(&directory.join("bin/awesomecloud"), CLOUD);
@@ -95,7 +95,7 @@ fn a_provider_stands_for_a_service_from_up_to_down() {
     assert!(
         planned
             .stdout
-            .contains("run provider awesomecloud: up db  (asked each time)"),
+            .contains("run provider awesomecloud: up db  (providers always run)"),
         "{planned}"
     );
     assert_eq!(calls(&directory), [""; 0]);
@@ -118,7 +118,7 @@ fn a_provider_stands_for_a_service_from_up_to_down() {
     answer("{\"type\": \"setenv\", \"message\": \"URL=db://two\"}\n");
     let dry = fine(orc("orc up -d --dry-run"));
     assert!(
-        dry.stderr.contains("containers of web are replaced when"),
+        dry.stderr.contains("containers of web are recreated if"),
         "{dry}"
     );
     orc("orc up -d").ok();
@@ -150,11 +150,11 @@ fn a_provider_that_fails_or_lasts_leaves_nothing() {
         ),
         (
             "echo oops >&2; exit 7",
-            "it ended with exit status: 7: oops",
+            "process failed (exit status: 7): oops",
         ),
         (
             "echo hello",
-            "it printed what is no answer of a provider, `hello`",
+            "invalid provider message `hello`",
         ),
     ] {
         program(&cloud, &format!("#!/bin/sh\n{text}\n"));
@@ -198,7 +198,7 @@ models:
     assert!(
         missing
             .stderr
-            .contains("service chat uses models, which the Docker plug-in `docker-model` runs"),
+            .contains("service chat uses models, but the Docker plugin `docker-model` is not installed"),
         "{missing}"
     );
     // The test's `DOCKER_CONFIG` is where plug-ins of its user are.

@@ -140,7 +140,7 @@ fn helpers_are_found_on_path_and_their_errors_are_shown() {
     let pull = |path: &str| sh(&lab, &format!("PATH={path}:$PATH orc pull {IMAGE}"));
     pull("$PWD/shared:$PWD/sdk").ok();
     for (path, reason) in [
-        (".::sdk:$PWD", "is not in PATH"),
+        (".::sdk:$PWD", "not found in PATH"),
         ("$PWD/shared", "other users can write"),
     ] {
         let error = pull(path).refused();

@@ -48,7 +48,7 @@ fn a_published_project_runs_in_an_empty_directory() {
         )
     };
     let up = run("up -d");
-    assert!(up.stderr.contains("from elsewhere are in "), "{up}");
+    assert!(up.stderr.contains("remote files of project user are stored in "), "{up}");
     up.ok();
     let seen = run("exec -T a env").ok();
     assert!(
@@ -172,7 +172,7 @@ fn hostile_artefacts_write_and_read_nothing() {
             put(&lab, &name, compose, &manifest(&format!("{file},{evil}"))).ok();
             let refused = config(&name).refused();
             assert!(
-                refused.contains("not the plain name of a file"),
+                refused.contains("not a plain file name"),
                 "{refused}"
             );
         }
@@ -194,18 +194,18 @@ printf '{{"mediaType":"application/vnd.docker.compose.file+yaml","digest":"%s","
     );
     put(&lab, "many", compose, &many).ok();
     let refused = config("many").refused();
-    assert!(refused.contains("10000 layers"), "{refused}");
+    assert!(refused.contains("too many layers: 10000 (limit 1000)"), "{refused}");
     let several = vec![file.as_str(); 300].join(",");
     put(&lab, "several", compose, &manifest(&several)).ok();
     let refused = config("several").refused();
     assert!(
-        refused.contains("300 documents, more than 200"),
+        refused.contains("too many layers: 300 (limit 200)"),
         "{refused}"
     );
     let large = layer("file+yaml", 2 << 30, "");
     put(&lab, "large", compose, &manifest(&large)).ok();
     let refused = config("large").refused();
-    assert!(refused.contains("2147483648 bytes, more than"), "{refused}");
+    assert!(refused.contains("too large: 2147483648 bytes (limit"), "{refused}");
     let short = layer("file+yaml", 3, "");
     put(&lab, "short", compose, &manifest(&short)).ok();
     config("short").refused();
@@ -221,7 +221,7 @@ printf '{{"mediaType":"application/vnd.docker.compose.file+yaml","digest":"%s","
     .ok();
     let refused = config("reads").refused();
     assert!(
-        refused.contains("/etc/hostname is not among the files of oci://"),
+        refused.contains("/etc/hostname is outside the remote project oci://"),
         "{refused}"
     );
     let mounts = "services: {a: {image: example/x:1, volumes: ['/etc:/host']}}";
@@ -352,11 +352,11 @@ fn projects_come_from_repositories() {
 
     for (fragment, told) in [
         ("#nope", "no branch or tag `nope`"),
-        ("#main:nope", "has no `nope`"),
-        ("#main:env", "there is no compose.yaml"),
-        ("#main:evil.yaml", "is not among the files of"),
-        ("#main:../x", "is not in the repository"),
-        ("#--upload-pack=x", "names no branch"),
+        ("#main:nope", "`nope` not found in the repository"),
+        ("#main:env", "no Compose file (compose.yaml"),
+        ("#main:evil.yaml", "is outside the remote project"),
+        ("#main:../x", "points outside the repository"),
+        ("#--upload-pack=x", "has an invalid branch"),
     ] {
         let refused = run(fragment, "config").refused();
         assert!(refused.contains(told), "{fragment}: {refused}");
@@ -364,12 +364,12 @@ fn projects_come_from_repositories() {
     let off = "COMPOSE_EXPERIMENTAL_GIT_REMOTE=false orc compose -f git://127.0.0.1/x.git config";
     let off = lab.sh(&user, off).refused();
     assert!(
-        off.contains("COMPOSE_EXPERIMENTAL_GIT_REMOTE is false"),
+        off.contains("disabled by COMPOSE_EXPERIMENTAL_GIT_REMOTE=false"),
         "{off}"
     );
     let bare = "orc=$(command -v orc); PATH=/nowhere $orc compose -f git://127.0.0.1/x.git config";
     let bare = lab.sh(&user, bare).refused();
-    assert!(bare.contains("no program `git`"), "{bare}");
+    assert!(bare.contains("`git` not found"), "{bare}");
 
     daemon.kill().expect("the daemon");
     daemon.wait().expect("the daemon");

@@ -268,7 +268,7 @@ fn one_host_seeds_another_over_mutual_tls() {
     let name = "10.99.0.1:5000/example/busybox:1";
     // Whoever has no certificate, or does not know the authority, gets nothing.
     let stranger = to.orc(["pull", name]).refused();
-    assert!(stranger.contains("not trusted"), "{stranger}");
+    assert!(stranger.contains("untrusted certificate"), "{stranger}");
     let half = to.host([
         "curl",
         "-sS",

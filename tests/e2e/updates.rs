@@ -82,7 +82,7 @@ fn an_update_that_fails_is_taken_back() {
         let told = lab.sh(&directory, "orc up -d");
         assert_eq!(told.code, 1, "{told}");
         for words in [
-            "web is back at revision 1",
+            "web was rolled back to revision 1",
             "update of web, 1 of 2",
             "exited with code 3",
             "| no disk left",
@@ -150,8 +150,8 @@ fn history_tells_what_ran_and_rollback_runs_it_again() {
     assert_eq!(lab.sh(&directory, word).ok(), "one$\n");
     lab.sh(&directory, "orc down").ok();
     let unknown = lab.sh(&directory, "orc compose rollback 77").refused();
-    assert!(unknown.contains("there is no revision 77"), "{unknown}");
+    assert!(unknown.contains("revision 77 not found"), "{unknown}");
     lab.sh(&directory, "orc compose history --clear").ok();
     let none = lab.sh(&directory, "orc compose rollback").refused();
-    assert!(none.contains("no revision before this one"), "{none}");
+    assert!(none.contains("no previous revision to roll back to"), "{none}");
 }
