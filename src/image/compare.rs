@@ -289,8 +289,8 @@ mod tests {
     #[test]
     fn every_difference_is_told() {
         check(|_| (), &[]);
-        check(|top| again(&top.join("f"), "hellp"), &["f: other bytes"]);
-        check(|top| again(&top.join("f"), "hell"), &["f: another size"]);
+        check(|top| again(&top.join("f"), "hellp"), &["f: content differs"]);
+        check(|top| again(&top.join("f"), "hell"), &["f: size differs"]);
         check(
             |top| fs::remove_file(top.join("d/g")).unwrap(),
             &["d/g: missing"],
@@ -304,7 +304,7 @@ mod tests {
                 let path = top.join("d/e/h");
                 fs::set_permissions(path, fs::Permissions::from_mode(0o4755)).unwrap();
             },
-            &["d/e/h: another mode"],
+            &["d/e/h: mode differs"],
         );
         check(
             |top| {
@@ -317,25 +317,25 @@ mod tests {
                 let flags = AtFlags::SYMLINK_NOFOLLOW;
                 rustix::fs::utimensat(rustix::fs::CWD, top.join("link"), &times, flags).unwrap();
             },
-            &["link: leads elsewhere"],
+            &["link: symlink target differs"],
         );
         check(
             |top| {
                 fs::remove_file(top.join("d/g")).unwrap();
                 fs::create_dir(top.join("d/g")).unwrap();
             },
-            &["d/g: another type"],
+            &["d/g: file type differs"],
         );
         check(
             |top| fs::hard_link(top.join("f"), top.join("d/f")).unwrap(),
-            &["d/f: not part of the layer", "f: another number of names"],
+            &["d/f: not part of the layer", "f: hard link count differs"],
         );
         check(
             |top| {
                 let file = File::open(top.join("f")).unwrap();
                 file.set_modified(UNIX_EPOCH).unwrap();
             },
-            &["f: another time"],
+            &["f: modification time differs"],
         );
     }
 

@@ -318,7 +318,7 @@ mod tests {
         std::fs::write(content.path(&digest), b"hellp").unwrap();
         assert!(!content.is_sound(&digest).unwrap());
         let error = content.read(&digest, 10).unwrap_err();
-        assert!(error.to_string().contains("damaged"), "{error}");
+        assert!(error.to_string().contains("corrupt on disk"), "{error}");
     }
 
     #[test]

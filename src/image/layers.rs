@@ -402,10 +402,10 @@ mod tests {
         let diff_id = Digest::of(&bytes);
         let escape = tape().file("a", b"").file("../x", b"").end();
         for (diff_id, source, text) in [
-            (&other, &packed[..], "its config says"),
+            (&other, &packed[..], "the image config lists"),
             (&diff_id, &packed[..packed.len() - 1], "truncated"),
             (&diff_id, &bytes[..514], "truncated"),
-            (&diff_id, &bytes[..600], "its config says"),
+            (&diff_id, &bytes[..600], "the image config lists"),
             (&diff_id, &[&packed[..], &[b'x'; 20]].concat(), "corrupt"),
             (&Digest::of(&escape), &escape, "`../x`"),
         ] {

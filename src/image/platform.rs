@@ -283,15 +283,15 @@ mod tests {
                 "linux/s390x",
                 &["linux/amd64", "unknown/unknown", "linux/arm/v6"]
             ),
-            "there is no image for linux/s390x; there are linux/amd64, linux/arm/v6"
+            "no matching manifest for linux/s390x; available platforms: linux/amd64, linux/arm/v6"
         );
         assert_eq!(
             choice("linux/amd64/v2", &["linux/amd64/v3"]),
-            "there is no image for linux/amd64/v2; there are linux/amd64/v3"
+            "no matching manifest for linux/amd64/v2; available platforms: linux/amd64/v3"
         );
         assert_eq!(
             choice("linux/amd64", &["unknown/unknown"]),
-            "there is no image for linux/amd64; the index names no platform"
+            "no matching manifest for linux/amd64; the index lists no platforms"
         );
         let many: Vec<String> = (0..500).map(|n| format!("linux/p{n:03}")).collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();

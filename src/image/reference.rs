@@ -484,7 +484,7 @@ mod tests {
     fn says_what_to_do_about_capitals() {
         assert_eq!(
             Reference::parse("BusyBox:1").unwrap_err().to_string(),
-            "`BusyBox:1` is not an image name: the repository must be lower case; did you mean `busybox`?"
+            "invalid image reference `BusyBox:1`: repository name must be lowercase; did you mean `busybox`?"
         );
     }
 
@@ -492,7 +492,7 @@ mod tests {
     #[test]
     fn suggests_only_what_is_a_name() {
         let error = Reference::parse(&format!("Bu{}x", "\u{17}".repeat(90))).unwrap_err();
-        assert!(error.to_string().ends_with("must be lower case"), "{error}");
+        assert!(error.to_string().ends_with("must be lowercase"), "{error}");
         assert!(error.to_string().len() < 700, "{error}");
     }
 

@@ -290,6 +290,6 @@ mod tests {
             drop(tail);
             reader.join().unwrap().unwrap_err()
         });
-        assert!(error.to_string().contains("given up"), "{error}");
+        assert!(error.to_string().contains("download was aborted"), "{error}");
     }
 }

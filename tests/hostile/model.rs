@@ -134,7 +134,7 @@ impl Layer {
         let Some((last, above)) = path.split_last() else {
             return match entry.kind {
                 Kind::Directory => self.describe(ROOT, entry),
-                _ => Err("would replace the root directory"),
+                _ => Err("cannot replace the root directory"),
             };
         };
         if self.style == Style::Build && path.iter().any(|name| name.starts_with(b".wh.")) {
@@ -148,12 +148,12 @@ impl Layer {
                 return Ok(());
             }
             if above.iter().any(|name| name.starts_with(b".wh.")) {
-                return Err("whiteout in the middle");
+                return Err("whiteout as a parent directory");
             }
             match last.strip_prefix(b".wh.") {
                 Some(b".wh..opq") => return self.opaque(above),
                 Some(rest) if rest.starts_with(b".wh.") => return Ok(()),
-                Some(b"" | b"." | b"..") => return Err("whiteout of nothing"),
+                Some(b"" | b"." | b"..") => return Err("whiteout has no valid target name"),
                 Some(rest) => return self.whiteout(above, rest),
                 None => {}
             }
@@ -203,7 +203,7 @@ impl Layer {
         let Some((last, above)) = target.split_last() else {
             return Err("");
         };
-        let missing = "no file of this layer";
+        let missing = "not a file in this layer";
         let Walk::Found(holder) = self.walk(above, false) else {
             return Err(missing);
         };
@@ -293,7 +293,7 @@ impl Layer {
                 if at.len() > 1 {
                     at.pop();
                 } else if strict {
-                    return Walk::Wrong("leads out of the layer");
+                    return Walk::Wrong("escapes the layer root through a symlink");
                 }
                 continue;
             }

@@ -191,7 +191,7 @@ async fn a_bad_import_leaves_nothing() {
         (&tar[..tar.len() - 1024], Kind::Invalid, "truncated"),
         (&tar[..700], Kind::Invalid, "truncated"),
         (&packed[..packed.len() - 9], Kind::Invalid, "truncated"),
-        (b"", Kind::Invalid, "no end"),
+        (b"", Kind::Invalid, "missing end-of-archive marker"),
         (b"<html>", Kind::Invalid, "truncated"),
         (b"LZIP\x01\0\0\0\0\0", Kind::Unsupported, "lzip"),
         (b"\xfd7zXZ\0\0\0\0\0", Kind::Invalid, "xz"),
@@ -290,12 +290,12 @@ async fn only_whole_images_are_saved() {
     bytes[20] ^= 1;
     std::fs::write(&path, bytes).unwrap();
     let error = bench.save(&["app"]).await.unwrap_err().to_string();
-    assert!(error.contains("damaged"), "{error}");
+    assert!(error.contains("corrupt on disk"), "{error}");
     // What a look at the sizes shows is said before the first byte.
     let names = ["app".to_owned()];
     std::fs::write(&path, &whole[1..]).unwrap();
     let error = bench.images.prepare_save(&names).await.unwrap_err();
-    assert!(error.to_string().contains("damaged"), "{error}");
+    assert!(error.to_string().contains("corrupt on disk"), "{error}");
     std::fs::remove_file(&path).unwrap();
     let error = bench.images.prepare_save(&names).await.unwrap_err();
     assert_eq!(error.kind(), Kind::NotFound);
@@ -404,20 +404,21 @@ async fn hostile_archives_leave_nothing() {
             .file("index.json", index.to_string().as_bytes())
             .end()
     };
+    let missing = format!("blob {} not found", of(b"missing"));
     for (bytes, text) in [
-        (b"".to_vec(), "no end"),
+        (b"".to_vec(), "missing end-of-archive marker"),
         (tape().file("hello", b"x").end(), "`import`"),
-        (old_docker(&["x"]).done(), "no end"),
+        (old_docker(&["x"]).done(), "missing end-of-archive marker"),
         (tape().file("../manifest.json", b"[]").end(), "`..`"),
-        (tape().link(b'6', "fifo", "").end(), "no file of an image"),
-        (tape().file(".wh.x", b"").end(), "no file of an image"),
+        (tape().link(b'6', "fifo", "").end(), "unexpected entry in an image archive"),
+        (tape().file(".wh.x", b"").end(), "unexpected entry in an image archive"),
         (
             tape().link(b'2', "l", "../../etc/passwd").end(),
-            "out of the archive",
+            "outside the archive",
         ),
         (
             tape().file("manifest.json", &vec![b' '; 5 << 20]).end(),
-            "larger than",
+            "file exceeds",
         ),
         (tape().file("manifest.json", b"{}").end(), "manifest.json"),
         (tape().file("index.json", b"[]").end(), "index.json"),
@@ -427,11 +428,11 @@ async fn hostile_archives_leave_nothing() {
         ),
         (
             docker(with("Config", json!("/etc/passwd")), plain.clone(), &layer),
-            "not in the archive",
+            "not found in the archive",
         ),
         (
             docker(with("Layers", json!(["no.tar"])), plain.clone(), &layer),
-            "`no.tar` is not in",
+            "`no.tar` not found in",
         ),
         (
             docker(with("Layers", json!([])), plain.clone(), &layer),
@@ -448,11 +449,11 @@ async fn hostile_archives_leave_nothing() {
         (docker(good(), b"{}".to_vec(), &layer), "config"),
         (
             docker(good(), config(&[of(b"other")]), &layer),
-            "its config says",
+            "the image config lists",
         ),
         (docker(good(), config(&[of(&escape)]), &escape), "`../f`"),
         (docker(good(), plain.clone(), b"no tar"), "layer"),
-        (index(&of(b"missing")), "is not here"),
+        (index(&of(b"missing")), missing.as_str()),
         (
             pack(&[
                 ("c.json".into(), plain.clone()),
@@ -460,7 +461,7 @@ async fn hostile_archives_leave_nothing() {
             ])
             .link(b'2', "l.tar", "l.tar")
             .end(),
-            "`l.tar` is not in",
+            "`l.tar` not found in",
         ),
     ] {
         let bench = bench();
@@ -614,7 +615,7 @@ async fn an_address_is_imported() {
     let cut = format!("200 OK\r\ncontent-length: {}", packed.len() + 1);
     for (head, body, says) in [
         ("404 Not Found", Vec::new(), "404"),
-        ("200 OK", b"<html>".repeat(200), "no tar archive"),
+        ("200 OK", b"<html>".repeat(200), "not a tar archive"),
         (&*cut.leak(), packed, "read the archive"),
     ] {
         let url = web(head, body).await;
@@ -667,7 +668,7 @@ async fn what_no_registry_takes_is_compressed_anew() {
             .file("manifest.json", manifest.to_string().as_bytes());
         let error = bench.load(&archive.end()).await.unwrap_err();
         assert_eq!(error.kind(), Kind::Unsupported);
-        assert!(error.to_string().contains("no registry takes"), "{error}");
+        assert!(error.to_string().contains("registries do not accept"), "{error}");
     }
 }
 
@@ -685,6 +686,6 @@ fn bombs_of_xz_and_bzip2_are_stopped() {
             std::io::copy(stream, &mut std::io::sink()).map_err(stream::error)
         });
         let error = read.unwrap_err();
-        assert!(error.to_string().contains("200 to 1"), "{error}");
+        assert!(error.to_string().contains("limit of 200:1"), "{error}");
     }
 }

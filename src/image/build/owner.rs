@@ -216,6 +216,6 @@ mod tests {
         )
         .unwrap();
         let error = Owner::parse("app").unwrap().ids(Some(&jail)).unwrap_err();
-        assert!(error.to_string().contains("no file"), "{error}");
+        assert!(error.to_string().contains("not a regular file"), "{error}");
     }
 }

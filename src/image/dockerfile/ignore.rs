@@ -184,11 +184,11 @@ mod tests {
         for (text, wanted) in [
             (
                 "a\n!",
-                "line 2 of the ignore file: a `!` needs a pattern behind it",
+                "line 2 of the ignore file: `!` must be followed by a pattern",
             ),
             (
                 "[a",
-                "line 1 of the ignore file: the pattern `[a` has a `[` that is not ended by `]`",
+                "line 1 of the ignore file: invalid pattern `[a`: missing closing `]`",
             ),
         ] {
             assert_eq!(Ignore::parse(text).unwrap_err().to_string(), wanted);

@@ -559,28 +559,28 @@ mod tests {
             ("'a", "unterminated single quote"),
             ("\"a", "unterminated double quote"),
             ("${", "missing `}` after `${`"),
-            ("${x", "`}` is missing after `${x`"),
+            ("${x", "missing `}` after `${x`"),
             ("${}", "missing variable name after `${`"),
-            ("${x:-a", "in `${x…`: `}` is missing"),
-            ("${x/a}", "in `${x…`: `/` is missing"),
+            ("${x:-a", "in `${x…`: missing `}`"),
+            ("${x/a}", "in `${x…`: missing `/`"),
             (
                 "${x:=a}",
-                "`:=` is no operator in `${x:=…}`; there are :- - :+ + :? ? # ## % %% / and //",
+                "unsupported modifier `:=` in `${x:=…}`; valid modifiers: :- - :+ + :? ? # ## % %% / and //",
             ),
             (
                 "${x:#a}",
-                "`:#` is no operator in `${x:#…}`; there are :- - :+ + :? ? # ## % %% / and //",
+                "unsupported modifier `:#` in `${x:#…}`; valid modifiers: :- - :+ + :? ? # ## % %% / and //",
             ),
             (
                 "${x^}",
-                "`^` is no operator in `${x^…}`; there are :- - :+ + :? ? # ## % %% / and //",
+                "unsupported modifier `^` in `${x^…}`; valid modifiers: :- - :+ + :? ? # ## % %% / and //",
             ),
-            ("${y:?}", "y must have a value"),
+            ("${y:?}", "y must be set"),
             ("${empty:?}", "empty must not be empty"),
             ("${y?set y}", "y: set y"),
             (
                 "${x#\\a}",
-                "`\\a` means nothing in the pattern `\\a`; `*`, `?` and `\\` can be escaped",
+                "invalid escape `\\a` in pattern `\\a`: only `*`, `?` and `\\` can be escaped",
             ),
         ] {
             assert_eq!(expand(text).unwrap_err().to_string(), wanted, "{text}");
@@ -593,13 +593,13 @@ mod tests {
         environment.set("a", &"a".repeat(600_000));
         let error = Words::new('\\').expand("$a$a", &environment).unwrap_err();
         assert!(
-            error.to_string().contains("more than 1048576 bytes"),
+            error.to_string().contains("expansion exceeds 1048576 bytes"),
             "{error}"
         );
         let nested = format!("{}x{}", "${y:-".repeat(100), "}".repeat(100));
         let error = Words::new('\\').expand(&nested, &environment).unwrap_err();
         assert!(
-            error.to_string().contains("nested deeper than 32"),
+            error.to_string().contains("nested more than 32 levels deep"),
             "{error}"
         );
         let error = Words::new('\\').expand("${a//*b/}", &environment);

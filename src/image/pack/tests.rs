@@ -296,7 +296,7 @@ fn blobs_of_every_compression_are_what_was_packed() {
 fn what_no_layer_can_say_is_refused() {
     let place = place();
     for (index, (text, wanted)) in [
-        ("mkdir d; touch d/.wh.x", "begins with `.wh.`"),
+        ("mkdir d; touch d/.wh.x", "starting with `.wh.`"),
         ("setfattr -n trusted.overlay.redirect -v /x . || true; mkdir d; python3 -c 'import os; os.setxattr(\"d\", \"trusted.overlay.redirect\", b\"/x\")'", "redirect"),
         ("touch f; python3 -c 'import os; os.setxattr(\"f\", \"trusted.overlay.metacopy\", b\"\")'", "metacopy"),
     ]

@@ -358,16 +358,16 @@ mod tests {
             ),
             (
                 "{\"registries\": {\"a.example\": {\n\"mirrors\": [\"mirror.example/x\"]}}}",
-                "FILE:2:31: `mirror.example/x` is not a mirror's address",
+                "FILE:2:31: invalid mirror address `mirror.example/x`",
             ),
-            ("{\"registries\": {\"lab\": {}}}", "`lab` is not a registry"),
+            ("{\"registries\": {\"lab\": {}}}", "invalid registry `lab`"),
             (
                 "{\"registries\": {\"https://a.example\": {}}}",
-                "is not a registry",
+                "invalid registry `https://a.example`",
             ),
             (
                 "{\"registries\": {\"a.example\": {}, \"a.example\": {}}}",
-                "registry a.example stands here twice",
+                "duplicate registry a.example",
             ),
             (
                 "{\"certificates\": [\"ca.pem\"]}",
@@ -379,17 +379,17 @@ mod tests {
             ),
             (
                 "{\"registries\": {\"a.example\": {\"clientKey\": \"/k\"}}}",
-                "need each other",
+                "must be set together",
             ),
             ("{\"responseTimeoutSeconds\": 0}", "expected a nonzero"),
             (
                 "{\"registries\": {\"a.example\": {\"insecure\": \"yes\"}}}",
                 "FILE:1:47: invalid type",
             ),
-            ("[]", "FILE:1:1: the file is an object"),
+            ("[]", "FILE:1:1: expected a JSON object"),
             (
                 "{\"registries\": {\"a.example\": [[\"m.example\"]]}}",
-                "FILE: registry a.example is no object",
+                "FILE: registry a.example must be a JSON object",
             ),
             ("", "FILE:1:0: EOF"),
             ("{", "FILE:1:1: EOF"),
@@ -452,7 +452,7 @@ mod tests {
         config.scan(&["b.example"]).unwrap();
         let error = config.scan(&["a.example:5000"]).unwrap_err().to_string();
         assert!(
-            error.contains("client.cert has no key (.key) beside it"),
+            error.contains("client.cert has no matching key (.key) in the same directory"),
             "{error}"
         );
     }

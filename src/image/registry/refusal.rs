@@ -303,31 +303,31 @@ mod tests {
                 401,
                 "",
                 Kind::Denied,
-                "registry localhost:5000 gives no access to a/b without credentials (401): check the name, or run `orc login localhost:5000`",
+                "registry localhost:5000 requires authentication for a/b (401): check the name, or run `orc login localhost:5000`",
             ),
             (
                 403,
                 "",
                 Kind::Denied,
-                "registry localhost:5000 denies access to a/b (403): check the name, or run `orc login localhost:5000` with an account that may do this",
+                "registry localhost:5000 denied access to a/b (403): check the name, or run `orc login localhost:5000` as a user who has access",
             ),
             (
                 500,
                 r#"{"message": "boom.\nsecond"}"#,
                 Kind::Unavailable,
-                "registry localhost:5000 failed (500 Internal Server Error): boom. second: try again later",
+                "registry localhost:5000 returned a server error (500 Internal Server Error): boom. second: try again later",
             ),
             (
                 418,
                 "[]",
                 Kind::Invalid,
-                "registry localhost:5000 refuses the request for a/b (418 I'm a teapot)",
+                "registry localhost:5000 rejected the request for a/b (418 I'm a teapot)",
             ),
             (
                 504,
                 "",
                 Kind::Timeout,
-                "registry localhost:5000 gave up waiting (504): try again later",
+                "registry localhost:5000 timed out (504): try again later",
             ),
         ] {
             check(&refusal(status, body, &[]), kind, text);
@@ -339,7 +339,7 @@ mod tests {
         check(
             &known,
             Kind::Denied,
-            "registry localhost:5000 refuses the credentials for a/b (401): run `orc login localhost:5000` with an account that may do this",
+            "registry localhost:5000 rejected the credentials for a/b (401): run `orc login localhost:5000` as a user who has access",
         );
         let busy = Refusal {
             retry_after: Some(Duration::from_secs(3600)),
@@ -348,7 +348,7 @@ mod tests {
         check(
             &busy,
             Kind::Unavailable,
-            "registry localhost:5000 has had too many requests (429): try again in 60 min, or run `orc login localhost:5000` for a higher limit",
+            "rate limit exceeded on registry localhost:5000 (429): try again in 60 min, or run `orc login localhost:5000` for a higher limit",
         );
         assert_eq!(busy.failure().hope, Hope::After(Duration::from_secs(3600)));
     }

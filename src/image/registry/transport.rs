@@ -215,7 +215,7 @@ mod tests {
         let Err(error) = Guarded.resolve(name).await else {
             panic!("resolved");
         };
-        assert!(error.to_string().contains("into this machine"), "{error}");
+        assert!(error.to_string().contains("resolves only to loopback"), "{error}");
     }
 
     #[test]

@@ -286,7 +286,7 @@ fn a_damaged_config_hides_one_image_which_can_still_be_removed() {
     assert_eq!(bench.store.list().unwrap(), [good]);
     let error = bench.store.find("bad").unwrap_err().to_string();
     assert!(
-        error.contains(bad.id.short()) && error.contains("damaged"),
+        error.contains(bad.id.short()) && error.contains("corrupt on disk"),
         "{error}"
     );
     bench.store.remove("bad", false, &nobody).unwrap();

@@ -179,7 +179,7 @@ mod tests {
         limits.check_ratio(1, 1 << 30, 0).unwrap();
         limits.check_ratio(1 << 30, 200 << 30, 0).unwrap();
         let error = limits.check_ratio(1 << 20, (1 << 30) + 1, 0).unwrap_err();
-        assert!(error.to_string().contains("200 to 1"), "{error}");
+        assert!(error.to_string().contains("limit of 200:1"), "{error}");
     }
 
     #[test]
@@ -219,7 +219,7 @@ mod tests {
         for (text, why) in [
             ("5", "an object"),
             (r#"{"ration": 5}"#, "unknown key `ration`"),
-            (r#"{"ratio": -1}"#, "`ratio` is -1"),
+            (r#"{"ratio": -1}"#, "invalid value -1 for `ratio`"),
             (r#"{"bytes-per-entry": 0}"#, "positive"),
             (r#"{"hole-bytes": "much"}"#, "`hole-bytes`"),
         ] {

@@ -360,7 +360,7 @@ mod tests {
         let bomb = zstd::stream::encode_all(&vec![0; 4 << 20][..], 1).unwrap();
         let error = run(&bomb[..], &limits).unwrap_err();
         assert_eq!(error.kind(), Kind::Exhausted);
-        assert!(error.to_string().contains("200 to 1"), "{error}");
+        assert!(error.to_string().contains("limit of 200:1"), "{error}");
     }
 
     #[test]

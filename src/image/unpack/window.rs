@@ -225,7 +225,7 @@ mod tests {
         let error = Window::claim(Compression::Zstd, &large, &AtomicBool::new(false));
         let error = error.unwrap_err().to_string();
         assert!(
-            error.contains("zstd stream wants a window of 268435456 bytes"),
+            error.contains("zstd stream requires a window of 268435456 bytes"),
             "{error}"
         );
     }

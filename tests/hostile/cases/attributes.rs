@@ -151,7 +151,7 @@ fn names() -> Vec<Case> {
     cases.push(Case::refused(
         "257 attributes",
         archive(many(257)),
-        &["256 extended attributes"],
+        &["extended attributes (limit 256)"],
     ));
     cases.push(Case::refused(
         "65 000 attributes",

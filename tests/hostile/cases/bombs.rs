@@ -14,12 +14,12 @@ pub(super) fn small() -> Vec<Case> {
         Case::tape(
             "a file 600 directories deep",
             pax(deep(600)),
-            &["deeper than"],
+            &["directories deep"],
         ),
         Case::tape(
             "a file 2 000 directories deep",
             pax(deep(2_000)),
-            &["deeper than"],
+            &["directories deep"],
         ),
         Case::refused(
             "zstd that wants a window of 2 GiB",
@@ -39,7 +39,7 @@ pub(super) fn small() -> Vec<Case> {
         Case::refused(
             "a file that says 2 TiB",
             tape().raw_file("f", 2 << 40, b"x").end(),
-            &["`f`", "bytes in files"],
+            &["`f`", "bytes of file data"],
         ),
         many_times("one directory replaced a thousand times", 1_000),
     ]
@@ -61,17 +61,17 @@ fn many_times(name: &str, times: usize) -> Case {
 /// Each takes seconds; the bytes are made when asked for.
 pub(super) fn large() -> Vec<Case> {
     vec![
-        bomb("gzip of ones, 1000 to 1", gzip_of_ones(), "200 to 1"),
-        bomb("zstd of ones, 10 000 to 1", zstd_of(ones()), "200 to 1"),
+        bomb("gzip of ones, 1000 to 1", gzip_of_ones(), "limit of 200:1"),
+        bomb("zstd of ones, 10 000 to 1", zstd_of(ones()), "limit of 200:1"),
         bomb(
             "gzip of zeros behind the end",
             gzip_behind_the_end(),
-            "200 to 1",
+            "limit of 200:1",
         ),
         bomb(
             "extension headers of 1 MiB without end",
             zstd_of(extensions()),
-            "200 to 1",
+            "limit of 200:1",
         ),
         bomb(
             "more than a million empty files",
@@ -81,7 +81,7 @@ pub(super) fn large() -> Vec<Case> {
         bomb(
             "names of directories, 36 MiB of them",
             zstd_of(directories()),
-            "names of directories",
+            "bytes of directory names",
         ),
     ]
 }

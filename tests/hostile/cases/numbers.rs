@@ -205,7 +205,7 @@ fn headers() -> Vec<Case> {
         cases.push(Case::tape(
             format!("type `{}`", [kind].escape_ascii()),
             tape,
-            &["`raw`", "unknown type"],
+            &["`raw`", "unknown entry type"],
         ));
     }
     for kind in *b"123456" {

@@ -279,7 +279,7 @@ fn long_names() -> Vec<Case> {
                 header[156] = b'x';
                 header[124..136].copy_from_slice(b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xfe\0");
             }),
-            &["no number"],
+            &["not a number"],
         ),
         Case::refused(
             "PAX header cut in its records",

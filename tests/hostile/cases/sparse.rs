@@ -69,7 +69,7 @@ fn in_records() -> Vec<Case> {
     cases.push(Case::tape(
         "sparse 0.1 with 70 000 pieces",
         version_0_1("1000000", &many(70_000), b""),
-        &["65536 pieces"],
+        &["65536 extents"],
     ));
     for (what, records) in [
         ("no pieces", vec![("GNU.sparse.size", "10")]),
@@ -132,7 +132,7 @@ fn in_records() -> Vec<Case> {
         cases.push(Case::tape(
             format!("sparse records before the type `{}`", kind as char),
             tape,
-            &["no regular file"],
+            &["the entry is not a regular file"],
         ));
     }
     cases
@@ -213,7 +213,7 @@ fn in_headers() -> Vec<Case> {
     cases.push(Case::tape(
         "old sparse file in a POSIX header",
         posix,
-        &["GNU header"],
+        &["not in GNU format"],
     ));
     let both = tape().pax(&[("GNU.sparse.size", b"5"), ("GNU.sparse.map", b"0,5")]);
     let both = both.raw_with_data(b"abcde", |header| {
@@ -223,7 +223,7 @@ fn in_headers() -> Vec<Case> {
     cases.push(Case::tape(
         "old sparse file with records as well",
         both,
-        &["two forms"],
+        &["both GNU and PAX formats"],
     ));
     cases
 }

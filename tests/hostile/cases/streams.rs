@@ -52,7 +52,7 @@ fn ends() -> Vec<Case> {
         Case::refused(
             "a single block of zeros, then another entry",
             [&end(512)[..], &tape().file("x", b"").end()].concat(),
-            &["behind its end"],
+            &["after the end-of-archive marker"],
         ),
     ];
     for (what, zeros) in [("no end", 0), ("half an end", 512)] {
@@ -151,7 +151,7 @@ fn compressed() -> Vec<Case> {
     cases.push(Case::refused(
         "zstd whose window grows too far",
         excessive,
-        &["wants a window"],
+        &["requires a window"],
     ));
     cases
 }

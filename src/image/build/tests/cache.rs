@@ -59,7 +59,7 @@ async fn a_cache_that_is_not_there_or_no_cache_is_a_warning() {
         let built = tokio::time::timeout(std::time::Duration::from_secs(100), bed.run(options));
         built.await.unwrap().unwrap();
         let warned = bed.events().iter().any(
-            |event| matches!(event, BuildEvent::Warning(text) if text.contains("is not used")),
+            |event| matches!(event, BuildEvent::Warning(text) if text.contains("skipping cache import")),
         );
         assert!(warned, "{from}");
     }

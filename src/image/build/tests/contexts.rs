@@ -61,7 +61,7 @@ async fn the_dockerfile_is_read_from_the_context() {
     assert!(!bed.tree(&image).contains("x/f "));
     options.dockerfile = DockerfileSource::Path("sub/dockerfile".into());
     let error = bed.run(options).await.unwrap_err().to_string();
-    assert!(error.contains("there is Other.Dockerfile"), "{error}");
+    assert!(error.contains("found Other.Dockerfile"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

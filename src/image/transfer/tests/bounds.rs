@@ -16,7 +16,7 @@ async fn a_manifest_without_an_end_is_refused() {
     let path = Fixture::document("latest");
     let server = spoiled_at(&fixture, path, |_, _, _| endless(200)).await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Exhausted, "more than 4194304 bytes");
+    assert_error(&error, Kind::Exhausted, "exceeds 4194304 bytes");
     assert_eq!(server.requests().len(), 1);
 }
 
@@ -29,7 +29,7 @@ async fn a_manifest_that_announces_too_much_is_not_read() {
     })
     .await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Exhausted, "more than 4194304 bytes");
+    assert_error(&error, Kind::Exhausted, "exceeds 4194304 bytes");
 }
 
 #[tokio::test]
@@ -38,7 +38,7 @@ async fn a_config_without_an_end_is_refused() {
     let path = Fixture::blob(&fixture.config);
     let server = spoiled_at(&fixture, path, |_, _, _| endless(200)).await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Exhausted, "answers with more than");
+    assert_error(&error, Kind::Exhausted, "the response from");
 }
 
 #[tokio::test]
@@ -47,7 +47,7 @@ async fn a_layer_without_an_end_is_refused() {
     let path = Fixture::blob(&fixture.layers[0]);
     let server = spoiled_at(&fixture, path, |_, _, _| endless(200)).await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Invalid, "comes with more than");
+    assert_error(&error, Kind::Invalid, "exceeds its declared size");
     assert_eq!(server.count("GET", fixture.layers[0].hex()), 1);
 }
 
@@ -87,7 +87,7 @@ async fn a_token_without_an_end_is_refused() {
         }
     });
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Exhausted, "more than 1048576 bytes");
+    assert_error(&error, Kind::Exhausted, "exceeds 1048576 bytes");
     assert_eq!(server.count("GET", "/token"), 1);
 }
 
@@ -101,6 +101,6 @@ async fn heads_without_an_end_are_refused() {
         })
         .await;
         let error = Bench::new().refuses(&server).await;
-        assert_error(&error, Kind::Unavailable, "broke");
+        assert_error(&error, Kind::Unavailable, "lost connection to");
     }
 }

@@ -85,22 +85,22 @@ async fn wrong_layers_are_refused() {
                 honest.body[100] ^= 1;
                 honest
             }),
-            "its bytes are not what was announced",
+            "digest mismatch for blob",
         ),
-        (Box::new(swapped), "its bytes are not what was announced"),
+        (Box::new(swapped), "digest mismatch for blob"),
         (
             Box::new(|mut honest| {
                 honest.body.push(0);
                 honest
             }),
-            "were announced",
+            "size mismatch for blob",
         ),
         (
             Box::new(|_| {
                 let page = format!("<html>{}", " ".repeat(1 << 20));
                 Reply::new(200, page).header("Content-Type", "text/html")
             }),
-            "of a web page",
+            "bytes of HTML",
         ),
     ];
     for (spoil, text) in cases {
@@ -122,7 +122,7 @@ async fn a_layer_that_is_truncated_on_the_registry_is_refused_at_once() {
     })
     .await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Invalid, "it is truncated there");
+    assert_error(&error, Kind::Invalid, "is truncated on the registry");
     assert_eq!(server.count("GET", fixture.layers[0].hex()), 1);
 }
 
@@ -135,7 +135,7 @@ async fn a_layer_without_its_diff_id_is_refused() {
     put_config(&mut lying, &config);
     let server = spoiled(&lying, |_, _, honest| honest).await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Invalid, "diff id");
+    assert_error(&error, Kind::Invalid, "diff ID mismatch");
 }
 
 /// Replaces the config, with a manifest that says so.
@@ -165,7 +165,7 @@ async fn wrong_configs_are_refused() {
     assert_error(
         &error,
         Kind::Invalid,
-        "its bytes are not what was announced",
+        "digest mismatch: got",
     );
 
     let server = spoiled_at(&fixture, path, |_, _, mut honest| {
@@ -174,13 +174,13 @@ async fn wrong_configs_are_refused() {
     })
     .await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Invalid, "were announced");
+    assert_error(&error, Kind::Invalid, "size mismatch: got");
 
     let one = json!({"os": "linux", "architecture": "amd64", "rootfs": {"type": "layers", "diff_ids": [fixture.diff_ids[0]]}});
     for (config, text) in [
         (
             one.to_string(),
-            "the manifest has 2 layers, but the image's config has 1",
+            "the manifest has 2 layers, but the image config lists 1",
         ),
         ("<html>".into(), "config"),
         ("{".into(), "config"),
@@ -218,22 +218,22 @@ async fn wrong_manifests_are_refused() {
     };
     let body = |text: &'static str| -> Spoil { Box::new(move |_| Reply::new(200, text)) };
     let cases: Vec<(Spoil, Kind, &str)> = vec![
-        (header(other), Kind::Invalid, "was announced"),
+        (header(other), Kind::Invalid, "manifest digest mismatch"),
         (
             header("sha256:../../etc/passwd".into()),
             Kind::Invalid,
-            "is not a digest",
+            "invalid digest",
         ),
-        (header("x".repeat(9_000)), Kind::Invalid, "is not a digest"),
-        (typed(OCI_INDEX), Kind::Invalid, "announced as"),
+        (header("x".repeat(9_000)), Kind::Invalid, "invalid digest"),
+        (typed(OCI_INDEX), Kind::Invalid, "media type mismatch"),
         (typed("text/html"), Kind::Invalid, "not an image manifest"),
         (
             typed("application/vnd.docker.distribution.manifest.v1+prettyjws"),
             Kind::Unsupported,
             "schema 1",
         ),
-        (body("<!doctype html><html>"), Kind::Invalid, "web page"),
-        (body(""), Kind::Invalid, "cannot be read"),
+        (body("<!doctype html><html>"), Kind::Invalid, "HTML page"),
+        (body(""), Kind::Invalid, "invalid manifest: EOF"),
         (body("{}"), Kind::Invalid, "schemaVersion"),
         (
             body("{\"schemaVersion\": 1, \"fsLayers\": []}"),
@@ -287,7 +287,7 @@ async fn a_digest_is_what_is_pulled() {
     let error = bench
         .pull_with(&name, &PullOptions::default(), &Silent)
         .await;
-    assert_error(&error.unwrap_err(), Kind::Invalid, "was announced");
+    assert_error(&error.unwrap_err(), Kind::Invalid, "manifest digest mismatch");
     bench.becomes_empty().await;
 }
 
@@ -314,7 +314,7 @@ async fn an_index_leads_to_the_platform_that_fits() {
     );
 
     let error = bench.pull_for(&server, "linux/riscv64").await.unwrap_err();
-    let text = format!("there is no image for linux/riscv64; there are {host}, linux/s390x");
+    let text = format!("no matching manifest for linux/riscv64; available platforms: {host}, linux/s390x");
     assert_error(&error, Kind::NotFound, &text);
 }
 
@@ -330,7 +330,7 @@ async fn an_image_without_an_index_is_for_one_platform() {
         .pull_for(&server, "linux/riscv64")
         .await
         .unwrap_err();
-    assert_error(&error, Kind::NotFound, "there is linux/s390x");
+    assert_error(&error, Kind::NotFound, "the image platform is linux/s390x");
     let recorder = Recorder::default();
     let bench = Bench::new();
     let name = name(&server, ":latest");
@@ -338,7 +338,7 @@ async fn an_image_without_an_index_is_for_one_platform() {
         .pull_with(&name, &PullOptions::default(), &recorder)
         .await
         .unwrap();
-    let warned = |text: &String| text.contains("WARNING: the image is for linux/s390x");
+    let warned = |text: &String| text.contains("WARNING: the image platform (linux/s390x)");
     assert!(recorder.words().iter().any(warned));
 }
 
@@ -357,22 +357,22 @@ async fn wrong_indexes_are_refused() {
         (
             vec![with("size", json!(size + 1))],
             Kind::Invalid,
-            "were announced",
+            "size mismatch for manifest",
         ),
         (
             vec![with("size", json!(5 << 20))],
             Kind::Exhausted,
-            "more than",
+            "is too large: declared size",
         ),
         (
             vec![with("mediaType", json!(OCI_INDEX))],
             Kind::Invalid,
-            "announced as",
+            "media type mismatch",
         ),
         (
             vec![with("mediaType", json!(DOCKER_MANIFEST))],
             Kind::Invalid,
-            "announced as",
+            "media type mismatch",
         ),
         (
             vec![with("digest", json!(Digest::of(b"?")))],
@@ -382,13 +382,13 @@ async fn wrong_indexes_are_refused() {
         (
             vec![with("digest", json!("sha256:../../x"))],
             Kind::Invalid,
-            "is not a digest",
+            "invalid digest",
         ),
-        (vec![], Kind::NotFound, "names no platform"),
+        (vec![], Kind::NotFound, "lists no platforms"),
         (
             vec![entry.clone(); 10_000],
             Kind::Exhausted,
-            "more than the 1000",
+            "(limit 1000)",
         ),
     ] {
         let mut fixture = base.clone();
@@ -414,7 +414,7 @@ async fn indexes_are_followed_so_deep_and_no_deeper() {
     fixture.index(&[entry]);
     let server = spoiled(&fixture, |_, _, honest| honest).await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Invalid, "nested deeper");
+    assert_error(&error, Kind::Invalid, "indexes are nested more than");
     assert!(server.count("GET", "/manifests/") <= 4);
 }
 
@@ -466,7 +466,7 @@ async fn a_layer_that_is_there_twice_moves_once() {
     put_config(&mut fixture, &config.to_string());
     let server = spoiled(&fixture, |_, _, honest| honest).await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Invalid, "is there twice");
+    assert_error(&error, Kind::Invalid, "is listed twice");
 }
 
 #[tokio::test]

@@ -166,7 +166,7 @@ async fn what_no_registry_has_is_dropped_unless_a_container_needs_it() {
                 assert_eq!(ids, [image.id]);
             }
             _ => {
-                assert!(matches!(&outcome, Outcome::Dropped(text) if text.contains("runs")));
+                assert!(matches!(&outcome, Outcome::Dropped(text) if text.contains("can still run")));
                 assert!(bench.store.find(image.id.as_str()).is_ok());
             }
         }
@@ -297,7 +297,7 @@ async fn of_two_manifests_the_one_that_lost_a_blob_goes() {
     let finding = only(&report);
     assert_eq!(finding.images, [twin.as_str()]);
     assert!(
-        matches!(&finding.outcome, Outcome::Dropped(text) if text.contains("another one")),
+        matches!(&finding.outcome, Outcome::Dropped(text) if text.contains("another, intact manifest")),
         "{finding:?}"
     );
     let (found, manifest) = bench.store.find_manifest(&twin).unwrap();

@@ -70,20 +70,20 @@ async fn redirects_lead_only_so_far() {
     for (to, text) in [
         (
             "/v2/test/app/manifests/latest",
-            "sends on more than 5 times",
+            "redirected more than 5 times",
         ),
         (
             "http://169.254.169.254/latest/meta-data",
-            "inside this machine or on its link",
+            "is a loopback or link-local address",
         ),
         (
             "http://storage.example/x",
-            "plain HTTP address that is not listed",
+            "uses plain HTTP and is not listed",
         ),
-        ("file:///etc/passwd", "not an address on the web"),
-        ("unix:///run/orc.sock", "not an address on the web"),
-        ("http://ann:pw@127.0.0.1:1/x", "with a login in the address"),
-        ("http://[", "not a URL"),
+        ("file:///etc/passwd", "not an HTTP or HTTPS URL"),
+        ("unix:///run/orc.sock", "not an HTTP or HTTPS URL"),
+        ("http://ann:pw@127.0.0.1:1/x", "the URL contains credentials"),
+        ("http://[", "an invalid URL"),
     ] {
         let fixture = Fixture::new(1);
         let path = Fixture::document("latest");
@@ -136,7 +136,7 @@ async fn a_storage_that_refuses_is_not_logged_in_to() {
     })
     .await;
     let error = Bench::new().pull_as(&server, ann()).await.unwrap_err();
-    assert_error(&error, Kind::Unavailable, "keeps its data refuses (401");
+    assert_error(&error, Kind::Unavailable, "rejected the request (401");
     assert_eq!(storage.authorizations(), [""; 0]);
 }
 

@@ -68,7 +68,7 @@ async fn the_registrys_own_issuer_sees_the_password() {
     .await;
     Bench::new().pull_as(&server, ann()).await.unwrap();
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Denied, "without credentials (401)");
+    assert_error(&error, Kind::Denied, "requires authentication for test/app (401)");
     assert_error(&error, Kind::Denied, "run `orc login 127.0.0.1:");
 }
 
@@ -85,17 +85,17 @@ async fn an_issuer_that_moves_is_followed_without_the_password() {
 #[tokio::test]
 async fn impossible_issuers_are_refused() {
     for (realm, text) in [
-        ("file:///etc/shadow", "not an address on the web"),
+        ("file:///etc/shadow", "not an HTTP or HTTPS URL"),
         (
             "http://169.254.169.254/token",
-            "inside this machine or on its link",
+            "is a loopback or link-local address",
         ),
         (
             "http://issuer.example/token",
-            "plain HTTP address that is not listed",
+            "uses plain HTTP and is not listed",
         ),
-        ("token", "not a URL"),
-        ("http://u:p@127.0.0.1/token", "with a login in the address"),
+        ("token", "invalid token service URL"),
+        ("http://u:p@127.0.0.1/token", "the URL contains credentials"),
     ] {
         let server = Server::start(move |request, _| bearer(request, Some(realm))).await;
         let error = Bench::new().pull_as(&server, ann()).await.unwrap_err();
@@ -113,13 +113,13 @@ async fn a_wrong_password_is_tried_once() {
     .await;
     let error = Bench::new().pull_as(&server, ann()).await.unwrap_err();
     let text = format!(
-        "registry {0} refuses the credentials for test/app (401): run `orc login {0}`",
+        "registry {0} rejected the credentials for test/app (401): run `orc login {0}`",
         server.host()
     );
     assert_error(&error, Kind::Denied, &text);
     assert_eq!(server.requests().len(), 2);
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Denied, "without credentials (401)");
+    assert_error(&error, Kind::Denied, "requires authentication for test/app (401)");
     assert_eq!(server.requests().len(), 3);
 }
 
@@ -160,13 +160,13 @@ async fn demands_that_cannot_be_met_end_at_once() {
 #[tokio::test]
 async fn what_is_no_token_is_not_used() {
     for (body, text) in [
-        ("", "answers without a token"),
-        ("{}", "answers without a token"),
-        ("null", "answers without a token"),
-        (r#"{"token": ""}"#, "answers without a token"),
-        (r#"{"token": 7}"#, "answers without a token"),
-        ("<html>s3cr3t</html>", "answers without a token"),
-        (r#"{"token": "s3cr3t\r\nX-Evil: 1"}"#, "cannot stand in a"),
+        ("", "returned no token"),
+        ("{}", "returned no token"),
+        ("null", "returned no token"),
+        (r#"{"token": ""}"#, "returned no token"),
+        (r#"{"token": 7}"#, "returned no token"),
+        ("<html>s3cr3t</html>", "returned no token"),
+        (r#"{"token": "s3cr3t\r\nX-Evil: 1"}"#, "is not allowed in the"),
     ] {
         let server = registry(move |_, _| Reply::new(200, body)).await;
         let error = Bench::new().refuses(&server).await;
@@ -185,7 +185,7 @@ async fn a_flapping_issuer_is_asked_again() {
     Bench::new().pull(&server).await.unwrap();
     let server = registry(|_, _| Reply::new(500, "")).await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Unavailable, "failed (500");
+    assert_error(&error, Kind::Unavailable, "server error (500");
     assert_eq!(server.count("GET", "/token"), 3);
 }
 
@@ -255,7 +255,7 @@ async fn the_configuration_is_read_when_a_registry_asks() {
     let bench = || Bench::with(|config| config.credentials_file = Some(file.clone()));
 
     let error = bench().refuses(&guarded).await;
-    assert_error(&error, Kind::Denied, "without credentials");
+    assert_error(&error, Kind::Denied, "requires authentication");
 
     let text = format!(
         r#"{{"auths": {{"{}": {{"auth": "YW5uOnMzY3IzdA=="}}}}}}"#,
@@ -270,7 +270,7 @@ async fn the_configuration_is_read_when_a_registry_asks() {
     assert_error(
         &error,
         Kind::Unsupported,
-        "`docker-credential-nobody-has-this` is not in",
+        "`docker-credential-nobody-has-this` not found in",
     );
 
     std::fs::write(&file, "{").unwrap();

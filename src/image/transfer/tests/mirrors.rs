@@ -228,7 +228,7 @@ async fn wrong_bytes_of_a_mirror_are_asked_of_the_registry() {
     })
     .await;
     let error = pull(&upstream, &[&mirror]).await.unwrap_err();
-    assert_error(&error, Kind::Invalid, "not what was announced");
+    assert_error(&error, Kind::Invalid, "digest mismatch for blob");
 }
 
 #[tokio::test]
@@ -276,7 +276,7 @@ async fn logins_are_checked_by_the_registry() {
     };
     log_in("s3cr3t").await.unwrap();
     let error = log_in("wr0ng").await.unwrap_err();
-    assert_error(&error, Kind::Denied, "refuses this login (401)");
+    assert_error(&error, Kind::Denied, "rejected the login (401)");
     assert!(!error.to_string().contains("wr0ng"));
 }
 
@@ -314,31 +314,31 @@ async fn bad_lists_of_tags_are_refused() {
             "no end",
             || Reply::new(200, "{").then(Then::Endless),
             Kind::Exhausted,
-            "more than 1048576 bytes",
+            "exceeds 1048576 bytes",
         ),
         (
             "a path",
             || Reply::new(200, r#"{"tags":["../x"]}"#),
             Kind::Invalid,
-            "a tag is letters",
+            "a tag must contain only letters",
         ),
         (
             "a web page",
             || Reply::new(200, "<html>"),
             Kind::Invalid,
-            "cannot be read",
+            "tag list: expected value",
         ),
         (
             "numbers",
             || Reply::new(200, r#"{"tags":[1]}"#),
             Kind::Invalid,
-            "cannot be read",
+            "tag list: invalid type",
         ),
         (
             "nothing",
             || Reply::new(404, ""),
             Kind::NotFound,
-            "has no repository test/app",
+            "repository test/app not found",
         ),
         ("no right", || Reply::new(403, ""), Kind::Denied, "(403)"),
     ];
@@ -362,6 +362,6 @@ async fn bad_lists_of_tags_are_refused() {
         Reply::new(200, format!(r#"{{"tags":["t{nth}"]}}"#)).header("Link", "<x>")
     })
     .await;
-    assert_error(&tags(&new).await.unwrap_err(), Kind::Exhausted, "more tags");
+    assert_error(&tags(&new).await.unwrap_err(), Kind::Exhausted, "too many tags");
     assert!(new.requests().len() <= 101);
 }

@@ -120,13 +120,13 @@ use Kind::{Denied, Exhausted, Invalid, NotFound, Timeout, Unavailable, Unsupport
 #[rustfmt::skip]
 const PULLS: &[Row] = &[
     // The manifest's bytes.
-    row("a web page as manifest", Manifest, Invalid, "web page", |_, _, _, _| body("<!doctype html><html>")),
-    row("an empty manifest", Manifest, Invalid, "cannot be read", |_, _, _, _| body("")),
+    row("a web page as manifest", Manifest, Invalid, "HTML page", |_, _, _, _| body("<!doctype html><html>")),
+    row("an empty manifest", Manifest, Invalid, "invalid manifest: EOF", |_, _, _, _| body("")),
     row("an empty object", Manifest, Invalid, "schemaVersion", |_, _, _, _| body("{}")),
-    row("a number", Manifest, Invalid, "cannot be read", |_, _, _, _| body("7")),
-    row("half a manifest", Manifest, Invalid, "cannot be read", |_, _, _, honest| body(&honest.body[..100])),
+    row("a number", Manifest, Invalid, "invalid manifest: invalid type", |_, _, _, _| body("7")),
+    row("half a manifest", Manifest, Invalid, "invalid manifest: EOF", |_, _, _, honest| body(&honest.body[..100])),
     row("text that is not UTF-8", Manifest, Invalid, "schemaVersion", |_, _, _, _| body(b"{\"\xff\xfe\": 1}".to_vec())),
-    row("a hundred thousand brackets", Manifest, Invalid, "cannot be read", |_, _, _, _| body("[".repeat(100_000))),
+    row("a hundred thousand brackets", Manifest, Invalid, "invalid manifest: EOF", |_, _, _, _| body("[".repeat(100_000))),
     row("a manifest and an index in one", Manifest, Invalid, "both `layers` and `manifests`", |fixture, _, _, _| {
         changed(fixture, |manifest| manifest["manifests"] = json!([]))
     }),
@@ -135,11 +135,11 @@ const PULLS: &[Row] = &[
     }),
     row("schema 1", Manifest, Unsupported, "schema 1", |_, _, _, _| body(r#"{"schemaVersion": 1, "fsLayers": []}"#)),
     row("no layers", Manifest, Invalid, "", |fixture, _, _, _| changed(fixture, |manifest| manifest["layers"] = json!(null))),
-    row("ten thousand layers", Manifest, Exhausted, "more than the 1000", |fixture, _, _, _| changed(fixture, |manifest| {
+    row("ten thousand layers", Manifest, Exhausted, "(limit 1000)", |fixture, _, _, _| changed(fixture, |manifest| {
         let layer = manifest["layers"][0].clone();
         manifest["layers"] = json!(vec![layer; 10_000]);
     })),
-    row("one layer more than the config has", Manifest, Invalid, "but the image's config has", |fixture, _, _, _| changed(fixture, |manifest| {
+    row("one layer more than the config has", Manifest, Invalid, "but the image config lists", |fixture, _, _, _| changed(fixture, |manifest| {
         let layer = manifest["layers"][0].clone();
         manifest["layers"].as_array_mut().unwrap().push(layer);
     })),
@@ -161,12 +161,12 @@ const PULLS: &[Row] = &[
     row("a negative size", Manifest, Invalid, "", |fixture, _, _, _| changed(fixture, |manifest| manifest["layers"][0]["size"] = json!(-1))),
     row("a size beyond numbers", Manifest, Invalid, "", |fixture, _, _, _| changed(fixture, |manifest| manifest["layers"][0]["size"] = json!(1e300))),
     // What the head says of it.
-    row("another digest in the head", Manifest, Invalid, "was announced", |_, _, _, honest| header(honest, "Docker-Content-Digest", Digest::of(b"other").as_str())),
-    row("a path in the head", Manifest, Invalid, "is not a digest", |_, _, _, honest| header(honest, "Docker-Content-Digest", "sha256:../../etc/passwd")),
-    row("the type of an index", Manifest, Invalid, "announced as", |_, _, _, honest| header(honest, "Content-Type", OCI_INDEX)),
-    row("Docker's type for an OCI manifest", Manifest, Invalid, "announced as", |_, _, _, honest| header(honest, "Content-Type", DOCKER_MANIFEST)),
+    row("another digest in the head", Manifest, Invalid, "manifest digest mismatch", |_, _, _, honest| header(honest, "Docker-Content-Digest", Digest::of(b"other").as_str())),
+    row("a path in the head", Manifest, Invalid, "invalid digest", |_, _, _, honest| header(honest, "Docker-Content-Digest", "sha256:../../etc/passwd")),
+    row("the type of an index", Manifest, Invalid, "media type mismatch", |_, _, _, honest| header(honest, "Content-Type", OCI_INDEX)),
+    row("Docker's type for an OCI manifest", Manifest, Invalid, "media type mismatch", |_, _, _, honest| header(honest, "Content-Type", DOCKER_MANIFEST)),
     row("the type of a web page", Manifest, Invalid, "not an image manifest", |_, _, _, honest| header(honest, "Content-Type", "text/html")),
-    row("a head without an end", Manifest, Unavailable, "broke", |_, _, _, _| {
+    row("a head without an end", Manifest, Unavailable, "lost connection to", |_, _, _, _| {
         Reply::raw(format!("HTTP/1.1 200 OK\r\n{}", "X-Filler: yes\r\n".repeat(1 << 16))).then(Then::Endless)
     }),
     row("two lengths", Manifest, Unavailable, "", |_, _, _, _| Reply::raw("HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 7\r\n\r\n{}")),
@@ -176,29 +176,29 @@ const PULLS: &[Row] = &[
         Reply::raw("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nfffffffffffffffff\r\n{}\r\n")
     }),
     // Indexes.
-    row("an index for others", Manifest, NotFound, "there is no image for", |fixture, _, _, _| index(&[fixture.entry(&fixture.manifest, "linux/s390x")])),
-    row("an index of attestations only", Manifest, NotFound, "there is no image for", |fixture, _, _, _| index(&[fixture.entry(&fixture.manifest, "unknown/unknown")])),
-    row("an index of ten thousand", Manifest, Exhausted, "more than the 1000", |fixture, _, _, _| index(&vec![fixture.entry(&fixture.manifest, "linux/amd64"); 10_000])),
-    row("an index that leads to itself", All, Invalid, "was announced", |fixture, _, _, _| {
+    row("an index for others", Manifest, NotFound, "no matching manifest for", |fixture, _, _, _| index(&[fixture.entry(&fixture.manifest, "linux/s390x")])),
+    row("an index of attestations only", Manifest, NotFound, "no matching manifest for", |fixture, _, _, _| index(&[fixture.entry(&fixture.manifest, "unknown/unknown")])),
+    row("an index of ten thousand", Manifest, Exhausted, "(limit 1000)", |fixture, _, _, _| index(&vec![fixture.entry(&fixture.manifest, "linux/amd64"); 10_000])),
+    row("an index that leads to itself", All, Invalid, "manifest digest mismatch", |fixture, _, _, _| {
         let mut entry = fixture.entry(&fixture.manifest, &Platform::host().to_string());
         entry["mediaType"] = json!(OCI_INDEX);
         index(&[entry])
     }),
-    row("an index with a wrong size", Manifest, Invalid, "were announced", |fixture, _, _, _| {
+    row("an index with a wrong size", Manifest, Invalid, "size mismatch for manifest", |fixture, _, _, _| {
         let mut entry = fixture.entry(&fixture.manifest, &Platform::host().to_string());
         entry["size"] = json!(entry["size"].as_u64().unwrap() + 1);
         index(&[entry])
     }),
     // Bodies without an end, and patience.
-    row("a manifest without an end", Manifest, Exhausted, "more than 4194304 bytes", |_, _, _, _| body("{").then(Then::Endless)),
-    row("a manifest that claims a terabyte", Manifest, Exhausted, "more than 4194304 bytes", |_, _, _, _| body("{").claims(1 << 40).then(Then::Stall)),
-    row("an error without an end", Manifest, Denied, "denies access", |_, _, _, _| Reply::new(403, "{").then(Then::Endless)),
-    row("a config without an end", Config, Exhausted, "more than", |_, _, _, _| body("{").then(Then::Endless)),
-    row("a layer without an end", Layer, Invalid, "comes with more than", |_, _, _, _| body("x").then(Then::Endless)),
-    hasty("no answer", Manifest, Timeout, "did not answer in time", |_, _, _, _| Reply::raw("").then(Then::Stall)),
-    hasty("a manifest that trickles", Manifest, Timeout, "whole answer in time", |_, _, _, _| body("{").then(Then::Trickle)),
-    hasty("a layer that stalls", Layer, Timeout, "sent nothing for", |_, _, _, honest| honest.cut(0, Then::Stall)),
-    hasty("a layer that trickles", Layer, Timeout, "sends less than", |_, _, _, honest| honest.cut(0, Then::Trickle)),
+    row("a manifest without an end", Manifest, Exhausted, "exceeds 4194304 bytes", |_, _, _, _| body("{").then(Then::Endless)),
+    row("a manifest that claims a terabyte", Manifest, Exhausted, "exceeds 4194304 bytes", |_, _, _, _| body("{").claims(1 << 40).then(Then::Stall)),
+    row("an error without an end", Manifest, Denied, "denied access", |_, _, _, _| Reply::new(403, "{").then(Then::Endless)),
+    row("a config without an end", Config, Exhausted, "the response from", |_, _, _, _| body("{").then(Then::Endless)),
+    row("a layer without an end", Layer, Invalid, "exceeds its declared size", |_, _, _, _| body("x").then(Then::Endless)),
+    hasty("no answer", Manifest, Timeout, "timed out waiting for a response", |_, _, _, _| Reply::raw("").then(Then::Stall)),
+    hasty("a manifest that trickles", Manifest, Timeout, "timed out reading the response", |_, _, _, _| body("{").then(Then::Trickle)),
+    hasty("a layer that stalls", Layer, Timeout, "sent no data for", |_, _, _, honest| honest.cut(0, Then::Stall)),
+    hasty("a layer that trickles", Layer, Timeout, "sent fewer than", |_, _, _, honest| honest.cut(0, Then::Trickle)),
     // Connections.
     row("a manifest that breaks off", Manifest, Unavailable, "", |_, _, _, honest| honest.cut(20, Then::Close)),
     row("a manifest that is reset", Manifest, Unavailable, "", |_, _, _, honest| honest.cut(20, Then::Reset)),
@@ -212,40 +212,40 @@ const PULLS: &[Row] = &[
     row("404 with a web page", Manifest, NotFound, "check the name and the tag", |_, _, _, _| Reply::new(404, "<html>")),
     row("304 to a question without a condition", Manifest, Invalid, "(304", |_, _, _, _| Reply::new(304, "")),
     row("418", Manifest, Invalid, "(418", |_, _, _, _| Reply::new(418, "")),
-    row("429 for ever", Manifest, Unavailable, "too many requests (429)", |_, _, _, _| Reply::new(429, "").header("Retry-After", "0")),
+    row("429 for ever", Manifest, Unavailable, "rate limit exceeded", |_, _, _, _| Reply::new(429, "").header("Retry-After", "0")),
     row("429 for an hour", Manifest, Unavailable, "try again in 60 min", |_, _, _, _| Reply::new(429, "").header("Retry-After", "3600")),
     row("429 until the year 2200", Manifest, Unavailable, "try again", |_, _, _, _| Reply::new(429, "").header("Retry-After", "Wed, 31 Dec 2200 23:59:59 GMT")),
-    row("500 for ever", Manifest, Unavailable, "failed (500", |_, _, _, _| Reply::new(500, "")),
-    row("501", Manifest, Unavailable, "failed (501", |_, _, _, _| Reply::new(501, "")),
-    row("503 with nonsense", Manifest, Unavailable, "failed (503", |_, _, _, _| Reply::new(503, "").header("Retry-After", "soon")),
-    row("504", Manifest, Timeout, "gave up waiting (504)", |_, _, _, _| Reply::new(504, "")),
-    row("a layer that is not there", Layer, NotFound, "does not have it", |_, _, _, _| Reply::new(404, "")),
-    row("a config that is not there", Config, NotFound, "does not have it", |_, _, _, _| Reply::new(404, "")),
+    row("500 for ever", Manifest, Unavailable, "server error (500", |_, _, _, _| Reply::new(500, "")),
+    row("501", Manifest, Unavailable, "server error (501", |_, _, _, _| Reply::new(501, "")),
+    row("503 with nonsense", Manifest, Unavailable, "server error (503", |_, _, _, _| Reply::new(503, "").header("Retry-After", "soon")),
+    row("504", Manifest, Timeout, "timed out (504)", |_, _, _, _| Reply::new(504, "")),
+    row("a layer that is not there", Layer, NotFound, "not found in repository", |_, _, _, _| Reply::new(404, "")),
+    row("a config that is not there", Config, NotFound, "not found in repository", |_, _, _, _| Reply::new(404, "")),
     row("416 to a question without a range", Layer, Kind::Conflict, "", |_, _, _, _| Reply::new(416, "")),
     // Redirects.
-    row("a redirect to itself", Manifest, Invalid, "sends on more than 5 times", |_, request, _, _| Reply::redirect(302, request.path.clone())),
-    row("a redirect into the link", Manifest, Invalid, "inside this machine or on its link", |_, _, _, _| Reply::redirect(307, "http://169.254.169.254/latest")),
-    row("a redirect to a file", Layer, Invalid, "not an address on the web", |_, _, _, _| Reply::redirect(302, "file:///etc/passwd")),
-    row("a redirect to a socket", Layer, Invalid, "not an address on the web", |_, _, _, _| Reply::redirect(308, "unix:///run/orc.sock")),
-    row("a redirect to plain HTTP elsewhere", Layer, Invalid, "plain HTTP address that is not listed", |_, _, _, _| Reply::redirect(302, "http://storage.example/x")),
-    row("a redirect with a login", Layer, Invalid, "with a login in the address", |_, _, _, _| Reply::redirect(302, "http://ann:pw@127.0.0.1:1/x")),
-    row("a redirect to nonsense", Manifest, Invalid, "not a URL", |_, _, _, _| Reply::redirect(302, "http://[")),
+    row("a redirect to itself", Manifest, Invalid, "redirected more than 5 times", |_, request, _, _| Reply::redirect(302, request.path.clone())),
+    row("a redirect into the link", Manifest, Invalid, "is a loopback or link-local address", |_, _, _, _| Reply::redirect(307, "http://169.254.169.254/latest")),
+    row("a redirect to a file", Layer, Invalid, "not an HTTP or HTTPS URL", |_, _, _, _| Reply::redirect(302, "file:///etc/passwd")),
+    row("a redirect to a socket", Layer, Invalid, "not an HTTP or HTTPS URL", |_, _, _, _| Reply::redirect(308, "unix:///run/orc.sock")),
+    row("a redirect to plain HTTP elsewhere", Layer, Invalid, "uses plain HTTP and is not listed", |_, _, _, _| Reply::redirect(302, "http://storage.example/x")),
+    row("a redirect with a login", Layer, Invalid, "the URL contains credentials", |_, _, _, _| Reply::redirect(302, "http://ann:pw@127.0.0.1:1/x")),
+    row("a redirect to nonsense", Manifest, Invalid, "an invalid URL", |_, _, _, _| Reply::redirect(302, "http://[")),
     row("a redirect to nowhere", Manifest, Invalid, "(302 Found)", |_, _, _, _| Reply::new(302, "")),
     // Logins.
-    row("401 without a challenge", Manifest, Denied, "without credentials (401)", |_, _, _, _| Reply::new(401, "")),
-    row("401 in a way nobody knows", Manifest, Denied, "without credentials (401)", |_, _, _, _| Reply::challenge("Negotiate")),
+    row("401 without a challenge", Manifest, Denied, "requires authentication for test/app (401)", |_, _, _, _| Reply::new(401, "")),
+    row("401 in a way nobody knows", Manifest, Denied, "requires authentication for test/app (401)", |_, _, _, _| Reply::challenge("Negotiate")),
     row("401 whatever the token", All, Denied, "(401)", |_, request, nth, _| issuer(request, body(format!(r#"{{"token": "t{nth}"}}"#)))),
-    row("an issuer on the link", Manifest, Invalid, "inside this machine or on its link", |_, _, _, _| realm("http://169.254.169.254/token")),
-    row("an issuer that is a file", Manifest, Invalid, "not an address on the web", |_, _, _, _| realm("file:///etc/passwd")),
-    row("an issuer that is no URL", Manifest, Invalid, "not a URL", |_, _, _, _| realm("::")),
-    row("an issuer without an end", All, Exhausted, "more than 1048576 bytes", |_, request, _, _| issuer(request, body("{").then(Then::Endless))),
-    row("an issuer of web pages", All, Invalid, "answers without a token", |_, request, _, _| issuer(request, body("<html>"))),
-    row("a token that breaks lines", All, Invalid, "cannot stand in a", |_, request, _, _| issuer(request, body(r#"{"token": "a\r\nX-Evil: 1"}"#))),
-    row("an issuer that fails", All, Unavailable, "failed (500", |_, request, _, _| issuer(request, Reply::new(500, ""))),
-    row("an issuer that sends on to a file", All, Invalid, "not an address on the web", |_, request, _, _| issuer(request, Reply::redirect(302, "file:///etc/passwd"))),
+    row("an issuer on the link", Manifest, Invalid, "is a loopback or link-local address", |_, _, _, _| realm("http://169.254.169.254/token")),
+    row("an issuer that is a file", Manifest, Invalid, "not an HTTP or HTTPS URL", |_, _, _, _| realm("file:///etc/passwd")),
+    row("an issuer that is no URL", Manifest, Invalid, "invalid token service URL", |_, _, _, _| realm("::")),
+    row("an issuer without an end", All, Exhausted, "exceeds 1048576 bytes", |_, request, _, _| issuer(request, body("{").then(Then::Endless))),
+    row("an issuer of web pages", All, Invalid, "returned no token", |_, request, _, _| issuer(request, body("<html>"))),
+    row("a token that breaks lines", All, Invalid, "is not allowed in the", |_, request, _, _| issuer(request, body(r#"{"token": "a\r\nX-Evil: 1"}"#))),
+    row("an issuer that fails", All, Unavailable, "server error (500", |_, request, _, _| issuer(request, Reply::new(500, ""))),
+    row("an issuer that sends on to a file", All, Invalid, "not an HTTP or HTTPS URL", |_, request, _, _| issuer(request, Reply::redirect(302, "file:///etc/passwd"))),
     // Configs and layers.
-    row("a config with another byte", Config, Invalid, "not what was announced", |_, _, _, mut honest| { honest.body[0] = b' '; honest }),
-    row("a config that is too short", Config, Invalid, "were announced", |_, _, _, mut honest| { honest.body.pop(); honest }),
+    row("a config with another byte", Config, Invalid, "digest mismatch: got", |_, _, _, mut honest| { honest.body[0] = b' '; honest }),
+    row("a config that is too short", Config, Invalid, "size mismatch: got", |_, _, _, mut honest| { honest.body.pop(); honest }),
     row("a web page as config", Config, Invalid, "", |_, _, _, _| body("<html>")),
     row("a layer with another bit", Layer, Invalid, "", |_, _, _, mut honest| { honest.body[100] ^= 1; honest }),
     row("another layer", Layer, Invalid, "", |fixture, _, _, honest| {
@@ -253,10 +253,10 @@ const PULLS: &[Row] = &[
         bytes.resize(honest.body.len(), 0);
         body(bytes)
     }),
-    row("one byte more", Layer, Invalid, "were announced", |_, _, _, mut honest| { honest.body.push(0); honest }),
-    row("half a layer, and no more of it there", Layer, Invalid, "it is truncated there", |_, _, _, mut honest| { honest.body.truncate(1_000); honest }),
-    row("an empty layer", Layer, Invalid, "it is truncated there", |_, _, _, _| body("")),
-    row("a web page as layer", Layer, Invalid, "of a web page", |_, _, _, _| body(" ".repeat(1 << 20)).header("Content-Type", "text/html")),
+    row("one byte more", Layer, Invalid, "size mismatch for blob", |_, _, _, mut honest| { honest.body.push(0); honest }),
+    row("half a layer, and no more of it there", Layer, Invalid, "is truncated on the registry", |_, _, _, mut honest| { honest.body.truncate(1_000); honest }),
+    row("an empty layer", Layer, Invalid, "is truncated on the registry", |_, _, _, _| body("")),
+    row("a web page as layer", Layer, Invalid, "bytes of HTML", |_, _, _, _| body(" ".repeat(1 << 20)).header("Content-Type", "text/html")),
     row("a layer that is no archive in zeros", Layer, Invalid, "", |_, _, _, honest| body(vec![0; honest.body.len()])),
 ];
 
@@ -273,29 +273,29 @@ type PushRow = (
 
 #[rustfmt::skip]
 const PUSHES: &[PushRow] = &[
-    ("no look at blobs", "HEAD", "/blobs/", Unavailable, "failed (500", |_| Reply::new(500, "")),
+    ("no look at blobs", "HEAD", "/blobs/", Unavailable, "server error (500", |_| Reply::new(500, "")),
     ("no right to look", "HEAD", "/blobs/", Denied, "(403)", |_| Reply::new(403, "")),
     ("no right to begin", "POST", "/uploads/", Denied, "(403)", |_| Reply::new(403, "")),
     ("401 to a begin", "POST", "/uploads/", Denied, "run `orc login", |_| Reply::new(401, "")),
     ("a read-only registry", "POST", "/uploads/", Invalid, "(405", |_| Reply::new(405, "")),
-    ("too many uploads", "POST", "/uploads/", Unavailable, "too many requests", |_| Reply::new(429, "")),
-    ("a begin without a place", "POST", "/uploads/", Invalid, "does not say where", |_| Reply::new(202, "")),
-    ("a place that is no URL", "POST", "/uploads/", Invalid, "not a URL", |_| Reply::new(202, "").header("Location", "http://[")),
-    ("a place on the link", "POST", "/uploads/", Invalid, "on its link", |_| Reply::new(202, "").header("Location", "http://169.254.169.254/up")),
-    ("a place in a file", "POST", "/uploads/", Invalid, "not an address on the web", |_| Reply::new(202, "").header("Location", "file:///tmp/x")),
+    ("too many uploads", "POST", "/uploads/", Unavailable, "rate limit exceeded", |_| Reply::new(429, "")),
+    ("a begin without a place", "POST", "/uploads/", Invalid, "no Location header", |_| Reply::new(202, "")),
+    ("a place that is no URL", "POST", "/uploads/", Invalid, "an invalid URL", |_| Reply::new(202, "").header("Location", "http://[")),
+    ("a place on the link", "POST", "/uploads/", Invalid, "is a loopback or link-local address", |_| Reply::new(202, "").header("Location", "http://169.254.169.254/up")),
+    ("a place in a file", "POST", "/uploads/", Invalid, "not an HTTP or HTTPS URL", |_| Reply::new(202, "").header("Location", "file:///tmp/x")),
     ("a begin that breaks", "POST", "/uploads/", Unavailable, "", |_| Reply::raw("")),
     ("a begin in another protocol", "POST", "/uploads/", Unavailable, "", |_| Reply::raw("SSH-2.0-x\r\n")),
     ("a refusal without an end", "POST", "/uploads/", Denied, "(403)", |_| Reply::new(403, "{").then(Then::Endless)),
     ("a blob that is not liked", "PUT", "/uploads/", Invalid, "digest invalid", |_| Reply::new(400, r#"{"errors":[{"code":"DIGEST_INVALID"}]}"#)),
-    ("a blob that is too large", "PUT", "/uploads/", Exhausted, "as large as this", |_| Reply::new(413, "")),
-    ("a full registry", "PUT", "/uploads/", Exhausted, "no space left", |_| Reply::new(507, "")),
-    ("a registry that fails at the end", "PUT", "/uploads/", Unavailable, "failed (500", |_| Reply::new(500, "")),
+    ("a blob that is too large", "PUT", "/uploads/", Exhausted, "upload as too large", |_| Reply::new(413, "")),
+    ("a full registry", "PUT", "/uploads/", Exhausted, "out of storage space", |_| Reply::new(507, "")),
+    ("a registry that fails at the end", "PUT", "/uploads/", Unavailable, "server error (500", |_| Reply::new(500, "")),
     ("a reset at the end", "PUT", "/uploads/", Unavailable, "", |_| Reply::raw("").then(Then::Reset)),
     ("an upload that is sent on", "PUT", "/uploads/", Invalid, "more than 5 times", |_| Reply::redirect(307, "/v2/test/app/blobs/uploads/0")),
     ("a manifest that is not liked", "PUT", "/manifests/", Invalid, "manifest invalid", |_| Reply::new(400, r#"{"errors":[{"code":"MANIFEST_INVALID"}]}"#)),
-    ("another manifest than was sent", "PUT", "/manifests/", Invalid, "another manifest", |_| Reply::new(201, "").header("Docker-Content-Digest", Digest::of(b"x").as_str())),
+    ("another manifest than was sent", "PUT", "/manifests/", Invalid, "different digest for the pushed manifest", |_| Reply::new(201, "").header("Docker-Content-Digest", Digest::of(b"x").as_str())),
     ("no right to the tag", "PUT", "/manifests/", Denied, "(403)", |_| Reply::new(403, "")),
-    ("a manifest that is never enough", "PUT", "/manifests/", Unavailable, "failed (503", |_| Reply::new(503, "")),
+    ("a manifest that is never enough", "PUT", "/manifests/", Unavailable, "server error (503", |_| Reply::new(503, "")),
 ];
 
 fn is_hit(row: &Row, fixture: &Fixture, request: &Request) -> bool {

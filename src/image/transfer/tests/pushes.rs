@@ -195,19 +195,19 @@ async fn bad_luck_is_tried_again() {
 #[tokio::test]
 async fn refusals_are_told_and_no_manifest_follows() {
     for (method, status, kind, text) in [
-        ("POST", 403, Kind::Denied, "denies access to test/app (403)"),
+        ("POST", 403, Kind::Denied, "denied access to test/app (403)"),
         (
             "POST",
             405,
             Kind::Invalid,
-            "refuses the request for test/app (405",
+            "rejected the request for test/app (405",
         ),
         ("POST", 401, Kind::Denied, "run `orc login"),
-        ("POST", 429, Kind::Unavailable, "too many requests"),
-        ("PUT", 400, Kind::Invalid, "refuses the request"),
-        ("PUT", 507, Kind::Exhausted, "no space left"),
-        ("PUT", 413, Kind::Exhausted, "no upload as large as this"),
-        ("HEAD", 500, Kind::Unavailable, "failed (500"),
+        ("POST", 429, Kind::Unavailable, "rate limit exceeded"),
+        ("PUT", 400, Kind::Invalid, "rejected the request for"),
+        ("PUT", 507, Kind::Exhausted, "out of storage space"),
+        ("PUT", 413, Kind::Exhausted, "rejected the upload as too large"),
+        ("HEAD", 500, Kind::Unavailable, "server error (500"),
     ] {
         let (result, server, given, _) =
             pushed(move |request, _| (request.method == method).then(|| Reply::new(status, "")))
@@ -243,7 +243,7 @@ async fn a_registry_that_stored_something_else_is_caught() {
             .then(|| Reply::new(201, "").header("Docker-Content-Digest", other.as_str()))
     })
     .await;
-    assert_error(&result.unwrap_err(), Kind::Invalid, "another manifest");
+    assert_error(&result.unwrap_err(), Kind::Invalid, "different digest for the pushed manifest");
 }
 
 #[tokio::test]
@@ -439,7 +439,7 @@ async fn an_upload_that_never_gets_further_is_given_up() {
     let (result, patches, given) =
         pushed_in_chunks(|request, _| (request.method == "PATCH").then(|| Reply::new(500, "")))
             .await;
-    assert_error(&result.unwrap_err(), Kind::Unavailable, "failed (500");
+    assert_error(&result.unwrap_err(), Kind::Unavailable, "server error (500");
     assert!(patches.len() <= 3, "{}", patches.len());
     assert!(given.lock().unwrap().manifests.is_empty());
 }
@@ -453,7 +453,7 @@ async fn only_tags_are_pushed_and_only_whole_images() {
         .push(&image, &pinned, &NOTHING, None)
         .await
         .unwrap_err();
-    assert_error(&error, Kind::Invalid, "under a tag, not under a digest");
+    assert_error(&error, Kind::Invalid, "by digest: specify a tag");
 
     let name = format!("{}/test/app:new", server.host());
     let manifest = bench
@@ -474,6 +474,6 @@ async fn only_tags_are_pushed_and_only_whole_images() {
     assert_error(
         &error,
         Kind::NotFound,
-        "not on this machine: pull the image again",
+        "missing from the local store: pull the image again",
     );
 }

@@ -154,7 +154,7 @@ async fn a_real_registry_asks_for_the_password() {
         .push(&image, &name, &[], Some(wrong))
         .await
         .unwrap_err();
-    assert_error(&error, Kind::Denied, "refuses the credentials for a (401)");
+    assert_error(&error, Kind::Denied, "rejected the credentials for a (401)");
     bench
         .push(&image, &name, &[], Some(ann.clone()))
         .await
@@ -171,7 +171,7 @@ async fn a_real_registry_asks_for_the_password() {
     assert_error(
         &error.unwrap_err(),
         Kind::Denied,
-        "without credentials (401)",
+        "requires authentication for a (401)",
     );
     let received = receiver.pull_with(&name, &options, &Silent).await.unwrap();
     assert_eq!(received.id, image.id);

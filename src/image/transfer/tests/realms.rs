@@ -85,7 +85,7 @@ async fn a_changed_realm_gets_no_secret_until_the_next_login() {
         assert_eq!(gitlab.services[1].authorizations(), [""; 0]);
 
         let error = gitlab.log_in(&bench, "wr0ng").await.unwrap_err();
-        assert_error(&error, Kind::Denied, "check the user name and the password");
+        assert_error(&error, Kind::Denied, "check the username and password");
         bench.pull_as(&gitlab.registry, ann()).await.unwrap_err();
         assert_eq!(gitlab.log_in(&bench, "s3cr3t").await.unwrap(), Some(realm));
         bench.pull_as(&gitlab.registry, ann()).await.unwrap();

@@ -125,7 +125,7 @@ async fn another_machine_gets_the_same_image() {
     assert_error(
         &missing.unwrap_err(),
         Kind::NotFound,
-        "test/app:none is not an image",
+        "image test/app:none not found",
     );
     let push = other
         .push(

@@ -315,7 +315,7 @@ async fn both_digests_must_match() {
     assert_error(
         &error,
         Kind::Invalid,
-        "its bytes are not what was announced",
+        "digest mismatch for blob",
     );
 
     // The announced bytes, and other files.
@@ -323,7 +323,7 @@ async fn both_digests_must_match() {
     let fixture = image_of(&archive, &gzip(&other));
     let server = spoiled(&fixture, |_, _, honest| honest).await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Invalid, "diff id");
+    assert_error(&error, Kind::Invalid, "diff ID mismatch");
 
     // One byte less than announced, and a stream that is whole already before the end.
     let longer = [&blob[..], b"\0"].concat();
@@ -525,6 +525,6 @@ async fn a_layer_that_registries_must_not_have_is_said_so() {
         let server = spoiled(&fixture, |_, _, honest| honest).await;
         let error = Bench::new().refuses(&server).await;
         assert_error(&error, Kind::Unsupported, media_type);
-        assert_error(&error, Kind::Unsupported, "from nowhere else");
+        assert_error(&error, Kind::Unsupported, "does not download foreign layers");
     }
 }

@@ -117,12 +117,12 @@ async fn a_trusted_authority_is_enough() {
 async fn certificates_that_are_not_good_are_refused() {
     let (_directory, file) = authority();
     let untrusted = pull(serve(GOOD), |_| {}).await.unwrap_err();
-    assert_error(&untrusted, Kind::Invalid, "is not trusted");
+    assert_error(&untrusted, Kind::Invalid, "untrusted certificate");
     for (certificate, why) in [(EXPIRED, "expired"), (OTHER_NAME, "not valid for name")] {
         let file = file.clone();
         let error = pull(serve(certificate), trusting(file)).await;
         let error: Error = error.unwrap_err();
-        assert_error(&error, Kind::Invalid, "is not trusted");
+        assert_error(&error, Kind::Invalid, "untrusted certificate");
         assert!(error.to_string().contains(why), "{error}");
     }
 }
@@ -144,7 +144,7 @@ async fn plain_http_is_only_for_registries_that_are_listed() {
     let port = server.address.port();
     let (_directory, file) = authority();
     let error = pull(port, trusting(file)).await.unwrap_err();
-    assert_error(&error, Kind::Invalid, "does not speak TLS");
+    assert_error(&error, Kind::Invalid, "did not respond with TLS");
     assert!(server.requests().is_empty());
 
     let other = pull(port, |config| config.insecure = vec!["0.0.0.0:1".into()]).await;
@@ -184,7 +184,7 @@ async fn an_authority_of_its_own_is_for_one_registry() {
     let trust = |port, file: PathBuf| own(port, "0.0.0.0", |host| host.authorities = vec![file]);
     pull(one, trust(one, file.clone())).await.unwrap();
     let error = pull(other, trust(one, file)).await.unwrap_err();
-    assert_error(&error, Kind::Invalid, "is not trusted");
+    assert_error(&error, Kind::Invalid, "untrusted certificate");
 }
 
 #[tokio::test]
@@ -199,7 +199,7 @@ async fn an_authority_of_its_own_makes_loopback_strict() {
             .pull_with(&name, &PullOptions::default(), &Silent)
             .await
             .unwrap_err();
-        assert_error(&error, Kind::Invalid, "is not trusted");
+        assert_error(&error, Kind::Invalid, "untrusted certificate");
     }
     // And plain HTTP is no way around it.
     let fixture = Fixture::new(1);
@@ -208,7 +208,7 @@ async fn an_authority_of_its_own_makes_loopback_strict() {
         host.authorities = vec![file];
     }));
     let error = bench.pull(&server).await.unwrap_err();
-    assert_error(&error, Kind::Invalid, "does not speak TLS");
+    assert_error(&error, Kind::Invalid, "did not respond with TLS");
     assert!(server.requests().is_empty());
 }
 
@@ -247,7 +247,7 @@ async fn a_self_signed_ca_certificate_is_checked_for_trust_name_and_expiry() {
         let port = serve(&certificate);
         let (_directory, file) = authority();
         let error = pull(port, trusting(file.clone())).await.unwrap_err();
-        assert_error(&error, Kind::Invalid, "is not trusted");
+        assert_error(&error, Kind::Invalid, "untrusted certificate");
         std::fs::write(&file, certificate).unwrap();
         let pulled = pull(port, trusting(file)).await;
         match refusal {

@@ -80,7 +80,7 @@ async fn a_registry_that_only_stalls_is_given_up() {
     .await;
     let bench = Bench::with(hasty);
     let error = bench.pull(&server).await.unwrap_err();
-    assert_error(&error, Kind::Timeout, "sent nothing for");
+    assert_error(&error, Kind::Timeout, "sent no data for");
     assert!(bench.store.list().unwrap().is_empty());
     assert_eq!(server.count("GET", layer.hex()), 3);
 }
@@ -94,7 +94,7 @@ async fn an_answer_that_never_comes_is_given_up() {
     .await;
     let bench = Bench::with(|config| config.limits.answer = Duration::from_millis(700));
     let error = bench.refuses(&server).await;
-    assert_error(&error, Kind::Timeout, "did not answer in time");
+    assert_error(&error, Kind::Timeout, "timed out waiting for a response");
     assert_eq!(server.requests().len(), 3);
 }
 
@@ -111,7 +111,7 @@ async fn a_document_that_trickles_is_given_up() {
     assert_error(
         &error,
         Kind::Timeout,
-        "did not send its whole answer in time",
+        "timed out reading the response",
     );
 }
 
@@ -128,7 +128,7 @@ async fn a_layer_that_trickles_is_given_up() {
         config.limits.slow_bytes = 16 << 10;
     });
     let error = bench.pull(&server).await.unwrap_err();
-    assert_error(&error, Kind::Timeout, "sends less than 16384 bytes");
+    assert_error(&error, Kind::Timeout, "sent fewer than 16384 bytes");
     assert!(server.count("GET", layer.hex()) <= 3);
 }
 
@@ -275,21 +275,21 @@ async fn flapping_registries_are_asked_again() {
 #[tokio::test]
 async fn errors_that_stay_are_given_up_and_told() {
     for (status, kind, tries, text) in [
-        (500, Kind::Unavailable, 3, "failed (500"),
-        (501, Kind::Unavailable, 1, "failed (501"),
-        (503, Kind::Unavailable, 3, "failed (503"),
-        (504, Kind::Timeout, 3, "gave up waiting (504)"),
-        (429, Kind::Unavailable, 3, "too many requests (429)"),
+        (500, Kind::Unavailable, 3, "server error (500"),
+        (501, Kind::Unavailable, 1, "server error (501"),
+        (503, Kind::Unavailable, 3, "server error (503"),
+        (504, Kind::Timeout, 3, "timed out (504)"),
+        (429, Kind::Unavailable, 3, "rate limit exceeded"),
         (
             400,
             Kind::Invalid,
             1,
-            "refuses the request for test/app (400",
+            "rejected the request for test/app (400",
         ),
-        (403, Kind::Denied, 1, "denies access to test/app (403)"),
+        (403, Kind::Denied, 1, "denied access to test/app (403)"),
         (404, Kind::NotFound, 1, "check the name and the tag"),
-        (418, Kind::Invalid, 1, "refuses the request"),
-        (304, Kind::Invalid, 1, "refuses the request"),
+        (418, Kind::Invalid, 1, "rejected the request for"),
+        (304, Kind::Invalid, 1, "rejected the request for"),
     ] {
         let server = Server::start(move |request, _| match request.path.as_str() {
             "/v2/" => Reply::new(200, ""),
@@ -367,7 +367,7 @@ async fn nobody_at_home_is_said_so() {
         .pull_with(&name, &PullOptions::default(), &Silent)
         .await;
     let text = format!(
-        "pull {address}/test/app:latest: registry {address} did not answer: connection refused"
+        "pull {address}/test/app:latest: no response from registry {address}: connection refused"
     );
     assert_error(&error.unwrap_err(), Kind::Unavailable, &text);
     bench.becomes_empty().await;
@@ -387,7 +387,7 @@ async fn a_name_nobody_knows_is_said_so() {
         "{error}"
     );
     assert!(
-        error.to_string().contains("registry registry.invalid "),
+        error.to_string().contains("registry registry.invalid"),
         "{error}"
     );
     bench.becomes_empty().await;

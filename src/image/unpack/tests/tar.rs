@@ -66,7 +66,7 @@ fn long_names_of_both_kinds() {
         .pax(&[("path", b"y")])
         .file("z", b"");
     let error = names(&both.end()).unwrap_err().to_string();
-    assert!(error.contains("two long names"), "{error}");
+    assert!(error.contains("both a GNU long name and a PAX path"), "{error}");
 }
 
 #[test]
@@ -88,30 +88,30 @@ fn what_readers_disagree_about_is_refused() {
         header[124..135].copy_from_slice(b"00000001000");
     };
     for (bytes, text) in [
-        (tape().raw(directory).file("x", b"").end(), "yet has 512"),
+        (tape().raw(directory).file("x", b"").end(), "but has 512"),
         (tape().raw_file("f", u64::MAX, b"").end(), "size"),
-        (tape().file("f/", b"").end(), "name of a directory"),
-        (tape().link(b'V', "v", "").end(), "unknown type"),
+        (tape().file("f/", b"").end(), "name ends with a slash"),
+        (tape().link(b'V', "v", "").end(), "unknown entry type"),
         (tape().extension(b'L', b"x\0").end(), "extension header"),
         (tape().pax(&[("size", b"-1")]).file("f", b"").end(), "PAX"),
         (
             tape().pax(&[]).pax(&[]).file("f", b"").end(),
-            "two extension headers",
+            "duplicate extension header",
         ),
         (
             tape().extension(b'x', &vec![b' '; 1 << 21]).end(),
-            "limit is 1048576",
+            "(limit 1048576)",
         ),
         (
             [tape().file("a", b"").end(), tape().file("b", b"").end()].concat(),
-            "behind its end",
+            "after the end-of-archive marker",
         ),
-        (b"hello world".repeat(100), "no tar archive"),
+        (b"hello world".repeat(100), "not a tar archive"),
         (
             tape()
                 .raw(|h| h[257..265].copy_from_slice(b"not tar\0"))
                 .end(),
-            "unknown format",
+            "unknown tar header format",
         ),
         (
             tape()

@@ -201,20 +201,20 @@ fn refuses_with_the_name_of_the_entry() {
         (tape().file("../x", b""), "`../x`"),
         (tape().link(b'2', "./", "/etc"), "`./`"),
         (tape().file("/", b""), "directory"),
-        (tape().link(b'1', "h", "missing"), "no file of this layer"),
+        (tape().link(b'1', "h", "missing"), "not a file in this layer"),
         (
             tape().link(b'1', "h", "/etc/passwd"),
-            "no file of this layer",
+            "not a file in this layer",
         ),
-        (tape().link(b'1', "h", "../x"), "link target"),
-        (tape().directory("d").link(b'1', "h", "d"), "no file"),
-        (tape().link(b'1', "h", "h"), "no file of this layer"),
+        (tape().link(b'1', "h", "../x"), "link target: path escapes"),
+        (tape().directory("d").link(b'1', "h", "d"), "not a file in this layer"),
+        (tape().link(b'1', "h", "h"), "not a file in this layer"),
         (tape().link(b'2', "s", ""), "`s`"),
         (tape().link(b'2', "s", "nowhere").file("s/f", b""), "`s/f`"),
         (tape().file("f", b"").file("f/x", b""), "`f/x`"),
         (
             tape().file("d/a", b"").link(b'1', "d", "d/a"),
-            "no file of this layer",
+            "not a file in this layer",
         ),
         (
             tape()
@@ -265,7 +265,7 @@ fn nothing_is_written_through_a_link_that_climbs_out() {
         .file("up/b", b"");
     let error = unpack(dir.path(), tape).unwrap_err().to_string();
     assert!(
-        error.contains("`up/b`") && error.contains("leads out of the layer"),
+        error.contains("`up/b`") && error.contains("escapes the layer root through a symlink"),
         "{error}"
     );
 }
@@ -283,10 +283,10 @@ fn bounds_are_named() {
             tape().file("a", b"").file("b", b"").file("c", b""),
             "2 entries",
         ),
-        (tape().file("a", &[0; 11]), "10 bytes in files"),
+        (tape().file("a", &[0; 11]), "10 bytes of file data"),
         (
             tape().directory(&"a".repeat(90)),
-            "100 bytes in names of directories",
+            "100 bytes of directory names",
         ),
         (
             tape()
@@ -295,7 +295,7 @@ fn bounds_are_named() {
                     ("GNU.sparse.map", b""),
                 ])
                 .file("s", b""),
-            "10 bytes in files",
+            "10 bytes of file data",
         ),
     ] {
         let error = unpack_within(dir().path(), tape, tight).unwrap_err();

@@ -15,17 +15,17 @@ fn sizes() {
     let large = Dockerfile::parse("Dockerfile", &vec![b'#'; (1 << 20) + 1]).unwrap_err();
     assert_eq!(
         large.to_string(),
-        "Dockerfile is larger than the limit of 1048576 bytes"
+        "Dockerfile exceeds the limit of 1048576 bytes"
     );
     let many = format!("FROM a\n{}", "USER a\n".repeat(10_000));
     assert_eq!(
         refused(&many),
-        "Dockerfile is larger than the limit of 10000 instructions"
+        "Dockerfile exceeds the limit of 10000 instructions"
     );
     let stages = "FROM scratch\n".repeat(1001);
     assert_eq!(
         refused(&stages),
-        "Dockerfile is larger than the limit of 1000 stages"
+        "Dockerfile exceeds the limit of 1000 stages"
     );
 }
 
@@ -33,18 +33,18 @@ fn sizes() {
 fn variables_that_double() {
     let doubling = format!("FROM a\nENV A=aaaaaaaaaa\n{}", "ENV A=$A$A\n".repeat(40));
     assert!(
-        refused(&doubling).contains("more than 1048576 bytes"),
+        refused(&doubling).contains("exceeds 1048576 bytes"),
         "{}",
         refused(&doubling)
     );
     let long = "x".repeat(500_000);
     let copied = format!("FROM a\nENV A={long}\n{}", "RUN true\n".repeat(500));
-    assert!(refused(&copied).contains("more than 67108864 bytes of text"));
+    assert!(refused(&copied).contains("Dockerfile exceeds 67108864 bytes"));
     let stages: String = (1..200)
         .map(|n| format!("FROM s{} AS s{n}\n", n - 1))
         .collect();
     let stages = format!("FROM scratch AS s0\nENV A={long}\n{stages}");
-    assert!(refused(&stages).contains("more than 67108864 bytes of text"));
+    assert!(refused(&stages).contains("Dockerfile exceeds 67108864 bytes"));
 }
 
 /// Each would take minutes if something in it were looked for in everything else.
@@ -64,11 +64,11 @@ fn much_of_one_thing() {
         text
     };
     for (before, each, wanted) in [
-        ("ENV", " a#=1", Some("more than 4096 variables")),
-        ("ARG", " a#", Some("more than 4096 build arguments")),
+        ("ENV", " a#=1", Some("too many environment variables (limit 4096)")),
+        ("ARG", " a#", Some("too many build arguments (limit 4096)")),
         ("COPY", " --a#", Some("unknown flag --a0 for COPY")),
         ("RUN", " --mount=typ#=x", Some("unknown mount option typ0")),
-        ("LABEL x=\"", "$a# ", Some("a double quote is not closed")),
+        ("LABEL x=\"", "$a# ", Some("unterminated double quote")),
         ("LABEL x=", "$a#", None),
         ("", "FROM --platform=$A# b\n", Some("is empty")),
         ("", "COPY --from=image# a b\n", None),
@@ -88,20 +88,20 @@ fn not_text() {
     for (bytes, wanted) in [
         (
             &b"FROM a\n\nRUN \xff\n"[..],
-            "Dockerfile:3: the text is not UTF-8",
+            "Dockerfile:3: invalid UTF-8",
         ),
-        (b"FROM a\nRUN \0\n", "Dockerfile:2: there is a NUL byte"),
+        (b"FROM a\nRUN \0\n", "Dockerfile:2: unexpected NUL byte"),
         (
             b"",
-            "Dockerfile: the Dockerfile is empty, it needs at least FROM",
+            "Dockerfile: the Dockerfile is empty: it must contain at least a FROM instruction",
         ),
         (
             b"# only\n\n",
-            "Dockerfile: the Dockerfile is empty, it needs at least FROM",
+            "Dockerfile: the Dockerfile is empty: it must contain at least a FROM instruction",
         ),
         (
             b"ARG A\n",
-            "Dockerfile: there is no FROM: a build starts from an image or from scratch",
+            "Dockerfile: no FROM instruction: a build must start from an image or from scratch",
         ),
     ] {
         let error = Dockerfile::parse("Dockerfile", bytes).unwrap_err();
