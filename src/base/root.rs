@@ -98,9 +98,9 @@ impl Root {
         let file = self.open_at(path, OFlags::PATH, Mode::empty())?;
         let file = fd_path(file.as_fd())?;
         let root = fd_path(self.fd.as_fd())?;
-        let inside = file
-            .strip_prefix(&root)
-            .map_err(|_| Error::invalid(format!("{} is outside the root directory", file.display())))?;
+        let inside = file.strip_prefix(&root).map_err(|_| {
+            Error::invalid(format!("{} is outside the root directory", file.display()))
+        })?;
         Ok(Path::new("/").join(inside))
     }
 

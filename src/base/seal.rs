@@ -30,9 +30,7 @@ pub(crate) fn open(bytes: &[u8]) -> Result<&[u8]> {
     };
     match digits == format!("{:08x}\n", crc32(text)).as_bytes() {
         true => Ok(text),
-        false => Err(Error::invalid(
-            "file is corrupt: checksum mismatch",
-        )),
+        false => Err(Error::invalid("file is corrupt: checksum mismatch")),
     }
 }
 

@@ -33,7 +33,9 @@ pub fn parse_bytes(text: &str) -> Result<u64> {
 }
 
 fn not_a_size(text: &str) -> Error {
-    Error::invalid(format!("invalid size `{text}`: use a value such as 512k, 64m or 1g"))
+    Error::invalid(format!(
+        "invalid size `{text}`: use a value such as 512k, 64m or 1g"
+    ))
 }
 
 const DECIMAL: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];

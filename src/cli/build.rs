@@ -112,7 +112,9 @@ impl Build {
             ("--attest", !self.attest.is_empty()),
         ] {
             if set {
-                out::warning(&format!("`{flag}` is ignored: attestations are not supported"));
+                out::warning(&format!(
+                    "`{flag}` is ignored: attestations are not supported"
+                ));
             }
         }
         Ok(())
@@ -286,7 +288,9 @@ fn secret(text: &str, directory: &Path) -> Result<Secret> {
 fn variable(id: &str, name: &str) -> Result<Vec<u8>> {
     use std::os::unix::ffi::OsStringExt;
     let value = std::env::var_os(name).ok_or_else(|| {
-        Error::not_found(format!("secret {id}: environment variable `{name}` is not set"))
+        Error::not_found(format!(
+            "secret {id}: environment variable `{name}` is not set"
+        ))
     })?;
     let value = value.into_vec();
     match value.len() <= MAX_SECRET {

@@ -240,8 +240,8 @@ fn suggestions(directory: &Path) -> String {
 }
 
 fn text_of(name: &str, bytes: Vec<u8>) -> Result<DockerfileSource> {
-    let text =
-        String::from_utf8(bytes).map_err(|_| Error::invalid(format!("{name} is not valid UTF-8")))?;
+    let text = String::from_utf8(bytes)
+        .map_err(|_| Error::invalid(format!("{name} is not valid UTF-8")))?;
     if text.trim().is_empty() {
         return Err(Error::invalid(format!("Dockerfile {name} is empty")));
     }

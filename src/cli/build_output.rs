@@ -75,7 +75,8 @@ async fn container(host: &dyn Host, image: &str) -> Result<String> {
 
 /// Puts all files below a directory, which is made when it is missing. They belong to whoever asked.
 pub(crate) async fn unpack(tar: Stream<Bytes>, directory: &Path) -> Result<()> {
-    std::fs::create_dir_all(directory).context(|| format!("create directory {}", directory.display()))?;
+    std::fs::create_dir_all(directory)
+        .context(|| format!("create directory {}", directory.display()))?;
     let root = Root::open(directory)?;
     let files = Files {
         owner: Some((

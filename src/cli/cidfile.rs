@@ -27,9 +27,7 @@ impl CidFile {
                     "`--cidfile {path}`: the file already exists and may belong to another container: remove it, or use another path"
                 )))
             }
-            Err(error) => {
-                Err(error).context(|| format!("create container ID file {path}"))
-            }
+            Err(error) => Err(error).context(|| format!("create container ID file {path}")),
         }
     }
 

@@ -137,7 +137,11 @@ impl CopyFlags {
         }
         let target = match to {
             End::Local(path) => local_target(&path)?,
-            End::Container { .. } | End::Pipe => return Err(Error::internal("both source and destination are containers")),
+            End::Container { .. } | End::Pipe => {
+                return Err(Error::internal(
+                    "both source and destination are containers",
+                ));
+            }
         };
         let found = host.read_path(container, &path).await?;
         let source = Source {
@@ -194,7 +198,11 @@ impl CopyFlags {
                     landing.directory,
                 )
             }
-            End::Container { .. } => return Err(Error::internal("both source and destination are containers")),
+            End::Container { .. } => {
+                return Err(Error::internal(
+                    "both source and destination are containers",
+                ));
+            }
         };
         let (tar, count) = counted(tar);
         let written = host.write_path(container, &directory, tar, options);

@@ -140,9 +140,7 @@ async fn status(place: &Place) -> Outcome {
     };
     // Connecting would start a stopped service.
     let responds = (pid.is_some() || !is_service) && connect::running(place).await?.is_some();
-    let process = pid
-        .map(|pid| format!(", pid {pid}"))
-        .unwrap_or_default();
+    let process = pid.map(|pid| format!(", pid {pid}")).unwrap_or_default();
     out::line(&if responds {
         format!("running{process}, socket {}, log {log}", socket.display())
     } else if pid.is_some() {

@@ -49,9 +49,8 @@ async fn ask_daemon(session: &Session) -> Result<Vec<Check>> {
     let host = session.host().await?;
     let mut checks = match host.diagnose().await {
         Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => {
-            let error = Error::unsupported(
-                "too old to run the checks: run `sudo orc daemon restart`",
-            );
+            let error =
+                Error::unsupported("too old to run the checks: run `sudo orc daemon restart`");
             return Ok(vec![Check::new("daemon", Status::Warning, Err(error))]);
         }
         checks => checks?,

@@ -121,7 +121,9 @@ fn text(command: &clap::Command) -> String {
             format!("{short}--{long}{value}")
         ));
     }
-    text.push_str("  -h, --help                  Print help; `orc COMMAND --help` for a command\n\n");
+    text.push_str(
+        "  -h, --help                  Print help; `orc COMMAND --help` for a command\n\n",
+    );
     text.push_str(EXAMPLES);
     text
 }

@@ -113,7 +113,8 @@ impl Place {
     pub(crate) fn dirs(&self) -> Result<Dirs> {
         let absolute = |path: &Option<PathBuf>, default: &str| {
             let path = path.as_deref().unwrap_or(Path::new(default));
-            std::path::absolute(path).context(|| format!("resolve root directory {}", path.display()))
+            std::path::absolute(path)
+                .context(|| format!("resolve root directory {}", path.display()))
         };
         Ok(Dirs::new(
             absolute(&self.data_root, DATA_ROOT)?,
@@ -217,7 +218,9 @@ impl Place {
 /// The absolute form of a path, unless it is unset or empty.
 fn given(path: Option<&Path>) -> Result<Option<PathBuf>> {
     path.filter(|path| !path.as_os_str().is_empty())
-        .map(|path| std::path::absolute(path).context(|| format!("resolve path {}", path.display())))
+        .map(|path| {
+            std::path::absolute(path).context(|| format!("resolve path {}", path.display()))
+        })
         .transpose()
 }
 

@@ -5,10 +5,7 @@
 
 /// Commands, and groups of them.
 const COMMANDS: &[(&str, &str)] = &[
-    (
-        "checkpoint",
-        "checkpoint and restore is not implemented",
-    ),
+    ("checkpoint", "checkpoint and restore is not implemented"),
     (
         "context",
         "select the daemon with `-H unix://…` or ORC_HOST, or with `--data-root` and `--run-root`",
@@ -177,7 +174,11 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
         &["--data-path-addr"],
         "data path traffic uses the node's advertised address: see `--advertise-addr`",
     ),
-    (&["swarm init"], &["--data-path-port"], "the data path port is always 4789"),
+    (
+        &["swarm init"],
+        &["--data-path-port"],
+        "the data path port is always 4789",
+    ),
     (
         &["swarm init"],
         &["--force-new-cluster"],

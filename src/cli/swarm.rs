@@ -182,7 +182,9 @@ async fn how_to_join(membership: &dyn Membership, role: Role, token: &str) -> Re
     let state = membership.state().await?;
     lost_address(&state).inspect(|text| out::warning(text));
     let LocalState::Active(own) = state else {
-        return Err(Error::unavailable("this node is no longer part of a cluster"));
+        return Err(Error::unavailable(
+            "this node is no longer part of a cluster",
+        ));
     };
     let at = own
         .address
@@ -359,7 +361,9 @@ impl Ca {
         }
         let mut cluster = membership.cluster().await?;
         if cluster.is_rotating && self.rotate && !self.detach {
-            out::note("Waiting for all nodes to renew their certificates, including nodes that are down");
+            out::note(
+                "Waiting for all nodes to renew their certificates, including nodes that are down",
+            );
             while cluster.is_rotating {
                 tokio::time::sleep(BETWEEN_LOOKS).await;
                 cluster = membership.cluster().await?;

@@ -213,7 +213,10 @@ impl Import {
         match follow(steps, Mode::Quiet, "import", "Image").await?.image {
             Some(id) => out::line(&id),
             None => {
-                return Err(Error::internal("the daemon did not return the ID of the imported image").into());
+                return Err(Error::internal(
+                    "the daemon did not return the ID of the imported image",
+                )
+                .into());
             }
         }
         Ok(OK)
@@ -320,9 +323,10 @@ impl Load {
     /// Says which images came, on standard output.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         if self.input.is_none() && terminal::stdin_is_terminal() {
-            return Err(
-                Error::invalid("no archive specified: use `-i FILE`, or redirect the input").into(),
-            );
+            return Err(Error::invalid(
+                "no archive specified: use `-i FILE`, or redirect the input",
+            )
+            .into());
         }
         let tar = read(self.input.as_deref().unwrap_or(Path::new("-"))).await?;
         let mut steps = session.host().await?.load_images(tar).await?;

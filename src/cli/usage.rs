@@ -72,8 +72,14 @@ const NUMBERS: [(&str, &str); 5] = [
         "cannot parse integer from empty string",
         "expected an integer",
     ),
-    ("number too large to fit in target type", "value is too large"),
-    ("number too small to fit in target type", "value is too small"),
+    (
+        "number too large to fit in target type",
+        "value is too large",
+    ),
+    (
+        "number too small to fit in target type",
+        "value is too small",
+    ),
     ("invalid float literal", "expected a number"),
 ];
 

@@ -135,7 +135,9 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         if self.file.is_none() && terminal::stdin_is_terminal() {
-            return Err(Error::invalid("no archive specified: pass a file, or redirect the input").into());
+            return Err(
+                Error::invalid("no archive specified: pass a file, or redirect the input").into(),
+            );
         }
         let tar = transfer::read(self.file.as_deref().unwrap_or(Path::new("-"))).await?;
         let name = self.volume.name.as_str();

@@ -170,7 +170,12 @@ pub(crate) struct Create {
 impl Create {
     async fn run(self, session: &Session) -> Outcome {
         let name = match (self.name, self.flag_name) {
-            (Some(_), Some(_)) => return Err(Error::invalid("specify the volume name either as an argument or with `--name`, not both").into()),
+            (Some(_), Some(_)) => {
+                return Err(Error::invalid(
+                    "specify the volume name either as an argument or with `--name`, not both",
+                )
+                .into());
+            }
             (name, flag) => name.or(flag).unwrap_or_default(),
         };
         let spec = VolumeSpec {

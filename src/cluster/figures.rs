@@ -33,8 +33,10 @@ pub(crate) static RETRIES: Number = Number::counter(
     "Number of work queue retries, by controller name.",
 );
 /// Pods of this node that run.
-pub(crate) static RUNNING: Number =
-    Number::gauge("kubelet_running_pods", "Number of pods running on this node.");
+pub(crate) static RUNNING: Number = Number::gauge(
+    "kubelet_running_pods",
+    "Number of pods running on this node.",
+);
 /// From the first word of a pod until it runs.
 pub(crate) static STARTS: Times = Times::new(
     "kubelet_pod_start_duration_seconds",

@@ -343,9 +343,7 @@ fn check_name(key: &str, entry: &Entry, trail: &Trail<'_>) -> Result<()> {
         .collect();
     Err(trail.error(
         &entry.key,
-        format!(
-            "invalid name `{shown}`: use at most 200 letters, digits, `.`, `_` or `-`"
-        ),
+        format!("invalid name `{shown}`: use at most 200 letters, digits, `.`, `_` or `-`"),
     ))
 }
 

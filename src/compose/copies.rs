@@ -93,9 +93,12 @@ impl Copies {
     /// Refuses a file of a copy that really lies elsewhere.
     pub(crate) fn check(&self, path: &Path, files: &dyn Files) -> Result<()> {
         match self.held(path) {
-            Some(held) if !real(files, path).starts_with(&held.fetched.root) => Err(Error::denied(
-                format!("{} resolves to a path outside the remote project", held.shown(path)),
-            )),
+            Some(held) if !real(files, path).starts_with(&held.fetched.root) => {
+                Err(Error::denied(format!(
+                    "{} resolves to a path outside the remote project",
+                    held.shown(path)
+                )))
+            }
             _ => Ok(()),
         }
     }

@@ -201,10 +201,7 @@ impl Generating {
         let spec = &container.spec;
         for (key, there) in [
             ("volumes_from", !spec.volumes_from.is_empty()),
-            (
-                "custom seccomp profile",
-                spec.seccomp_profile.is_some(),
-            ),
+            ("custom seccomp profile", spec.seccomp_profile.is_some()),
             ("device cgroup rules", !spec.device_rules.is_empty()),
             (
                 "in-memory files (secrets and configs)",

@@ -205,9 +205,7 @@ impl History {
             let before = self.revisions.len().checked_sub(2);
             return before
                 .and_then(|index| self.revisions.get(index))
-                .ok_or_else(|| {
-                    Error::not_found("no previous revision to roll back to")
-                });
+                .ok_or_else(|| Error::not_found("no previous revision to roll back to"));
         };
         let found = self.revisions.iter().find(|one| one.number == number);
         found.ok_or_else(|| {

@@ -110,7 +110,9 @@ fn read(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Project> {
     if reader.ledger.mistakes.count() > 0 {
         look_on(options, reader, tree, &name, &variables)?;
         reader.refuse()?;
-        return Err(Error::internal("validation failed without reporting an error"));
+        return Err(Error::internal(
+            "validation failed without reporting an error",
+        ));
     }
     match options.no_normalize {
         false => normalize(&mut tree, &name, &variables),

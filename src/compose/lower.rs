@@ -361,7 +361,11 @@ fn network_mode(service: &Service, at: &Circumstances<'_>) -> Result<NetworkMode
         Some("host") => NetworkMode::Host,
         Some(mode) => match shared(mode, at)? {
             Some(container) => NetworkMode::Container(container),
-            None => return Err(Error::unsupported(format!("unsupported network_mode `{mode}`"))),
+            None => {
+                return Err(Error::unsupported(format!(
+                    "unsupported network_mode `{mode}`"
+                )));
+            }
         },
     })
 }
@@ -372,7 +376,11 @@ fn namespace(mode: Option<&str>, at: &Circumstances<'_>) -> Result<NamespaceMode
         Some("host") => NamespaceMode::Host,
         Some(mode) => match shared(mode, at)? {
             Some(container) => NamespaceMode::Container(container),
-            None => return Err(Error::unsupported(format!("unsupported namespace mode `{mode}`"))),
+            None => {
+                return Err(Error::unsupported(format!(
+                    "unsupported namespace mode `{mode}`"
+                )));
+            }
         },
     })
 }

@@ -28,9 +28,7 @@ pub(crate) fn restart(text: &str) -> Result<RestartPolicy> {
             Ok(count) => Ok(RestartPolicy::OnFailure {
                 max_retries: Some(count),
             }),
-            Err(_) => Err(Error::invalid(format!(
-                "invalid restart count `{count}`"
-            ))),
+            Err(_) => Err(Error::invalid(format!("invalid restart count `{count}`"))),
         },
         _ => Err(Error::invalid(format!(
             "invalid restart policy `{text}`: use no, always, on-failure[:n] or unless-stopped"
@@ -134,7 +132,9 @@ pub(crate) fn tmpfs(line: &str) -> Result<Mount> {
             Some(("mode", text)) => {
                 let octal = u32::from_str_radix(text, 8);
                 mode = Some(octal.map_err(|_| {
-                    Error::invalid(format!("invalid mode `{text}`: use octal permissions such as 1770"))
+                    Error::invalid(format!(
+                        "invalid mode `{text}`: use octal permissions such as 1770"
+                    ))
                 })?);
             }
             _ => others.push(option.to_owned()),
@@ -168,7 +168,11 @@ pub(crate) fn address(text: &str) -> Result<std::net::IpAddr> {
 
 /// `172.20.0.0/16`.
 pub(crate) fn subnet(text: &str) -> Result<()> {
-    let invalid = || Error::invalid(format!("invalid subnet `{text}`: use CIDR notation such as 172.20.0.0/16"));
+    let invalid = || {
+        Error::invalid(format!(
+            "invalid subnet `{text}`: use CIDR notation such as 172.20.0.0/16"
+        ))
+    };
     let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
     let address: std::net::IpAddr = address.parse().map_err(|_| invalid())?;
     let most = if address.is_ipv4() { 32 } else { 128 };

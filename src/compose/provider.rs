@@ -41,7 +41,10 @@ impl Programs for NoPrograms {
         call: &'a Call,
         _: &'a mut (dyn FnMut(&str) -> Result<()> + Send),
     ) -> BoxFuture<'a, Result<()>> {
-        let text = format!("cannot run `{}`: external commands are not supported here", call.program);
+        let text = format!(
+            "cannot run `{}`: external commands are not supported here",
+            call.program
+        );
         Box::pin(async { Err(Error::unsupported(text)) })
     }
 }

@@ -273,7 +273,10 @@ pub(crate) fn external(node: &mut Node, _: &Paths<'_>, trail: &Trail<'_>) -> Res
                 .get("name")
                 .is_some_and(|other| other.scalar() != name.scalar());
             if differs {
-                return Err(trail.error(&name.span, "name and external.name conflict: use only `name`"));
+                return Err(trail.error(
+                    &name.span,
+                    "name and external.name conflict: use only `name`",
+                ));
             }
             map.set("name", name);
         }

@@ -143,7 +143,11 @@ fn build(report: &mut Report, node: &Node, trail: &Trail<'_>) {
             !asks_for_nothing(node) && !matches!(node.text(), Some("" | "false" | "mode=min"))
         });
         if let Some(node) = wanted {
-            report.warn(node, &trail.key(key), "ignored: orc does not generate attestations");
+            report.warn(
+                node,
+                &trail.key(key),
+                "ignored: orc does not generate attestations",
+            );
         }
     }
     if let Some(isolation) = node.get("isolation")
@@ -295,7 +299,9 @@ fn logging(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         report.warn(
             driver,
             &trail.key("driver"),
-            &format!("logging driver `{name}` is not supported: logs are written to orc's own log files"),
+            &format!(
+                "logging driver `{name}` is not supported: logs are written to orc's own log files"
+            ),
         );
         return;
     }
@@ -443,11 +449,7 @@ fn volumes_of(report: &mut Report, node: &Node, trail: &Trail<'_>, files: &dyn F
                     .unwrap_or_default()
                     .is_empty() =>
             {
-                report.refuse(
-                    item,
-                    &trail,
-                    "an image mount requires an image in `source`",
-                );
+                report.refuse(item, &trail, "an image mount requires an image in `source`");
             }
             "cluster" => report.refuse(
                 item,

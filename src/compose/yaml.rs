@@ -59,7 +59,8 @@ impl<'a> Composer<'a> {
                 Event::StreamEnd => return Ok(documents),
                 Event::DocumentStart(..) => {
                     if documents.len() == MAX_DOCUMENTS {
-                        let text = format!("too many YAML documents in one file (limit {MAX_DOCUMENTS})");
+                        let text =
+                            format!("too many YAML documents in one file (limit {MAX_DOCUMENTS})");
                         let error = Trail::ROOT.error(&span, text);
                         return Err(error.with_kind(Kind::Exhausted));
                     }
@@ -160,7 +161,9 @@ impl<'a> Composer<'a> {
                 })?;
                 Ok(node.clone())
             }
-            Some(None) => Err(trail.error(span, "cycle detected: alias is used inside its own anchor")),
+            Some(None) => {
+                Err(trail.error(span, "cycle detected: alias is used inside its own anchor"))
+            }
             None => Err(trail.error(span, "alias refers to an undefined anchor")),
         }
     }
@@ -199,8 +202,7 @@ impl<'a> Composer<'a> {
             };
             if is_merge {
                 if merged.replace(node).is_some() {
-                    let text =
-                        "mapping key \"<<\" is already defined: use a list, `<<: [*a, *b]`";
+                    let text = "mapping key \"<<\" is already defined: use a list, `<<: [*a, *b]`";
                     self.ledger.mistakes.note(trail, &key_span, text)?;
                 }
                 continue;
@@ -276,8 +278,14 @@ fn hint(info: &str) -> &'static str {
             ": `*` starts an alias: define `&name` first, or quote the value",
         ),
         ("unexpected character", ": quote the value"),
-        ("illegal placement of ':'", ": check for an unclosed bracket above"),
-        ("multiline quoted scalar", ": check for an unclosed quote above"),
+        (
+            "illegal placement of ':'",
+            ": check for an unclosed bracket above",
+        ),
+        (
+            "multiline quoted scalar",
+            ": check for an unclosed quote above",
+        ),
         ("block scalar", ": quote the value"),
     ];
     let found = HINTS.iter().find(|(part, _)| info.contains(part));

@@ -76,10 +76,7 @@ pub(crate) async fn start(dirs: &Dirs, socket: &Path, flags: &[OsString]) -> Res
     };
     wait_for(socket, keep_starting).await.map_err(|why| {
         Error::unavailable(match last_line(&path, begin) {
-            Some(line) => format!(
-                "{why}; last line of {}: {line}",
-                path.display()
-            ),
+            Some(line) => format!("{why}; last line of {}: {line}", path.display()),
             None => format!("{why}; see the log at {}", path.display()),
         })
     })

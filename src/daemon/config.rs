@@ -257,7 +257,9 @@ pub(crate) fn cgroup_parent(text: &str) -> Result<Option<String>> {
     }
     let parent = format!("/{}", text.trim_matches('/'));
     if orc_runtime::cgroup::Cgroup::new(&Default::default(), &format!("{parent}/name")).is_err() {
-        return Err(Error::invalid("must be a path under the root cgroup, such as /orc"));
+        return Err(Error::invalid(
+            "must be a path under the root cgroup, such as /orc",
+        ));
     }
     Ok(Some(parent))
 }

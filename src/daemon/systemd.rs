@@ -126,7 +126,9 @@ impl ContainersUnit<'_> {
                 _ => std::thread::sleep(POLL_INTERVAL),
             }
         }
-        Err(Error::timeout("the unit is still stopping containers: try again"))
+        Err(Error::timeout(
+            "the unit is still stopping containers: try again",
+        ))
     }
 
     fn create(&self) -> Result<()> {

@@ -130,7 +130,9 @@ impl Decoder for Frames {
                     return Err(Error::internal(text));
                 }
                 _ => {
-                    return Err(Error::internal(format!("unknown stream type {kind} in frame header")));
+                    return Err(Error::internal(format!(
+                        "unknown stream type {kind} in frame header"
+                    )));
                 }
             };
             if !bytes.is_empty() {

@@ -193,8 +193,7 @@ impl FileSystem {
                 false => error.within(said),
             }
         });
-        let mount =
-            made.context(|| format!("mount {} filesystem", shown(&self.kind)))?;
+        let mount = made.context(|| format!("mount {} filesystem", shown(&self.kind)))?;
         let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
         move_mount(&mount, c"", CWD, at, flags).context(|| format!("mount on {}", at.display()))
     }

@@ -106,7 +106,8 @@ fn containers(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
             findings.push(finding);
         };
         if let Some((path, error)) = core.store.container_problem(cell.id()) {
-            let hint = "run `orc system check --repair` to rewrite it from the daemon's in-memory copy";
+            let hint =
+                "run `orc system check --repair` to rewrite it from the daemon's in-memory copy";
             let mut finding = left(
                 "record",
                 path.display().to_string(),

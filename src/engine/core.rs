@@ -213,9 +213,11 @@ pub(crate) fn below_parent<'a>(own: &str, wanted: &'a str) -> &'a str {
 pub(crate) async fn whole<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
-    tokio::spawn(work)
-        .await
-        .unwrap_or_else(|error| Err(Error::internal(format!("internal error (this is a bug in orc): {error}"))))
+    tokio::spawn(work).await.unwrap_or_else(|error| {
+        Err(Error::internal(format!(
+            "internal error (this is a bug in orc): {error}"
+        )))
+    })
 }
 
 /// Runs work that blocks on a thread of its own.
@@ -224,5 +226,9 @@ pub(crate) async fn blocking<T: Send + 'static>(
 ) -> Result<T> {
     tokio::task::spawn_blocking(work)
         .await
-        .unwrap_or_else(|error| Err(Error::internal(format!("internal error (this is a bug in orc): {error}"))))
+        .unwrap_or_else(|error| {
+            Err(Error::internal(format!(
+                "internal error (this is a bug in orc): {error}"
+            )))
+        })
 }

@@ -252,7 +252,9 @@ pub(crate) fn mount_target(target: &str) -> Result<String> {
         _ if !target.starts_with('/') => "must be an absolute path",
         _ if parts.is_empty() => "cannot mount over the root directory",
         _ if parts.contains(&"..") => "must not contain `..`",
-        _ if target.contains('\0') || target.len() > 4096 => "path is too long or contains a NUL byte",
+        _ if target.contains('\0') || target.len() > 4096 => {
+            "path is too long or contains a NUL byte"
+        }
         _ => return Ok(format!("/{}", parts.join("/"))),
     };
     Err(Error::invalid(format!(

@@ -55,7 +55,10 @@ pub(crate) async fn create(core: &Arc<Core>, spec: SandboxSpec) -> Result<Sandbo
         }
         Err(error) => {
             if let Err(error) = discard(core, &id).await {
-                tracing::warn!("{}", error.within("clean up after a failed sandbox creation"));
+                tracing::warn!(
+                    "{}",
+                    error.within("clean up after a failed sandbox creation")
+                );
             }
             Err(error.within(format!("create sandbox {}", reservation.name())))
         }

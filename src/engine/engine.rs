@@ -140,7 +140,9 @@ impl Engine {
             images.cache_limit(bytes);
         }
         let config = options.net;
-        let net = Net::open(config).await.context(|| "initialize networking")?;
+        let net = Net::open(config)
+            .await
+            .context(|| "initialize networking")?;
         let tails = Tails::open();
         let (wishes, wished) = mpsc::unbounded_channel();
         let core = Arc::new(Core {

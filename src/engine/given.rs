@@ -62,7 +62,10 @@ fn check(files: &[GivenFile]) -> Result<()> {
     for file in files {
         let named = |why: &str| Error::invalid(format!("file {}: {why}", file.target));
         if file.mode > 0o7777 {
-            return Err(named(&format!("invalid mode {:o}: the maximum is 7777", file.mode)));
+            return Err(named(&format!(
+                "invalid mode {:o}: the maximum is 7777",
+                file.mode
+            )));
         }
         match &file.source {
             FileSource::Path(path) if !path.is_absolute() => {

@@ -43,7 +43,10 @@ pub(crate) fn pull(
         images.pull(&reference, &options, progress.as_ref()).await?;
         let name = reference.familiar();
         if let Err(error) = core.pulls.remember(&name, core.now()) {
-            tracing::warn!("{}", error.within(format!("record the pull time of {name}")));
+            tracing::warn!(
+                "{}",
+                error.within(format!("record the pull time of {name}"))
+            );
         }
         say(&core, "pull", &name, &name);
         Ok(Vec::new())

@@ -226,7 +226,9 @@ pub(crate) fn step(
     let mut next = life.clone();
     let actions = match (&life.phase, event) {
         (Phase::Removing { .. }, Event::Remove { .. }) => Vec::new(),
-        (Phase::Removing { .. }, _) => return Err(Error::conflict("removal is already in progress")),
+        (Phase::Removing { .. }, _) => {
+            return Err(Error::conflict("removal is already in progress"));
+        }
 
         (Phase::Running { paused: true, .. }, Event::Start) => {
             return Err(Error::conflict(

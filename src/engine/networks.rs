@@ -298,9 +298,7 @@ fn option(wish: &mut model::NetworkSpec, key: &str, value: &str) -> Result<()> {
 
 fn plan(wish: &mut model::NetworkSpec, pool: &AddressPool) -> Result<()> {
     if text(&pool.subnet).is_none() && (pool.ip_range.is_some() || pool.gateway.is_some()) {
-        return Err(Error::invalid(
-            "an IP range or gateway requires a subnet",
-        ));
+        return Err(Error::invalid("an IP range or gateway requires a subnet"));
     }
     wish.reserved.extend(pool.reserved.values());
     if is_ipv6(pool) {

@@ -34,7 +34,9 @@ impl RunningBuilds {
             .await
             .is_err()
         {
-            tracing::warn!("a build is still running at shutdown; it will be cleaned up when the daemon next starts");
+            tracing::warn!(
+                "a build is still running at shutdown; it will be cleaned up when the daemon next starts"
+            );
         }
     }
 }

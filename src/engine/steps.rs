@@ -155,7 +155,11 @@ impl StepRunner for Steps {
         }
         let ended = work.await;
         drop(waiting);
-        ended.unwrap_or_else(|error| Err(Error::internal(format!("internal error (this is a bug in orc): {error}"))))
+        ended.unwrap_or_else(|error| {
+            Err(Error::internal(format!(
+                "internal error (this is a bug in orc): {error}"
+            )))
+        })
     }
 
     fn settings(&self) -> String {

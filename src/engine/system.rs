@@ -125,11 +125,12 @@ fn warnings(machine: &Machine) -> Vec<String> {
         warnings.push("cgroup v1 is in use: resource limits work, but containers start a few milliseconds slower than with cgroup v2".to_owned());
     }
     if !Path::new("/sys/kernel/security/apparmor").exists() {
-        warnings.push("AppArmor is not available: containers run without an AppArmor profile".to_owned());
+        warnings.push(
+            "AppArmor is not available: containers run without an AppArmor profile".to_owned(),
+        );
     }
     if !Path::new("/proc/swaps").exists() || read("/proc/swaps").lines().count() < 2 {
-        warnings
-            .push("No swap is configured: memory+swap limits only limit memory".to_owned());
+        warnings.push("No swap is configured: memory+swap limits only limit memory".to_owned());
     }
     warnings
 }

@@ -55,7 +55,10 @@ impl Tails {
         match open() {
             Ok(watcher) => Self(Some(watcher)),
             Err(error) => {
-                tracing::warn!("falling back to polling for logs: {}", error.within("watch logs with inotify"));
+                tracing::warn!(
+                    "falling back to polling for logs: {}",
+                    error.within("watch logs with inotify")
+                );
                 Self(None)
             }
         }

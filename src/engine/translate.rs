@@ -208,9 +208,10 @@ pub(crate) fn machine_warnings(
         })
     });
     let score = spec.oom_score_adj.filter(|score| *score < 0);
-    let score = score
-        .filter(|_| !machine.hard_limits.is_empty())
-        .map(|_| "oom_score_adj is ignored: lowering it requires CAP_SYS_RESOURCE, which orc lacks".to_owned());
+    let score = score.filter(|_| !machine.hard_limits.is_empty()).map(|_| {
+        "oom_score_adj is ignored: lowering it requires CAP_SYS_RESOURCE, which orc lacks"
+            .to_owned()
+    });
     lowered.chain(score).collect()
 }
 

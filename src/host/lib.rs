@@ -243,7 +243,9 @@ pub trait Host: Send + Sync {
     /// Asks a registry whether it knows the account. `Denied` when it does not.
     async fn log_in(&self, registry: &str, credentials: &Credentials) -> Result<Login> {
         let _ = (registry, credentials);
-        Err(Error::unsupported("this host does not support registry access"))
+        Err(Error::unsupported(
+            "this host does not support registry access",
+        ))
     }
 
     /// The tags of a repository on its registry.
@@ -253,7 +255,9 @@ pub trait Host: Send + Sync {
         credentials: Option<Credentials>,
     ) -> Result<Vec<String>> {
         let _ = (repository, credentials);
-        Err(Error::unsupported("this host does not support registry access"))
+        Err(Error::unsupported(
+            "this host does not support registry access",
+        ))
     }
 
     /// What a name leads to on its registry; nothing is fetched.
@@ -263,7 +267,9 @@ pub trait Host: Send + Sync {
         credentials: Option<Credentials>,
     ) -> Result<Found> {
         let _ = (reference, credentials);
-        Err(Error::unsupported("this host does not support registry access"))
+        Err(Error::unsupported(
+            "this host does not support registry access",
+        ))
     }
 
     /// Sends an artefact to a registry and returns the digest of its manifest.
@@ -274,7 +280,9 @@ pub trait Host: Send + Sync {
         credentials: Option<Credentials>,
     ) -> Result<String> {
         let _ = (reference, artifact, credentials);
-        Err(Error::unsupported("this host does not support registry access"))
+        Err(Error::unsupported(
+            "this host does not support registry access",
+        ))
     }
 
     /// Fetches an artefact, all of it, from a registry; of an index, the one of that media type.
@@ -285,13 +293,17 @@ pub trait Host: Send + Sync {
         credentials: Option<Credentials>,
     ) -> Result<PulledArtifact> {
         let _ = (reference, media_type, credentials);
-        Err(Error::unsupported("this host does not support registry access"))
+        Err(Error::unsupported(
+            "this host does not support registry access",
+        ))
     }
 
     /// Serves the images of this machine to others, until the stream is dropped.
     async fn serve_registry(&self, spec: &ServeSpec) -> Result<Stream<ServeEvent>> {
         let _ = spec;
-        Err(Error::unsupported("this host does not support serving a registry"))
+        Err(Error::unsupported(
+            "this host does not support serving a registry",
+        ))
     }
 
     // --- sandboxes

@@ -220,9 +220,9 @@ impl<'a> Check<'a> {
             let finding = self.found(Part::Catalog, path.display().to_string(), problem);
             finding.outcome = match repair {
                 true => Outcome::Dropped("the corrupt file was removed".into()),
-                false => {
-                    Outcome::Left("run `orc system check --repair` to remove the corrupt file".into())
-                }
+                false => Outcome::Left(
+                    "run `orc system check --repair` to remove the corrupt file".into(),
+                ),
             };
         }
         for problem in self.store.record_problems(self.options.repair)? {
@@ -281,7 +281,8 @@ impl<'a> Check<'a> {
             let outcome = match (&blob.fetched, self.options.repair) {
                 (Ok(()), _) => Outcome::Mended("downloaded again from the registry".into()),
                 (Err(_), false) => Outcome::Left(
-                    "run `orc system check --repair` to download it again if a registry has it".into(),
+                    "run `orc system check --repair` to download it again if a registry has it"
+                        .into(),
                 ),
                 (Err(error), true) if !needed.contains(&blob.digest) => {
                     self.store.content().remove(&blob.digest)?;
@@ -354,9 +355,7 @@ impl<'a> Check<'a> {
         let config = ConfigFile::parse(&content.read(&image.id, MAX_CONFIG_BYTES)?)?;
         let layers: Vec<_> = image.layers.iter().map(|layer| &layer.diff_id).collect();
         if !config.diff_ids.iter().eq(layers) {
-            return Err(Error::invalid(
-                "layers do not match the image catalog",
-            ));
+            return Err(Error::invalid("layers do not match the image catalog"));
         }
         let manifest = content.read(&image.manifest, MAX_DOCUMENT_BYTES)?;
         let Document::Manifest(manifest) = Document::parse(&manifest, &[])? else {
@@ -367,9 +366,7 @@ impl<'a> Check<'a> {
             blobs.is_some_and(|blobs| manifest.layers.iter().map(|layer| &layer.digest).eq(blobs));
         match same && manifest.config.digest == image.id {
             true => Ok(()),
-            false => Err(Error::invalid(
-                "manifest does not match the image catalog",
-            )),
+            false => Err(Error::invalid("manifest does not match the image catalog")),
         }
     }
 
@@ -506,7 +503,9 @@ impl<'a> Check<'a> {
                 )),
                 None => {
                     self.store.remove(id, true, &|_| None)?;
-                    Outcome::Dropped(format!("image {name} could not be repaired and was removed"))
+                    Outcome::Dropped(format!(
+                        "image {name} could not be repaired and was removed"
+                    ))
                 }
             };
             let findings = self.report.findings.iter_mut();
@@ -537,10 +536,14 @@ impl<'a> Check<'a> {
             if whole || record.kind == CacheKind::Mount {
                 continue;
             }
-            let problem = format!("the cached files of step `{}` are missing", record.description);
+            let problem = format!(
+                "the cached files of step `{}` are missing",
+                record.description
+            );
             let finding = self.found(Part::Cache, record.key.as_str(), problem);
             if repair {
-                finding.outcome = Outcome::Dropped("the step will run again in the next build".into());
+                finding.outcome =
+                    Outcome::Dropped("the step will run again in the next build".into());
                 lost.push(record.key);
             }
         }

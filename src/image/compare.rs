@@ -183,7 +183,10 @@ fn described(wanted: &Stat, found: &Stat) -> Option<&'static str> {
         "file type differs",
         kind != FileType::from_raw_mode(found.st_mode),
     )
-    .or(differs("device number differs", wanted.st_rdev != found.st_rdev))
+    .or(differs(
+        "device number differs",
+        wanted.st_rdev != found.st_rdev,
+    ))
     .or(differs(
         "owner differs",
         (wanted.st_uid, wanted.st_gid) != (found.st_uid, found.st_gid),
@@ -289,7 +292,10 @@ mod tests {
     #[test]
     fn every_difference_is_told() {
         check(|_| (), &[]);
-        check(|top| again(&top.join("f"), "hellp"), &["f: content differs"]);
+        check(
+            |top| again(&top.join("f"), "hellp"),
+            &["f: content differs"],
+        );
         check(|top| again(&top.join("f"), "hell"), &["f: size differs"]);
         check(
             |top| fs::remove_file(top.join("d/g")).unwrap(),

@@ -104,9 +104,7 @@ impl Content {
     /// Keeps bytes that are all here already.
     pub fn write_whole(&self, digest: &Digest, bytes: &[u8]) -> Result<()> {
         if !digest.matches(bytes) {
-            return Err(Error::invalid(format!(
-                "digest mismatch for blob {digest}"
-            )));
+            return Err(Error::invalid(format!("digest mismatch for blob {digest}")));
         }
         if self.contains(digest) {
             return Ok(());

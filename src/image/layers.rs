@@ -234,7 +234,8 @@ impl Layers {
         let stage = Stage(self.unique(NEW));
         fs::create_dir_all(&stage.0, 0o700)?;
         let tree = stage.0.join("fs");
-        std::fs::rename(upper, &tree).context(|| format!("move {} into the layer store", upper.display()))?;
+        std::fs::rename(upper, &tree)
+            .context(|| format!("move {} into the layer store", upper.display()))?;
         adopt::settle(&tree, clamp)?;
         let facts = Facts {
             size_bytes: packed.file_bytes,

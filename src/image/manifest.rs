@@ -189,7 +189,9 @@ impl Raw {
             return Err(schema_1());
         }
         if self.schema_version != Some(2) {
-            return Err(Error::invalid("invalid manifest: `schemaVersion` must be 2"));
+            return Err(Error::invalid(
+                "invalid manifest: `schemaVersion` must be 2",
+            ));
         }
         let media_type = one_type(own, announced)?;
         match (self.config, self.layers, self.manifests) {
@@ -340,10 +342,7 @@ fn not_json(bytes: &[u8], error: &serde_json::Error) -> Error {
         Some(b'<') => Error::invalid(
             "the registry returned an HTML page instead of a manifest: check the registry address, and whether a proxy or login page intercepts the request",
         ),
-        _ => Error::invalid(format!(
-            "invalid manifest: {}",
-            shown(&error.to_string())
-        )),
+        _ => Error::invalid(format!("invalid manifest: {}", shown(&error.to_string()))),
     }
 }
 

@@ -219,7 +219,11 @@ fn check_registry(registry: &str) -> std::result::Result<(), String> {
                 .map_err(|_| "invalid IPv6 address in []")?;
             let port = match after {
                 "" => None,
-                after => Some(after.strip_prefix(':').ok_or("expected `:port` after `]`")?),
+                after => Some(
+                    after
+                        .strip_prefix(':')
+                        .ok_or("expected `:port` after `]`")?,
+                ),
             };
             (None, port)
         }

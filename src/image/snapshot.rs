@@ -76,7 +76,12 @@ impl Snapshots {
         if made.is_err() {
             let _ = removal::remove_tree(&stage);
         }
-        made.context(|| format!("create the root filesystem of container {}", container.short()))?;
+        made.context(|| {
+            format!(
+                "create the root filesystem of container {}",
+                container.short()
+            )
+        })?;
         Ok(snapshot)
     }
 
@@ -111,7 +116,12 @@ impl Snapshots {
             other => other,
         }
         .and_then(|()| removal::remove_tree(&gone))
-        .context(|| format!("remove the root filesystem of container {}", container.short()))
+        .context(|| {
+            format!(
+                "remove the root filesystem of container {}",
+                container.short()
+            )
+        })
     }
 
     /// How much space the directories of `container` take; none when they are not made.

@@ -290,6 +290,9 @@ mod tests {
             drop(tail);
             reader.join().unwrap().unwrap_err()
         });
-        assert!(error.to_string().contains("download was aborted"), "{error}");
+        assert!(
+            error.to_string().contains("download was aborted"),
+            "{error}"
+        );
     }
 }

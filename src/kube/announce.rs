@@ -54,8 +54,8 @@ impl<F: Fn(Vec<Manager>) -> Result<()> + Send + Sync> Answer for Receiver<F> {
             return Err(Error::denied("only managers may announce the manager list"));
         }
         let message = tokio::time::timeout(TIMEOUT, frame::read(&mut stream)).await;
-        let message =
-            message.map_err(|_| Error::timeout("timed out waiting for the manager's announcement"))??;
+        let message = message
+            .map_err(|_| Error::timeout("timed out waiting for the manager's announcement"))??;
         let received = self.0(serde_json::from_slice(&message.bytes)?);
         frame::write(&mut stream, &answer(received)).await?;
         Ok(stream.shutdown().await?)

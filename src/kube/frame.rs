@@ -134,11 +134,17 @@ mod tests {
     async fn nonsense_is_refused_before_it_takes_memory() {
         let large = (MAX_MESSAGE_BYTES as u32 + 1).to_be_bytes();
         let error = read(&mut &large[..]).await.unwrap_err().to_string();
-        assert!(error.starts_with("message too large: 41943041 bytes"), "{error}");
+        assert!(
+            error.starts_with("message too large: 41943041 bytes"),
+            "{error}"
+        );
         let mut short = 9_u32.to_be_bytes().to_vec();
         short.extend_from_slice(&[0; 12]);
         let error = read(&mut &short[..]).await.unwrap_err().to_string();
-        assert_eq!(error, "connection closed by peer in the middle of a message");
+        assert_eq!(
+            error,
+            "connection closed by peer in the middle of a message"
+        );
         let error = greeted(&mut &[0, 2, 0][..]).await.unwrap_err().to_string();
         assert!(error.contains("uses member protocol version 2"), "{error}");
     }

@@ -231,7 +231,9 @@ impl Follower {
             match self.look_for_newer().await {
                 Ok(Some(turn)) => return turn,
                 Ok(None) => {}
-                Err(error) => tracing::debug!(%error, "check whether the cluster was recovered without this manager"),
+                Err(error) => {
+                    tracing::debug!(%error, "check whether the cluster was recovered without this manager")
+                }
             }
         }
     }

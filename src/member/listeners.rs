@@ -94,8 +94,12 @@ fn free_bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 /// Why a node cannot listen, and what helps.
 pub(crate) fn explain(error: std::io::Error, place: SocketAddr) -> Error {
     let why = match error.kind() {
-        ErrorKind::AddrInUse => "address already in use: stop the process that uses it, or choose another port",
-        ErrorKind::AddrNotAvailable => "address is not assigned to this host: choose a local address",
+        ErrorKind::AddrInUse => {
+            "address already in use: stop the process that uses it, or choose another port"
+        }
+        ErrorKind::AddrNotAvailable => {
+            "address is not assigned to this host: choose a local address"
+        }
         _ => return Error::from(error).within(format!("listen on {place}")),
     };
     Error::conflict(format!("listen on {place}: {why} with `--listen-addr`"))

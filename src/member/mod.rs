@@ -759,9 +759,9 @@ impl Member {
                 other => return other,
             }
         }
-        Err(Error::all(failures)
-            .err()
-            .unwrap_or_else(|| Error::invalid("a manager address is required, such as 10.0.0.5:2377")))
+        Err(Error::all(failures).err().unwrap_or_else(|| {
+            Error::invalid("a manager address is required, such as 10.0.0.5:2377")
+        }))
     }
 }
 

@@ -101,7 +101,8 @@ pub(crate) fn members(identity: &Identity) -> Result<Vec<Member>> {
         let name = ServerName::try_from(name).map_err(|error| Error::invalid(error.to_string()));
         Ok(Member {
             address: manager.address,
-            name: name.context(|| format!("build the TLS server name of manager {}", manager.node))?,
+            name: name
+                .context(|| format!("build the TLS server name of manager {}", manager.node))?,
         })
     });
     members.collect()

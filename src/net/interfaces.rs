@@ -22,9 +22,7 @@ pub struct Own {
 pub fn addresses() -> Result<Vec<Own>> {
     let mut routes = Routes::open()?;
     let links = routes.links()?;
-    let found = routes
-        .addresses()
-        .context(|| "list the host's addresses")?;
+    let found = routes.addresses().context(|| "list the host's addresses")?;
     let own = found.into_iter().filter_map(|(index, address, _)| {
         let link = links.iter().find(|link| link.index == index)?;
         let is_ours = link.alias.is_some() && link.kind.is_some();

@@ -443,7 +443,9 @@ async fn keep_rules(
             .await
         {
             Ok(Heard::Nothing) => continue,
-            Ok(Heard::Touched) => tracing::warn!("orc's firewall rules were modified externally; restoring them"),
+            Ok(Heard::Touched) => {
+                tracing::warn!("orc's firewall rules were modified externally; restoring them")
+            }
             Ok(Heard::Overrun) => {
                 tracing::debug!("missed firewall rule change notifications");
                 changes.notify(None);

@@ -72,7 +72,9 @@ impl Nft {
                 _ => Err(failure),
             })
             .map_err(|(errno, what)| {
-                let error = Error::from(errno).within(what).within("apply firewall rules");
+                let error = Error::from(errno)
+                    .within(what)
+                    .within("apply firewall rules");
                 match unsupported(errno) {
                     true => error.with_kind(Kind::Unsupported),
                     false => error,

@@ -236,7 +236,9 @@ pub(crate) fn remove(routes: &mut Routes, tag: &str) -> Result<()> {
         .collect();
     match links.is_empty() {
         true => Ok(()),
-        false => routes.delete(&links).context(|| "remove the overlay interface"),
+        false => routes
+            .delete(&links)
+            .context(|| "remove the overlay interface"),
     }
 }
 

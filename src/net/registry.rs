@@ -55,7 +55,10 @@ impl Registry {
 
     pub(crate) fn sandbox(&self, container: &Id) -> Result<&Sandbox> {
         self.sandboxes.get(container).ok_or_else(|| {
-            Error::not_found(format!("container {} is not connected to any network", container.short()))
+            Error::not_found(format!(
+                "container {} is not connected to any network",
+                container.short()
+            ))
         })
     }
 

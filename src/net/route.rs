@@ -376,7 +376,10 @@ pub(crate) fn set_isolated(name: &str) -> Request {
                     data.put(link::PORT_ISOLATED, &[1]);
                 });
         });
-    Request::new(format!("enable port isolation on interface {name}"), message)
+    Request::new(
+        format!("enable port isolation on interface {name}"),
+        message,
+    )
 }
 
 /// Makes `name` a port of a bridge.

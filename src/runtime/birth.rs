@@ -122,7 +122,9 @@ impl Birth<'_> {
                 return Ok(());
             }
             if !fds[1].revents().is_empty() {
-                return Err(Error::unavailable("the caller disconnected during the start"));
+                return Err(Error::unavailable(
+                    "the caller disconnected during the start",
+                ));
             }
         }
     }

@@ -118,7 +118,9 @@ impl TryFrom<u8> for Capability {
         if usize::from(number) < NAMES.len() {
             return Ok(Self(number));
         }
-        Err(Error::invalid(format!("unknown capability number {number}")))
+        Err(Error::invalid(format!(
+            "unknown capability number {number}"
+        )))
     }
 }
 

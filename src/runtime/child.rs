@@ -179,7 +179,9 @@ fn enter_directory(root: &Root, path: &str) -> Result<()> {
         let inside = rustix::process::getcwd(Vec::new())?;
         match inside.as_bytes().first() {
             Some(b'/') => Ok(()),
-            _ => Err(Error::invalid("path is outside the container's root filesystem")),
+            _ => Err(Error::invalid(
+                "path is outside the container's root filesystem",
+            )),
         }
     };
     enter().context(|| format!("chdir to working directory {path}"))

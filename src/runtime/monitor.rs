@@ -117,9 +117,7 @@ impl Monitor {
     pub async fn stdin(&self) -> Result<Option<OwnedFd>> {
         let held = self.stdin.lock().unwrap_or_else(PoisonError::into_inner);
         let fd = self.terminal.as_ref().or(held.as_ref());
-        fd.map(duplicate)
-            .transpose()
-            .context(|| "duplicate stdin")
+        fd.map(duplicate).transpose().context(|| "duplicate stdin")
     }
 
     /// Ends standard input once all writing ends that were given out are closed too. Does nothing

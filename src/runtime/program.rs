@@ -114,7 +114,8 @@ fn strings(texts: &[String]) -> Result<Vec<CString>> {
 }
 
 fn string(text: &str) -> Result<CString> {
-    CString::new(text).map_err(|_| Error::invalid("an argument or environment variable contains a NUL byte"))
+    CString::new(text)
+        .map_err(|_| Error::invalid("an argument or environment variable contains a NUL byte"))
 }
 
 #[cfg(test)]

@@ -447,7 +447,11 @@ impl fmt::Display for Step {
             Self::Console { .. } => f.write_str("set up the terminal on /dev/console"),
             Self::EnterCgroups => f.write_str("join the cgroups"),
             Self::Cgroups { own, readonly } => {
-                let whose = if *own { "the container's" } else { "the host's" };
+                let whose = if *own {
+                    "the container's"
+                } else {
+                    "the host's"
+                };
                 write!(
                     f,
                     "mount {whose} cgroups on /sys/fs/cgroup ({})",

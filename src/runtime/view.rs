@@ -45,7 +45,8 @@ impl View {
     /// without all other mounts. Blocks.
     pub fn of_running(monitor: &Monitor, targets: &[String]) -> Result<Self> {
         let process = monitor.pidfd().as_fd();
-        on_a_thread(|| running(process, targets)).context(|| "open the running container's filesystem")
+        on_a_thread(|| running(process, targets))
+            .context(|| "open the running container's filesystem")
     }
 
     /// The files of a container that does not run, with what `mounts` binds into it. Nobody may start
@@ -64,9 +65,9 @@ fn on_a_thread(work: impl FnOnce() -> Result<View> + Send) -> Result<View> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("view".into());
         let thread = thread.spawn_scoped(scope, work)?;
-        thread
-            .join()
-            .map_err(|_| Error::internal("the thread that opens the container's filesystem panicked"))?
+        thread.join().map_err(|_| {
+            Error::internal("the thread that opens the container's filesystem panicked")
+        })?
     })
 }
 

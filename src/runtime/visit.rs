@@ -48,9 +48,9 @@ pub fn start(
                 .spawn()
                 .context(|| format!("start `{}`", program.display()))
         })?;
-        thread
-            .join()
-            .map_err(|_| Error::internal("the thread that joins the container's namespaces panicked"))?
+        thread.join().map_err(|_| {
+            Error::internal("the thread that joins the container's namespaces panicked")
+        })?
     })?;
     let leaf = cgroup.for_exec(process);
     leaf.and_then(|leaf| leaf.take(child.id()))

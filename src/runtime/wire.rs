@@ -185,7 +185,8 @@ pub(crate) fn send<T: Serialize>(
             bytes.len()
         )));
     }
-    send_packet(socket, &bytes, fds, SendFlags::empty()).context(|| "send a message to the peer process")
+    send_packet(socket, &bytes, fds, SendFlags::empty())
+        .context(|| "send a message to the peer process")
 }
 
 /// Sends one packet. It is never empty: an empty one would look like the end.

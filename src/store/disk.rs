@@ -191,7 +191,8 @@ impl Disk for Directory {
             open.file.set_len(length)?;
             Ok(open.file.sync_all()?)
         };
-        self.with(name, cut).context(|| self.named("truncate", name))
+        self.with(name, cut)
+            .context(|| self.named("truncate", name))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {

@@ -108,7 +108,9 @@ pub(crate) fn open(keys: &Keys, file: &str, head: Head, frame: &[u8]) -> Result<
     let opened = keys.open_sealed(head.key, &about(&head, file), sealed);
     opened.map_err(|error| match error.kind() {
         Kind::NotFound => error,
-        _ => Error::invalid("checksum is valid but decryption failed: the frame belongs to another file or store"),
+        _ => Error::invalid(
+            "checksum is valid but decryption failed: the frame belongs to another file or store",
+        ),
     })
 }
 

@@ -228,7 +228,9 @@ impl Map {
 fn too_old(asked: Revision, floor: Revision) -> Error {
     Error::new(
         Kind::Expired,
-        format!("revision {asked} is too old: the oldest available revision is {floor}; list again"),
+        format!(
+            "revision {asked} is too old: the oldest available revision is {floor}; list again"
+        ),
     )
 }
 

@@ -195,7 +195,9 @@ impl Transaction {
                 )));
             }
             if !keys.insert(key) {
-                return Err(Error::invalid(format!("transaction modifies {key} more than once")));
+                return Err(Error::invalid(format!(
+                    "transaction modifies {key} more than once"
+                )));
             }
             bytes += key.as_str().len() + length;
         }

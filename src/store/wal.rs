@@ -333,7 +333,8 @@ impl Reading {
     fn segment(&mut self, name: &str, first: bool, last: bool) -> Result<()> {
         let file = format!("{}/{name}", self.log.disk.place());
         let number = name["log-".len()..].parse::<u64>();
-        let number = number.map_err(|_| Error::invalid(format!("invalid raft log segment name {file}")))?;
+        let number =
+            number.map_err(|_| Error::invalid(format!("invalid raft log segment name {file}")))?;
         if first {
             self.log.next = number;
         }
@@ -385,8 +386,9 @@ impl Reading {
             )));
         }
         let body = frame::open(&self.log.keys, name, head, &bytes[..head.whole()])?;
-        let records: Vec<Record> = postcard::from_bytes(&body)
-            .map_err(|error| Error::unsupported(format!("written by a newer version of orc: {error}")))?;
+        let records: Vec<Record> = postcard::from_bytes(&body).map_err(|error| {
+            Error::unsupported(format!("written by a newer version of orc: {error}"))
+        })?;
         for record in records {
             if let (Record::Append { index, .. }, Some(segment)) =
                 (&record, self.log.segments.back_mut())

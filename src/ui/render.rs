@@ -194,7 +194,9 @@ fn no_field<'a>(name: &str, known: impl Iterator<Item = &'a String>) -> Error {
     let known: Vec<&str> = known.map(String::as_str).collect();
     let nearest = known.iter().find(|known| known.eq_ignore_ascii_case(name));
     match nearest {
-        Some(nearest) => Error::invalid(format!("unknown field `.{name}`: did you mean `.{nearest}`?")),
+        Some(nearest) => Error::invalid(format!(
+            "unknown field `.{name}`: did you mean `.{nearest}`?"
+        )),
         None => Error::invalid(format!(
             "unknown field `.{name}` (available: {})",
             known.join(", ")

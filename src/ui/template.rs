@@ -203,7 +203,10 @@ fn token(source: &str, after_parenthesis: bool) -> Result<(Token, &str)> {
             let end = word_end(source, "");
             Ok((Token::Word(source[..end].to_owned()), &source[end..]))
         }
-        c => Err(wrong(format!("unexpected character `{}`", c.escape_default()))),
+        c => Err(wrong(format!(
+            "unexpected character `{}`",
+            c.escape_default()
+        ))),
     }
 }
 
@@ -222,10 +225,7 @@ fn quoted(source: &str) -> Result<(Token, &str)> {
             '\\' => escaped = true,
             '"' => {
                 let text = serde_json::from_str(&source[..=index]).map_err(|_| {
-                    wrong(format!(
-                        "invalid escape sequence in {}",
-                        &source[..=index]
-                    ))
+                    wrong(format!("invalid escape sequence in {}", &source[..=index]))
                 })?;
                 return Ok((Token::Text(text), &source[index + 1..]));
             }
@@ -282,7 +282,9 @@ impl Parser {
             Some(Token::Word(word)) => block(word),
             _ => None,
         };
-        let kind = kind.ok_or_else(|| wrong("unexpected argument to `{{else}}`: use `{{else}}` or `{{else if ...}}`"))?;
+        let kind = kind.ok_or_else(|| {
+            wrong("unexpected argument to `{{else}}`: use `{{else}}` or `{{else if ...}}`")
+        })?;
         let (names, rest) = names(&tokens[1..]);
         let pipe = pipe(rest)?;
         let (body, end) = self.nodes(depth + 1)?;

@@ -344,10 +344,7 @@ services:
 ";
     let project = lab.project("attrsocket", file);
     let ran = up(&lab, &project);
-    assert!(
-        ran.stderr.contains("full control of"),
-        "{ran}"
-    );
+    assert!(ran.stderr.contains("full control of"), "{ran}");
     assert_eq!(
         inside(
             &lab,

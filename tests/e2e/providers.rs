@@ -152,10 +152,7 @@ fn a_provider_that_fails_or_lasts_leaves_nothing() {
             "echo oops >&2; exit 7",
             "process failed (exit status: 7): oops",
         ),
-        (
-            "echo hello",
-            "invalid provider message `hello`",
-        ),
+        ("echo hello", "invalid provider message `hello`"),
     ] {
         program(&cloud, &format!("#!/bin/sh\n{text}\n"));
         let failed = orc("orc up -d");
@@ -196,9 +193,9 @@ models:
     let directory = lab.project("demo", text);
     let missing = lab.sh(&directory, "orc up -d");
     assert!(
-        missing
-            .stderr
-            .contains("service chat uses models, but the Docker plugin `docker-model` is not installed"),
+        missing.stderr.contains(
+            "service chat uses models, but the Docker plugin `docker-model` is not installed"
+        ),
         "{missing}"
     );
     // The test's `DOCKER_CONFIG` is where plug-ins of its user are.

@@ -48,7 +48,11 @@ fn a_published_project_runs_in_an_empty_directory() {
         )
     };
     let up = run("up -d");
-    assert!(up.stderr.contains("remote files of project user are stored in "), "{up}");
+    assert!(
+        up.stderr
+            .contains("remote files of project user are stored in "),
+        "{up}"
+    );
     up.ok();
     let seen = run("exec -T a env").ok();
     assert!(
@@ -171,10 +175,7 @@ fn hostile_artefacts_write_and_read_nothing() {
             let name = format!("evil{at}{}", kind.len());
             put(&lab, &name, compose, &manifest(&format!("{file},{evil}"))).ok();
             let refused = config(&name).refused();
-            assert!(
-                refused.contains("not a plain file name"),
-                "{refused}"
-            );
+            assert!(refused.contains("not a plain file name"), "{refused}");
         }
     }
     let copies = lab.path().join("user-cache/orc/remote");
@@ -194,7 +195,10 @@ printf '{{"mediaType":"application/vnd.docker.compose.file+yaml","digest":"%s","
     );
     put(&lab, "many", compose, &many).ok();
     let refused = config("many").refused();
-    assert!(refused.contains("too many layers: 10000 (limit 1000)"), "{refused}");
+    assert!(
+        refused.contains("too many layers: 10000 (limit 1000)"),
+        "{refused}"
+    );
     let several = vec![file.as_str(); 300].join(",");
     put(&lab, "several", compose, &manifest(&several)).ok();
     let refused = config("several").refused();
@@ -205,7 +209,10 @@ printf '{{"mediaType":"application/vnd.docker.compose.file+yaml","digest":"%s","
     let large = layer("file+yaml", 2 << 30, "");
     put(&lab, "large", compose, &manifest(&large)).ok();
     let refused = config("large").refused();
-    assert!(refused.contains("too large: 2147483648 bytes (limit"), "{refused}");
+    assert!(
+        refused.contains("too large: 2147483648 bytes (limit"),
+        "{refused}"
+    );
     let short = layer("file+yaml", 3, "");
     put(&lab, "short", compose, &manifest(&short)).ok();
     config("short").refused();

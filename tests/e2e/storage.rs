@@ -252,7 +252,11 @@ fn a_flipped_bit_is_found_named_and_mended() {
         .ok();
     let id = lab.orc(["inspect", "-f", "{{.Id}}", &image]).ok();
     let id = id.trim().trim_start_matches("sha256:").to_owned();
-    assert!(lab.orc_line("system check").ok().contains("no problems found"));
+    assert!(
+        lab.orc_line("system check")
+            .ok()
+            .contains("no problems found")
+    );
 
     let images = lab.data_root().join("images");
     let container = lab.orc_line("inspect -f {{.Id}} other").ok();
@@ -281,7 +285,11 @@ fn a_flipped_bit_is_found_named_and_mended() {
             mended.contains("  repaired: ") && mended.contains("1 repaired"),
             "{mended}"
         );
-        assert!(lab.orc_line("system check").ok().contains("no problems found"));
+        assert!(
+            lab.orc_line("system check")
+                .ok()
+                .contains("no problems found")
+        );
     }
 
     // A file of a layer: not under a container that runs on it.
@@ -307,7 +315,11 @@ fn a_flipped_bit_is_found_named_and_mended() {
     let found = lab.orc_line("system check");
     assert!(found.stdout.contains("images.json.damaged"), "{found}");
     lab.orc_line("system check --repair").ok();
-    assert!(lab.orc_line("system check").ok().contains("no problems found"));
+    assert!(
+        lab.orc_line("system check")
+            .ok()
+            .contains("no problems found")
+    );
 }
 
 #[test]
@@ -328,7 +340,11 @@ fn a_program_is_found_again_whose_state_is_damaged() {
     assert_eq!(lab.orc_line("ps -q").ok().lines().count(), 1);
     lab.orc_line("restart -t 0 c").ok();
     lab.orc_line("exec c true").ok();
-    assert!(lab.orc_line("system check").ok().contains("no problems found"));
+    assert!(
+        lab.orc_line("system check")
+            .ok()
+            .contains("no problems found")
+    );
 }
 
 /// What must hold on a disk that is full, of bytes or of files.
@@ -385,11 +401,19 @@ fn full(lab: &Lab, disk: &Disk, fill: impl Fn(&Disk)) {
         fill(disk);
     }
     disk.free();
-    assert!(lab.orc_line("system check").ok().contains("no problems found"));
+    assert!(
+        lab.orc_line("system check")
+            .ok()
+            .contains("no problems found")
+    );
     lab.orc(["pull", &image]).ok();
     lab.orc(["load", "-i", &archive]).ok();
     lab.orc(["run", "--rm", &image, "true"]).ok();
-    assert!(lab.orc_line("system check").ok().contains("no problems found"));
+    assert!(
+        lab.orc_line("system check")
+            .ok()
+            .contains("no problems found")
+    );
     lab.orc_line("daemon stop").ok();
 }
 
@@ -437,7 +461,11 @@ fn a_disk_that_fails_and_can_only_be_read() {
     run(Command::new("e2fsck").args(["-f", "-y"]).arg(&disk.image));
     disk.mount();
     assert!(lab.orc_line("images").ok().contains("example/busybox"));
-    assert!(lab.orc_line("system check").ok().contains("no problems found"));
+    assert!(
+        lab.orc_line("system check")
+            .ok()
+            .contains("no problems found")
+    );
     lab.orc_line("rm -f runs").ok();
     lab.orc_line("daemon stop").ok();
     disk.unmount();

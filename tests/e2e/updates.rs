@@ -153,5 +153,8 @@ fn history_tells_what_ran_and_rollback_runs_it_again() {
     assert!(unknown.contains("revision 77 not found"), "{unknown}");
     lab.sh(&directory, "orc compose history --clear").ok();
     let none = lab.sh(&directory, "orc compose rollback").refused();
-    assert!(none.contains("no previous revision to roll back to"), "{none}");
+    assert!(
+        none.contains("no previous revision to roll back to"),
+        "{none}"
+    );
 }

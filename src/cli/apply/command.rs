@@ -111,11 +111,9 @@ impl FileFlags {
         let all = manifests(documents, namespace, session.now())
             .map_err(|mistakes| all_told(&mistakes))?;
         match all.is_empty() {
-            true => Err(Error::invalid(format!(
-                "{}: no objects to apply",
-                self.files.join(", ")
-            ))
-            .into()),
+            true => Err(
+                Error::invalid(format!("{}: no objects to apply", self.files.join(", "))).into(),
+            ),
             false => Ok(all),
         }
     }

@@ -94,7 +94,10 @@ fn job(object: &Object) -> Readiness {
     let wanted = object.number(&["spec", "completions"]).unwrap_or(1);
     match condition(object, "Complete") {
         Some((true, ..)) => Ready,
-        _ => Waiting(format!("{} of {wanted} completed", count(object, "succeeded"))),
+        _ => Waiting(format!(
+            "{} of {wanted} completed",
+            count(object, "succeeded")
+        )),
     }
 }
 
@@ -199,7 +202,10 @@ mod tests {
     #[test]
     fn jobs_end() {
         let job = |status| readiness(&object("Job", json!({"completions": 2}), status));
-        assert_eq!(job(json!({"succeeded": 1})), Waiting("1 of 2 completed".into()));
+        assert_eq!(
+            job(json!({"succeeded": 1})),
+            Waiting("1 of 2 completed".into())
+        );
         let ended =
             |kind: &str| json!({"conditions": [{"type": kind, "status": "True", "reason": "R"}]});
         assert_eq!(job(ended("Complete")), Ready);

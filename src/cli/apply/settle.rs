@@ -206,5 +206,8 @@ fn late(awaited: &[Awaited], states: &[Option<Readiness>]) -> Error {
             None => Some(one.subject.clone()),
         });
     let open: Vec<String> = open.collect();
-    Error::timeout(format!("timed out waiting for readiness: {}", open.join("; ")))
+    Error::timeout(format!(
+        "timed out waiting for readiness: {}",
+        open.join("; ")
+    ))
 }

@@ -180,7 +180,12 @@ async fn a_set_is_no_secret_of_somebody_else() {
     let options = WriteOptions::by("someone");
     objects.create(&scope, secret, &options).await.unwrap();
     let error = Set::new("shop", "default").begin(&objects, &[]).await;
-    assert!(error.unwrap_err().to_string().contains("is not the parent of this ApplySet"));
+    assert!(
+        error
+            .unwrap_err()
+            .to_string()
+            .contains("is not the parent of this ApplySet")
+    );
 }
 
 #[test]

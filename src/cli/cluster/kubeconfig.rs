@@ -65,7 +65,10 @@ pub(crate) fn load(paths: &[PathBuf]) -> Result<Value> {
     };
     match found {
         true => Ok(all),
-        false => Err(Error::not_found(format!("kubeconfig not found: {}", names()))),
+        false => Err(Error::not_found(format!(
+            "kubeconfig not found: {}",
+            names()
+        ))),
     }
 }
 
@@ -214,8 +217,11 @@ fn pem(entry: &Value, field: &str) -> Result<Option<String>> {
     };
     let bytes = STANDARD.decode(data).ok();
     let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
-    text.map(Some)
-        .ok_or_else(|| Error::invalid(format!("invalid `{field}` in the kubeconfig: expected base64-encoded PEM")))
+    text.map(Some).ok_or_else(|| {
+        Error::invalid(format!(
+            "invalid `{field}` in the kubeconfig: expected base64-encoded PEM"
+        ))
+    })
 }
 
 /// Host and port of `https://host:port`.

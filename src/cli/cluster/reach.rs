@@ -105,10 +105,7 @@ impl ClusterFlags {
     async fn open(&self, found: &Found) -> Result<Cluster> {
         let access = kubeconfig::access(&found.config, self.context.as_deref())?;
         if !found.is_own && self.kubeconfig.is_none() {
-            out::note(&format!(
-                "Using cluster {} from KUBECONFIG",
-                access.server
-            ));
+            out::note(&format!("Using cluster {} from KUBECONFIG", access.server));
         }
         Ok(Cluster {
             objects: Arc::new(objects(&access).await?),

@@ -104,7 +104,9 @@ impl Alpha {
             Self::Publish(publish) => publish.run(session, flags).await,
             Self::Scale(scale) => scale.run(session, flags).await,
             Self::Watch(watch) => watch.run(session, flags).await,
-            Self::DryRun(_) => Err(Error::internal("`alpha dry-run` was not dispatched to its command").into()),
+            Self::DryRun(_) => {
+                Err(Error::internal("`alpha dry-run` was not dispatched to its command").into())
+            }
         }
     }
 }

@@ -104,7 +104,9 @@ impl Build {
                 .and_then(|name| project.service(name))
                 .is_some_and(|service| service.image.is_some());
             if !named {
-                out::warning(&format!("not pushing {image}: its service does not set `image`"));
+                out::warning(&format!(
+                    "not pushing {image}: its service does not set `image`"
+                ));
                 continue;
             }
             let steps = work.host.push_image(image, None).await?;
@@ -123,7 +125,9 @@ impl Build {
         for (flag, value) in [("provenance", &self.provenance), ("sbom", &self.sbom)] {
             let off = |value: &String| matches!(value.as_str(), "false" | "0" | "disabled=true");
             if value.as_ref().is_some_and(|value| !off(value)) {
-                out::warning(&format!("`--{flag}` is ignored: attestations are not supported"));
+                out::warning(&format!(
+                    "`--{flag}` is ignored: attestations are not supported"
+                ));
             }
         }
     }

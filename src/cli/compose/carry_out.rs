@@ -53,7 +53,9 @@ impl Work<'_> {
             lock => lock?,
         };
         while lock.try_next().await? == Some(false) {
-            out::note(&format!("Waiting for another command on project {name} to finish"));
+            out::note(&format!(
+                "Waiting for another command on project {name} to finish"
+            ));
         }
         Ok(ProjectLock {
             _connection: Some(lock),

@@ -91,9 +91,9 @@ fn instead(byte: u8) -> Option<&'static str> {
         b'v' | b'V' => Some(
             "orc has no GUI: use `orc compose graph` for a graph of this project, or `orc compose ps` to list its containers",
         ),
-        b'o' | b'O' => Some(
-            "orc has no GUI: use `orc compose config` to view this project's configuration",
-        ),
+        b'o' | b'O' => {
+            Some("orc has no GUI: use `orc compose config` to view this project's configuration")
+        }
         _ => None,
     }
 }

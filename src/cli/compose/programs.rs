@@ -182,7 +182,10 @@ async fn run(
         }
     });
     let ended = ended.await.map_err(|_| {
-        Error::timeout(format!("process did not exit within {}", format_duration(limit)))
+        Error::timeout(format!(
+            "process did not exit within {}",
+            format_duration(limit)
+        ))
     })??;
     judge(ended, &words)
 }
@@ -365,7 +368,11 @@ mod tests {
                 .contains("an output line exceeds")
         );
         let (_, done) = said("yes", PATIENCE).await;
-        assert!(done.unwrap_err().to_string().contains("output exceeds 16 MiB"));
+        assert!(
+            done.unwrap_err()
+                .to_string()
+                .contains("output exceeds 16 MiB")
+        );
         let (_, done) = said("trap '' TERM; echo stop; sleep 60", PATIENCE).await;
         assert!(done.unwrap_err().to_string().contains("told to"));
         assert!(begun.elapsed() < Duration::from_secs(25));

@@ -54,7 +54,9 @@ impl Settings {
             return Ok(None);
         };
         value.parse().map(Some).map_err(|_| {
-            Error::invalid(format!("invalid value `{value}` for {name} in `.env`: use an integer"))
+            Error::invalid(format!(
+                "invalid value `{value}` for {name} in `.env`: use an integer"
+            ))
         })
     }
 }
@@ -96,7 +98,10 @@ mod tests {
             assert_eq!(settings.word::<Ansi>(unset).unwrap(), None);
         }
         let error = settings.word::<Ansi>("E").unwrap_err().to_string();
-        assert_eq!(error, "invalid value `x` for E in `.env`: use one of never, always, auto");
+        assert_eq!(
+            error,
+            "invalid value `x` for E in `.env`: use one of never, always, auto"
+        );
         assert!(settings.number("E").is_err());
     }
 }

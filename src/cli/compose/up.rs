@@ -140,8 +140,8 @@ pub(crate) fn scales(texts: &[String]) -> Result<BTreeMap<String, u64>> {
         let pair = text
             .split_once('=')
             .and_then(|(service, number)| Some((service, number.parse().ok()?)));
-        let (service, number) =
-            pair.ok_or_else(|| Error::invalid(format!("invalid scale `{text}`: use SERVICE=NUMBER")))?;
+        let (service, number) = pair
+            .ok_or_else(|| Error::invalid(format!("invalid scale `{text}`: use SERVICE=NUMBER")))?;
         Ok((service.to_owned(), number))
     };
     texts.iter().map(scale).collect()

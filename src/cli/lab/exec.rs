@@ -57,9 +57,11 @@ impl Exec {
     pub(crate) async fn run(self, shelf: &Shelf) -> Outcome {
         let target = Target::parse([&self.node])?;
         let [name] = target.nodes.as_slice() else {
-            return Err(
-                Error::invalid(format!("invalid node `{}`: specify exactly one node, such as n1", self.node)).into(),
-            );
+            return Err(Error::invalid(format!(
+                "invalid node `{}`: specify exactly one node, such as n1",
+                self.node
+            ))
+            .into());
         };
         let labs = shelf.all()?;
         let record = target::lab(&labs, target.lab.as_deref())?;

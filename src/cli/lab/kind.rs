@@ -17,7 +17,10 @@ const VERSION: &str = "kind.x-k8s.io/v1alpha4";
 
 /// Fields of kind that mean nothing here, and why.
 const REFUSED: &[(&str, &str)] = &[
-    ("image", "lab nodes run the current orc binary, not an image"),
+    (
+        "image",
+        "lab nodes run the current orc binary, not an image",
+    ),
     (
         "extraMounts",
         "lab nodes already see the host's files at the same paths",
@@ -29,9 +32,15 @@ const REFUSED: &[(&str, &str)] = &[
         "orc does not use containerd; configure registries with `orc --registries FILE lab create`",
     ),
     ("featureGates", "orc has no feature gates"),
-    ("runtimeConfig", "all API versions that orc supports are always enabled"),
+    (
+        "runtimeConfig",
+        "all API versions that orc supports are always enabled",
+    ),
     ("ipFamily", "clusters use IPv4 only"),
-    ("apiServerAddress", "`orc lab kubeconfig` provides the address"),
+    (
+        "apiServerAddress",
+        "`orc lab kubeconfig` provides the address",
+    ),
     ("apiServerPort", "`orc lab kubeconfig` provides the port"),
     ("serviceSubnet", "the service subnet is always 10.96.0.0/16"),
     ("disableDefaultCNI", "networking is built into orc"),

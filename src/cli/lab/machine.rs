@@ -264,7 +264,8 @@ fn link(target: &Path, path: &Path) -> Result<()> {
         return Ok(());
     }
     fs::remove_file(path)?;
-    std::os::unix::fs::symlink(target, path).context(|| format!("create symlink {}", path.display()))
+    std::os::unix::fs::symlink(target, path)
+        .context(|| format!("create symlink {}", path.display()))
 }
 
 /// What [`spec`] decides by.

@@ -113,7 +113,11 @@ mod tests {
         assert_eq!(found(&["a", "lab"], None).unwrap(), "lab");
         assert_eq!(found(&["a", "b"], Some("b")).unwrap(), "b");
         assert!(found(&[], None).unwrap_err().contains("orc lab create"));
-        assert!(found(&["a"], Some("b")).unwrap_err().contains("available labs: a"));
+        assert!(
+            found(&["a"], Some("b"))
+                .unwrap_err()
+                .contains("available labs: a")
+        );
         assert!(found(&["a", "b"], None).unwrap_err().contains("a/n1"));
     }
 }

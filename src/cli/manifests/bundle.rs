@@ -366,7 +366,9 @@ impl Lowering<'_> {
                 object.json["kind"] == "Service" && object.json["metadata"]["name"] == *found_by
             });
             if found_by != *alias || (found_by != name && (is_service || taken)) {
-                let text = format!("alias {alias} is ignored: it is not a valid Service name or is already in use");
+                let text = format!(
+                    "alias {alias} is ignored: it is not a valid Service name or is already in use"
+                );
                 self.notes.service(&service.name, "networks", &text);
                 continue;
             }

@@ -295,7 +295,9 @@ fn host_aliases(service: &Service, notes: &mut Notes) -> Option<Value> {
         match address.parse::<std::net::IpAddr>() {
             Ok(_) => by_address.entry(address).or_default().push(name),
             Err(_) => {
-                let text = format!("{name} is ignored: `{address}` is not a valid IP address in a cluster");
+                let text = format!(
+                    "{name} is ignored: `{address}` is not a valid IP address in a cluster"
+                );
                 notes.service(&service.name, "extra_hosts", &text);
             }
         }
@@ -340,7 +342,8 @@ fn pod_security(service: &Service, notes: &mut Notes) -> Option<Value> {
         match group.parse() {
             Ok(number) => groups.push(number),
             Err(_) => {
-                let text = format!("`{group}` can only be resolved inside the image: use a numeric GID");
+                let text =
+                    format!("`{group}` can only be resolved inside the image: use a numeric GID");
                 notes.service(&service.name, "group_add", &text);
             }
         }

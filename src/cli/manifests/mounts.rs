@@ -143,7 +143,10 @@ impl Mounts {
         };
         if grant.uid.is_some() || grant.gid.is_some() {
             let key = format!("{kind}s");
-            let text = format!("{} is owned by root: Kubernetes cannot set its owner", grant.source);
+            let text = format!(
+                "{} is owned by root: Kubernetes cannot set its owner",
+                grant.source
+            );
             notes.service(&service.name, &key, &text);
         }
         let file = label_of_file(&grant.source);

@@ -58,10 +58,7 @@ const UNMEANT: &[(&str, &str)] = &[
     ("oom_kill_disable", OF_POD),
     ("oom_score_adj", OF_POD),
     ("pids_limit", NODE),
-    (
-        "runtime",
-        "ignored: set a RuntimeClass when deploying",
-    ),
+    ("runtime", "ignored: set a RuntimeClass when deploying"),
     (
         "stop_signal",
         "ignored: the image's stop signal, or SIGTERM, is sent",

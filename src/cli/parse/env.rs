@@ -110,10 +110,7 @@ mod tests {
             ["A=1", "B=two words # kept", "HOME=/root"]
         );
         let error = variables("x.env", "A=1\nB C=2", &here).unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "x.env:2: invalid variable name `B C`"
-        );
+        assert_eq!(error.to_string(), "x.env:2: invalid variable name `B C`");
     }
 
     #[test]

@@ -53,7 +53,9 @@ pub(crate) fn containers(filters: &[String]) -> Result<ContainerFilter> {
                 )));
             }
             "exited" => filter.exit_codes.push(value.parse().map_err(|_| {
-                Error::invalid(format!("`--filter {text}`: the exit code must be an integer"))
+                Error::invalid(format!(
+                    "`--filter {text}`: the exit code must be an integer"
+                ))
             })?),
             "ancestor" => filter.images.push(owned),
             "network" => filter.networks.push(owned),

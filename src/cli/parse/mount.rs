@@ -38,8 +38,8 @@ pub(crate) fn volume(text: &str, directory: &Path) -> Result<Volume> {
     if source.is_empty() {
         return Err(fail("the source is empty"));
     }
-    let options = Options::parse(options)
-        .map_err(|option| fail(&format!("unknown option `{option}`")))?;
+    let options =
+        Options::parse(options).map_err(|option| fail(&format!("unknown option `{option}`")))?;
     if !is_path(source) {
         let name = source.parse::<orc_base::Name>().map_err(|_| fail(&format!("`{source}` is not a path or a valid volume name; for a relative path use `./{source}`")))?;
         return Ok(Volume::Mount(Mount::Volume {
@@ -164,7 +164,11 @@ fn octal(text: &str) -> Result<u32> {
     u32::from_str_radix(text, 8)
         .ok()
         .filter(|mode| *mode <= 0o7777)
-        .ok_or_else(|| Error::invalid(format!("invalid mode `{text}`: use an octal value such as 1777")))
+        .ok_or_else(|| {
+            Error::invalid(format!(
+                "invalid mode `{text}`: use an octal value such as 1777"
+            ))
+        })
 }
 
 /// `--mount type=…,source=…,target=…,…`; the type is `volume` when it is not said.
@@ -181,8 +185,9 @@ pub(crate) fn mount(text: &str, directory: &Path) -> Result<Mount> {
         .target
         .clone()
         .filter(|target| target.starts_with('/') && target != "/");
-    let target =
-        target.ok_or_else(|| fail("`target=` is required and must be an absolute path other than `/`".into()))?;
+    let target = target.ok_or_else(|| {
+        fail("`target=` is required and must be an absolute path other than `/`".into())
+    })?;
     let kind = fields.kind.clone().unwrap_or_else(|| "volume".into());
     if let Some((key, _)) = fields.used.iter().find(|(_, only)| *only != kind) {
         return Err(fail(format!("`{key}` cannot be used with `type={kind}`")));
@@ -217,7 +222,9 @@ pub(crate) fn mount(text: &str, directory: &Path) -> Result<Mount> {
             target,
             subpath: fields.subpath,
         }),
-        ("image", None) => Err(fail("an image mount requires `source=` with an image".into())),
+        ("image", None) => Err(fail(
+            "an image mount requires `source=` with an image".into(),
+        )),
         ("tmpfs", None) => Ok(Mount::Tmpfs {
             target,
             size_bytes: fields.size_bytes,

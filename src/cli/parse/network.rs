@@ -62,9 +62,7 @@ fn endpoint(text: &str) -> Result<EndpointSpec> {
                         .map_err(|_| fail(format!("`{value}` is not a number")))?;
                 }
                 _ => {
-                    return Err(fail(format!(
-                        "unknown or unsupported field `{key}`"
-                    )));
+                    return Err(fail(format!("unknown or unsupported field `{key}`")));
                 }
             }
         }
@@ -84,20 +82,29 @@ fn named(name: &str) -> String {
 
 /// `--ip`.
 pub(crate) fn ipv4(text: &str) -> Result<Ipv4Addr> {
-    text.parse()
-        .map_err(|_| Error::invalid(format!("invalid IPv4 address `{text}`: use a form such as 172.20.0.10")))
+    text.parse().map_err(|_| {
+        Error::invalid(format!(
+            "invalid IPv4 address `{text}`: use a form such as 172.20.0.10"
+        ))
+    })
 }
 
 /// `--ip6`.
 pub(crate) fn ipv6(text: &str) -> Result<Ipv6Addr> {
-    text.parse()
-        .map_err(|_| Error::invalid(format!("invalid IPv6 address `{text}`: use a form such as fd00:20::10")))
+    text.parse().map_err(|_| {
+        Error::invalid(format!(
+            "invalid IPv6 address `{text}`: use a form such as fd00:20::10"
+        ))
+    })
 }
 
 /// `--link-local-ip`.
 pub(crate) fn address(text: &str) -> Result<IpAddr> {
-    text.parse()
-        .map_err(|_| Error::invalid(format!("invalid IP address `{text}`: use a form such as 169.254.1.1")))
+    text.parse().map_err(|_| {
+        Error::invalid(format!(
+            "invalid IP address `{text}`: use a form such as 169.254.1.1"
+        ))
+    })
 }
 
 /// `--link CONTAINER:NAME`; without a name, its own.

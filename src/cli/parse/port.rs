@@ -35,7 +35,9 @@ pub(crate) fn publish(text: &str) -> Result<Vec<PortBinding>> {
             .zip(low..=high)
             .map(|(number, port)| binding(number, Some((port, port))))
             .collect()),
-        Some(_) => Err(fail("the host and container port ranges must have the same length")),
+        Some(_) => Err(fail(
+            "the host and container port ranges must have the same length",
+        )),
     }
 }
 

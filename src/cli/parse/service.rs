@@ -92,8 +92,11 @@ pub(crate) fn file(kind: SourceKind, text: &str) -> Result<SourceFile> {
             "mode" => {
                 let mode = u32::from_str_radix(value, 8).ok();
                 let mode = mode.filter(|mode| *mode <= 0o7777);
-                file.mode =
-                    mode.ok_or_else(|| fail(format!("invalid mode `{value}`: use an octal value such as 0400")))?;
+                file.mode = mode.ok_or_else(|| {
+                    fail(format!(
+                        "invalid mode `{value}`: use an octal value such as 0400"
+                    ))
+                })?;
             }
             _ => return Err(fail(format!("unknown field `{key}`"))),
         }

@@ -184,7 +184,11 @@ fn wish(text: &str) -> Result<(&str, u64)> {
     text.split_once('=')
         .and_then(|(name, number)| Some((name, number.parse().ok()?)))
         .filter(|(name, _)| !name.is_empty())
-        .ok_or_else(|| Error::invalid(format!("invalid scale `{text}`: use SERVICE=NUMBER, such as web=3")))
+        .ok_or_else(|| {
+            Error::invalid(format!(
+                "invalid scale `{text}`: use SERVICE=NUMBER, such as web=3"
+            ))
+        })
 }
 
 fn scaled(name: &str, mode: ServiceMode, number: u64) -> Result<ServiceMode> {

@@ -59,7 +59,9 @@ pub(crate) async fn run(
         .as_ref()
         .is_err_and(|failure| failure.code == INTERRUPTED);
     if is_left {
-        out::note(&format!("{name} is still running; remove it with `orc service rm {name}`"));
+        out::note(&format!(
+            "{name} is still running; remove it with `orc service rm {name}`"
+        ));
     } else if remove || interrupted {
         services.remove_service(&name).await?;
     }

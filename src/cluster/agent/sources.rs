@@ -55,7 +55,8 @@ fn data(object: &Object) -> Result<Data> {
     let mut all = BTreeMap::new();
     for (key, text) in texts(coded) {
         let bytes = BASE64_STANDARD.decode(&text);
-        let bytes = bytes.map_err(|_| Error::invalid(format!("{object}: {key} is not valid base64")))?;
+        let bytes =
+            bytes.map_err(|_| Error::invalid(format!("{object}: {key} is not valid base64")))?;
         all.insert(key, bytes);
     }
     if !is_secret {

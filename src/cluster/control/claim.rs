@@ -49,7 +49,10 @@ pub(crate) fn claim<'w, T: Facts + Resource>(
             (false, true)
                 if object.controller().is_none() && !owner.is_leaving() && !object.is_leaving() =>
             {
-                decision.push(adopt(&**object, me, owner), format!("matches the selector of {me}"));
+                decision.push(
+                    adopt(&**object, me, owner),
+                    format!("matches the selector of {me}"),
+                );
                 own.push(object);
             }
             _ => {}

@@ -96,7 +96,10 @@ impl Namespaces {
                     },
                     "data": data,
                 });
-                decision.push(Deed::Create { target, object }, "required in every namespace");
+                decision.push(
+                    Deed::Create { target, object },
+                    "required in every namespace",
+                );
             }
             Some(there) if json!(there.data) != data => {
                 let patch = json!({ "data": data });

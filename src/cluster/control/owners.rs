@@ -201,7 +201,13 @@ fn go_last(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) {
         .filter(|dependent| blocks(world, dependent, seen));
     let holds = |dependent: &&Ref| !in_circle(world, dependent, me);
     if blocking.filter(holds).count() == 0 {
-        take_finalizer(me, seen, FOREGROUND, "no blocking dependents remain", decision);
+        take_finalizer(
+            me,
+            seen,
+            FOREGROUND,
+            "no blocking dependents remain",
+            decision,
+        );
     }
 }
 

@@ -86,7 +86,9 @@ impl PodGc {
 /// Why nobody will ever end this pod.
 fn hopeless(world: &World, pod: &Pod) -> Option<String> {
     let Some(name) = pods::node(pod) else {
-        return pod.is_leaving().then(|| "pod was never scheduled".to_owned());
+        return pod
+            .is_leaving()
+            .then(|| "pod was never scheduled".to_owned());
     };
     let Some(node) = world.nodes.get("", name) else {
         return Some(format!("node {name} no longer exists"));

@@ -198,7 +198,9 @@ impl View<'_> {
             ..lease
         };
         let deed = record.with_move(record.state(), Some(&stopped));
-        users.is_empty().then_some((deed, "no task uses the volume"))
+        users
+            .is_empty()
+            .then_some((deed, "no task uses the volume"))
     }
 
     fn update(&self, record: Record<'_>) -> Step {
@@ -220,7 +222,12 @@ impl View<'_> {
         }
         annotations.retain(|(key, value)| record.annotation(key) != *value);
         let differs = state != record.state() || !annotations.is_empty();
-        differs.then(|| (record.patch(state, &annotations), "volume exists on the node"))
+        differs.then(|| {
+            (
+                record.patch(state, &annotations),
+                "volume exists on the node",
+            )
+        })
     }
 
     fn forget(&self, record: Record<'_>, decision: &mut Decision) -> Step {

@@ -68,11 +68,16 @@ impl Refusal {
         let verb = |one: &str, many: &str| if count == 1 { one } else { many }.to_owned();
         let lack = verb("lacks", "lack");
         let text = match self {
-            Self::Volume { volume, nodes } => format!("{lack} volume {volume} (located on {nodes})"),
+            Self::Volume { volume, nodes } => {
+                format!("{lack} volume {volume} (located on {nodes})")
+            }
             Self::Drained => format!("{} drained", verb("is", "are")),
             Self::Taint(taint) => format!("{} untolerated taint {taint}", verb("has", "have")),
             Self::Label(label) => format!("{lack} label {label}"),
-            Self::Affinity => format!("{} the node affinity", verb("does not match", "do not match")),
+            Self::Affinity => format!(
+                "{} the node affinity",
+                verb("does not match", "do not match")
+            ),
             Self::OtherNode(name) => format!("{} not {name}", verb("is", "are")),
             Self::Lacks { resource, need, .. } => {
                 format!(
@@ -84,9 +89,15 @@ impl Refusal {
             Self::Full { .. } => format!("{} at the pod limit", verb("is", "are")),
             Self::Port(port) => format!("{} port {port} in use", verb("has", "have")),
             Self::NoPeer(_) => format!("{} not match the pod's affinity rules", verb("does", "do")),
-            Self::Peer(_) => format!("{} not match the pod's anti-affinity rules", verb("does", "do")),
+            Self::Peer(_) => format!(
+                "{} not match the pod's anti-affinity rules",
+                verb("does", "do")
+            ),
             Self::UnwantedBy(_) => {
-                format!("{} with an existing pod's anti-affinity", verb("conflicts", "conflict"))
+                format!(
+                    "{} with an existing pod's anti-affinity",
+                    verb("conflicts", "conflict")
+                )
             }
             Self::Uneven { topology, .. } => {
                 format!("would violate the topology spread constraint on {topology}")
@@ -181,11 +192,20 @@ impl std::fmt::Display for Refusal {
             ),
             Self::Full { pods } => write!(f, "is at the pod limit ({pods} pods)"),
             Self::NoPeer(topology) => {
-                write!(f, "does not match the pod's affinity rules (topology key {topology})")
+                write!(
+                    f,
+                    "does not match the pod's affinity rules (topology key {topology})"
+                )
             }
-            Self::Peer(topology) => write!(f, "does not match the pod's anti-affinity rules (topology key {topology})"),
+            Self::Peer(topology) => write!(
+                f,
+                "does not match the pod's anti-affinity rules (topology key {topology})"
+            ),
             Self::UnwantedBy(topology) => {
-                write!(f, "conflicts with an existing pod's anti-affinity (topology key {topology})")
+                write!(
+                    f,
+                    "conflicts with an existing pod's anti-affinity (topology key {topology})"
+                )
             }
             Self::Uneven {
                 topology,

@@ -72,7 +72,8 @@ impl Applied {
             spec: brief(serde_json::to_value(&self.spec)?, &usual),
             objects: self.objects.clone(),
         };
-        serde_json::to_string(&written).context(|| format!("serialize the spec of service {}", self.spec.name))
+        serde_json::to_string(&written)
+            .context(|| format!("serialize the spec of service {}", self.spec.name))
     }
 
     /// Whether the tasks of `workload` are still what was made then.

@@ -45,9 +45,8 @@ pub async fn ask(
     }
     if pods.is_empty() {
         let found = workload(&world, &wanted, namespace);
-        let found = found.ok_or_else(|| {
-            Error::not_found(format!("no such pod, workload or service: {name}"))
-        })?;
+        let found = found
+            .ok_or_else(|| Error::not_found(format!("no such pod, workload or service: {name}")))?;
         let events = events(objects, &found.namespace).await?;
         return Ok(vec![without_pods(&world, found, &events)]);
     }

@@ -92,7 +92,9 @@ fn is_open(port: &Node) -> bool {
 fn open_port(report: &mut Report, port: &Node, trail: &Trail<'_>) {
     let (published, target) = (text_of(port, "published"), text_of(port, "target"));
     let what = match published.as_str() {
-        "" => format!("container port {target} is published on an ephemeral port on all host addresses"),
+        "" => format!(
+            "container port {target} is published on an ephemeral port on all host addresses"
+        ),
         published => format!("port {published} is published on all host addresses"),
     };
     report.add(

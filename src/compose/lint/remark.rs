@@ -104,9 +104,7 @@ impl Rule {
             Self::DuplicatePort => {
                 "only one container can bind a host port; the second fails to start"
             }
-            Self::FloatingTag => {
-                "the tag moves over time, so two hosts may run different images"
-            }
+            Self::FloatingTag => "the tag moves over time, so two hosts may run different images",
             Self::MissingHealthcheck => {
                 "without a healthcheck the service never becomes healthy, so its dependents never start"
             }

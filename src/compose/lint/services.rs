@@ -75,7 +75,9 @@ fn fixed_name(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         &name.span,
         trail.key("container_name"),
         format!("a fixed container name is combined with `{key}`"),
-        format!("remove `container_name` (the service name resolves on the network), or remove `{key}`"),
+        format!(
+            "remove `container_name` (the service name resolves on the network), or remove `{key}`"
+        ),
     );
 }
 
@@ -132,7 +134,9 @@ fn healthy(report: &mut Report, target: &Service, span: &Span, trail: &Trail<'_>
             format!("`{name}` disables its healthcheck")
         }
         Some(check) if !check.test.is_empty() => return,
-        _ => format!("`{name}` has no healthcheck in the Compose file, so its image must define one"),
+        _ => {
+            format!("`{name}` has no healthcheck in the Compose file, so its image must define one")
+        }
     };
     report.add(
         Rule::MissingHealthcheck,

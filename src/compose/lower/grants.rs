@@ -189,9 +189,11 @@ impl<'a> Granted<'a> {
                 "{kind} {name} requires environment variable {variable}, which is not set"
             )));
         }
-        let content = self
-            .content(project)
-            .ok_or_else(|| Error::unsupported(format!("{kind} {name} is stored externally, which is not supported")))?;
+        let content = self.content(project).ok_or_else(|| {
+            Error::unsupported(format!(
+                "{kind} {name} is stored externally, which is not supported"
+            ))
+        })?;
         match content.len() <= MAX_GIVEN_FILE {
             true => Ok(content.as_bytes().to_vec()),
             false => Err(Error::invalid(format!(

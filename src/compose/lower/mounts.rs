@@ -80,7 +80,9 @@ fn mount(project: &Project, volume: &ServiceVolume) -> Result<Mount> {
                 },
             })
         }
-        other => Err(Error::unsupported(format!("unsupported mount type `{other}`"))),
+        other => Err(Error::unsupported(format!(
+            "unsupported mount type `{other}`"
+        ))),
     }
 }
 

@@ -197,8 +197,9 @@ impl<'a> Planner<'a> {
             Recreate::Force => Some("forced"),
             Recreate::Diverged => divergence(self.project, service, self.observed, container)
                 .or_else(|| {
-                    self.shares_renewed(service)
-                        .then_some("shares a namespace with a recreated or restarted service")
+                    self.shares_renewed(service).then_some(
+                        "shares a namespace or volumes with a recreated or restarted service",
+                    )
                 }),
         }
     }

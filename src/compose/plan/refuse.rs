@@ -117,16 +117,16 @@ pub(crate) fn numbers(
             continue;
         };
         if *count > MAX_REPLICAS {
-            let text =
-                format!("{count} replicas exceed the limit of {MAX_REPLICAS} per host");
+            let text = format!("{count} replicas exceed the limit of {MAX_REPLICAS} per host");
             let text = placed(project, name, None, None, &text);
             refusals.add(Error::exhausted(text));
         }
         if *count > 1
             && let Some(fixed) = &service.container_name
         {
-            let text =
-                format!("{count} replicas cannot share the container name {fixed}: remove container_name");
+            let text = format!(
+                "{count} replicas cannot share the container name {fixed}: remove container_name"
+            );
             let text = placed(project, name, Some("container_name"), None, &text);
             refusals.add(Error::invalid(text));
         }

@@ -383,7 +383,12 @@ fn remove_with_volume(
             spec: Box::new(spec),
         };
         let service = label(container, labels::SERVICE);
-        after = vec![plan.add(service, action, "preserves anonymous volumes", pulls.to_vec())];
+        after = vec![plan.add(
+            service,
+            action,
+            "preserves anonymous volumes",
+            pulls.to_vec(),
+        )];
         name
     });
     let removal = Removal {

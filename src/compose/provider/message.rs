@@ -45,7 +45,10 @@ impl Message {
             Some((name, value)) if !name.is_empty() && !text.contains('\0') => {
                 Ok((name.to_owned(), value.to_owned()))
             }
-            _ => Err(not_understood(line, "`NAME=value` in a setenv or rawsetenv message")),
+            _ => Err(not_understood(
+                line,
+                "`NAME=value` in a setenv or rawsetenv message",
+            )),
         };
         Ok(Some(match kind.as_str() {
             "info" => Self::Info(first_line(&message)),

@@ -333,7 +333,10 @@ fn mounts(
                 continue;
             }
             Mount::Bind { source, .. } => {
-                let text = format!("bind source {} refers to a path on whichever node runs the task", source.display());
+                let text = format!(
+                    "bind source {} refers to a path on whichever node runs the task",
+                    source.display()
+                );
                 stack.warn_apart(&service.name, "volumes", &text);
             }
             Mount::Volume {

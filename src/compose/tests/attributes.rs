@@ -299,7 +299,9 @@ async fn an_image_that_is_old_is_fetched_again() {
     let refresh = Goal::Refresh(Up::default());
     let old = after(Some(25 * 3600), &refresh).await.to_string();
     assert!(
-        old.contains("pull busybox  (pull policy is daily, image was last pulled 1970-01-11T12:46:40Z)"),
+        old.contains(
+            "pull busybox  (pull policy is daily, image was last pulled 1970-01-11T12:46:40Z)"
+        ),
         "{old}"
     );
     let never = after(None, &refresh).await.to_string();

@@ -196,7 +196,12 @@ services:
         "base:\n    build: {dockerfile_inline: FROM busybox, additional_contexts: {x: 'service:app'}}",
     );
     let error = plan_of(&host, &super::support::project(&looped), &app).await;
-    assert!(error.unwrap_err().to_string().contains("build dependency cycle detected"));
+    assert!(
+        error
+            .unwrap_err()
+            .to_string()
+            .contains("build dependency cycle detected")
+    );
 }
 
 #[tokio::test]

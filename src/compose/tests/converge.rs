@@ -315,7 +315,8 @@ secrets: {s: {environment: TOKEN}, p: {file: ./plain}}
         .project;
     let plan = plan_of(&host, &project, &up()).await.unwrap();
     assert!(
-        plan.to_string().contains("(secret, config, seccomp profile or provider variable changed)"),
+        plan.to_string()
+            .contains("(secret, config, seccomp profile or provider variable changed)"),
         "{plan}"
     );
 }

@@ -277,9 +277,8 @@ fn page() -> String {
     walk(&ROOT, "", None, &mut rows);
     let mut text = HEAD.to_owned();
     for (section, title) in SECTIONS {
-        text += &format!(
-            "\n## {title}\n\n| Attribute | Type | Merge | Status |\n|---|---|---|---|\n"
-        );
+        text +=
+            &format!("\n## {title}\n\n| Attribute | Type | Merge | Status |\n|---|---|---|---|\n");
         for row in rows.iter().filter(|row| row.section() == section) {
             let decides = row.does == "supported" && decided_by_value(&row.path);
             let note = if decides {

@@ -148,9 +148,9 @@ async fn only_other_variables_replace_containers() {
     let second = Said::new(&[("cloud compose", &[other])]);
     let changed = brought_up(&host, &mut project(CLOUD), &second).await;
     assert!(
-        changed
-            .to_string()
-            .contains("remove demo-web-1  (secret, config, seccomp profile or provider variable changed)"),
+        changed.to_string().contains(
+            "remove demo-web-1  (secret, config, seccomp profile or provider variable changed)"
+        ),
         "{changed}"
     );
     assert!(
@@ -160,7 +160,10 @@ async fn only_other_variables_replace_containers() {
     );
     // Who only looks cannot know, and says so.
     let dry = plan_of(&host, &project(CLOUD), &up()).await.unwrap();
-    assert_plan(&dry, "0 run provider cloud: up my-db  (providers always run)");
+    assert_plan(
+        &dry,
+        "0 run provider cloud: up my-db  (providers always run)",
+    );
     assert_eq!(
         dry.warnings,
         [
@@ -183,7 +186,10 @@ services:
     let mut project = project(text);
     let goal = Goal::Provide(Up::default());
     let one = plan_of(&host, &project, &goal).await.unwrap();
-    assert_plan(&one, "0 run provider cloud: up first  (providers always run)");
+    assert_plan(
+        &one,
+        "0 run provider cloud: up first  (providers always run)",
+    );
     let programs = Said::new(&[("cloud compose", &[URL])]);
     let outcome = carry_out(&one, &host, &programs, &Quiet).await;
     outcome.done.unwrap();
@@ -414,7 +420,8 @@ async fn left_alone_it_gives_nothing_and_that_is_said() {
     // Once they are known, the container is made with them.
     let plan = brought_up(&host, &mut project(CLOUD), &programs).await;
     assert!(
-        plan.to_string().contains("(secret, config, seccomp profile or provider variable changed)"),
+        plan.to_string()
+            .contains("(secret, config, seccomp profile or provider variable changed)"),
         "{plan}"
     );
     // And then it is left as it is.

@@ -296,7 +296,9 @@ fn links_lead_nowhere_else() {
     assert!(load(plain, ("/nowhere", "/else")).is_ok());
     let error = load(plain, ("/cache/2/compose.yaml", "/etc/passwd")).unwrap_err();
     assert!(
-        error.to_string().contains("resolves to a path outside the remote project"),
+        error
+            .to_string()
+            .contains("resolves to a path outside the remote project"),
         "{error}"
     );
     for (text, link) in [
@@ -337,7 +339,10 @@ fn links_lead_nowhere_else() {
     ]);
     let linked = Linked(files, vec![("/cache/2/.env", "/etc/passwd")]);
     let error = load_from(&options, &linked).unwrap_err().to_string();
-    assert!(error.contains("resolves to a path outside the remote project"), "{error}");
+    assert!(
+        error.contains("resolves to a path outside the remote project"),
+        "{error}"
+    );
 }
 
 #[test]

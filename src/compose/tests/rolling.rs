@@ -468,7 +468,10 @@ services:
     let plan = plan_of(&host, &project(&text("sleep 2")), &up()).await;
     let plan = plan.unwrap();
     let last = plan.operations().last().unwrap();
-    assert_eq!(last.to_string(), "restart demo-web-1  (db was recreated or restarted)");
+    assert_eq!(
+        last.to_string(),
+        "restart demo-web-1  (db was recreated or restarted)"
+    );
     assert_eq!(last.after, [1, 5], "{plan}");
 }
 

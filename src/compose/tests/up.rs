@@ -398,7 +398,7 @@ services:
     let plan = plan_of(&host, &changed, &up()).await.unwrap();
     assert!(
         plan.to_string()
-            .contains("remove demo-side-1  (shares a namespace with a recreated or restarted service)"),
+            .contains("remove demo-side-1  (shares a namespace or volumes with a recreated or restarted service)"),
         "{plan}"
     );
 }

@@ -109,7 +109,9 @@ services:
     let changed = project(&text.replacen("sleep 1, volumes:", "sleep 2, volumes:", 1));
     let plan = plan_of(&host, &changed, &up()).await.unwrap().to_string();
     assert!(
-        plan.contains("remove demo-a-1  (shares a namespace with a recreated or restarted service)"),
+        plan.contains(
+            "remove demo-a-1  (shares a namespace or volumes with a recreated or restarted service)"
+        ),
         "{plan}"
     );
     reach(&host, &changed, &up()).await.unwrap();

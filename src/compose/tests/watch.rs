@@ -244,7 +244,10 @@ fn leads_to(texts: &[&str], expected: &[&str]) {
 fn changes_lead_to_operations() {
     leads_to(&[], &[]);
     leads_to(&["0 app.py"], &["sync web: 1 file  (app.py changed)"]);
-    leads_to(&["-0 app.py"], &["sync web: 1 removed  (app.py was removed)"]);
+    leads_to(
+        &["-0 app.py"],
+        &["sync web: 1 removed  (app.py was removed)"],
+    );
     leads_to(
         &["0 b", "0 a", "-0 c", "5 a"],
         &["sync web: 3 files, 1 removed  (a and 2 more changed)"],

@@ -68,7 +68,10 @@ fn add(
         }
     }
     if wanted.action == WatchAction::Rebuild && is_outside(service, &wanted.path) {
-        note("path is outside the service's build contexts, so a rebuild will not change the image".into());
+        note(
+            "path is outside the service's build contexts, so a rebuild will not change the image"
+                .into(),
+        );
     }
     if let Some(why) = obstacle(service, &rule) {
         if wanted.action == WatchAction::Sync {
@@ -86,9 +89,7 @@ fn add(
 /// The rule with all that it needs.
 fn whole(project: &Project, service: &Service, wanted: &WatchRule) -> Result<Rule> {
     if wanted.action == WatchAction::Rebuild && service.build.is_none() {
-        return Err(Error::invalid(
-            "action rebuild requires a `build` section",
-        ));
+        return Err(Error::invalid("action rebuild requires a `build` section"));
     }
     let exec = wanted.exec.as_ref().filter(|exec| !exec.command.is_empty());
     if wanted.action == WatchAction::SyncExec && exec.is_none() {
@@ -175,10 +176,7 @@ fn obstacle(service: &Service, rule: &Rule) -> Option<String> {
             let below = Path::new(target).strip_prefix(&mount.target).ok()?;
             let there = join(Path::new(source), &below.to_string_lossy());
             Some(match there == rule.path {
-                true => format!(
-                    "{source} is already bind-mounted at {}",
-                    mount.target
-                ),
+                true => format!("{source} is already bind-mounted at {}", mount.target),
                 false => format!(
                     "{} is a bind mount, so syncing would write to {} on the host",
                     target,
@@ -188,9 +186,9 @@ fn obstacle(service: &Service, rule: &Rule) -> Option<String> {
         }
         Some(_) => None,
         None if is_memory(service, target) => None,
-        None if service.read_only => Some(
-            "the service is `read_only` and the target is not on a writable mount".into(),
-        ),
+        None if service.read_only => {
+            Some("the service is `read_only` and the target is not on a writable mount".into())
+        }
         None => None,
     }
 }

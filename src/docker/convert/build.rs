@@ -21,8 +21,11 @@ pub(crate) fn accounts(header: &str) -> Result<BTreeMap<String, Credentials>> {
     if header.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let wrong =
-        || Error::invalid("invalid `X-Registry-Config` header: expected a base64-encoded JSON object of registry credentials");
+    let wrong = || {
+        Error::invalid(
+            "invalid `X-Registry-Config` header: expected a base64-encoded JSON object of registry credentials",
+        )
+    };
     let bytes = TOLERANT.decode(header).map_err(|_| wrong())?;
     let auths: Option<BTreeMap<String, Auth>> =
         serde_json::from_slice(&bytes).map_err(|_| wrong())?;

@@ -236,7 +236,12 @@ fn state_from_wire(state: &wire::State) -> Result<State> {
         started_at,
         finished_at,
     });
-    let no_time = || Error::internal(format!("container state {} is missing its timestamp", state.status));
+    let no_time = || {
+        Error::internal(format!(
+            "container state {} is missing its timestamp",
+            state.status
+        ))
+    };
     let pid = state.pid;
     Ok(match state.status.as_str() {
         "created" => State::Created { exit },
@@ -255,7 +260,11 @@ fn state_from_wire(state: &wire::State) -> Result<State> {
             exit: exit.ok_or_else(no_time)?,
         },
         "removing" => State::Removing,
-        other => return Err(Error::internal(format!("unknown container state `{other}`"))),
+        other => {
+            return Err(Error::internal(format!(
+                "unknown container state `{other}`"
+            )));
+        }
     })
 }
 

@@ -246,7 +246,9 @@ pub(crate) fn entrypoint(words: Vec<String>) -> Vec<String> {
 
 fn stop_timeout(value: &Value) -> Result<Duration> {
     let seconds = value.as_f64().ok_or_else(|| {
-        Error::invalid(format!("`StopTimeout`: invalid value {value}: expected a number of seconds"))
+        Error::invalid(format!(
+            "`StopTimeout`: invalid value {value}: expected a number of seconds"
+        ))
     })?;
     time::from_seconds("StopTimeout", seconds)
 }

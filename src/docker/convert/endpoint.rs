@@ -159,9 +159,11 @@ fn address<A: FromStr>(text: &str) -> Result<Option<A>> {
     if text.is_empty() {
         return Ok(None);
     }
-    text.parse()
-        .map(Some)
-        .map_err(|_| Error::internal(format!("invalid IP address or wrong address family: `{text}`")))
+    text.parse().map(Some).map_err(|_| {
+        Error::internal(format!(
+            "invalid IP address or wrong address family: `{text}`"
+        ))
+    })
 }
 
 /// What each of the endpoints asks for, by network.

@@ -36,7 +36,9 @@ impl Filters {
         }
         let filters: Option<BTreeMap<String, Values>> =
             serde_json::from_str(text).map_err(|error| {
-                Error::invalid(format!("invalid `filters`: expected a JSON object of lists: {error}"))
+                Error::invalid(format!(
+                    "invalid `filters`: expected a JSON object of lists: {error}"
+                ))
             })?;
         let values = |values| match values {
             Values::List(list) => list,

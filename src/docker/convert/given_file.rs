@@ -38,7 +38,10 @@ pub(crate) fn to_wire(file: &GivenFile) -> Result<wire::GivenFile> {
 pub(crate) fn from_wire(file: &wire::GivenFile) -> Result<GivenFile> {
     let source = match &file.content {
         Some(text) => FileSource::Content(Content(STANDARD.decode(text).map_err(|_| {
-            Error::invalid(format!("`OrcFiles` at `{}`: content is not valid base64", file.target))
+            Error::invalid(format!(
+                "`OrcFiles` at `{}`: content is not valid base64",
+                file.target
+            ))
         })?)),
         None => FileSource::Path(PathBuf::from(&file.source)),
     };

@@ -220,7 +220,11 @@ pub(crate) fn auth_from_header(header: &str) -> Result<Option<Credentials>> {
 /// One account of a header; none when it is empty. The error repeats nothing of it.
 pub(crate) fn account(mut auth: wire::Auth, header: &str) -> Result<Option<Credentials>> {
     if auth.username.is_empty() && !auth.auth.is_empty() {
-        let wrong = || Error::invalid(format!("invalid `auth` in `{header}`: expected base64-encoded USERNAME:PASSWORD"));
+        let wrong = || {
+            Error::invalid(format!(
+                "invalid `auth` in `{header}`: expected base64-encoded USERNAME:PASSWORD"
+            ))
+        };
         let pair = general_purpose::STANDARD
             .decode(&auth.auth)
             .map_err(|_| wrong())?;

@@ -354,7 +354,8 @@ pub(crate) fn tmpfs_from_text(target: &str, text: &str) -> Result<Mount> {
                     .ok()
                     .filter(|bits| *bits <= 0o7777);
                 mode = Some(bits.ok_or_else(|| {
-                    Error::invalid("invalid mode: expected an octal value such as 1777").within(named())
+                    Error::invalid("invalid mode: expected an octal value such as 1777")
+                        .within(named())
                 })?);
             }
             _ if option == "rw" => {}

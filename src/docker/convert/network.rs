@@ -113,7 +113,9 @@ pub(crate) fn overlay(body: &wire::CreateBody) -> Result<(NetworkSpec, Vec<Strin
     }
     let pools = body.ipam.as_ref().map(|ipam| ipam.config.len());
     if pools.unwrap_or_default() > 0 {
-        warnings.push("`IPAM` was ignored: task addresses are allocated from each node's subnet".into());
+        warnings.push(
+            "`IPAM` was ignored: task addresses are allocated from each node's subnet".into(),
+        );
     }
     for option in body.options.keys() {
         warnings.push(format!(

@@ -10,7 +10,9 @@ use serde_json::error::Category;
 /// Reads `text` as a `T`.
 pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> Result<T> {
     if text.trim_ascii_start().starts_with(b"[") {
-        return Err(Error::invalid("invalid request body: expected a JSON object, got an array"));
+        return Err(Error::invalid(
+            "invalid request body: expected a JSON object, got an array",
+        ));
     }
     serde_json::from_slice(text).map_err(|error| {
         let full = error.to_string();

@@ -108,7 +108,9 @@ pub(crate) fn unsigned(member: &str, value: i64) -> Result<Option<u64>> {
 pub(crate) fn unsigned_at(member: &str, value: i64) -> Result<Option<u64>> {
     match u64::try_from(value) {
         Ok(value) => Ok((value > 0).then_some(value)),
-        Err(_) => Err(Error::invalid(format!("`{member}`: must not be negative, got {value}"))),
+        Err(_) => Err(Error::invalid(format!(
+            "`{member}`: must not be negative, got {value}"
+        ))),
     }
 }
 

@@ -141,7 +141,10 @@ pub(crate) fn spec(body: &wire::ServiceSpec) -> Result<(ServiceSpec, Vec<String>
 
 /// A word that Docker does not have there.
 pub(crate) fn not_a(member: &str, word: &str, known: &str) -> Error {
-    Error::invalid(format!("`{member}`: invalid value `{}`: use {known}", printable(word)))
+    Error::invalid(format!(
+        "`{member}`: invalid value `{}`: use {known}",
+        printable(word)
+    ))
 }
 
 fn mode_to_wire(mode: ServiceMode) -> wire::Mode {
@@ -195,7 +198,9 @@ fn mode_from_wire(mode: &wire::Mode) -> Result<ServiceMode> {
             })
         }
         (None, None, None, Some(Empty)) => Ok(ServiceMode::GlobalJob),
-        _ => Err(Error::invalid("`Mode`: only one service mode can be specified")),
+        _ => Err(Error::invalid(
+            "`Mode`: only one service mode can be specified",
+        )),
     }
 }
 

@@ -217,7 +217,9 @@ pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<
             .iter()
             .map(|preference| match &preference.spread {
                 Some(spread) => Ok(spread.spread_descriptor.clone()),
-                None => Err(Error::invalid("`Placement.Preferences`: `Spread` is required")),
+                None => Err(Error::invalid(
+                    "`Placement.Preferences`: `Spread` is required",
+                )),
             })
             .collect::<Result<_>>()?,
         max_per_node: placement.max_replicas,
@@ -395,8 +397,7 @@ fn config(reference: &wire::ConfigReference) -> Result<SourceFile> {
 
 /// `directory` is where a name without one is meant to be.
 fn file(source: &str, file: Option<&wire::File>, directory: &str) -> Result<SourceFile> {
-    let file =
-        file.ok_or_else(|| Error::invalid("`File` is required to set the target path"))?;
+    let file = file.ok_or_else(|| Error::invalid("`File` is required to set the target path"))?;
     let number = |member: &str, text: &str| match text {
         "" => Ok(0),
         text => text.parse().map_err(|_| {

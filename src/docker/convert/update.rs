@@ -106,7 +106,10 @@ mod tests {
     #[test]
     fn nothing_else_is_changed_in_silence() {
         let error = read(json!({"Memory": 1, "Privileged": true})).unwrap_err();
-        assert!(error.to_string().contains("only resource limits"), "{error}");
+        assert!(
+            error.to_string().contains("only resource limits"),
+            "{error}"
+        );
         let (_, warnings) = read(json!({"CpuPercent": 5})).unwrap();
         assert!(warnings[0].contains("CpuPercent"), "{warnings:?}");
         assert!(read(json!({"RestartPolicy": {"Name": "often"}})).is_err());

@@ -78,7 +78,9 @@ impl Call {
     pub(crate) fn version(&self) -> Result<u64> {
         let version = self.query.number("version")?;
         version.ok_or_else(|| {
-            Error::invalid("missing `version` parameter: pass the version of the object being updated")
+            Error::invalid(
+                "missing `version` parameter: pass the version of the object being updated",
+            )
         })
     }
 
@@ -105,9 +107,9 @@ impl Call {
     /// Like [`Self::json`], with another size limit.
     pub(crate) async fn json_up_to<T: DeserializeOwned>(&mut self, limit: usize) -> Result<T> {
         match self.bytes(limit).await? {
-            bytes if bytes.is_empty() => {
-                Err(Error::invalid("missing request body: expected a JSON object"))
-            }
+            bytes if bytes.is_empty() => Err(Error::invalid(
+                "missing request body: expected a JSON object",
+            )),
             bytes => self.decode(&bytes),
         }
     }
@@ -149,7 +151,10 @@ impl Call {
             ))),
             Err(_) => Err(Error::new(
                 Kind::Timeout,
-                format!("timed out after {}s reading the request body", BODY_TIMEOUT.as_secs()),
+                format!(
+                    "timed out after {}s reading the request body",
+                    BODY_TIMEOUT.as_secs()
+                ),
             )),
         }
     }

@@ -116,7 +116,8 @@ pub(crate) async fn recover(call: Call) -> Result<Reply> {
 pub(crate) async fn restore(call: Call) -> Result<Reply> {
     let wanted = call.header(wire::RESTORE).unwrap_or_default();
     let wanted = STANDARD.decode(wanted);
-    let wanted = wanted.map_err(|_| Error::invalid("the `X-Orc-Restore` header is not valid base64"))?;
+    let wanted =
+        wanted.map_err(|_| Error::invalid("the `X-Orc-Restore` header is not valid base64"))?;
     let (spec, key): (InitSpec, String) = serde_json::from_slice(&wanted)?;
     let membership = call.membership.clone();
     let backup = call.into_stream();

@@ -199,7 +199,9 @@ pub(crate) async fn update(mut call: Call) -> Result<Reply> {
 /// `DELETE /containers/{}`
 pub(crate) async fn remove(call: Call) -> Result<Reply> {
     if call.query.flag("link") {
-        return Err(Error::unsupported("`link`: removing links is not supported"));
+        return Err(Error::unsupported(
+            "`link`: removing links is not supported",
+        ));
     }
     let options = RemoveOptions {
         force: call.query.flag("force"),

@@ -66,7 +66,10 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
     let (route, name) = match route::find(&ROUTES, request.method().as_str(), path) {
         Found::Route(route, name) => (route, query::decode(&name)?),
         Found::OtherMethod => {
-            let error = Error::invalid(format!("method {} is not allowed for this endpoint", request.method()));
+            let error = Error::invalid(format!(
+                "method {} is not allowed for this endpoint",
+                request.method()
+            ));
             return Ok(reply::refusal_as(StatusCode::METHOD_NOT_ALLOWED, &error));
         }
         Found::Nothing => return Err(Error::not_found("page not found")),

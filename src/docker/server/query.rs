@@ -61,9 +61,11 @@ impl Query {
         let Some(text) = self.get(name) else {
             return Ok(None);
         };
-        text.parse()
-            .map(Some)
-            .map_err(|_| Error::invalid(format!("`{name}`: `{text}` is not a number or is out of range")))
+        text.parse().map(Some).map_err(|_| {
+            Error::invalid(format!(
+                "`{name}`: `{text}` is not a number or is out of range"
+            ))
+        })
     }
 
     /// The text of `name`, which must be there.

@@ -43,7 +43,10 @@ pub(crate) async fn look_up(call: Call) -> Result<Reply> {
     let asked = call.host.look_up_image(&call.name, credentials);
     let found = match call.host.inspect_image(&call.name).await {
         Ok(_) => tokio::time::timeout(PATIENCE, asked).await.map_err(|_| {
-            Error::timeout(format!("timed out waiting for the registry of {}", call.name))
+            Error::timeout(format!(
+                "timed out waiting for the registry of {}",
+                call.name
+            ))
         })?,
         Err(_) => asked.await,
     };

@@ -29,7 +29,9 @@ async fn docker_sees_the_machine() {
     docker
         .refused(&["ps", "--filter", "x=y"], 1, "invalid filter 'x'")
         .await;
-    docker.refused(&["search", "x"], 1, "endpoint is not supported by orc").await;
+    docker
+        .refused(&["search", "x"], 1, "endpoint is not supported by orc")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -502,5 +502,8 @@ async fn builds_are_told_line_by_line() {
             body.len()
         ))
         .await;
-    assert!(endless.contains("expected a newline after the build spec"), "{endless}");
+    assert!(
+        endless.contains("expected a newline after the build spec"),
+        "{endless}"
+    );
 }

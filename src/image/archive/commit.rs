@@ -49,7 +49,9 @@ pub(crate) fn commit(
     let (_, manifest) = store.find_manifest(parent.as_str())?;
     let below = Document::parse(&content.read(&manifest, MAX_DOCUMENT_BYTES)?, &[])?;
     let Document::Manifest(below) = below else {
-        return Err(Error::internal("expected an image manifest, found an index"));
+        return Err(Error::internal(
+            "expected an image manifest, found an index",
+        ));
     };
     let file = ConfigFile::parse(&content.read(&below.config.digest, MAX_CONFIG_BYTES)?)?;
     if file.diff_ids.len() >= MAX_LAYERS {

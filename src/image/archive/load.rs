@@ -98,7 +98,9 @@ fn read(content: &Content, tar: impl Read + Send, limits: Limits) -> Result<File
         }
         match reader.has_end_marker() {
             true => Ok(files),
-            false => Err(Error::invalid("missing end-of-archive marker: the archive is truncated")),
+            false => Err(Error::invalid(
+                "missing end-of-archive marker: the archive is truncated",
+            )),
         }
     })?;
     Ok(files)

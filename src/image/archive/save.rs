@@ -116,7 +116,9 @@ fn describe(
     let document = Document::parse(&bytes, &[])?;
     let media_type = document.media_type().to_owned();
     let Document::Manifest(parts) = document else {
-        return Err(Error::internal("expected an image manifest, found an index"));
+        return Err(Error::internal(
+            "expected an image manifest, found an index",
+        ));
     };
     Ok(Saved {
         manifest: Descriptor {

@@ -410,8 +410,14 @@ async fn hostile_archives_leave_nothing() {
         (tape().file("hello", b"x").end(), "`import`"),
         (old_docker(&["x"]).done(), "missing end-of-archive marker"),
         (tape().file("../manifest.json", b"[]").end(), "`..`"),
-        (tape().link(b'6', "fifo", "").end(), "unexpected entry in an image archive"),
-        (tape().file(".wh.x", b"").end(), "unexpected entry in an image archive"),
+        (
+            tape().link(b'6', "fifo", "").end(),
+            "unexpected entry in an image archive",
+        ),
+        (
+            tape().file(".wh.x", b"").end(),
+            "unexpected entry in an image archive",
+        ),
         (
             tape().link(b'2', "l", "../../etc/passwd").end(),
             "outside the archive",
@@ -668,7 +674,10 @@ async fn what_no_registry_takes_is_compressed_anew() {
             .file("manifest.json", manifest.to_string().as_bytes());
         let error = bench.load(&archive.end()).await.unwrap_err();
         assert_eq!(error.kind(), Kind::Unsupported);
-        assert!(error.to_string().contains("registries do not accept"), "{error}");
+        assert!(
+            error.to_string().contains("registries do not accept"),
+            "{error}"
+        );
     }
 }
 

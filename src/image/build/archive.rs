@@ -45,7 +45,9 @@ pub(crate) fn unpack(
             tree.put(&entry, &mut |sink| reader.data(sink))?;
         }
         if !reader.has_end_marker() {
-            return Err(Error::invalid("missing end-of-archive marker: the archive is truncated"));
+            return Err(Error::invalid(
+                "missing end-of-archive marker: the archive is truncated",
+            ));
         }
         tree.finish()
     })?;

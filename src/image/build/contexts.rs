@@ -61,9 +61,8 @@ pub(crate) async fn open(
             blocking(move || directory(&path, identity).map(Opened::Directory)).await
         }
         ContextSource::Archive => {
-            let archive = archive.ok_or_else(|| {
-                Error::invalid("the request has no build context archive")
-            })?;
+            let archive = archive
+                .ok_or_else(|| Error::invalid("the request has no build context archive"))?;
             let opened = take(shared, archive).await;
             opened.context(|| "read the build context archive")
         }

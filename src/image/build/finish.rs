@@ -55,7 +55,9 @@ fn result(plan: &Plan, outcomes: &[Outcome]) -> Result<Files> {
     };
     match outcomes.get(result).map(Outcome::tree) {
         Some(Tree::Files(files)) => Ok(files),
-        _ => Err(Error::invalid("the build result is a context, not an image")),
+        _ => Err(Error::invalid(
+            "the build result is a context, not an image",
+        )),
     }
 }
 

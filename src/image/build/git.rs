@@ -76,7 +76,9 @@ pub(crate) async fn check_out(
         return Ok(git.tree);
     };
     let found = root.canonical(inside).map_err(|error| match error.kind() {
-        Kind::NotFound => Error::not_found(format!("directory `{inside}` not found in the repository")),
+        Kind::NotFound => {
+            Error::not_found(format!("directory `{inside}` not found in the repository"))
+        }
         _ => error,
     })?;
     let tree = git.tree.join(crate::build::view::relative(&found));
@@ -98,7 +100,11 @@ impl Repository {
                     return Err(wrong("has no valid host"));
                 }
             }
-            Some(_) => return Err(wrong("has an unsupported scheme: expected https, http, ssh or git")),
+            Some(_) => {
+                return Err(wrong(
+                    "has an unsupported scheme: expected https, http, ssh or git",
+                ));
+            }
             None if is_short(url) => {}
             None => return Err(wrong("is not a Git repository URL")),
         }

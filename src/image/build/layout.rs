@@ -61,8 +61,9 @@ impl Layout {
             (_, Some(digest)) => entry.digest.as_str() == digest,
             _ => true,
         });
-        let (_, entry) = entry
-            .ok_or_else(|| Error::not_found(format!("image `{version}` not found in the OCI layout")))?;
+        let (_, entry) = entry.ok_or_else(|| {
+            Error::not_found(format!("image `{version}` not found in the OCI layout"))
+        })?;
         self.descend(entry.clone(), platform)
     }
 
@@ -125,9 +126,7 @@ impl Layout {
         let mut bytes = Vec::new();
         self.file(path)?.take(limit + 1).read_to_end(&mut bytes)?;
         match bytes.len() as u64 > limit {
-            true => Err(Error::exhausted(format!(
-                "{path} exceeds {limit} bytes"
-            ))),
+            true => Err(Error::exhausted(format!("{path} exceeds {limit} bytes"))),
             false => Ok(bytes),
         }
     }

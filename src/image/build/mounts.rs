@@ -154,7 +154,8 @@ fn pick(shared: &Shared, view: &View, source: &str) -> Result<(Picked, Digest)> 
         stop: &shared.stop,
     };
     let picked = select.whole(source)?;
-    let picked = picked.ok_or_else(|| Error::internal("mount source was excluded without an exclude pattern"))?;
+    let picked = picked
+        .ok_or_else(|| Error::internal("mount source was excluded without an exclude pattern"))?;
     let mut hasher = KeyHasher::new("part of a context");
     for entries in [std::slice::from_ref(&picked.top), &picked.below] {
         let known = &shared.fingerprints;

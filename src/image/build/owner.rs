@@ -122,7 +122,8 @@ fn find(root: Option<&Root>, path: &str, name: &str) -> Result<Vec<String>> {
 
 fn id(fields: &[String], at: usize) -> Result<u32> {
     let text = fields.get(at).map_or("", String::as_str);
-    number(text)?.ok_or_else(|| Error::invalid(format!("invalid numeric ID `{text}` in the matching entry")))
+    number(text)?
+        .ok_or_else(|| Error::invalid(format!("invalid numeric ID `{text}` in the matching entry")))
 }
 
 fn read(root: &Root, path: &str) -> Result<Vec<u8>> {
@@ -131,7 +132,9 @@ fn read(root: &Root, path: &str) -> Result<Vec<u8>> {
     let file = root.open_at(path, flags, Mode::empty())?;
     let stat = rustix::fs::fstat(&file)?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
-        return Err(Error::invalid(format!("the image's /{path} is not a regular file")));
+        return Err(Error::invalid(format!(
+            "the image's /{path} is not a regular file"
+        )));
     }
     let mut bytes = Vec::new();
     let file = std::fs::File::from(file);

@@ -174,7 +174,9 @@ impl RemoteCache {
         let label = label.ok_or_else(|| Error::not_found("no build cache metadata found"))?;
         let records: Records = serde_json::from_str(label)?;
         if records.version != VERSION || records.records.len() > MAX_RECORDS {
-            return Err(Error::unsupported("the cache format is not supported by this version of orc"));
+            return Err(Error::unsupported(
+                "the cache format is not supported by this version of orc",
+            ));
         }
         let layers = config.diff_ids.iter().cloned();
         Ok(Self {

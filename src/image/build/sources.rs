@@ -131,10 +131,13 @@ async fn resolve(
             reference,
             platform,
         } => image(shared, options, reference, platform, step).await,
-        Source::Context(None) => Err(Error::internal("the main build context is already resolved")),
+        Source::Context(None) => Err(Error::internal(
+            "the main build context is already resolved",
+        )),
         Source::Context(Some(name)) => {
             let given = options.contexts.get(name);
-            let given = given.ok_or_else(|| Error::not_found(format!("build context `{name}` not found")))?;
+            let given = given
+                .ok_or_else(|| Error::not_found(format!("build context `{name}` not found")))?;
             let opened = contexts::open(shared, given, None).await;
             let platform = options.platform.clone().unwrap_or_else(Platform::host);
             match opened.context(|| format!("build context `{name}`"))? {
@@ -265,7 +268,9 @@ async fn layout(
         crate::manifest::require_image(&parts)?;
         let config = layout.config(&parts)?;
         if config.diff_ids.len() != parts.layers.len() {
-            return Err(Error::invalid("the manifest and the image config list different numbers of layers"));
+            return Err(Error::invalid(
+                "the manifest and the image config list different numbers of layers",
+            ));
         }
         for blob in &parts.layers {
             work.stop.check()?;

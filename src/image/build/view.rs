@@ -243,7 +243,9 @@ impl Visitor for Collect<'_> {
             _ => return Ok(Next::Pass),
         }
         match self.entries.len() > MAX_ENTRIES {
-            true => Err(Error::exhausted(format!("too many files (limit {MAX_ENTRIES})"))),
+            true => Err(Error::exhausted(format!(
+                "too many files (limit {MAX_ENTRIES})"
+            ))),
             false => Ok(Next::Enter),
         }
     }

@@ -155,9 +155,7 @@ impl Arguments<'_> {
                 None => (word, None),
             };
             if name.is_empty() {
-                return Err(self
-                    .statement
-                    .mistake(part, "missing ARG name"));
+                return Err(self.statement.mistake(part, "missing ARG name"));
             }
             Ok(Argument {
                 name: name.into(),
@@ -193,7 +191,9 @@ impl Arguments<'_> {
             Some(_) => Err(self.statement.mistake(part, "missing name before =")),
             None => Err(self.statement.mistake(
                 part,
-                format!("missing = in `{word}`: use name=value, and quote values that contain spaces"),
+                format!(
+                    "missing = in `{word}`: use name=value, and quote values that contain spaces"
+                ),
             )),
         };
         words.into_iter().map(pair).collect()
@@ -215,9 +215,7 @@ impl Arguments<'_> {
             }
             [] => return Err(self.needs("an image: FROM image [AS name]")),
             _ => {
-                return Err(
-                    self.wrong("invalid FROM syntax: expected FROM image [AS name]")
-                );
+                return Err(self.wrong("invalid FROM syntax: expected FROM image [AS name]"));
             }
         };
         Ok(From {
@@ -286,7 +284,9 @@ impl Arguments<'_> {
             .pop()
             .ok_or_else(|| self.needs("at least one source and a destination"))?;
         if words.is_empty() {
-            return Err(self.needs("at least one source and a destination, but only one path was given"));
+            return Err(
+                self.needs("at least one source and a destination, but only one path was given")
+            );
         }
         if let Ok(Some(_)) = announced(&target) {
             return Err(self.wrong(format!(
@@ -329,7 +329,9 @@ impl Arguments<'_> {
                 "none" => Some(RunNetwork::None),
                 "host" => Some(RunNetwork::Host),
                 other => {
-                    let message = format!("invalid value `{other}` for --network: expected default, none or host");
+                    let message = format!(
+                        "invalid value `{other}` for --network: expected default, none or host"
+                    );
                     flags.wrong(part, message);
                     None
                 }
@@ -341,7 +343,9 @@ impl Arguments<'_> {
                 "sandbox" => false,
                 "insecure" => true,
                 other => {
-                    let message = format!("invalid value `{other}` for --security: expected sandbox or insecure");
+                    let message = format!(
+                        "invalid value `{other}` for --security: expected sandbox or insecure"
+                    );
                     flags.wrong(part, message);
                     false
                 }
@@ -410,7 +414,12 @@ impl Arguments<'_> {
         if let Some((part, text)) = flags.placed("retries") {
             match text.parse::<u32>() {
                 Ok(retries) => check.retries = Some(retries).filter(|count| *count > 0),
-                Err(_) => flags.wrong(part, format!("invalid value `{text}` for --retries: expected a non-negative integer")),
+                Err(_) => flags.wrong(
+                    part,
+                    format!(
+                        "invalid value `{text}` for --retries: expected a non-negative integer"
+                    ),
+                ),
             }
         }
         if !kind.eq_ignore_ascii_case("cmd") {

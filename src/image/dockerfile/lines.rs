@@ -282,10 +282,7 @@ impl<'a> Reader<'a> {
             heredoc.text.push_str(line);
         }
         let start = statement.text.find("<<").unwrap_or(0);
-        let message = format!(
-            "unterminated heredoc: missing closing `{}`",
-            heredoc.name
-        );
+        let message = format!("unterminated heredoc: missing closing `{}`", heredoc.name);
         Err(statement.mistake(start..statement.text.len(), message))
     }
 }

@@ -296,5 +296,9 @@ fn number(name: &str, text: &str, radix: u32) -> Result<u32> {
         .ok()
         .filter(|number| radix != 8 || *number <= 0o7777)
         .filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
-        .ok_or_else(|| Error::invalid(format!("invalid value `{text}` for mount option {name}: expected {kind}")))
+        .ok_or_else(|| {
+            Error::invalid(format!(
+                "invalid value `{text}` for mount option {name}: expected {kind}"
+            ))
+        })
 }

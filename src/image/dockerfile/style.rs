@@ -66,8 +66,9 @@ fn syntax(dockerfile: &Dockerfile, warnings: &mut Vec<Warning>) {
     let name = name.strip_prefix("docker.io/").unwrap_or(name);
     let name = name.split([':', '@']).next().unwrap_or_default();
     if !matches!(name, "docker/dockerfile" | "docker/dockerfile-upstream") {
-        let message =
-            format!("Custom frontend {syntax} is ignored; the file is parsed as a standard Dockerfile");
+        let message = format!(
+            "Custom frontend {syntax} is ignored; the file is parsed as a standard Dockerfile"
+        );
         warnings.push(Warning::new(1, Rule::ForeignSyntax, message));
     }
 }

@@ -593,13 +593,17 @@ mod tests {
         environment.set("a", &"a".repeat(600_000));
         let error = Words::new('\\').expand("$a$a", &environment).unwrap_err();
         assert!(
-            error.to_string().contains("expansion exceeds 1048576 bytes"),
+            error
+                .to_string()
+                .contains("expansion exceeds 1048576 bytes"),
             "{error}"
         );
         let nested = format!("{}x{}", "${y:-".repeat(100), "}".repeat(100));
         let error = Words::new('\\').expand(&nested, &environment).unwrap_err();
         assert!(
-            error.to_string().contains("nested more than 32 levels deep"),
+            error
+                .to_string()
+                .contains("nested more than 32 levels deep"),
             "{error}"
         );
         let error = Words::new('\\').expand("${a//*b/}", &environment);

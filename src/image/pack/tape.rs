@@ -101,7 +101,10 @@ impl<'o> Tape<'o> {
 
     /// Adds to the data of the entry.
     pub(super) fn data(&mut self, bytes: &[u8]) -> Result<()> {
-        debug_assert!(bytes.len() as u64 <= self.expected, "data exceeds the size in the header");
+        debug_assert!(
+            bytes.len() as u64 <= self.expected,
+            "data exceeds the size in the header"
+        );
         self.raw(bytes)?;
         self.expected -= bytes.len() as u64;
         match self.expected {

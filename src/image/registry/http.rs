@@ -300,12 +300,7 @@ pub(crate) fn locate(url: &Url, location: &HeaderValue) -> Result<Url> {
         .ok()
         .filter(|text| text.len() <= MAX_LOCATION_BYTES);
     let next = text.and_then(|text| url.join(text).ok());
-    next.ok_or_else(|| {
-        Error::invalid(format!(
-            "`{}` redirected to an invalid URL",
-            origin(url)
-        ))
-    })
+    next.ok_or_else(|| Error::invalid(format!("`{}` redirected to an invalid URL", origin(url))))
 }
 
 impl Answer {

@@ -107,7 +107,9 @@ impl Resolve for Guarded {
                 .filter(|address| address::is_outside(address.ip()))
                 .collect();
             if outside.is_empty() {
-                return Err("the hostname resolves only to loopback or link-local addresses".into());
+                return Err(
+                    "the hostname resolves only to loopback or link-local addresses".into(),
+                );
             }
             Ok(Box::new(outside.into_iter()) as Addrs)
         })
@@ -215,7 +217,10 @@ mod tests {
         let Err(error) = Guarded.resolve(name).await else {
             panic!("resolved");
         };
-        assert!(error.to_string().contains("resolves only to loopback"), "{error}");
+        assert!(
+            error.to_string().contains("resolves only to loopback"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -266,7 +266,10 @@ impl Session {
     /// Where an upload goes on.
     fn location(&self, answer: &Answer) -> Result<Url> {
         let header = answer.response.headers().get(LOCATION).ok_or_else(|| {
-            Error::invalid(format!("{} returned no Location header for the upload", self.who()))
+            Error::invalid(format!(
+                "{} returned no Location header for the upload",
+                self.who()
+            ))
         })?;
         let mut url = http::locate(answer.response.url(), header)?;
         // Behind a proxy that speaks TLS for it, a registry takes its own address for plain HTTP.

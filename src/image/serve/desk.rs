@@ -148,7 +148,9 @@ impl Desk {
             url.is_ok_and(|url| crate::registry::address::is_loopback(&url))
         };
         match headers.contains_key("origin") || (self.local_only && !is_local()) {
-            true => Err(Refusal::denied("cross-origin and browser requests are not allowed")),
+            true => Err(Refusal::denied(
+                "cross-origin and browser requests are not allowed",
+            )),
             false => Ok(()),
         }
     }
@@ -214,7 +216,9 @@ impl Desk {
                 .store
                 .has_manifest(digest)
                 .then(|| digest.clone())
-                .ok_or_else(|| Refusal::manifest(format!("manifest {repository}@{digest} not found")))?,
+                .ok_or_else(|| {
+                    Refusal::manifest(format!("manifest {repository}@{digest} not found"))
+                })?,
             Version::Tag(tag) => self.tagged(repository, tag, call.parameter("ns"))?,
         };
         let content = self.store.content().clone();
@@ -351,9 +355,8 @@ impl Desk {
         let start = call
             .header(CONTENT_RANGE.as_str())
             .map(|text| {
-                range::of_chunk(text).ok_or_else(|| {
-                    Refusal::upload_invalid("invalid `Content-Range` header")
-                })
+                range::of_chunk(text)
+                    .ok_or_else(|| Refusal::upload_invalid("invalid `Content-Range` header"))
             })
             .transpose()?;
         let start = start.map(|(start, _)| start);

@@ -111,9 +111,7 @@ fn certificates(text: &str, what: &str) -> Result<Vec<CertificateDer<'static>>> 
         CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match all {
         Ok(all) if !all.is_empty() => Ok(all),
-        _ => Err(Error::invalid(format!(
-            "{what}: no PEM certificates found"
-        ))),
+        _ => Err(Error::invalid(format!("{what}: no PEM certificates found"))),
     }
 }
 

@@ -81,9 +81,7 @@ fn repository(text: &str) -> Result<String, Refusal> {
     let plain = !text.contains([':', '@']);
     match Reference::parse(&format!("{OWN}/{text}")) {
         Ok(_) if plain => Ok(text.to_owned()),
-        _ => Err(Refusal::name_invalid(
-            "invalid repository name",
-        )),
+        _ => Err(Refusal::name_invalid("invalid repository name")),
     }
 }
 

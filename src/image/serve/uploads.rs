@@ -150,9 +150,9 @@ impl Upload {
         let (pieces, queue) = mpsc::channel(QUEUE);
         let writer = tokio::task::spawn_blocking(move || write(incoming, queue));
         let received = receive(body, size, pieces).await;
-        let (incoming, written) = writer.await.map_err(|error| {
-            Error::internal(format!("upload writer task failed: {error}"))
-        })?;
+        let (incoming, written) = writer
+            .await
+            .map_err(|error| Error::internal(format!("upload writer task failed: {error}")))?;
         let size = incoming.size();
         // Half a piece may have been written, so there is nothing to go on with.
         written.map_err(|error| Error::from(error).within("write the upload"))?;
@@ -186,7 +186,9 @@ async fn receive(
         let frame = match timeout(STALL, body.frame()).await {
             Ok(None) => return Ok(()),
             Ok(Some(Ok(frame))) => frame,
-            Ok(Some(Err(_))) => return Err(Refusal::upload_invalid("the request body is truncated")),
+            Ok(Some(Err(_))) => {
+                return Err(Refusal::upload_invalid("the request body is truncated"));
+            }
             Err(_) => {
                 return Err(Refusal::new(
                     StatusCode::REQUEST_TIMEOUT,

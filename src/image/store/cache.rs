@@ -90,10 +90,7 @@ impl Store {
         if let Some(blob) = &record.blob
             && !self.0.content.contains(&blob.digest)
         {
-            return Err(Error::not_found(format!(
-                "blob {} not found",
-                blob.digest
-            )));
+            return Err(Error::not_found(format!("blob {} not found", blob.digest)));
         }
         record.size_bytes = layer + record.blob.as_ref().map_or(0, |blob| blob.size);
         let mut cache = lock(&self.0.cache);

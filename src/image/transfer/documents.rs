@@ -128,7 +128,9 @@ async fn descend(session: &Session, root: Fetched, media_type: &str) -> Result<F
     let found = session.described(&entry.descriptor).await?;
     match found.document {
         Document::Manifest(_) => Ok(found),
-        Document::Index(_) => Err(Error::invalid("nested indexes are not supported for artifacts")),
+        Document::Index(_) => Err(Error::invalid(
+            "nested indexes are not supported for artifacts",
+        )),
     }
 }
 

@@ -146,12 +146,9 @@ pub(crate) fn set_xattr(file: BorrowedFd<'_>, name: &[u8], value: &[u8]) -> Resu
         Err(Errno::OPNOTSUPP) if name != b"security.capability" => {}
         // An ordinary user's `orc cp` cannot set file capabilities.
         Err(Errno::PERM | Errno::ACCESS) if !rustix::process::geteuid().is_root() => {}
-        other => other.context(|| {
-            format!(
-                "set extended attribute `{shown}` ({} bytes)",
-                value.len()
-            )
-        })?,
+        other => {
+            other.context(|| format!("set extended attribute `{shown}` ({} bytes)", value.len()))?
+        }
     }
     Ok(())
 }

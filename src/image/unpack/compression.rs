@@ -73,8 +73,8 @@ impl Compression {
             Self::None => Box::new(reader),
             Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(reader)),
             Self::Zstd => {
-                let mut decoder =
-                    zstd::stream::read::Decoder::with_buffer(reader).context(|| "initialize the zstd decoder")?;
+                let mut decoder = zstd::stream::read::Decoder::with_buffer(reader)
+                    .context(|| "initialize the zstd decoder")?;
                 decoder
                     .window_log_max(window_log)
                     .context(|| "set the zstd window limit")?;

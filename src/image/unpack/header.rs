@@ -159,8 +159,7 @@ impl Header {
     pub(crate) fn owner(&self, field: std::ops::Range<usize>, what: &str) -> Result<u32> {
         let field = &self.0[field];
         let number = signed(field).ok_or_else(|| bad_number(what, field))?;
-        owner_id(number)
-            .ok_or_else(|| Error::invalid(format!("{what} {number} is out of range")))
+        owner_id(number).ok_or_else(|| Error::invalid(format!("{what} {number} is out of range")))
     }
 
     pub(crate) fn mtime(&self) -> Result<Time> {

@@ -105,9 +105,7 @@ fn clean(name: &[u8]) -> Result<PathBuf> {
             b".." if path.pop() => {}
             b".." => return Err(refuse("path escapes the layer root through `..`")),
             _ if component.len() > MAX_NAME => {
-                return Err(refuse(&format!(
-                    "path component exceeds {MAX_NAME} bytes"
-                )));
+                return Err(refuse(&format!("path component exceeds {MAX_NAME} bytes")));
             }
             _ => path.push(OsStr::from_bytes(component)),
         }
@@ -116,7 +114,9 @@ fn clean(name: &[u8]) -> Result<PathBuf> {
         return Err(refuse(&format!("path exceeds {MAX_PATH} bytes")));
     }
     if path.iter().count() > MAX_DEPTH {
-        return Err(refuse(&format!("path is nested more than {MAX_DEPTH} directories deep")));
+        return Err(refuse(&format!(
+            "path is nested more than {MAX_DEPTH} directories deep"
+        )));
     }
     Ok(path)
 }

@@ -87,8 +87,7 @@ impl Lines {
                 }
                 continue;
             }
-            let number =
-                decimal(&self.digits).ok_or_else(|| wrong("malformed number"))?;
+            let number = decimal(&self.digits).ok_or_else(|| wrong("malformed number"))?;
             self.digits.clear();
             match self.wanted {
                 None => {

@@ -210,7 +210,9 @@ impl<R: BufRead> Reader<R> {
         }
         self.expect(size)?;
         let kind = match header.kind() {
-            b'S' if map_in_records => return Err(sparse::wrong("both GNU and PAX formats are used")),
+            b'S' if map_in_records => {
+                return Err(sparse::wrong("both GNU and PAX formats are used"));
+            }
             b'S' => EntryKind::Sparse(self.old_sparse(header, size)?),
             b'0' | 0 if map_in_records => EntryKind::Sparse(self.pax_sparse(&pax.sparse, size)?),
             _ if map_in_records => return Err(sparse::wrong("the entry is not a regular file")),

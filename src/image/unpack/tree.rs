@@ -242,7 +242,9 @@ impl Tree {
 
     fn root_entry(&mut self, entry: &Entry) -> Result<()> {
         if entry.kind != EntryKind::Directory {
-            return Err(Error::invalid("cannot replace the root directory with a non-directory"));
+            return Err(Error::invalid(
+                "cannot replace the root directory with a non-directory",
+            ));
         }
         if self.files.is_some() && !self.exact {
             // The directory was there before, and stays what it is.
@@ -557,7 +559,8 @@ impl Tree {
         let device = device.map_or(0, |one| rustix::fs::makedev(one.major, one.minor));
         let mode = Mode::RUSR | Mode::WUSR;
         let make = || rustix::fs::mknodat(parent, name, kind, mode, device);
-        self.create(path, make).context(|| "create the special file")?;
+        self.create(path, make)
+            .context(|| "create the special file")?;
         attributes::describe(parent, name, entry, Needs::ALL)?;
         // The mode changes the ctime only, the mtime is as `describe` set it.
         attributes::set_node_mode(parent, name, kind, entry)

@@ -46,10 +46,11 @@ impl Answer for Serve {
     async fn answer(&self, client: Client, mut stop: Stop) -> Result<()> {
         let Client { mut stream, peer } = client;
         let identity = peer.and_then(|peer| peer.node);
-        let identity =
-            identity.ok_or_else(|| Error::denied("a node certificate of this cluster is required"))?;
+        let identity = identity
+            .ok_or_else(|| Error::denied("a node certificate of this cluster is required"))?;
         let question = tokio::time::timeout(QUESTION, frame::read(&mut stream)).await;
-        let question = question.map_err(|_| Error::timeout("timed out waiting for the node's request"))??;
+        let question =
+            question.map_err(|_| Error::timeout("timed out waiting for the node's request"))??;
         let question: Question = match serde_json::from_slice(&question.bytes) {
             Ok(question) => question,
             Err(error) => {

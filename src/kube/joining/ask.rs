@@ -104,9 +104,12 @@ impl Door {
                 .map_err(|error| Error::invalid(error.to_string()))?;
             match ask(manager.address, name, self.tls.clone(), question).await {
                 Err(error) if error.kind() == Kind::Unavailable => {
-                    failures.push(error.within(format!("send request to manager {}", manager.node)));
+                    failures
+                        .push(error.within(format!("send request to manager {}", manager.node)));
                 }
-                other => return other.context(|| format!("send request to manager {}", manager.node)),
+                other => {
+                    return other.context(|| format!("send request to manager {}", manager.node));
+                }
             }
         }
         Err(Error::all(failures)
@@ -139,8 +142,9 @@ pub(crate) async fn exchange<T: for<'de> Deserialize<'de>>(
         connector.connect(name, stream).await.map_err(explain)
     };
     let connected = tokio::time::timeout(CONNECT, connect).await;
-    let mut stream = connected
-        .map_err(|_| Error::unavailable(format!("connection timed out after {}s", CONNECT.as_secs())))??;
+    let mut stream = connected.map_err(|_| {
+        Error::unavailable(format!("connection timed out after {}s", CONNECT.as_secs()))
+    })??;
     let question = Frame {
         number: 0,
         bytes: serde_json::to_vec(question)?.into(),
@@ -152,7 +156,7 @@ pub(crate) async fn exchange<T: for<'de> Deserialize<'de>>(
         frame::read(&mut stream).await
     };
     let answer = tokio::time::timeout(ANSWER, exchange).await;
-    let answer =
-        answer.map_err(|_| Error::timeout(format!("no response after {}s", ANSWER.as_secs())))??;
+    let answer = answer
+        .map_err(|_| Error::timeout(format!("no response after {}s", ANSWER.as_secs())))??;
     read(&answer)
 }

@@ -40,8 +40,8 @@ impl Answer for Porter {
         let Client { mut stream, peer } = client;
         let from = stream.get_ref().0.peer_addr()?.ip().to_canonical();
         let question = tokio::time::timeout(QUESTION, frame::read(&mut stream)).await;
-        let question =
-            question.map_err(|_| Error::timeout("timed out waiting for the client's request"))??;
+        let question = question
+            .map_err(|_| Error::timeout("timed out waiting for the client's request"))??;
         let question = serde_json::from_slice::<Question>(&question.bytes).map_err(|error| {
             Error::unsupported(format!(
                 "unsupported request: this manager runs a different orc version: {error}"
@@ -60,7 +60,11 @@ impl Answer for Porter {
 
 impl Porter {
     async fn decide(&self, question: Question, peer: Option<&Peer>, from: IpAddr) -> Result<Value> {
-        let node = || peer.ok_or_else(|| Error::denied("this request requires a node certificate of this cluster"));
+        let node = || {
+            peer.ok_or_else(|| {
+                Error::denied("this request requires a node certificate of this cluster")
+            })
+        };
         let at = |place: Place| SocketAddr::new(place.address.unwrap_or(from), place.port);
         match question {
             Question::Join { request, place } => {
@@ -119,7 +123,8 @@ impl Porter {
         let networks = self.members.cluster().await?.networks;
         let nodes = self.members.nodes().await?;
         let own = nodes.iter().find(|(name, _)| name == node);
-        let (_, own) = own.ok_or_else(|| Error::denied(format!("node {node} was removed from the cluster")))?;
+        let (_, own) =
+            own.ok_or_else(|| Error::denied(format!("node {node} was removed from the cluster")))?;
         // The leader does it as well, a moment later.
         furnish(&*self.objects, &self.members, node, own).await?;
         let managers = nodes.iter().filter(|(_, node)| node.role == Role::Manager);

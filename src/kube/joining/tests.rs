@@ -195,7 +195,10 @@ async fn machines_join_renew_and_leave() {
     assert_eq!(welcome.address, ([10, 0, 0, 9], 4001).into());
     let worker = Machine::new(welcome, &key);
     let seat = super::take_seat(&worker.door()).await.unwrap_err();
-    assert!(seat.to_string().contains("node w1 is not a manager"), "{seat}");
+    assert!(
+        seat.to_string().contains("node w1 is not a manager"),
+        "{seat}"
+    );
     super::leave(&worker.door()).await.unwrap();
     let again = super::leave(&worker.door()).await.unwrap_err();
     assert_eq!(again.kind(), Kind::Denied, "{again}");

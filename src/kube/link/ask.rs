@@ -90,8 +90,9 @@ impl Link {
         let (dialer, to) = (Arc::clone(&self.dialer), to.clone());
         let dial = tokio::spawn(async move {
             let connect = tokio::time::timeout(CONNECT, dialer.connect(&to)).await;
-            let connected = connect
-                .map_err(|_| Error::unavailable(format!("connection timed out after {}s", CONNECT.as_secs())));
+            let connected = connect.map_err(|_| {
+                Error::unavailable(format!("connection timed out after {}s", CONNECT.as_secs()))
+            });
             let made = connected
                 .and_then(|connected| connected)
                 .context(|| format!("connect to {}", to.address))?;
@@ -136,9 +137,12 @@ impl Transport for Link {
         // Not taken, so not sent.
         let sent = open.asks.send(ask).await;
         sent.map_err(|_| Error::unavailable(format!("{} closed the connection", to.address)))?;
-        answered
-            .await
-            .map_err(|_| Error::timeout(format!("{} closed the connection before responding", to.address)))
+        answered.await.map_err(|_| {
+            Error::timeout(format!(
+                "{} closed the connection before responding",
+                to.address
+            ))
+        })
     }
 }
 

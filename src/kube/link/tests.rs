@@ -202,7 +202,10 @@ async fn strangers_have_no_part() {
         .await
         .unwrap_err()
         .to_string();
-    assert!(refused.contains("is not signed by this cluster's CA"), "{refused}");
+    assert!(
+        refused.contains("is not signed by this cluster's CA"),
+        "{refused}"
+    );
     // Nobody is there, so it was not sent.
     let nobody = Peer {
         node: 4,

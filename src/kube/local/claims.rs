@@ -108,7 +108,9 @@ async fn refusal(
                 "failed to allocate IP {}: the provided IP ({}) is not in the valid range. The range of valid IPs is {}/{}",
                 claim.value, claim.value, settings.service_network.0, settings.service_network.1
             ),
-            Pool::NodePorts => "provided port is reserved for use by the cluster's nodes".to_owned(),
+            Pool::NodePorts => {
+                "provided port is reserved for use by the cluster's nodes".to_owned()
+            }
         }));
     }
     let taken = store.get(key, Read::Latest).await?.entry.is_some();

@@ -251,7 +251,8 @@ impl Planner<'_> {
             .with_causes(causes.into_list()));
         }
         if target.subresource == Some(Subresource::Scale) {
-            let why = "server-side apply is not supported for the scale subresource; use a merge patch";
+            let why =
+                "server-side apply is not supported for the scale subresource; use a merge patch";
             return Err(Status::new(Reason::UnsupportedMediaType, why));
         }
         let mut config = Object::from_value(config.clone()).map_err(Status::from)?;

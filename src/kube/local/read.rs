@@ -270,8 +270,11 @@ impl Token {
     }
 
     fn decode(text: &str) -> Result<Self> {
-        let wrong =
-            || Status::bad_request("continue key is not valid: it must be a token returned by a previous list");
+        let wrong = || {
+            Status::bad_request(
+                "continue key is not valid: it must be a token returned by a previous list",
+            )
+        };
         if text.len() > 4096 {
             return Err(wrong());
         }

@@ -51,7 +51,8 @@ impl Certified {
 fn digests(pem: &str) -> Result<Vec<String>> {
     let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
     let digest = |certificate: std::result::Result<CertificateDer<'_>, _>| {
-        let certificate = certificate.map_err(|_| Error::invalid("invalid certificate: not PEM-encoded"))?;
+        let certificate =
+            certificate.map_err(|_| Error::invalid("invalid certificate: not PEM-encoded"))?;
         Ok(Digest::of_certificate(&certificate)?.to_string())
     };
     certificates.map(digest).collect()

@@ -160,7 +160,8 @@ impl Members {
     pub async fn token_keys(&self) -> Result<Keys> {
         let key = key("signing", "")?;
         let found = self.store.get(&key, Read::Latest).await?.entry;
-        let entry = found.ok_or_else(|| Error::not_found("the cluster has no token signing key"))?;
+        let entry =
+            found.ok_or_else(|| Error::not_found("the cluster has no token signing key"))?;
         let text: String = serde_json::from_slice(&entry.value)?;
         let bytes = STANDARD
             .decode(text)

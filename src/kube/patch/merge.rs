@@ -8,9 +8,7 @@ use crate::status::{Result, Status};
 /// The value after a patch: `null` takes away, objects are merged, all else replaces.
 pub(crate) fn apply(mut value: Value, patch: &Value) -> Result<Value> {
     if !patch.is_object() {
-        return Err(Status::bad_request(
-            "a merge patch must be a JSON object",
-        ));
+        return Err(Status::bad_request("a merge patch must be a JSON object"));
     }
     if depth(patch, MAX_DEPTH) > MAX_DEPTH {
         return Err(Status::bad_request(format!(

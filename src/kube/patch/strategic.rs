@@ -267,7 +267,9 @@ fn list_directive<'p>(
 /// Keeps only the named keys; the patch may name no other.
 fn retain(value: &mut Map<String, Value>, kept: &Value, patch: &Map<String, Value>) -> Result<()> {
     let Value::Array(kept) = kept else {
-        return Err(Status::bad_request("`$retainKeys` must be a list of field names"));
+        return Err(Status::bad_request(
+            "`$retainKeys` must be a list of field names",
+        ));
     };
     let stays = |name: &String| kept.iter().any(|one| one == name.as_str());
     let outside = patch

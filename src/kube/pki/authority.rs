@@ -116,8 +116,10 @@ impl Authority {
                 "the certificate signing request exceeds {MAX_REQUEST} bytes"
             )));
         }
-        let request = CertificateSigningRequestParams::from_der(&request.into())
-            .map_err(|error| Error::invalid(format!("invalid certificate signing request: {error}")))?;
+        let request =
+            CertificateSigningRequestParams::from_der(&request.into()).map_err(|error| {
+                Error::invalid(format!("invalid certificate signing request: {error}"))
+            })?;
         if request.public_key.algorithm() != &PKCS_ECDSA_P256_SHA256 {
             return Err(Error::invalid(
                 "invalid certificate signing request: only ECDSA P-256 keys are supported",
@@ -164,7 +166,9 @@ impl Authority {
         life: Duration,
     ) -> Result<String> {
         if life < MIN_LIFE {
-            return Err(Error::invalid("certificate validity must be at least 1 hour"));
+            return Err(Error::invalid(
+                "certificate validity must be at least 1 hour",
+            ));
         }
         let mut params = leaf(subject, now, life).context(|| "create certificate")?;
         params.serial_number = Some(SerialNumber::from_slice(&serial()));
@@ -230,7 +234,9 @@ fn leaf(subject: &Subject, now: Time, life: Duration) -> Result<CertificateParam
         Subject::User { name, groups } => {
             // rcgen writes one value of a kind into a name.
             if groups.len() > 1 {
-                return Err(Error::unsupported("certificates with more than one group are not supported"));
+                return Err(Error::unsupported(
+                    "certificates with more than one group are not supported",
+                ));
             }
             let mut params = params(name, now, life);
             for group in groups {
@@ -269,8 +275,11 @@ fn serial() -> [u8; 16] {
 }
 
 fn ascii(text: &str) -> Result<rcgen::string::Ia5String> {
-    text.try_into()
-        .map_err(|_| Error::invalid(format!("{text:?} is not allowed in a certificate: only ASCII characters are supported")))
+    text.try_into().map_err(|_| {
+        Error::invalid(format!(
+            "{text:?} is not allowed in a certificate: only ASCII characters are supported"
+        ))
+    })
 }
 
 fn failed(error: &rcgen::Error) -> Error {

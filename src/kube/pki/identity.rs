@@ -53,7 +53,9 @@ impl FromStr for Role {
         match text {
             "manager" => Ok(Self::Manager),
             "worker" => Ok(Self::Worker),
-            _ => Err(Error::invalid("invalid role: must be `manager` or `worker`")),
+            _ => Err(Error::invalid(
+                "invalid role: must be `manager` or `worker`",
+            )),
         }
     }
 }

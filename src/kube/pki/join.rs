@@ -222,6 +222,9 @@ mod tests {
         let token = refusal("n2", noon(), |request| request.secret.push('x'));
         assert!(token.starts_with("the join token is not valid for this cluster"));
         let bytes = refusal("n2", noon(), |request| request.request = "AAAA".to_owned());
-        assert!(bytes.contains("invalid certificate signing request"), "{bytes}");
+        assert!(
+            bytes.contains("invalid certificate signing request"),
+            "{bytes}"
+        );
     }
 }

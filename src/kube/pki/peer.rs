@@ -49,9 +49,9 @@ impl Peer {
 
 /// The one URI of a certificate; `Invalid` when there are several, for then it is nobody's.
 fn uri(certificate: &x509_parser::certificate::X509Certificate<'_>) -> Result<Option<String>> {
-    let names = certificate
-        .subject_alternative_name()
-        .map_err(|_| Error::invalid("the certificate has more than one subjectAltName extension"))?;
+    let names = certificate.subject_alternative_name().map_err(|_| {
+        Error::invalid("the certificate has more than one subjectAltName extension")
+    })?;
     let Some(names) = names else {
         return Ok(None);
     };

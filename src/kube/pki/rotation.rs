@@ -80,9 +80,7 @@ impl Roots {
     /// Begins with a new root. `Conflict` while another rotation is under way.
     pub fn begin(&self, cluster: &str, now: Time) -> Result<Self> {
         let Self::Stable { root: old } = self else {
-            return Err(Error::conflict(
-                "a root CA rotation is already in progress",
-            ));
+            return Err(Error::conflict("a root CA rotation is already in progress"));
         };
         let new = Authority::create(cluster, now)?;
         let bridge = load(old)?.cross_sign(&new, now)?;

@@ -168,7 +168,11 @@ fn refused(alert: AlertDescription) -> Error {
                 "the peer is not a manager, or runs an incompatible orc version: run `orc node ls` on a manager to list the managers",
             );
         }
-        other => return Error::denied(format!("the peer closed the connection with TLS alert {other:?}")),
+        other => {
+            return Error::denied(format!(
+                "the peer closed the connection with TLS alert {other:?}"
+            ));
+        }
     };
     Error::denied(why)
 }
@@ -327,7 +331,10 @@ mod tests {
         let server = serving(&roots, removed, noon());
         let client = asking_as(&roots, "w1", Role::Worker, noon());
         let (heard, served) = meet(server, client).await;
-        assert!(heard.contains("the node was removed from the cluster"), "{heard}");
+        assert!(
+            heard.contains("the node was removed from the cluster"),
+            "{heard}"
+        );
         assert_eq!(served, "w1 was removed");
     }
 
@@ -348,7 +355,10 @@ mod tests {
         let server = serving(&ours, open_gate(), noon());
         let member = asking_as(&theirs, "m2", Role::Manager, noon());
         let (heard, _) = meet(server, member).await;
-        assert_eq!(heard, "the peer's certificate is not signed by this cluster's CA");
+        assert_eq!(
+            heard,
+            "the peer's certificate is not signed by this cluster's CA"
+        );
         // A client that believes us but has their certificate.
         let server = serving(&ours, open_gate(), noon());
         let shown = Some(live(&theirs, "m2", Role::Manager));
@@ -420,7 +430,12 @@ mod tests {
         let done = new.step(&[]).unwrap().unwrap();
         let server = serving(&done, open_gate(), noon());
         let client = asking_as(&old, "m2", Role::Manager, noon());
-        assert!(meet(server, client).await.0.contains("not signed by this cluster's CA"));
+        assert!(
+            meet(server, client)
+                .await
+                .0
+                .contains("not signed by this cluster's CA")
+        );
     }
 
     #[tokio::test]

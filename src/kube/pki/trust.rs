@@ -59,8 +59,8 @@ fn read<'c>(roots: impl IntoIterator<Item = &'c str>) -> Result<Arc<RootCertStor
     let mut store = RootCertStore::empty();
     for root in roots {
         for certificate in CertificateDer::pem_slice_iter(root.as_bytes()) {
-            let certificate =
-                certificate.map_err(|_| Error::invalid("invalid root CA certificate: not PEM-encoded"))?;
+            let certificate = certificate
+                .map_err(|_| Error::invalid("invalid root CA certificate: not PEM-encoded"))?;
             store
                 .add(certificate)
                 .map_err(|error| Error::invalid(format!("invalid root CA certificate: {error}")))?;

@@ -77,7 +77,9 @@ fn envelope(bytes: &[u8]) -> Result<Envelope<'_>> {
             }
             (2, Raw::Bytes(raw)) => envelope.raw = raw,
             (3, Raw::Bytes(encoding)) if !encoding.is_empty() => {
-                return Err(Error::unsupported("protobuf: contentEncoding is not supported"));
+                return Err(Error::unsupported(
+                    "protobuf: contentEncoding is not supported",
+                ));
             }
             _ => {}
         }

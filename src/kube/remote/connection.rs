@@ -111,10 +111,7 @@ impl Connections {
     /// Asks a member, and another one when that one cannot have acted on it.
     pub(super) async fn call(&self, call: &Call) -> Result<Answer> {
         let tries = self.members().len() + 1;
-        let mut last = Status::new(
-            Reason::ServiceUnavailable,
-            "no known cluster managers",
-        );
+        let mut last = Status::new(Reason::ServiceUnavailable, "no known cluster managers");
         for _ in 0..tries {
             let open = self.open().await?;
             match self.ask(&open, call).await {
@@ -163,7 +160,9 @@ impl Connections {
                         Reason::ServiceUnavailable,
                         format!("send request to {address}: {why}"),
                     )),
-                    None => Failed::Unknown(unknown(call, &format!("send request to {address}: {why}"))),
+                    None => {
+                        Failed::Unknown(unknown(call, &format!("send request to {address}: {why}")))
+                    }
                 })
             }
             Err(_) => {
@@ -230,8 +229,9 @@ impl Connections {
             made.map_err(|error| Error::unavailable(error.to_string()))
         };
         let made = tokio::time::timeout(CONNECT, connect).await;
-        let made =
-            made.map_err(|_| Error::timeout(format!("connection timed out after {}s", CONNECT.as_secs())));
+        let made = made.map_err(|_| {
+            Error::timeout(format!("connection timed out after {}s", CONNECT.as_secs()))
+        });
         let (sender, connection) = made.and_then(|made| made).context(context)?;
         let address = member.address;
         // Ends with the last sender.

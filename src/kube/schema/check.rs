@@ -136,9 +136,7 @@ impl Place {
             "json: cannot unmarshal {found} into Go struct field {}.{} of type {wanted}",
             self.owner, self.path
         ));
-        wrong.plain = Some(format!(
-            "expected {wanted}, got {found}{quotes}"
-        ));
+        wrong.plain = Some(format!("expected {wanted}, got {found}{quotes}"));
         wrong
     }
 }

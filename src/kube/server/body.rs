@@ -30,7 +30,9 @@ where
             Reason::RequestEntityTooLarge,
             format!("Request entity too large: limit is {MAX_BYTES}"),
         )),
-        Err(error) => Err(Status::bad_request(format!("failed to read the request body: {error}"))),
+        Err(error) => Err(Status::bad_request(format!(
+            "failed to read the request body: {error}"
+        ))),
     }
 }
 

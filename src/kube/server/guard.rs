@@ -88,7 +88,10 @@ pub(super) async fn check_write(
     };
     let is_own_kind = target.kind == &NODE || target.kind == &LEASE;
     if is_own_kind && target.name != own {
-        return Err(forbidden(wanted, "a node may only modify its own Node and Lease"));
+        return Err(forbidden(
+            wanted,
+            "a node may only modify its own Node and Lease",
+        ));
     }
     if target.kind != &NODE {
         return Ok(());
@@ -119,7 +122,10 @@ pub(super) async fn check_write(
         }
     };
     if next.name() != own {
-        return Err(forbidden(wanted, "a node may only modify its own Node and Lease"));
+        return Err(forbidden(
+            wanted,
+            "a node may only modify its own Node and Lease",
+        ));
     }
     node::check_own_node(current.as_ref(), next).map_err(|why| forbidden(wanted, &why))
 }

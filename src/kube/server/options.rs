@@ -102,7 +102,9 @@ pub(super) fn delete(query: &Query, body: Option<&Value>) -> Result<DeleteOption
         },
     };
     if grace.is_some_and(|grace| grace < 0) {
-        return Err(Status::bad_request("gracePeriodSeconds must not be negative"));
+        return Err(Status::bad_request(
+            "gracePeriodSeconds must not be negative",
+        ));
     }
     let policy = match text(body.get("propagationPolicy")) {
         Some(policy) => policy,

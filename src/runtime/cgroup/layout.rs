@@ -41,8 +41,8 @@ impl Tree {
 impl Layout {
     /// Looks at this machine.
     pub fn detect() -> Result<Self> {
-        let mounts = read_file("/proc/self/mountinfo".as_ref())
-            .context(|| "find the cgroup hierarchies")?;
+        let mounts =
+            read_file("/proc/self/mountinfo".as_ref()).context(|| "find the cgroup hierarchies")?;
         let mut layout = Self::parse(&mounts);
         if let Some(tree) = &mut layout.v2 {
             let names = read_file(&tree.mount.join("cgroup.controllers"))?;

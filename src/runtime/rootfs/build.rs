@@ -218,7 +218,9 @@ impl Work {
                 attach(&filesystem("tmpfs", &options, attributes)?, &place)
             }
             Step::ReadonlyRoot => Ok(set_attributes(self.root()?.as_fd(), RDONLY, false)?),
-            _ => Err(Error::internal("this mount step requires a container process")),
+            _ => Err(Error::internal(
+                "this mount step requires a container process",
+            )),
         }
     }
 

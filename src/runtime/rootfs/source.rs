@@ -60,7 +60,8 @@ fn inside(root: &Root, subpath: Option<&str>) -> Result<OwnedFd> {
 /// open_tree(2) copies nothing of other namespaces. This process goes there and comes back: nothing
 /// that it finds there is more than a name below the root of that namespace.
 pub(super) fn joined(_alone: &Alone, namespace: &Path, path: &str) -> Result<OwnedFd> {
-    let own = namespaces::open(Path::new("/proc/self/ns/mnt")).context(|| "open the current mount namespace")?;
+    let own = namespaces::open(Path::new("/proc/self/ns/mnt"))
+        .context(|| "open the current mount namespace")?;
     let root = Root::open(Path::new("/"))?;
     let other = namespaces::open(namespace)?;
     move_into_link_name_space(other.as_fd(), Some(LinkNameSpaceType::Mount))
@@ -85,7 +86,8 @@ fn directory(path: &str) -> Result<OwnedFd> {
 pub(super) fn copies(files: &[Copied], at: &Path) -> Result<Vec<(usize, OwnedFd)>> {
     let memory = memory()?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
-    move_mount(&memory, c"", CWD, at, flags).context(|| "mount the tmpfs for secrets and configs")?;
+    move_mount(&memory, c"", CWD, at, flags)
+        .context(|| "mount the tmpfs for secrets and configs")?;
     let memory = Root::from_fd(memory);
     let copied = files
         .iter()

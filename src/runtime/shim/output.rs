@@ -127,7 +127,9 @@ fn store(log: &mut Option<LogWriter>, lost_bytes: &mut u64, stream: Stream, byte
     };
     let now = SystemClock.now();
     if *lost_bytes > 0 {
-        let note = format!("orc: {lost_bytes} bytes of output were dropped because they could not be written to the log\n");
+        let note = format!(
+            "orc: {lost_bytes} bytes of output were dropped because they could not be written to the log\n"
+        );
         if log.write(Stream::Stderr, now, note.as_bytes()).is_err() {
             *lost_bytes += bytes.len() as u64;
             return;

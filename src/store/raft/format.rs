@@ -30,7 +30,9 @@ pub(crate) fn encode(value: &impl Stored) -> Bytes {
 
 pub(crate) fn decode<T: Stored>(bytes: &Bytes) -> Result<T> {
     T::from_record(postcard::from_bytes(bytes).map_err(|error| {
-        Error::unsupported(format!("the cluster store was written by a newer version of orc: {error}"))
+        Error::unsupported(format!(
+            "the cluster store was written by a newer version of orc: {error}"
+        ))
     })?)
 }
 

@@ -232,7 +232,9 @@ async fn caught_up(raft: &Raft, node: NodeId) -> Result<Option<Answer>> {
     })?;
     match (&metrics.replication, known) {
         (None, _) => Ok(Some(Answer::NotLeader(metrics.current_leader))),
-        (Some(_), None) => Err(Error::not_found(format!("node {node} is not a raft member"))),
+        (Some(_), None) => Err(Error::not_found(format!(
+            "node {node} is not a raft member"
+        ))),
         (Some(_), Some(_)) => Ok(None),
     }
 }

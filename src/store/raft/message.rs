@@ -163,9 +163,8 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
         return Err(too_large(bytes.len()));
     }
     match bytes.split_first() {
-        Some((&VERSION, rest)) => postcard::from_bytes(rest).map_err(|error| {
-            Error::unsupported(format!("decode raft message: {error}"))
-        }),
+        Some((&VERSION, rest)) => postcard::from_bytes(rest)
+            .map_err(|error| Error::unsupported(format!("decode raft message: {error}"))),
         Some((version, _)) => Err(Error::unsupported(format!(
             "unsupported raft message version {version}: this orc supports version {VERSION}"
         ))),

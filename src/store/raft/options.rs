@@ -36,7 +36,9 @@ impl FromStr for ClusterId {
         let digits = text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
         match u128::from_str_radix(text, 16) {
             Ok(number) if digits => Ok(Self(number.to_be_bytes())),
-            _ => Err(Error::invalid("invalid cluster ID: expected 32 hexadecimal digits")),
+            _ => Err(Error::invalid(
+                "invalid cluster ID: expected 32 hexadecimal digits",
+            )),
         }
     }
 }

@@ -284,12 +284,13 @@ impl Lost {
     /// majority for entries that none of them has.
     pub fn compare(survivors: &[Extent]) -> Result<Self> {
         let best = survivors.iter().max_by_key(|survivor| survivor.last);
-        let best =
-            best.ok_or_else(|| Error::invalid("no surviving member to recover from"))?;
+        let best = best.ok_or_else(|| Error::invalid("no surviving member to recover from"))?;
         let certain = survivors.iter().map(|survivor| survivor.committed).max();
         let certain = certain.unwrap_or(0);
         if survivors.iter().any(|other| other.cluster != best.cluster) {
-            return Err(Error::invalid("the surviving members belong to different clusters"));
+            return Err(Error::invalid(
+                "the surviving members belong to different clusters",
+            ));
         }
         if certain > best.last.1 {
             return Err(Error::invalid(format!(
@@ -341,7 +342,9 @@ pub async fn recover(survivors: &[Survivor], options: &Options) -> Result<Lost> 
     let best = all.find(|survivor| survivor.extent.node == lost.best);
     let best = best.expect("the best is one of them");
     if options.cluster.to_string() == best.extent.cluster {
-        return Err(Error::invalid("a recovered cluster requires a new cluster ID"));
+        return Err(Error::invalid(
+            "a recovered cluster requires a new cluster ID",
+        ));
     }
     let (image, kept) = read_all(&best.directory, &best.key_file, options.limits).await?;
     let (mut state, mut map) = match image {

@@ -119,9 +119,9 @@ impl RaftStore {
             log.clone(),
             machine.clone(),
         );
-        let raft = raft.await.map_err(|error| {
-            Error::invalid(format!("cannot start this store member: {error}"))
-        })?;
+        let raft = raft
+            .await
+            .map_err(|error| Error::invalid(format!("cannot start this store member: {error}")))?;
         let metrics = raft.server_metrics();
         let _ = addresses.set(Box::new(move |node| {
             let metrics = metrics.borrow_watched();

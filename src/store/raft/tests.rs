@@ -411,7 +411,10 @@ async fn a_cluster_without_majority_begins_again_from_the_best_survivor() {
     );
     let lost = recover(&survivors, &new.options(7)).await.unwrap();
     assert_eq!((lost.best, lost.kept), (2, survivors[0].extent.last.1));
-    assert!(lost.to_string().contains("node 2 has the newest log of 2"), "{lost}");
+    assert!(
+        lost.to_string().contains("node 2 has the newest log of 2"),
+        "{lost}"
+    );
     let store = new.start(7).await;
     assert_eq!(value(&store, "late", Read::Latest).await.unwrap(), "19");
     store.commit(put("new", "life")).await.unwrap();

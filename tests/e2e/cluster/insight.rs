@@ -14,8 +14,7 @@ fn why_a_pod_waits_and_how_far_one_came() {
     let scheduled = "wait -n why pod/picky --for=condition=PodScheduled=False --timeout=60s";
     cluster.kubectl(scheduled).ok();
     let said = cluster.line("orc why -n why picky").ok();
-    let lacks =
-        "why/picky is waiting: 0 of 5 nodes fit: 5 lack label disk=ssd\n  n1: lacks label disk=ssd\n";
+    let lacks = "why/picky is waiting: 0 of 5 nodes fit: 5 lack label disk=ssd\n  n1: lacks label disk=ssd\n";
     assert!(said.starts_with(lacks), "{said}");
     assert!(
         said.ends_with("would fit with label disk=ssd on n1\n"),
@@ -36,7 +35,13 @@ fn why_a_pod_waits_and_how_far_one_came() {
         assert!(stages.contains(&stage), "{said}");
     }
     let lost = cluster.line("orc why nobody");
-    assert!(lost.code != 0 && lost.stderr.contains("no such pod, workload or service: nobody"), "{lost}");
+    assert!(
+        lost.code != 0
+            && lost
+                .stderr
+                .contains("no such pod, workload or service: nobody"),
+        "{lost}"
+    );
 }
 
 #[test]

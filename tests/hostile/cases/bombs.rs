@@ -62,7 +62,11 @@ fn many_times(name: &str, times: usize) -> Case {
 pub(super) fn large() -> Vec<Case> {
     vec![
         bomb("gzip of ones, 1000 to 1", gzip_of_ones(), "limit of 200:1"),
-        bomb("zstd of ones, 10 000 to 1", zstd_of(ones()), "limit of 200:1"),
+        bomb(
+            "zstd of ones, 10 000 to 1",
+            zstd_of(ones()),
+            "limit of 200:1",
+        ),
         bomb(
             "gzip of zeros behind the end",
             gzip_behind_the_end(),

@@ -116,7 +116,9 @@ fn files(artifact: &Artifact) -> Result<BTreeMap<String, String>> {
         if let Some(other) = files.insert(name.clone(), layer.text.clone())
             && other != layer.text
         {
-            return Err(Error::invalid(format!("the artifact contains `{name}` twice")));
+            return Err(Error::invalid(format!(
+                "the artifact contains `{name}` twice"
+            )));
         }
     }
     if main.is_empty() {
@@ -124,7 +126,9 @@ fn files(artifact: &Artifact) -> Result<BTreeMap<String, String>> {
     }
     match files.insert(MAIN.to_owned(), main) {
         None => Ok(files),
-        Some(_) => Err(Error::invalid(format!("the artifact contains `{MAIN}` twice"))),
+        Some(_) => Err(Error::invalid(format!(
+            "the artifact contains `{MAIN}` twice"
+        ))),
     }
 }
 
@@ -218,7 +222,10 @@ mod tests {
             ..project(file())
         };
         let error = files(&image).unwrap_err().to_string();
-        assert!(error.contains("not a Compose project: the artifact type is `application/vnd.oci.image"));
+        assert!(
+            error
+                .contains("not a Compose project: the artifact type is `application/vnd.oci.image")
+        );
         assert!(files(&project(Vec::new())).is_err(), "no file");
     }
 

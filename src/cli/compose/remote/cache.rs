@@ -110,7 +110,9 @@ fn home() -> Result<PathBuf> {
     let cache = set("XDG_CACHE_HOME").map(PathBuf::from);
     cache
         .or_else(|| Some(std::env::home_dir()?.join(".cache")))
-        .ok_or_else(|| Error::invalid("cannot locate the cache directory: set XDG_CACHE_HOME or HOME"))
+        .ok_or_else(|| {
+            Error::invalid("cannot locate the cache directory: set XDG_CACHE_HOME or HOME")
+        })
 }
 
 #[cfg(test)]

@@ -229,9 +229,9 @@ async fn git(directory: &Path, words: &[&str], growing: Option<&Path>) -> Result
         );
     }
     let mut child = command.spawn().map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotFound => Error::unsupported(
-            "`git` not found: install it to fetch repositories",
-        ),
+        std::io::ErrorKind::NotFound => {
+            Error::unsupported("`git` not found: install it to fetch repositories")
+        }
         _ => Error::from(error).within("start git"),
     })?;
     let (out, err) = (child.stdout.take(), child.stderr.take());

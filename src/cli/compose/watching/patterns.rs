@@ -43,7 +43,13 @@ impl Patterns {
             .map(|pattern| (*pattern).to_owned())
             .chain(rule.ignore.iter().cloned())
             .collect();
-        let about = || format!("watch rule of service {}: {}", rule.service, rule.path.display());
+        let about = || {
+            format!(
+                "watch rule of service {}: {}",
+                rule.service,
+                rule.path.display()
+            )
+        };
         let context = match &rule.context {
             Some(context) => ignore_file(&context.directory, &context.dockerfile)?
                 .map(|ignore| (context.directory.clone(), ignore)),
@@ -115,7 +121,9 @@ impl Patterns {
 pub(crate) fn remark(rule: &Rule) -> Result<Option<String>> {
     let say = |text: &str| {
         let (service, path, action) = (&rule.service, rule.path.display(), rule.action.as_str());
-        Some(format!("watch rule of service {service}: {path} ({action}): {text}"))
+        Some(format!(
+            "watch rule of service {service}: {path} ({action}): {text}"
+        ))
     };
     Ok(if Patterns::of(rule)?.leave_out_all() {
         say(

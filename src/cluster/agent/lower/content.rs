@@ -213,7 +213,9 @@ fn written(
             }
             Part::Token(token) => {
                 let found = tokens.get(&wish_of(token)).cloned();
-                let found = found.ok_or_else(|| Error::not_found("the service account token is not available yet"))?;
+                let found = found.ok_or_else(|| {
+                    Error::not_found("the service account token is not available yet")
+                })?;
                 files.push(file(&token.path, found, secret(wish, group)));
             }
             Part::Unknown => {
@@ -283,10 +285,15 @@ fn downward(wish: &Wish, item: &DownwardAPIVolumeFile, given: &Given) -> Result<
         return fields::field(wish, given, &field.field_path);
     }
     let selector = item.resource_field_ref.as_ref();
-    let selector =
-        selector.ok_or_else(|| Error::invalid(format!("downwardAPI file {} has no fieldRef or resourceFieldRef", item.path)))?;
+    let selector = selector.ok_or_else(|| {
+        Error::invalid(format!(
+            "downwardAPI file {} has no fieldRef or resourceFieldRef",
+            item.path
+        ))
+    })?;
     let name = selector.container_name.as_deref().unwrap_or_default();
     let unit = wish.units.iter().find(|unit| unit.name() == name);
-    let unit = unit.ok_or_else(|| Error::invalid(format!("container {name:?} not found in the pod")))?;
+    let unit =
+        unit.ok_or_else(|| Error::invalid(format!("container {name:?} not found in the pod")))?;
     fields::resource(&unit.container, selector, given)
 }

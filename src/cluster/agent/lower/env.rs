@@ -115,7 +115,10 @@ fn found(wish: &Wish, unit: &Unit, variable: &EnvVar, given: &Given) -> Result<O
                 .map(|unit| &unit.container),
         };
         let container = container.ok_or_else(|| {
-            Error::invalid(format!("environment variable {}: no such container", variable.name))
+            Error::invalid(format!(
+                "environment variable {}: no such container",
+                variable.name
+            ))
         })?;
         return fields::resource(container, selector, given).map(Some);
     }

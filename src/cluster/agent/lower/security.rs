@@ -64,9 +64,7 @@ pub(crate) fn confine(
     }
     if own.se_linux_options.is_some() || pod.se_linux_options.is_some() {
         let name = unit.name();
-        warnings.push(format!(
-            "container {name}: seLinuxOptions are ignored"
-        ));
+        warnings.push(format!("container {name}: seLinuxOptions are ignored"));
     }
     Ok(())
 }

@@ -190,8 +190,9 @@ pub(crate) fn mounts(wish: &Wish, unit: &Unit, variables: &Variables) -> Result<
     for mount in mounts_of(unit) {
         let mut volumes = wish.spec().volumes.iter().flatten();
         let volume = volumes.find(|volume| volume.name == mount.name);
-        let volume = volume
-            .ok_or_else(|| Error::invalid(format!("volume {:?} not found in the pod", mount.name)))?;
+        let volume = volume.ok_or_else(|| {
+            Error::invalid(format!("volume {:?} not found in the pod", mount.name))
+        })?;
         let backing = backing(wish, volume)?;
         let subpath = subpath(mount, variables)?;
         let mounted = one(wish, mount, backing, subpath, &mut all.directories)?;

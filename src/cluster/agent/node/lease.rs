@@ -18,7 +18,9 @@ pub(crate) async fn renew(shared: Arc<Shared>) {
         let next = Instant::now() + period;
         match tokio::time::timeout(period, renew_once(&shared)).await {
             Ok(Ok(())) => {}
-            Ok(Err(status)) => tracing::debug!(why = status.message(), "failed to renew the node lease"),
+            Ok(Err(status)) => {
+                tracing::debug!(why = status.message(), "failed to renew the node lease")
+            }
             Err(_) => tracing::debug!("failed to renew the node lease: timed out"),
         }
         tokio::select! {

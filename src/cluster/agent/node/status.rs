@@ -87,11 +87,7 @@ pub(crate) fn architecture(name: &str) -> &str {
 fn conditions(seen: &Seen, old: &Value, now: Time) -> Vec<Value> {
     let ready = match seen.network {
         true => ("True", "KubeletReady", "orc is ready to run pods"),
-        false => (
-            "False",
-            "KubeletNotReady",
-            "the pod network is not ready",
-        ),
+        false => ("False", "KubeletNotReady", "the pod network is not ready"),
     };
     let pressure = seen.info.pressure;
     let memory = if pressure.memory {

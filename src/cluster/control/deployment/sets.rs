@@ -136,10 +136,7 @@ impl<'w> Family<'w> {
             patch.insert("spec".to_owned(), json!({ "minReadySeconds": min_ready }));
         }
         if !patch.is_empty() {
-            decision.push(
-                Deed::patch(target, &**new, patch.into()),
-                "latest revision",
-            );
+            decision.push(Deed::patch(target, &**new, patch.into()), "latest revision");
             return;
         }
         let revision = own.max(next).to_string();

@@ -198,7 +198,8 @@ pub(crate) fn check_given<'i>(
             let hint = near
                 .map(|near| format!(" (did you mean {near}?)"))
                 .unwrap_or_default();
-            let message = format!("Build argument '{name}' is not used by any ARG instruction{hint}");
+            let message =
+                format!("Build argument '{name}' is not used by any ARG instruction{hint}");
             findings.add(&Place::default(), Rule::UnusedBuildArg, message);
         }
     }

@@ -229,8 +229,7 @@ fn secret(state: &State, options: &MountOptions, owner: (u32, u32)) -> Result<Mo
             .map(|path| paths::base_name(path).to_owned())
     });
     let id = id.filter(|id| !id.is_empty());
-    let id =
-        id.ok_or_else(|| Error::invalid("a secret mount requires id, source or target"))?;
+    let id = id.ok_or_else(|| Error::invalid("a secret mount requires id, source or target"))?;
     let target = match (&written, &options.env) {
         (Some(_), _) => Some(target(state, options)?),
         // As a variable only.

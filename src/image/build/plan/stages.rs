@@ -274,7 +274,9 @@ impl<'a> Stages<'a> {
         };
         let read = |text: &String| {
             parse::instruction(text).map_err(|error| {
-                error.within(format!("invalid trigger `ONBUILD {text}` in the base image"))
+                error.within(format!(
+                    "invalid trigger `ONBUILD {text}` in the base image"
+                ))
             })
         };
         texts.into_iter().map(read).collect()
@@ -303,7 +305,10 @@ impl<'a> Stages<'a> {
         let hint = match spelling::nearest(&target.to_ascii_lowercase(), names()) {
             Some(near) => format!(", did you mean `{near}`?"),
             None if names().next().is_none() => "; it has no named stages".into(),
-            None => format!("; available stages: {}", names().collect::<Vec<_>>().join(" ")),
+            None => format!(
+                "; available stages: {}",
+                names().collect::<Vec<_>>().join(" ")
+            ),
         };
         let name = &self.dockerfile.source.name;
         Err(Error::not_found(format!(
@@ -316,7 +321,9 @@ impl<'a> Stages<'a> {
         if let Ok(number) = name.parse::<usize>() {
             return match (number < index, index) {
                 (true, _) => Ok(Origin::Stage(number)),
-                (false, 0) => Err(Error::invalid("invalid stage index: this is the first stage")),
+                (false, 0) => Err(Error::invalid(
+                    "invalid stage index: this is the first stage",
+                )),
                 (false, _) => Err(Error::invalid(format!(
                     "invalid stage index {number}: it must be lower than that of the current stage, {index} (the first stage is 0)"
                 ))),

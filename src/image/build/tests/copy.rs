@@ -309,7 +309,10 @@ async fn what_cannot_be_copied_is_said() {
             "cannot replace directory /x/sub with a file",
         ),
         ("COPY --chown=nobody a.txt /x", "`nobody` not found in"),
-        ("COPY --chown=app:nogroup a.txt /x", "`nogroup` not found in"),
+        (
+            "COPY --chown=app:nogroup a.txt /x",
+            "`nogroup` not found in",
+        ),
         ("COPY --chmod=999 a.txt /x", "999"),
         ("COPY --parents missing/x /x/", "not found"),
     ] {

@@ -162,11 +162,7 @@ async fn wrong_configs_are_refused() {
     })
     .await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(
-        &error,
-        Kind::Invalid,
-        "digest mismatch: got",
-    );
+    assert_error(&error, Kind::Invalid, "digest mismatch: got");
 
     let server = spoiled_at(&fixture, path, |_, _, mut honest| {
         honest.body.pop();
@@ -287,7 +283,11 @@ async fn a_digest_is_what_is_pulled() {
     let error = bench
         .pull_with(&name, &PullOptions::default(), &Silent)
         .await;
-    assert_error(&error.unwrap_err(), Kind::Invalid, "manifest digest mismatch");
+    assert_error(
+        &error.unwrap_err(),
+        Kind::Invalid,
+        "manifest digest mismatch",
+    );
     bench.becomes_empty().await;
 }
 
@@ -314,7 +314,8 @@ async fn an_index_leads_to_the_platform_that_fits() {
     );
 
     let error = bench.pull_for(&server, "linux/riscv64").await.unwrap_err();
-    let text = format!("no matching manifest for linux/riscv64; available platforms: {host}, linux/s390x");
+    let text =
+        format!("no matching manifest for linux/riscv64; available platforms: {host}, linux/s390x");
     assert_error(&error, Kind::NotFound, &text);
 }
 
@@ -385,11 +386,7 @@ async fn wrong_indexes_are_refused() {
             "invalid digest",
         ),
         (vec![], Kind::NotFound, "lists no platforms"),
-        (
-            vec![entry.clone(); 10_000],
-            Kind::Exhausted,
-            "(limit 1000)",
-        ),
+        (vec![entry.clone(); 10_000], Kind::Exhausted, "(limit 1000)"),
     ] {
         let mut fixture = base.clone();
         fixture.index(&entries);

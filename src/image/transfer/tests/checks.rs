@@ -166,7 +166,9 @@ async fn what_no_registry_has_is_dropped_unless_a_container_needs_it() {
                 assert_eq!(ids, [image.id]);
             }
             _ => {
-                assert!(matches!(&outcome, Outcome::Dropped(text) if text.contains("can still run")));
+                assert!(
+                    matches!(&outcome, Outcome::Dropped(text) if text.contains("can still run"))
+                );
                 assert!(bench.store.find(image.id.as_str()).is_ok());
             }
         }

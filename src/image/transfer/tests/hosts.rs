@@ -82,7 +82,10 @@ async fn redirects_lead_only_so_far() {
         ),
         ("file:///etc/passwd", "not an HTTP or HTTPS URL"),
         ("unix:///run/orc.sock", "not an HTTP or HTTPS URL"),
-        ("http://ann:pw@127.0.0.1:1/x", "the URL contains credentials"),
+        (
+            "http://ann:pw@127.0.0.1:1/x",
+            "the URL contains credentials",
+        ),
         ("http://[", "an invalid URL"),
     ] {
         let fixture = Fixture::new(1);

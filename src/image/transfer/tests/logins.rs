@@ -68,7 +68,11 @@ async fn the_registrys_own_issuer_sees_the_password() {
     .await;
     Bench::new().pull_as(&server, ann()).await.unwrap();
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Denied, "requires authentication for test/app (401)");
+    assert_error(
+        &error,
+        Kind::Denied,
+        "requires authentication for test/app (401)",
+    );
     assert_error(&error, Kind::Denied, "run `orc login 127.0.0.1:");
 }
 
@@ -119,7 +123,11 @@ async fn a_wrong_password_is_tried_once() {
     assert_error(&error, Kind::Denied, &text);
     assert_eq!(server.requests().len(), 2);
     let error = Bench::new().refuses(&server).await;
-    assert_error(&error, Kind::Denied, "requires authentication for test/app (401)");
+    assert_error(
+        &error,
+        Kind::Denied,
+        "requires authentication for test/app (401)",
+    );
     assert_eq!(server.requests().len(), 3);
 }
 
@@ -166,7 +174,10 @@ async fn what_is_no_token_is_not_used() {
         (r#"{"token": ""}"#, "returned no token"),
         (r#"{"token": 7}"#, "returned no token"),
         ("<html>s3cr3t</html>", "returned no token"),
-        (r#"{"token": "s3cr3t\r\nX-Evil: 1"}"#, "is not allowed in the"),
+        (
+            r#"{"token": "s3cr3t\r\nX-Evil: 1"}"#,
+            "is not allowed in the",
+        ),
     ] {
         let server = registry(move |_, _| Reply::new(200, body)).await;
         let error = Bench::new().refuses(&server).await;

@@ -362,6 +362,10 @@ async fn bad_lists_of_tags_are_refused() {
         Reply::new(200, format!(r#"{{"tags":["t{nth}"]}}"#)).header("Link", "<x>")
     })
     .await;
-    assert_error(&tags(&new).await.unwrap_err(), Kind::Exhausted, "too many tags");
+    assert_error(
+        &tags(&new).await.unwrap_err(),
+        Kind::Exhausted,
+        "too many tags",
+    );
     assert!(new.requests().len() <= 101);
 }

@@ -206,7 +206,12 @@ async fn refusals_are_told_and_no_manifest_follows() {
         ("POST", 429, Kind::Unavailable, "rate limit exceeded"),
         ("PUT", 400, Kind::Invalid, "rejected the request for"),
         ("PUT", 507, Kind::Exhausted, "out of storage space"),
-        ("PUT", 413, Kind::Exhausted, "rejected the upload as too large"),
+        (
+            "PUT",
+            413,
+            Kind::Exhausted,
+            "rejected the upload as too large",
+        ),
         ("HEAD", 500, Kind::Unavailable, "server error (500"),
     ] {
         let (result, server, given, _) =
@@ -243,7 +248,11 @@ async fn a_registry_that_stored_something_else_is_caught() {
             .then(|| Reply::new(201, "").header("Docker-Content-Digest", other.as_str()))
     })
     .await;
-    assert_error(&result.unwrap_err(), Kind::Invalid, "different digest for the pushed manifest");
+    assert_error(
+        &result.unwrap_err(),
+        Kind::Invalid,
+        "different digest for the pushed manifest",
+    );
 }
 
 #[tokio::test]

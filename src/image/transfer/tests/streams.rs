@@ -312,11 +312,7 @@ async fn both_digests_must_match() {
     })
     .await;
     let error = Bench::new().refuses(&server).await;
-    assert_error(
-        &error,
-        Kind::Invalid,
-        "digest mismatch for blob",
-    );
+    assert_error(&error, Kind::Invalid, "digest mismatch for blob");
 
     // The announced bytes, and other files.
     let other = tape().file("d/large", b"other").end();
@@ -525,6 +521,10 @@ async fn a_layer_that_registries_must_not_have_is_said_so() {
         let server = spoiled(&fixture, |_, _, honest| honest).await;
         let error = Bench::new().refuses(&server).await;
         assert_error(&error, Kind::Unsupported, media_type);
-        assert_error(&error, Kind::Unsupported, "does not download foreign layers");
+        assert_error(
+            &error,
+            Kind::Unsupported,
+            "does not download foreign layers",
+        );
     }
 }

@@ -108,11 +108,7 @@ async fn a_document_that_trickles_is_given_up() {
     .await;
     let bench = Bench::with(|config| config.limits.document = Duration::from_millis(700));
     let error = bench.refuses(&server).await;
-    assert_error(
-        &error,
-        Kind::Timeout,
-        "timed out reading the response",
-    );
+    assert_error(&error, Kind::Timeout, "timed out reading the response");
 }
 
 #[tokio::test]

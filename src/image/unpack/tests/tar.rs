@@ -66,7 +66,10 @@ fn long_names_of_both_kinds() {
         .pax(&[("path", b"y")])
         .file("z", b"");
     let error = names(&both.end()).unwrap_err().to_string();
-    assert!(error.contains("both a GNU long name and a PAX path"), "{error}");
+    assert!(
+        error.contains("both a GNU long name and a PAX path"),
+        "{error}"
+    );
 }
 
 #[test]

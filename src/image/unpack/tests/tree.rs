@@ -201,13 +201,19 @@ fn refuses_with_the_name_of_the_entry() {
         (tape().file("../x", b""), "`../x`"),
         (tape().link(b'2', "./", "/etc"), "`./`"),
         (tape().file("/", b""), "directory"),
-        (tape().link(b'1', "h", "missing"), "not a file in this layer"),
+        (
+            tape().link(b'1', "h", "missing"),
+            "not a file in this layer",
+        ),
         (
             tape().link(b'1', "h", "/etc/passwd"),
             "not a file in this layer",
         ),
         (tape().link(b'1', "h", "../x"), "link target: path escapes"),
-        (tape().directory("d").link(b'1', "h", "d"), "not a file in this layer"),
+        (
+            tape().directory("d").link(b'1', "h", "d"),
+            "not a file in this layer",
+        ),
         (tape().link(b'1', "h", "h"), "not a file in this layer"),
         (tape().link(b'2', "s", ""), "`s`"),
         (tape().link(b'2', "s", "nowhere").file("s/f", b""), "`s/f`"),

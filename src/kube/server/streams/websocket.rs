@@ -66,7 +66,9 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 9 => return Ok(Incoming::Ping(frame.control.into())),
                 10 => {}
                 other => {
-                    return Err(Error::invalid(format!("WebSocket: unexpected opcode {other}")));
+                    return Err(Error::invalid(format!(
+                        "WebSocket: unexpected opcode {other}"
+                    )));
                 }
             }
         }
@@ -80,7 +82,9 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         }
         let (is_last, opcode) = (head[0] & 0x80 != 0, head[0] & 0x0f);
         if head[0] & 0x70 != 0 {
-            return Err(Error::invalid("WebSocket: reserved bits are set but no extension was negotiated"));
+            return Err(Error::invalid(
+                "WebSocket: reserved bits are set but no extension was negotiated",
+            ));
         }
         if head[1] & 0x80 == 0 {
             return Err(Error::invalid("WebSocket: client frames must be masked"));
@@ -92,7 +96,9 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             short => u64::from(short),
         };
         if is_control && (length > 125 || !is_last) {
-            return Err(Error::invalid("WebSocket: control frame is too large or fragmented"));
+            return Err(Error::invalid(
+                "WebSocket: control frame is too large or fragmented",
+            ));
         }
         let room = MAX_MESSAGE - self.message.len();
         let length = usize::try_from(length).unwrap_or(usize::MAX);

@@ -126,7 +126,10 @@ fn refuses_strangers(cluster: &Cluster) {
     words[2].replace_range(..1, first);
     let other = words.join("-");
     let other = join(&other, "n3");
-    assert!(other.contains("the token is for a different cluster"), "{other}");
+    assert!(
+        other.contains("the token is for a different cluster"),
+        "{other}"
+    );
 
     cluster.line("orc swarm join-token --rotate worker").ok();
     let old = join(token, "n3");

@@ -64,7 +64,11 @@ fn much_of_one_thing() {
         text
     };
     for (before, each, wanted) in [
-        ("ENV", " a#=1", Some("too many environment variables (limit 4096)")),
+        (
+            "ENV",
+            " a#=1",
+            Some("too many environment variables (limit 4096)"),
+        ),
         ("ARG", " a#", Some("too many build arguments (limit 4096)")),
         ("COPY", " --a#", Some("unknown flag --a0 for COPY")),
         ("RUN", " --mount=typ#=x", Some("unknown mount option typ0")),
@@ -86,10 +90,7 @@ fn much_of_one_thing() {
 #[test]
 fn not_text() {
     for (bytes, wanted) in [
-        (
-            &b"FROM a\n\nRUN \xff\n"[..],
-            "Dockerfile:3: invalid UTF-8",
-        ),
+        (&b"FROM a\n\nRUN \xff\n"[..], "Dockerfile:3: invalid UTF-8"),
         (b"FROM a\nRUN \0\n", "Dockerfile:2: unexpected NUL byte"),
         (
             b"",
