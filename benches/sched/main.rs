@@ -7,7 +7,7 @@
 use std::time::Instant;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use orc_cluster::sched::{Book, Demand, decide};
+use orc_cluster::sched::{Assignments, Demand, decide};
 use serde_json::{Value, json};
 
 const NODES: usize = 5000;
@@ -35,7 +35,7 @@ fn main() {
 }
 
 fn run(name: &str, extra: &Value) -> f64 {
-    let mut book = Book::new();
+    let mut book = Assignments::new();
     for number in 0..NODES {
         book.set_node(&node(number));
     }

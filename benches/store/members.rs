@@ -13,7 +13,7 @@ use orc_kube::pki::live::Live;
 use orc_kube::pki::rotation::Roots;
 use orc_kube::pki::tls::{self, ClientCertificates};
 use orc_kube::pki::trust::{Trust, open_gate};
-use orc_kube::port::{self, Door};
+use orc_kube::port::{self, AlpnHandler};
 use orc_store::{ClusterId, Options, Peer, RaftStore};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -73,7 +73,7 @@ async fn member(place: &Path, roots: &Roots, id: ClusterId, number: u64) -> (Raf
     let link = Link::new(number, CLUSTER, client.expect("good settings"));
     let store = RaftStore::open(options, Arc::new(link)).await;
     let store = store.expect("a member starts");
-    let door = Door {
+    let door = AlpnHandler {
         protocols: &[PROTOCOL],
         tls: Arc::new(server.expect("good settings")),
         answer: Arc::new(Serve(Arc::new(store.clone()))),

@@ -58,9 +58,9 @@ fn with_checksums(bytes: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn stays_inside(place: &path::Place) {
+fn stays_inside(place: &path::EntryPath) {
     use std::path::Component;
-    let (path::Place::File(path) | path::Place::Whiteout(path) | path::Place::Opaque(path)) = place
+    let (path::EntryPath::File(path) | path::EntryPath::Whiteout(path) | path::EntryPath::Opaque(path)) = place
     else {
         return;
     };

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Anything that [`page`] writes.
-pub trait Figure: Sync {
+pub trait Metric: Sync {
     /// Its name and what it says, in a sentence.
     fn about(&self) -> About;
     /// Writes its samples, a line each.
@@ -29,7 +29,7 @@ pub struct About {
 }
 
 /// All figures of some lists as text.
-pub fn page(lists: &[&[&dyn Figure]]) -> String {
+pub fn page(lists: &[&[&dyn Metric]]) -> String {
     let mut page = String::new();
     for figure in lists.iter().copied().flatten() {
         let About { name, sort, help } = figure.about();
@@ -98,7 +98,7 @@ impl Number {
     }
 }
 
-impl Figure for Number {
+impl Metric for Number {
     fn about(&self) -> About {
         self.about
     }
@@ -168,7 +168,7 @@ impl Times {
     }
 }
 
-impl Figure for Times {
+impl Metric for Times {
     fn about(&self) -> About {
         self.about
     }

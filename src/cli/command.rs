@@ -13,7 +13,7 @@ use crate::cli::compose::command::{Compose, ShortDown, ShortPlan, ShortUp};
 use crate::cli::daemon::Daemon;
 use crate::cli::failure::Outcome;
 use crate::cli::kube::command::Kube;
-use crate::cli::place::Place;
+use crate::cli::place::DaemonEndpoint;
 use crate::cli::service::command::Service;
 use crate::cli::session::Session;
 use crate::cli::sources::Sources;
@@ -40,7 +40,7 @@ pub(crate) struct Cli {
     #[arg(short = 'V', visible_short_alias = 'v', long, action = ArgAction::Version)]
     version: Option<bool>,
     #[command(flatten)]
-    place: Place,
+    place: DaemonEndpoint,
     #[command(subcommand)]
     command: Command,
 }
@@ -241,7 +241,7 @@ fn in_runtime(cli: Cli) -> Outcome {
 
 impl Command {
     /// Leads to the command.
-    async fn run(self, place: Place) -> Outcome {
+    async fn run(self, place: DaemonEndpoint) -> Outcome {
         let session = &Session::new(place.clone());
         match self {
             Self::Up(verb) => verb.run(session).await,

@@ -5,11 +5,11 @@ use std::path::Path;
 use orc_base::{Error, Kind, Result};
 use orc_docker::Client;
 
-use crate::cli::place::Place;
+use crate::cli::place::DaemonEndpoint;
 use crate::daemon::autostart;
 
 /// The daemon of `place`, started when none answers.
-pub(crate) async fn connect(place: &Place) -> Result<Client> {
+pub(crate) async fn connect(place: &DaemonEndpoint) -> Result<Client> {
     // Told also when the daemon runs already, and it does not matter: it is a mistake.
     place.log_level()?;
     orc_base::failpoint::init(|| Some(place.dirs().ok()?.run().to_owned()));
@@ -20,7 +20,7 @@ pub(crate) async fn connect(place: &Place) -> Result<Client> {
 }
 
 /// The daemon of `place` if one answers.
-pub(crate) async fn running(place: &Place) -> Result<Option<Client>> {
+pub(crate) async fn running(place: &DaemonEndpoint) -> Result<Option<Client>> {
     let socket = place.socket()?;
     autostart::try_connect(&socket)
         .await
@@ -38,7 +38,7 @@ fn denied(socket: &Path) -> Error {
     ))
 }
 
-async fn start(place: &Place, socket: &Path) -> Result<Client> {
+async fn start(place: &DaemonEndpoint, socket: &Path) -> Result<Client> {
     if !rustix::process::geteuid().is_root() {
         return Err(Error::denied(
             "the daemon is not running, and only root can start it: use sudo, or run `sudo orc system install`",

@@ -7,7 +7,7 @@ use orc_base::{Error, Result};
 
 use crate::cli::connect;
 use crate::cli::failure::{Failure, OK, Outcome};
-use crate::cli::place::Place;
+use crate::cli::place::DaemonEndpoint;
 use crate::daemon::{self, Mode, install, lock};
 use crate::ui::out;
 
@@ -17,7 +17,7 @@ pub(crate) struct Daemon {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    place: Place,
+    place: DaemonEndpoint,
 }
 
 #[derive(Debug, Subcommand)]
@@ -44,11 +44,11 @@ struct Run {
     #[arg(long, hide = true)]
     detached: bool,
     #[command(flatten)]
-    place: Place,
+    place: DaemonEndpoint,
 }
 
 impl Run {
-    fn run(&self, place: &Place) -> Outcome {
+    fn run(&self, place: &DaemonEndpoint) -> Outcome {
         if self.validate {
             validate(place)?;
             out::line("configuration OK");
@@ -83,7 +83,7 @@ impl Run {
 
 impl Daemon {
     /// Runs the daemon in this process, before any thread is started; `None` for the other commands.
-    pub(crate) fn foreground(&self, place: &Place) -> Option<Outcome> {
+    pub(crate) fn foreground(&self, place: &DaemonEndpoint) -> Option<Outcome> {
         let run = match &self.command {
             None => &Run::default(),
             Some(Command::Run(run)) => run.as_ref(),
@@ -93,7 +93,7 @@ impl Daemon {
     }
 
     /// Everything but running it here.
-    pub(crate) async fn run(self, place: Place) -> Outcome {
+    pub(crate) async fn run(self, place: DaemonEndpoint) -> Outcome {
         let place = self.place.or(place);
         match self.command {
             Some(Command::Stop) => {
@@ -117,14 +117,14 @@ impl Daemon {
     }
 }
 
-fn validate(place: &Place) -> Result<()> {
+fn validate(place: &DaemonEndpoint) -> Result<()> {
     for warning in place.config()?.warnings {
         out::warning(&warning);
     }
     Ok(())
 }
 
-async fn status(place: &Place) -> Outcome {
+async fn status(place: &DaemonEndpoint) -> Outcome {
     let socket = place.socket()?;
     // A user who cannot read the configuration file cannot read the log either.
     let dirs = place

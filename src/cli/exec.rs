@@ -11,7 +11,7 @@ use crate::cli::parse::env;
 use crate::cli::project::ServiceFlags;
 use crate::cli::run::{self, read_file};
 use crate::cli::session::Session;
-use crate::cli::stdio::{self, Ended, Wishes};
+use crate::cli::stdio::{self, Ended, StdioOptions};
 use crate::cli::target::{self, Target};
 use crate::ui::terminal;
 
@@ -120,7 +120,7 @@ pub(crate) async fn exec(
     detach: bool,
     keys: DetachKeys,
 ) -> Outcome {
-    let wishes = Wishes {
+    let wishes = StdioOptions {
         stdin: spec.stdin && !detach,
         stdout: true,
         stderr: true,

@@ -5,11 +5,11 @@ use orc_host::Host;
 
 use crate::cli::connect;
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::place::Place;
+use crate::cli::place::DaemonEndpoint;
 use crate::daemon::{self, config};
 use crate::ui::out;
 
-pub(crate) async fn install(place: &Place) -> Outcome {
+pub(crate) async fn install(place: &DaemonEndpoint) -> Outcome {
     refuse_flags(place)?;
     let dirs = place.config()?.engine.dirs;
     if let Ok(Some(client)) = connect::running(place).await {
@@ -32,14 +32,14 @@ pub(crate) async fn install(place: &Place) -> Outcome {
     Ok(OK)
 }
 
-pub(crate) fn uninstall(place: &Place) -> Outcome {
+pub(crate) fn uninstall(place: &DaemonEndpoint) -> Outcome {
     refuse_flags(place)?;
     daemon::install::uninstall()?;
     out::line("orc.service is disabled and all containers are stopped. Their data is kept.");
     Ok(OK)
 }
 
-fn refuse_flags(place: &Place) -> Result<()> {
+fn refuse_flags(place: &DaemonEndpoint) -> Result<()> {
     match place.arguments()?.first() {
         Some(flag) => Err(Error::invalid(format!(
             "the service reads its settings from {}: remove {} or unset its ORC_ variable",

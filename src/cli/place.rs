@@ -11,7 +11,7 @@ use crate::daemon::config::{self, Config};
 
 /// What says which daemon is meant. Several can live side by side under different roots.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Place {
+pub(crate) struct DaemonEndpoint {
     /// Daemon configuration file [default: /etc/orc/daemon.json if it exists]
     #[arg(
         long,
@@ -88,7 +88,7 @@ const CGROUP_PARENT: &str = "/orc";
 /// The registries file that is read, if it exists, when `--registries` names none.
 const REGISTRIES: &str = "/etc/orc/registries.json";
 
-impl Place {
+impl DaemonEndpoint {
     /// This one, and where it says nothing, the other.
     #[must_use]
     pub(crate) fn or(self, other: Self) -> Self {
@@ -230,14 +230,14 @@ mod tests {
 
     #[test]
     fn sockets_and_roots() {
-        let place = Place {
+        let place = DaemonEndpoint {
             run_root: Some("/tmp/run".into()),
-            ..Place::default()
+            ..DaemonEndpoint::default()
         };
         assert_eq!(place.socket().unwrap(), Path::new("/tmp/run/orc.sock"));
-        let host = |host: &str| Place {
+        let host = |host: &str| DaemonEndpoint {
             host: Some(host.into()),
-            ..Place::default()
+            ..DaemonEndpoint::default()
         };
         assert_eq!(
             host("unix:///x.sock").socket().unwrap(),
@@ -250,15 +250,15 @@ mod tests {
 
     #[test]
     fn cgroups_and_levels() {
-        let parent = |parent: &str| Place {
+        let parent = |parent: &str| DaemonEndpoint {
             cgroup_parent: Some(parent.into()),
-            ..Place::default()
+            ..DaemonEndpoint::default()
         };
-        assert_eq!(Place::default().cgroup_parent().unwrap(), "/orc");
+        assert_eq!(DaemonEndpoint::default().cgroup_parent().unwrap(), "/orc");
         assert_eq!(parent("a/b/").cgroup_parent().unwrap(), "/a/b");
         assert!(parent("/").cgroup_parent().is_err());
         assert!(parent("/a/../..").cgroup_parent().is_err());
-        let mut place = Place::default();
+        let mut place = DaemonEndpoint::default();
         assert_eq!(place.log_level().unwrap(), None);
         place.log_level = Some("loud".into());
         assert!(place.log_level().is_err());

@@ -14,7 +14,7 @@ use orc_compose::remote::Remotes;
 use crate::cli::compose::remote::consent;
 use crate::cli::compose::remote::fetcher::Fetcher;
 use crate::cli::compose::settings::Settings;
-use crate::cli::place::Place;
+use crate::cli::place::DaemonEndpoint;
 use crate::cli::session::Session;
 use crate::ui::color::Ansi;
 use crate::ui::progress::Mode;
@@ -98,7 +98,7 @@ pub(crate) struct ProjectFlags {
     pub(crate) settings: Settings,
     /// Whose project it is, for what somebody agreed to
     #[arg(skip)]
-    pub(crate) daemon: Place,
+    pub(crate) daemon: DaemonEndpoint,
     /// Whoever fetches files from elsewhere
     #[arg(skip)]
     pub(crate) remotes: Option<Arc<dyn Remotes>>,

@@ -18,7 +18,7 @@ use crate::cli::parse::env::MAX_FILE_BYTES;
 use crate::cli::pull;
 use crate::cli::session::Session;
 use crate::cli::spec::{self, Around};
-use crate::cli::stdio::{self, Ended, Wishes};
+use crate::cli::stdio::{self, Ended, StdioOptions};
 use crate::cli::ufw;
 use crate::ui::out;
 use crate::ui::progress::Mode;
@@ -100,7 +100,7 @@ impl Run {
         };
         let attach = Attach {
             publishes: spec.publishes_ports(),
-            wishes: Wishes {
+            wishes: StdioOptions {
                 stdin: spec.open_stdin && only("stdin"),
                 stdout: only("stdout"),
                 stderr: only("stderr"),
@@ -136,7 +136,7 @@ impl Run {
 /// How somebody takes part in a container that is to be started.
 pub(crate) struct Attach {
     /// With which streams.
-    pub(crate) wishes: Wishes,
+    pub(crate) wishes: StdioOptions,
     /// Whether signals are passed on.
     pub(crate) sig_proxy: bool,
     /// Whether the container publishes ports.

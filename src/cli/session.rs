@@ -11,20 +11,20 @@ use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
 use tokio::sync::OnceCell;
 
-use crate::cli::place::Place;
+use crate::cli::place::DaemonEndpoint;
 use crate::cli::user_settings::UserSettings;
 use crate::cli::{build_transfer, connect};
 
 /// One run of the command line.
 pub(crate) struct Session {
     /// Which daemon is meant.
-    pub(crate) place: Place,
+    pub(crate) place: DaemonEndpoint,
     client: OnceCell<Arc<Client>>,
 }
 
 impl Session {
     /// Nothing is connected yet.
-    pub(crate) fn new(place: Place) -> Self {
+    pub(crate) fn new(place: DaemonEndpoint) -> Self {
         Self {
             place,
             client: OnceCell::new(),

@@ -11,7 +11,7 @@ use crate::cli::parse::detach::DetachKeys;
 use crate::cli::project::ServiceFlags;
 use crate::cli::run::{self, Attach};
 use crate::cli::session::Session;
-use crate::cli::stdio::{self, Ended, Wishes};
+use crate::cli::stdio::{self, Ended, StdioOptions};
 use crate::cli::target;
 
 /// Start stopped containers
@@ -55,7 +55,7 @@ impl Start {
         let container = host.inspect_container(&name?).await?;
         let attach = Attach {
             publishes: container.spec.publishes_ports(),
-            wishes: Wishes {
+            wishes: StdioOptions {
                 stdin: self.interactive && container.spec.open_stdin,
                 stdout: true,
                 stderr: true,
@@ -128,7 +128,7 @@ pub(crate) async fn attach(
         ))
         .into());
     }
-    let wishes = Wishes {
+    let wishes = StdioOptions {
         stdin: how.stdin && container.spec.open_stdin,
         stdout: true,
         stderr: true,

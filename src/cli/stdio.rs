@@ -29,7 +29,7 @@ pub(crate) enum Ended {
 
 /// Which of our streams take part.
 #[derive(Debug, Clone)]
-pub(crate) struct Wishes {
+pub(crate) struct StdioOptions {
     /// Send what is typed.
     pub(crate) stdin: bool,
     /// Show standard output.
@@ -48,7 +48,7 @@ const INPUT_BYTES: usize = 16 << 10;
 const SIZE_TRIES: u32 = 10;
 
 /// Refuses a terminal whose input does not come from one, as Docker does: before anything is made.
-pub(crate) fn check(wishes: &Wishes) -> Result<()> {
+pub(crate) fn check(wishes: &StdioOptions) -> Result<()> {
     match wishes.tty && wishes.stdin && !terminal::stdin_is_terminal() {
         true => Err(Error::invalid(
             "the input device is not a TTY: omit `-t`, or run the command in a terminal",
@@ -58,7 +58,7 @@ pub(crate) fn check(wishes: &Wishes) -> Result<()> {
 }
 
 /// Puts our terminal into raw mode when a terminal is asked for.
-pub(crate) fn prepare(wishes: &Wishes) -> Result<Option<terminal::Raw>> {
+pub(crate) fn prepare(wishes: &StdioOptions) -> Result<Option<terminal::Raw>> {
     check(wishes)?;
     match wishes.tty && wishes.stdin {
         true => terminal::Raw::enter().map(Some),
@@ -69,7 +69,7 @@ pub(crate) fn prepare(wishes: &Wishes) -> Result<Option<terminal::Raw>> {
 /// Carries bytes both ways; `beside` goes on meanwhile.
 pub(crate) async fn carry(
     attached: Attached,
-    wishes: Wishes,
+    wishes: StdioOptions,
     beside: impl Future<Output = ()>,
 ) -> Result<Ended> {
     let Attached {
@@ -107,7 +107,10 @@ pub(crate) async fn carry(
 
 /// Sends what is typed. `Some` when the detach keys were; `None` at its end, or when the program
 /// takes no more.
-async fn feed(input: Option<Pin<Box<dyn AsyncWrite + Send>>>, mut wishes: Wishes) -> Option<()> {
+async fn feed(
+    input: Option<Pin<Box<dyn AsyncWrite + Send>>>,
+    mut wishes: StdioOptions,
+) -> Option<()> {
     let Some(mut input) = input.filter(|_| wishes.stdin) else {
         return std::future::pending().await;
     };
@@ -245,8 +248,8 @@ mod tests {
 
     use super::*;
 
-    fn wishes() -> Wishes {
-        Wishes {
+    fn wishes() -> StdioOptions {
+        StdioOptions {
             stdin: false,
             stdout: false,
             stderr: false,

@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::control::pods::{is_ready, phase};
 use crate::marks::{AFTER, SERVICE};
 use crate::object::Facts;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// Compose's label of containers: `db:service_healthy:false`, joined by commas.
 const DEPENDS_ON: &str = "com.docker.compose.depends_on";
@@ -73,7 +73,7 @@ pub(crate) fn annotation(
 }
 
 /// What a pod still waits for, in words; nothing when it may be placed.
-pub(crate) fn missing(world: &World, pod: &Pod) -> Option<String> {
+pub(crate) fn missing(cache: &Cache, pod: &Pod) -> Option<String> {
     let text = pod.annotations().get(AFTER)?;
     let awaited = text.split(',').filter_map(|text| {
         let (service, point) = text.split_once(':')?;
@@ -81,24 +81,24 @@ pub(crate) fn missing(world: &World, pod: &Pod) -> Option<String> {
         Some(Awaited { service, point })
     });
     let open: Vec<String> = awaited
-        .filter(|one| !is_there(world, pod.namespace(), one))
+        .filter(|one| !is_there(cache, pod.namespace(), one))
         .map(|one| one.to_string())
         .collect();
     (!open.is_empty()).then(|| format!("waits for {}", open.join(" and ")))
 }
 
 /// One task is enough: when some of them fail later, others must still be able to come back.
-fn is_there(world: &World, namespace: &str, awaited: &Awaited<'_>) -> bool {
+fn is_there(cache: &Cache, namespace: &str, awaited: &Awaited<'_>) -> bool {
     let is_own = |labels: &crate::labels::Labels| {
         labels
             .get(SERVICE)
             .is_some_and(|name| name == awaited.service)
     };
-    let mut pods = world
+    let mut pods = cache
         .pods
         .inside(namespace)
         .filter(|pod| is_own(pod.labels()) && !pod.is_leaving());
-    let mut jobs = world.jobs.inside(namespace);
+    let mut jobs = cache.jobs.inside(namespace);
     match awaited.point {
         Point::Started => pods.any(|pod| matches!(phase(pod), "Running" | "Succeeded")),
         Point::Healthy => pods.any(|pod| is_ready(pod)),
@@ -126,16 +126,16 @@ mod tests {
     use crate::feed;
     use crate::reference::Kind;
 
-    fn world(objects: &[(&str, Value)]) -> World {
-        let mut world = World::new(feed::kinds());
+    fn cache(objects: &[(&str, Value)]) -> Cache {
+        let mut cache = Cache::new(feed::kinds());
         for (kind, object) in objects {
             let kind = match *kind {
                 "Job" => Kind::of::<Job>(),
                 _ => Kind::of::<Pod>(),
             };
-            world.set(kind, object).unwrap();
+            cache.set(kind, object).unwrap();
         }
-        world
+        cache
     }
 
     fn object(service: &str, status: &Value) -> Value {
@@ -158,7 +158,7 @@ mod tests {
         let condition = |kind: &str| json!({"conditions": [{"type": kind, "status": "True"}]});
         let running = json!({"phase": "Running"});
         assert_eq!(
-            missing(&world(&[("Pod", object("db", &running))]), &web).unwrap(),
+            missing(&cache(&[("Pod", object("db", &running))]), &web).unwrap(),
             "waits for shop_db to be healthy and shop_migrate to complete successfully and shop_cache to start"
         );
         let mut all = vec![
@@ -166,12 +166,12 @@ mod tests {
             ("Job", object("migrate", &condition("Complete"))),
         ];
         assert_eq!(
-            missing(&world(&all), &web).unwrap(),
+            missing(&cache(&all), &web).unwrap(),
             "waits for shop_cache to start"
         );
         all.push(("Pod", object("cache", &running)));
-        assert_eq!(missing(&world(&all), &web), None);
-        assert_eq!(missing(&World::default(), &Pod::default()), None);
+        assert_eq!(missing(&cache(&all), &web), None);
+        assert_eq!(missing(&Cache::default(), &Pod::default()), None);
         assert_eq!(annotation(&Default::default(), "shop"), None);
     }
 }

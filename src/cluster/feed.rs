@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::object::Facts;
 use crate::reference::{Kind, Ref};
-use crate::world::World;
+use crate::cache::Cache;
 
 /// Objects on one page of a list.
 const PAGE: usize = 500;
@@ -25,7 +25,7 @@ const TURN: usize = 256;
 
 /// What happened to an object.
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum CacheUpdate {
     /// It is like this.
     Is(Kind, Value),
     /// It is gone.
@@ -38,8 +38,8 @@ pub(crate) enum News {
 }
 
 /// All watches.
-pub(crate) struct Feeds {
-    feeds: Vec<Feed>,
+pub(crate) struct Informers {
+    informers: Vec<Informer>,
     /// Objects that were deleted here, with the version they had: their watch has not said so yet.
     buried: BTreeMap<Ref, u64>,
 }
@@ -61,7 +61,7 @@ impl Followed {
     }
 }
 
-struct Feed {
+struct Informer {
     followed: Followed,
     watch: Option<Watch>,
     version: String,
@@ -117,42 +117,42 @@ pub(crate) fn version_of(object: &Value) -> u64 {
 }
 
 /// The objects of these kinds as they are now.
-pub(crate) async fn read(objects: &dyn Objects, rows: &[&'static ObjectKind]) -> Result<World> {
-    let mut world = World::new(kinds());
+pub(crate) async fn read(objects: &dyn Objects, rows: &[&'static ObjectKind]) -> Result<Cache> {
+    let mut cache = Cache::new(kinds());
     for row in rows {
-        let mut feed = Feed::new(Followed::all(row));
-        let mut learn = |kind, object| world.set(kind, &object).map(drop);
+        let mut feed = Informer::new(Followed::all(row));
+        let mut learn = |kind, object| cache.set(kind, &object).map(drop);
         feed.list(objects, &mut learn).await?;
     }
-    Ok(world)
+    Ok(cache)
 }
 
-impl Feeds {
+impl Informers {
     /// Lists what is to be followed, tells it one by one, and begins to watch from there.
     pub(crate) async fn open(
         objects: &dyn Objects,
         followed: Vec<Followed>,
         mut found: impl FnMut(Kind, Value) + Send,
     ) -> Result<Self> {
-        let mut feeds = Vec::new();
+        let mut informers = Vec::new();
         for followed in followed {
-            let mut feed = Feed::new(followed);
+            let mut feed = Informer::new(followed);
             let mut found = |kind, object| {
                 found(kind, object);
                 Ok(())
             };
             feed.list(objects, &mut found).await?;
             feed.watch = Some(feed.follow(objects).await?);
-            feeds.push(feed);
+            informers.push(feed);
         }
         let buried = BTreeMap::new();
-        Ok(Self { feeds, buried })
+        Ok(Self { informers, buried })
     }
 
     /// What can be told without waiting.
-    pub(crate) async fn ready(&mut self, objects: &dyn Objects) -> Result<Vec<News>> {
+    pub(crate) async fn ready(&mut self, objects: &dyn Objects) -> Result<Vec<CacheUpdate>> {
         let mut all = Vec::new();
-        for feed in &mut self.feeds {
+        for feed in &mut self.informers {
             for _ in 0..TURN {
                 let Some(watch) = &mut feed.watch else { break };
                 // Without tokio's budget: what is there is there, however much was taken before.
@@ -168,7 +168,7 @@ impl Feeds {
     /// Waits until there is something to tell. May be dropped while it waits; nothing is lost.
     pub(crate) async fn wait(&mut self) -> (usize, Option<orc_kube::Result<WatchEvent>>) {
         let waits = self
-            .feeds
+            .informers
             .iter_mut()
             .enumerate()
             .filter_map(|(index, feed)| {
@@ -179,17 +179,17 @@ impl Feeds {
         first
     }
 
-    /// What the event that [`Feeds::wait`] returned says.
+    /// What the event that [`Informers::wait`] returned says.
     pub(crate) async fn read(
         &mut self,
         objects: &dyn Objects,
         (index, event): (usize, Option<orc_kube::Result<WatchEvent>>),
-    ) -> Result<Vec<News>> {
-        self.feeds[index].read(objects, event).await
+    ) -> Result<Vec<CacheUpdate>> {
+        self.informers[index].read(objects, event).await
     }
 
     /// Whether an object is newer than what is seen of it.
-    pub(crate) fn is_news(&self, world: &World, kind: Kind, object: &Value) -> bool {
+    pub(crate) fn is_news(&self, cache: &Cache, kind: Kind, object: &Value) -> bool {
         let text = |field: &str| {
             object["metadata"][field]
                 .as_str()
@@ -206,7 +206,7 @@ impl Feeds {
             .buried
             .get(&target)
             .is_some_and(|buried| version <= *buried);
-        let seen = world.seen(&target);
+        let seen = cache.seen(&target);
         let seen = seen.and_then(|seen| seen.meta().resource_version.as_deref()?.parse().ok());
         !late && seen.is_none_or(|seen: u64| version > seen)
     }
@@ -222,7 +222,7 @@ impl Feeds {
     }
 }
 
-impl Feed {
+impl Informer {
     fn new(followed: Followed) -> Self {
         Self {
             followed,
@@ -283,7 +283,7 @@ impl Feed {
         &mut self,
         objects: &dyn Objects,
         event: Option<orc_kube::Result<WatchEvent>>,
-    ) -> Result<Vec<News>> {
+    ) -> Result<Vec<CacheUpdate>> {
         let kind = kind_of(self.followed.row);
         let event = match event {
             Some(Ok(event)) => event,
@@ -299,32 +299,32 @@ impl Feed {
             WatchEvent::Added(object) | WatchEvent::Modified(object) => {
                 let object = plain(object);
                 self.known.insert(target_of(kind, &object));
-                vec![News::Is(kind, object)]
+                vec![CacheUpdate::Is(kind, object)]
             }
             WatchEvent::Deleted(object) => {
                 let uid = object.uid().to_owned();
                 let target = target_of(kind, &plain(object));
                 self.known.remove(&target);
-                vec![News::Gone { target, uid }]
+                vec![CacheUpdate::Gone { target, uid }]
             }
         })
     }
 
     /// Begins anew from a list when the watch's place is no longer kept.
-    async fn recover(&mut self, objects: &dyn Objects, error: Error) -> Result<Vec<News>> {
+    async fn recover(&mut self, objects: &dyn Objects, error: Error) -> Result<Vec<CacheUpdate>> {
         if error.kind() != Failure::Expired {
             return Err(error.within(format!("watch {}", self.followed.row.plural)));
         }
         let before = std::mem::take(&mut self.known);
         let mut is = Vec::new();
         let mut found = |kind, object| {
-            is.push(News::Is(kind, object));
+            is.push(CacheUpdate::Is(kind, object));
             Ok(())
         };
         self.list(objects, &mut found).await?;
         self.watch = Some(self.follow(objects).await?);
         let gone: Vec<Ref> = before.difference(&self.known).cloned().collect();
-        let gone = gone.into_iter().map(|target| News::Gone {
+        let gone = gone.into_iter().map(|target| CacheUpdate::Gone {
             target,
             uid: String::new(),
         });

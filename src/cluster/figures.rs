@@ -1,9 +1,9 @@
 //! What controllers, scheduler and agent count, under the names that Kubernetes' own have for it.
 
-use orc_base::figures::{Figure, Number, Times};
+use orc_base::figures::{Metric, Number, Times};
 
 /// All of them.
-pub static FIGURES: &[&dyn Figure] = &[
+pub static FIGURES: &[&dyn Metric] = &[
     &ATTEMPTS, &PENDING, &WAITS, &WORKS, &RETRIES, &RUNNING, &STARTS,
 ];
 

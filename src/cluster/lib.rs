@@ -24,7 +24,7 @@ pub mod sched;
 pub mod swarm;
 pub mod volume;
 pub mod why;
-pub mod world;
+pub mod cache;
 mod write;
 
 #[cfg(test)]

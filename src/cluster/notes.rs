@@ -11,7 +11,7 @@ use orc_kube::{Object, Objects, Patch, Scope, Target, Write, WriteOptions};
 use serde_json::{Value, json};
 
 use crate::object::{to_kube, to_micros};
-use crate::operation::Note;
+use crate::operation::EventSpec;
 use crate::sched::hash;
 
 /// Events that wait, and events told at once, at most.
@@ -22,7 +22,7 @@ const REMEMBERED: usize = 10_000;
 
 /// Events that wait to be told.
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
+pub(crate) struct EventQueue {
     waiting: VecDeque<Waiting>,
     /// How often each was told.
     told: BTreeMap<(String, String), u64>,
@@ -32,13 +32,13 @@ pub(crate) struct Notes {
 #[derive(Debug)]
 struct Waiting {
     source: &'static str,
-    note: Note,
+    note: EventSpec,
     at: Time,
 }
 
-impl Notes {
+impl EventQueue {
     /// An event of a controller, which happened now.
-    pub(crate) fn push(&mut self, source: &'static str, note: Note, now: Time) {
+    pub(crate) fn push(&mut self, source: &'static str, note: EventSpec, now: Time) {
         if self.waiting.len() == WAITING {
             self.waiting.pop_front();
         }
@@ -86,7 +86,7 @@ impl Notes {
 }
 
 /// One name for what is the same.
-fn name(note: &Note) -> String {
+fn name(note: &EventSpec) -> String {
     let text = format!(
         "{}/{}/{}/{}",
         note.uid, note.reason, note.message, note.warning
@@ -95,7 +95,7 @@ fn name(note: &Note) -> String {
 }
 
 /// Events of objects without a namespace are in `default`.
-fn namespace(note: &Note) -> &str {
+fn namespace(note: &EventSpec) -> &str {
     match note.about.namespace.as_str() {
         "" => "default",
         namespace => namespace,
@@ -137,7 +137,7 @@ fn again(waiting: &Waiting, name: &str, told: u64) -> Option<Write> {
     })
 }
 
-fn involved(note: &Note) -> Value {
+fn involved(note: &EventSpec) -> Value {
     let mut value = json!({
         "apiVersion": note.about.kind.api_version(),
         "kind": note.about.kind.name,

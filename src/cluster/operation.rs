@@ -15,16 +15,16 @@ use crate::reference::Ref;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Operation {
     /// What is to be done, all of it at once or nothing.
-    pub deeds: Vec<Deed>,
+    pub actions: Vec<Action>,
     /// Why, in few words.
     pub cause: String,
     /// What `kubectl describe` tells of it.
-    pub note: Option<Note>,
+    pub note: Option<EventSpec>,
 }
 
 /// One change of one object.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Deed {
+pub enum Action {
     /// Make this object.
     Create {
         /// Where it will be.
@@ -70,7 +70,7 @@ pub enum Deed {
         /// The owners, with their uid.
         gone: Vec<(Ref, String)>,
         /// What then.
-        deed: Box<Deed>,
+        action: Box<Action>,
     },
     /// Delete everything in a namespace that rules do not follow, such as events.
     Sweep {
@@ -110,7 +110,7 @@ pub enum Dependents {
 
 /// An event about an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Note {
+pub struct EventSpec {
     /// The object.
     pub about: Ref,
     /// Its uid.
@@ -134,17 +134,17 @@ pub struct Decision {
 
 impl Decision {
     /// Adds an operation of one deed.
-    pub(crate) fn push(&mut self, deed: Deed, cause: impl Into<String>) {
+    pub(crate) fn push(&mut self, action: Action, cause: impl Into<String>) {
         self.operations.push(Operation {
-            deeds: vec![deed],
+            actions: vec![action],
             cause: cause.into(),
             note: None,
         });
     }
 
     /// Adds an operation that is told as an event.
-    pub(crate) fn push_noted(&mut self, deed: Deed, cause: impl Into<String>, note: Note) {
-        self.push(deed, cause);
+    pub(crate) fn push_noted(&mut self, action: Action, cause: impl Into<String>, note: EventSpec) {
+        self.push(action, cause);
         if let Some(last) = self.operations.last_mut() {
             last.note = Some(note);
         }
@@ -156,7 +156,7 @@ impl Decision {
     }
 }
 
-impl Deed {
+impl Action {
     /// The object it is about.
     pub fn target(&self) -> &Ref {
         match self {
@@ -165,7 +165,7 @@ impl Deed {
             | Self::Bind { target, .. }
             | Self::Delete { target, .. }
             | Self::Sweep { target } => target,
-            Self::Unless { deed, .. } => deed.target(),
+            Self::Unless { action, .. } => action.target(),
         }
     }
 
@@ -222,17 +222,17 @@ impl Guard {
 /// `create Pod default/web-x  (1 of 3 is missing)`.
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, deed) in self.deeds.iter().enumerate() {
+        for (index, action) in self.actions.iter().enumerate() {
             if index > 0 {
                 f.write_str(" + ")?;
             }
-            write!(f, "{deed}")?;
+            write!(f, "{action}")?;
         }
         write!(f, "  ({})", self.cause)
     }
 }
 
-impl fmt::Display for Deed {
+impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Create { target, .. } => write!(f, "create {target}"),
@@ -266,7 +266,7 @@ impl fmt::Display for Deed {
                 }
             }
             Self::Sweep { target } => write!(f, "sweep {target}"),
-            Self::Unless { deed, .. } => deed.fmt(f),
+            Self::Unless { action, .. } => action.fmt(f),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The objects of the cluster as they were last seen, with the indexes that rules need.
 //!
-//! Nobody's truth: a copy of what the API says. One object at a time goes in ([`World::set`],
-//! [`World::remove`]); what changed comes out, so that only rules it concerns look again. Objects of
+//! Nobody's truth: a copy of what the API says. One object at a time goes in ([`Cache::set`],
+//! [`Cache::remove`]); what changed comes out, so that only rules it concerns look again. Objects of
 //! kinds that no rule reads are kept as their metadata only.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -83,7 +83,7 @@ impl Change {
 
 /// Everything that was seen.
 #[derive(Debug, Default)]
-pub struct World {
+pub struct Cache {
     /// `Namespace`s.
     pub namespaces: Table<Namespace>,
     /// `Node`s.
@@ -126,7 +126,7 @@ pub struct World {
     strays: BTreeSet<Ref>,
 }
 
-impl World {
+impl Cache {
     /// An empty world that knows these kinds, and whether their objects live in namespaces.
     pub fn new(kinds: impl IntoIterator<Item = (Kind, bool)>) -> Self {
         let entry = |(kind, namespaced): (Kind, bool)| {

@@ -5,7 +5,7 @@ use orc_kube::{DeleteOptions, Patch, Propagation, Scope, Subresource, Target, Wr
 use serde_json::{Value, json};
 
 use crate::feed::row_of;
-use crate::operation::{Deed, Dependents, Guard, Part};
+use crate::operation::{Action, Dependents, Guard, Part};
 use crate::reference::Ref;
 
 /// What an object is found by.
@@ -15,14 +15,14 @@ pub(crate) fn target(target: &Ref) -> Result<Target> {
 }
 
 /// A deed as a write; nothing for what is not one.
-pub(crate) fn write(deed: &Deed) -> Option<Write> {
-    let target = target(deed.target()).ok()?;
-    Some(match deed {
-        Deed::Create { object, .. } => Write::Create {
+pub(crate) fn write(action: &Action) -> Option<Write> {
+    let target = target(action.target()).ok()?;
+    Some(match action {
+        Action::Create { object, .. } => Write::Create {
             scope: Scope::inside(target.kind, &target.namespace),
             object: orc_kube::Object::from_value(object.clone()).ok()?,
         },
-        Deed::Patch {
+        Action::Patch {
             part, guard, patch, ..
         } => Write::Patch {
             target: match part {
@@ -32,13 +32,13 @@ pub(crate) fn write(deed: &Deed) -> Option<Write> {
             },
             patch: Patch::Merge(guarded(patch, guard)),
         },
-        Deed::Bind { uid, node, .. } => Write::Bind {
+        Action::Bind { uid, node, .. } => Write::Bind {
             namespace: target.namespace,
             name: target.name,
             uid: uid.clone(),
             node: node.clone(),
         },
-        Deed::Delete {
+        Action::Delete {
             guard,
             grace_s,
             dependents,
@@ -57,8 +57,8 @@ pub(crate) fn write(deed: &Deed) -> Option<Write> {
                 dry_run: false,
             },
         },
-        Deed::Unless { deed, .. } => return write(deed),
-        Deed::Sweep { .. } => return None,
+        Action::Unless { action, .. } => return write(action),
+        Action::Sweep { .. } => return None,
     })
 }
 

@@ -9,7 +9,7 @@ use orc_base::{Error, Kind, Result};
 use crate::extends;
 use crate::files::Found;
 use crate::merge::{merge, settle};
-use crate::mistakes::Mistakes;
+use crate::mistakes::Diagnostics;
 use crate::node::{Map, Node, Span, Trail, Value};
 use crate::reader::{Reader, is_void, refuse_missing};
 use crate::spec::root::ROOT;
@@ -200,7 +200,7 @@ fn included_variables(
 }
 
 /// Copies the resources of one included tree beside those of the others.
-fn import(imported: &mut Node, tree: Node, mistakes: &mut Mistakes) -> Result<()> {
+fn import(imported: &mut Node, tree: Node, mistakes: &mut Diagnostics) -> Result<()> {
     let Value::Map(tree) = settle(tree, &ROOT).value else {
         return Ok(());
     };

@@ -6,7 +6,7 @@
 
 use orc_base::{Kind, Result, spelling, units, words};
 
-use crate::ledger::Ledger;
+use crate::ledger::LoadContext;
 use crate::node::{Entry, Map, Mark, Node, Span, Trail, Value};
 use crate::short;
 use crate::spec::{Bare, Field, Paths, Shape, find, is_extension};
@@ -16,7 +16,7 @@ pub(crate) struct Rules<'a> {
     pub(crate) paths: Paths<'a>,
     /// Strings with a `$` pass where something else is wanted: nothing was interpolated.
     pub(crate) lenient: bool,
-    pub(crate) ledger: &'a mut Ledger,
+    pub(crate) ledger: &'a mut LoadContext,
 }
 
 impl Rules<'_> {
@@ -510,7 +510,7 @@ mod tests {
     use crate::spec::root::ROOT;
 
     fn run(text: &str) -> Result<Node> {
-        let mut ledger = Ledger::default();
+        let mut ledger = LoadContext::default();
         let source = std::sync::Arc::new(crate::source::Source::new("compose.yaml", text));
         let node = crate::yaml::parse(&source, &mut ledger)?.remove(0);
         let mut rules = Rules {

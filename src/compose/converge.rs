@@ -23,7 +23,7 @@ use crate::plan::{Action, Operation, Plan};
 use crate::provider::run::{self, Said};
 use crate::provider::{NoPrograms, Programs};
 use crate::stop;
-use crate::trials::{Trials, Verdict};
+use crate::trials::{UpdateMonitor, Verdict};
 use crate::undo;
 use crate::wait::{self, Changes};
 
@@ -156,7 +156,7 @@ async fn walk(plan: &Plan, world: &World<'_>, changes: &Changes) -> Outcome {
     let mut under_way = FuturesUnordered::new();
     let mut first_error: Option<Error> = None;
     let mut succeeded = vec![false; operations.len()];
-    let mut trials = Trials::new(plan);
+    let mut trials = UpdateMonitor::new(plan);
     let (give_up, given_up) = tokio::sync::watch::channel(false);
     loop {
         while under_way.len() < at_once {

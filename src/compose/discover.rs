@@ -29,7 +29,7 @@ pub(crate) struct Wanted<'a> {
 
 /// Where a project is.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct ProjectLocation {
     /// Absolute, or `-`.
     pub(crate) files: Vec<PathBuf>,
     /// The project directory, absolute.
@@ -42,7 +42,7 @@ pub(crate) struct Place {
 }
 
 /// Finds files and variables.
-pub(crate) fn find(wanted: &Wanted<'_>, reader: &mut Reader<'_>) -> Result<Place> {
+pub(crate) fn find(wanted: &Wanted<'_>, reader: &mut Reader<'_>) -> Result<ProjectLocation> {
     let mut place = look(wanted, reader)?;
     if place.files.is_empty() {
         return Err(Error::not_found(
@@ -67,7 +67,7 @@ pub(crate) fn find(wanted: &Wanted<'_>, reader: &mut Reader<'_>) -> Result<Place
 }
 
 /// As [`find`], but it is fine when there is no file.
-pub(crate) fn look(wanted: &Wanted<'_>, reader: &mut Reader<'_>) -> Result<Place> {
+pub(crate) fn look(wanted: &Wanted<'_>, reader: &mut Reader<'_>) -> Result<ProjectLocation> {
     let given_directory = wanted
         .project_directory
         .map(|path| files::join(wanted.working_dir, &path.to_string_lossy()));
@@ -104,7 +104,7 @@ pub(crate) fn look(wanted: &Wanted<'_>, reader: &mut Reader<'_>) -> Result<Place
     let directory = given_directory
         .or_else(|| directory_of(&files))
         .unwrap_or_else(|| wanted.working_dir.to_path_buf());
-    Ok(Place {
+    Ok(ProjectLocation {
         files,
         directory,
         namesake,
@@ -270,7 +270,7 @@ fn read_default(
 /// files, else the directory's name with all that is not allowed taken out.
 pub(crate) fn project_name(
     typed: Option<&str>,
-    place: &Place,
+    place: &ProjectLocation,
     documents: &[Vec<Node>],
 ) -> Result<String> {
     let from_variable = place.variables.get("COMPOSE_PROJECT_NAME");

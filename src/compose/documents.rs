@@ -9,7 +9,7 @@ use std::sync::Arc;
 use orc_base::{Error, Result};
 use serde_json::Value as Json;
 
-use crate::ledger::Ledger;
+use crate::ledger::LoadContext;
 use crate::node::{Node, Span, Trail, Value};
 use crate::render;
 use crate::source::Source;
@@ -22,7 +22,7 @@ pub struct Document(Node);
 /// The documents of a file that people know as `name`; empty ones are left out.
 pub fn read(name: &str, text: &str) -> Result<Vec<Document>> {
     let source = Arc::new(Source::new(name, text));
-    let mut ledger = Ledger::default();
+    let mut ledger = LoadContext::default();
     let documents = yaml::parse(&source, &mut ledger);
     let documents = documents.map_err(|error| std::mem::take(&mut ledger.mistakes).with(error))?;
     ledger.mistakes.refuse()?;

@@ -16,7 +16,7 @@ use crate::spec::service::SERVICE;
 const MAX_CHAIN: usize = 100;
 
 /// A file in which services extend others.
-struct Place<'a> {
+struct ExtendedFile<'a> {
     /// The file itself, for finding cycles.
     file: &'a Path,
     /// Where its relative paths start.
@@ -58,7 +58,7 @@ pub(crate) fn apply(
         if told.contains(&name) {
             continue;
         }
-        let place = Place {
+        let place = ExtendedFile {
             file,
             base,
             document: &document,
@@ -98,7 +98,7 @@ struct Search<'a, 'r> {
 
 impl Search<'_, '_> {
     /// One service with what it extends below it.
-    fn service(&mut self, place: &Place<'_>, name: &str) -> Result<Node> {
+    fn service(&mut self, place: &ExtendedFile<'_>, name: &str) -> Result<Node> {
         let services = Trail::ROOT.key("services");
         let trail = services.key(name);
         let Some(node) = place.document.at(&["services", name]) else {
@@ -127,7 +127,7 @@ impl Search<'_, '_> {
     /// Notes that a service extends another one, which must not lead back to it.
     fn enter(
         &mut self,
-        place: &Place<'_>,
+        place: &ExtendedFile<'_>,
         name: &str,
         extends: &Entry,
         trail: &Trail<'_>,
@@ -149,7 +149,12 @@ impl Search<'_, '_> {
     }
 
     /// What `extends` names, with what that extends.
-    fn extended(&mut self, place: &Place<'_>, extends: &Entry, trail: &Trail<'_>) -> Result<Node> {
+    fn extended(
+        &mut self,
+        place: &ExtendedFile<'_>,
+        extends: &Entry,
+        trail: &Trail<'_>,
+    ) -> Result<Node> {
         let text = |key: &str| extends.node.get(key).and_then(Node::text);
         let Some(name) = text("service") else {
             return Err(trail.error(&extends.node.span, "extends.service is required"));
@@ -159,7 +164,7 @@ impl Search<'_, '_> {
         };
         let file = self.reader.locate(place.base, file, &extends.node.span)?;
         let document = self.document(&file)?;
-        let place = Place {
+        let place = ExtendedFile {
             base: file.parent().unwrap_or(Path::new("/")),
             file: &file,
             document: &document,
@@ -183,7 +188,7 @@ impl Search<'_, '_> {
         Ok(document)
     }
 
-    fn not_found(&self, place: &Place<'_>, name: &str) -> Error {
+    fn not_found(&self, place: &ExtendedFile<'_>, name: &str) -> Error {
         let services = place.document.get("services").and_then(Node::map);
         let known = services.into_iter().flat_map(Map::keys);
         let hint = match spelling::nearest(name, known.map(String::as_str)) {

@@ -12,7 +12,7 @@ use std::path::Path;
 use orc_base::Result;
 
 use crate::files::{self, Files, real};
-use crate::mistakes::Mistakes;
+use crate::mistakes::Diagnostics;
 use crate::node::{Map, Node, Trail, Value};
 use crate::select::Selection;
 use crate::short;
@@ -26,7 +26,7 @@ pub(crate) fn confine(
     tree: &Node,
     base: &Path,
     files: &dyn Files,
-    mistakes: &mut Mistakes,
+    mistakes: &mut Diagnostics,
 ) -> Result<()> {
     let mut fence = Fence {
         base,
@@ -78,7 +78,7 @@ pub(crate) fn confine(
 struct Fence<'a> {
     base: &'a Path,
     files: &'a dyn Files,
-    mistakes: &'a mut Mistakes,
+    mistakes: &'a mut Diagnostics,
 }
 
 impl Fence<'_> {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result, spelling};
 
-use crate::ledger::Ledger;
+use crate::ledger::LoadContext;
 use crate::node::{Mark, Node, Span, Trail, Value};
 
 /// How deep defaults may be nested in one another.
@@ -53,7 +53,7 @@ impl<'a> Interpolation<'a> {
         &mut self,
         node: &mut Node,
         trail: &Trail<'_>,
-        ledger: &mut Ledger,
+        ledger: &mut LoadContext,
     ) -> Result<()> {
         match &mut node.value {
             Value::Text(text) if text.contains('$') => {

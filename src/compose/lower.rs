@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use orc_base::{Error, Result};
 use orc_host::container::{
-    ContainerSpec, Device, LogConfig, NamespaceMode, NetworkMode, RestartPace, RestartPolicy,
+    ContainerSpec, Device, LogConfig, NamespaceMode, NetworkMode, RestartPolicy, RestartTiming,
     Ulimit,
 };
 use orc_host::image::Healthcheck;
@@ -213,11 +213,11 @@ pub(crate) fn restart(service: &Service) -> Result<RestartPolicy> {
     })
 }
 
-pub(crate) fn restart_pace(service: &Service) -> RestartPace {
+pub(crate) fn restart_pace(service: &Service) -> RestartTiming {
     let Some(policy) = deploy_restart(service) else {
-        return RestartPace::default();
+        return RestartTiming::default();
     };
-    RestartPace {
+    RestartTiming {
         delay: policy.delay,
         window: policy.window,
         max_attempts: policy.max_attempts,

@@ -15,13 +15,13 @@ const MAX_TOLD: usize = 20;
 
 /// The mistakes so far.
 #[derive(Debug, Default)]
-pub(crate) struct Mistakes {
+pub(crate) struct Diagnostics {
     found: Vec<(Span, Error)>,
     /// In the order in which something was found in them.
     files: Vec<Arc<Source>>,
 }
 
-impl Mistakes {
+impl Diagnostics {
     /// How many there are.
     pub(crate) fn count(&self) -> usize {
         self.found.len()
@@ -41,7 +41,7 @@ impl Mistakes {
         self.add(span, trail.error(span, text))
     }
 
-    /// [`Mistakes::note`] for an error that says its place itself; `span` is for the order only.
+    /// [`Diagnostics::note`] for an error that says its place itself; `span` is for the order only.
     pub(crate) fn add(&mut self, span: &Span, error: Error) -> Result<()> {
         if error.kind() == Kind::Exhausted {
             return Err(error);
@@ -119,7 +119,7 @@ mod tests {
             Arc::new(Source::new("a", "")),
             Arc::new(Source::new("b", "")),
         );
-        let mut mistakes = Mistakes::default();
+        let mut mistakes = Diagnostics::default();
         for (file, line) in [(&a, 7), (&b, 1), (&a, 2), (&b, 1)] {
             mistakes
                 .note(&Trail::ROOT, &span(file, line), "no")
@@ -128,13 +128,13 @@ mod tests {
         assert_eq!(mistakes.count(), 3);
         let error = mistakes.refuse().unwrap_err();
         assert_eq!(error.to_string(), "a:2:1: no\na:7:1: no\nb:1:1: no");
-        assert!(Mistakes::default().refuse().is_ok());
+        assert!(Diagnostics::default().refuse().is_ok());
     }
 
     #[test]
     fn there_is_an_end_to_it() {
         let file = Arc::new(Source::new("a", ""));
-        let mut mistakes = Mistakes::default();
+        let mut mistakes = Diagnostics::default();
         let last =
             (1..).find_map(|line| mistakes.note(&Trail::ROOT, &span(&file, line), "no").err());
         let error = mistakes.with(last.unwrap());
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn limits_end_the_search_and_stand_alone() {
-        let mut mistakes = Mistakes::default();
+        let mut mistakes = Diagnostics::default();
         mistakes.note(&Trail::ROOT, &Span::default(), "no").unwrap();
         let limit = mistakes.add(&Span::default(), Error::exhausted("too much"));
         assert_eq!(mistakes.with(limit.unwrap_err()).to_string(), "too much");

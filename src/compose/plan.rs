@@ -392,7 +392,7 @@ pub enum Action {
         /// How long it has to stay ready.
         steady: Duration,
         /// What happens when it does not.
-        trial: Trial,
+        trial: FailurePolicy,
     },
     /// Lets time pass between one lot of an update and the next.
     Pause {
@@ -439,7 +439,7 @@ pub enum Action {
 
 /// What the failure of one replica means for the update it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trial {
+pub struct FailurePolicy {
     /// How many replicas of the service may fail without anything coming of it but a warning.
     pub allowed_failures: usize,
     /// What comes of one more.

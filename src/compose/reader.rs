@@ -12,7 +12,7 @@ use crate::dotenv::{self, Grammar};
 use crate::files::{self, Files, real};
 use crate::foreign;
 use crate::interpolate::Interpolation;
-use crate::ledger::Ledger;
+use crate::ledger::LoadContext;
 use crate::node::{Mark, Node, Span, Trail, Value};
 use crate::remote::{Address, Remotes};
 use crate::source::Source;
@@ -39,7 +39,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) resolve_paths: bool,
     pub(crate) warnings: BTreeSet<String>,
     /// What the files come to, and what is wrong in them.
-    pub(crate) ledger: Ledger,
+    pub(crate) ledger: LoadContext,
     read: usize,
 }
 
@@ -55,7 +55,7 @@ impl<'a> Reader<'a> {
             interpolate: true,
             resolve_paths: true,
             warnings: BTreeSet::new(),
-            ledger: Ledger::default(),
+            ledger: LoadContext::default(),
             read: 0,
         }
     }

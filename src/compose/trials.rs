@@ -1,6 +1,6 @@
 //! What the failure of one replica means for an update, while it is carried out.
 //!
-//! The plan says for each replica of an update what it may cost (`plan::Trial`); here failures are
+//! The plan says for each replica of an update what it may cost (`plan::FailurePolicy`); here failures are
 //! counted. A step on such a container does not end the work when it fails: the step that waits for
 //! the container to prove itself does, or says a warning and lets the update go on.
 
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
 
-use crate::plan::{Action, OnFailure, Operation, Plan, Trial};
+use crate::plan::{Action, FailurePolicy, OnFailure, Operation, Plan};
 
 /// What the end of a step means.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(crate) enum Verdict {
 }
 
 /// All updates of one plan.
-pub(crate) struct Trials<'p> {
+pub(crate) struct UpdateMonitor<'p> {
     /// The step in which each container has to prove itself.
     proofs: BTreeMap<&'p str, usize>,
     /// Why a container cannot prove itself any more.
@@ -35,7 +35,7 @@ pub(crate) struct Trials<'p> {
     back: BTreeMap<&'p str, Option<&'p str>>,
 }
 
-impl<'p> Trials<'p> {
+impl<'p> UpdateMonitor<'p> {
     pub(crate) fn new(plan: &'p Plan) -> Self {
         let proofs = plan.operations().iter();
         let proofs = proofs.filter_map(|step| match &step.action {
@@ -91,7 +91,7 @@ impl<'p> Trials<'p> {
         &mut self,
         service: &'p str,
         name: &'p str,
-        trial: &'p Trial,
+        trial: &'p FailurePolicy,
         error: Error,
     ) -> Verdict {
         let failures = self.failures.entry(service).or_default();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Result, spelling};
 
-use crate::mistakes::Mistakes;
+use crate::mistakes::Diagnostics;
 use crate::node::{Map, Node, Span, Trail, Value};
 use crate::select::{Selection, dependencies};
 
@@ -21,7 +21,7 @@ const TWINS: [(&str, &[&str]); 5] = [
 ];
 
 /// Checks what is wrong in any project.
-pub(crate) fn shapes(tree: &Node, mistakes: &mut Mistakes) -> Result<()> {
+pub(crate) fn shapes(tree: &Node, mistakes: &mut Diagnostics) -> Result<()> {
     for section in ["secrets", "configs"] {
         let things = tree.get(section).and_then(Node::map);
         for (name, entry) in things.into_iter().flat_map(Map::iter) {
@@ -38,7 +38,7 @@ pub(crate) fn shapes(tree: &Node, mistakes: &mut Mistakes) -> Result<()> {
 }
 
 /// A secret or config has one source.
-fn one_source(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()> {
+fn one_source(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
     let given: Vec<&str> = ["file", "environment", "content"]
         .into_iter()
         .filter(|key| node.get(key).is_some())
@@ -58,7 +58,7 @@ fn one_source(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result
 }
 
 /// What is made by somebody else is not described here.
-fn external_alone(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()> {
+fn external_alone(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
     if !is_true(node.get("external")) {
         return Ok(());
     }
@@ -79,7 +79,7 @@ pub(crate) fn consistency(
     tree: &Node,
     selection: &Selection,
     lenient: bool,
-    mistakes: &mut Mistakes,
+    mistakes: &mut Diagnostics,
 ) -> Result<()> {
     let empty = Map::default();
     let services = tree.get("services").and_then(Node::map).unwrap_or(&empty);
@@ -126,7 +126,7 @@ pub(crate) fn references(
     selection: &Selection,
     lenient: bool,
     sections: &[&'static str],
-    mistakes: &mut Mistakes,
+    mistakes: &mut Diagnostics,
 ) -> Result<()> {
     let empty = Map::default();
     let services = tree.get("services").and_then(Node::map).unwrap_or(&empty);
@@ -153,7 +153,7 @@ fn service(
     name: &str,
     node: &Node,
     trail: &Trail<'_>,
-    mistakes: &mut Mistakes,
+    mistakes: &mut Diagnostics,
 ) -> Result<()> {
     let entry = around.services.entry(name);
     let place = entry.map_or(&node.span, |entry| &entry.key);
@@ -187,7 +187,7 @@ fn service(
     Ok(())
 }
 
-fn build(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()> {
+fn build(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
     let Some(build) = node.get("build") else {
         return Ok(());
     };
@@ -217,7 +217,7 @@ fn declared(
     name: &str,
     node: &Node,
     trail: &Trail<'_>,
-    mistakes: &mut Mistakes,
+    mistakes: &mut Diagnostics,
 ) -> Result<()> {
     let mut check = |what: &str, section: &str, other: &str, trail: &Trail<'_>, span: &Span| {
         let unknown = around.lenient && other.contains('$');
@@ -284,7 +284,7 @@ fn needs(
     name: &str,
     node: &Node,
     trail: &Trail<'_>,
-    mistakes: &mut Mistakes,
+    mistakes: &mut Diagnostics,
 ) -> Result<()> {
     let services = around.services;
     let undefined = |other: &str| {
@@ -331,7 +331,7 @@ fn needs(
 }
 
 /// What can be said in two places is said the same.
-fn twins(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()> {
+fn twins(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
     let Some(deploy) = node.get("deploy") else {
         return Ok(());
     };
@@ -349,7 +349,7 @@ fn twins(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()> 
 }
 
 /// One thing a place.
-fn mounts(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()> {
+fn mounts(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
     let mut taken: BTreeMap<String, &'static str> = BTreeMap::new();
     let volumes = node.get("volumes").and_then(Node::list).unwrap_or_default();
     for (index, item) in volumes.iter().enumerate() {
@@ -396,7 +396,11 @@ fn mounts(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()>
     Ok(())
 }
 
-fn container_names(services: &Map, selection: &Selection, mistakes: &mut Mistakes) -> Result<()> {
+fn container_names(
+    services: &Map,
+    selection: &Selection,
+    mistakes: &mut Diagnostics,
+) -> Result<()> {
     let mut taken: BTreeMap<&str, &str> = BTreeMap::new();
     for name in &selection.enabled {
         let Some(node) = services
@@ -418,7 +422,7 @@ fn container_names(services: &Map, selection: &Selection, mistakes: &mut Mistake
 }
 
 /// Depth first; the path that meets itself is the cycle. One is told: others are often the same.
-fn cycles(services: &Map, enabled: &BTreeSet<String>, mistakes: &mut Mistakes) -> Result<()> {
+fn cycles(services: &Map, enabled: &BTreeSet<String>, mistakes: &mut Diagnostics) -> Result<()> {
     let below = |name: &str| -> Vec<String> {
         let names = dependencies(services, name).into_keys();
         names.rev().collect()

@@ -6,12 +6,12 @@ use std::net::IpAddr;
 
 use orc_base::{Name, Result};
 
-use crate::mistakes::Mistakes;
+use crate::mistakes::Diagnostics;
 use crate::node::{Map, Node, Trail, Value};
 use crate::notation;
 
 /// Checks a normalised tree.
-pub(crate) fn check(tree: &Node, mistakes: &mut Mistakes) -> Result<()> {
+pub(crate) fn check(tree: &Node, mistakes: &mut Diagnostics) -> Result<()> {
     let section = Trail::ROOT.key("services");
     for (name, node) in children(tree, "services") {
         service(node, &section.key(name), mistakes)?;
@@ -42,13 +42,13 @@ fn children<'a>(tree: &'a Node, section: &str) -> impl Iterator<Item = (&'a Stri
 }
 
 /// A name on the machine.
-fn named(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()> {
+fn named(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
     text(node, "name", trail, mistakes, |name| {
         name.parse::<Name>().map(drop)
     })
 }
 
-fn pool(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()> {
+fn pool(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
     text(node, "subnet", trail, mistakes, notation::subnet)?;
     text(node, "ip_range", trail, mistakes, notation::subnet)?;
     text(node, "gateway", trail, mistakes, address)?;
@@ -71,7 +71,7 @@ fn address(text: &str) -> Result<()> {
     }
 }
 
-fn service(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()> {
+fn service(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
     text(node, "restart", trail, mistakes, |text| {
         notation::restart(text).map(drop)
     })?;
@@ -102,7 +102,7 @@ fn service(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()
 }
 
 /// Numbers that count something are not negative.
-fn counts(node: &Node, trail: &Trail<'_>, mistakes: &mut Mistakes) -> Result<()> {
+fn counts(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
     for path in [
         &["scale"] as &[&str],
         &["deploy", "replicas"],
@@ -137,7 +137,7 @@ fn text(
     node: &Node,
     key: &str,
     trail: &Trail<'_>,
-    mistakes: &mut Mistakes,
+    mistakes: &mut Diagnostics,
     check: impl Fn(&str) -> Result<()>,
 ) -> Result<()> {
     let found = node.get(key).and_then(|node| Some((node, node.text()?)));
@@ -151,7 +151,7 @@ fn items(
     node: &Node,
     key: &str,
     trail: &Trail<'_>,
-    mistakes: &mut Mistakes,
+    mistakes: &mut Diagnostics,
     check: impl Fn(&str) -> Result<()>,
 ) -> Result<()> {
     let trail = trail.key(key);

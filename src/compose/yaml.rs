@@ -13,7 +13,7 @@ use granit_parser::{Event, Marker, Options, Parser, ScalarStyle, Tag};
 use orc_base::{Error, Kind, Result};
 
 use crate::budget::Budget;
-use crate::ledger::Ledger;
+use crate::ledger::LoadContext;
 use crate::node::{Entry, Map, Mark, Node, Span, Trail, Value};
 use crate::source::Source;
 
@@ -23,7 +23,7 @@ const MAX_DOCUMENTS: usize = 1_000;
 const MAX_DEPTH: usize = 200;
 
 /// Parses all documents of a file. What is wrong and lets the rest be read is noted.
-pub(crate) fn parse(source: &Arc<Source>, ledger: &mut Ledger) -> Result<Vec<Node>> {
+pub(crate) fn parse(source: &Arc<Source>, ledger: &mut LoadContext) -> Result<Vec<Node>> {
     let mut composer = Composer {
         parser: Parser::new_from_str_with_options(source.text(), options()),
         file: source,
@@ -47,7 +47,7 @@ struct Composer<'a> {
     file: &'a Arc<Source>,
     /// What each anchor names, and what was counted before and after it; `None` while it is read.
     anchors: HashMap<usize, Option<(Node, Budget, Budget)>>,
-    ledger: &'a mut Ledger,
+    ledger: &'a mut LoadContext,
 }
 
 impl<'a> Composer<'a> {
@@ -422,7 +422,7 @@ mod tests {
     use super::*;
 
     fn all(text: &str) -> Result<Vec<Node>> {
-        let mut ledger = Ledger::default();
+        let mut ledger = LoadContext::default();
         let documents = parse(&Arc::new(Source::new("t.yaml", text)), &mut ledger);
         match documents {
             Err(error) => Err(ledger.mistakes.with(error)),

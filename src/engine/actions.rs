@@ -6,7 +6,7 @@ use std::time::Duration;
 use orc_base::{Context, Error, Id, Result};
 
 use crate::cell::Cell;
-use crate::core::{Core, Wish, blocking};
+use crate::core::{Core, ExitAction, blocking};
 use crate::lifecycle::Action;
 
 /// Does what a step asks for, in order.
@@ -17,7 +17,7 @@ pub(crate) async fn perform(core: &Arc<Core>, cell: &Arc<Cell>, actions: Vec<Act
             Action::TearDown => settle(core, cell).await,
             Action::RetryAfter(wait) => retry_after(core, cell.id(), wait),
             // The receiver lives as long as the engine's loop: when it is gone, so are we.
-            Action::Remove => drop(core.wishes.send(Wish::Remove(cell.id().clone()))),
+            Action::Remove => drop(core.wishes.send(ExitAction::Remove(cell.id().clone()))),
         }
     }
 }
@@ -27,7 +27,7 @@ pub(crate) fn retry_after(core: &Arc<Core>, id: &Id, wait: Duration) {
     let (wishes, id) = (core.wishes.clone(), id.clone());
     core.spawn("restart timer", async move {
         tokio::time::sleep(wait).await;
-        let _ = wishes.send(Wish::Retry(id));
+        let _ = wishes.send(ExitAction::Retry(id));
     });
 }
 

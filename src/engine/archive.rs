@@ -249,7 +249,7 @@ fn missing(error: Error, path: &str, container: &str) -> Error {
 
 /// Something at a path: an open directory and a name in it.
 #[derive(Debug)]
-struct Place {
+struct DirEntry {
     parent: OwnedFd,
     /// `.` for the directory itself.
     name: OsString,
@@ -260,7 +260,7 @@ struct Place {
 }
 
 /// Finds what `path` means: see `orc_host::archive`.
-fn find(root: &Root, path: &str) -> Result<Place> {
+fn find(root: &Root, path: &str) -> Result<DirEntry> {
     let cleaned = clean(path);
     let through = path.is_empty() || path.ends_with('/') || path.ends_with("/.") || path == ".";
     let name = cleaned.file_name().map(ToOwned::to_owned);
@@ -268,7 +268,7 @@ fn find(root: &Root, path: &str) -> Result<Place> {
         Some(name) if !through => {
             let above = cleaned.parent().unwrap_or(Path::new("/"));
             let flags = OFlags::PATH | OFlags::DIRECTORY;
-            Ok(Place {
+            Ok(DirEntry {
                 parent: root.open_at(above, flags, Mode::empty())?,
                 shown: name.to_string_lossy().into_owned(),
                 name,
@@ -282,7 +282,7 @@ fn find(root: &Root, path: &str) -> Result<Place> {
                 Some(name) => name.to_string_lossy().into_owned(),
                 None => "/".into(),
             };
-            Ok(Place {
+            Ok(DirEntry {
                 parent: root.open_at(&cleaned, flags, Mode::empty())?,
                 name: ".".into(),
                 shown,
@@ -292,7 +292,7 @@ fn find(root: &Root, path: &str) -> Result<Place> {
     }
 }
 
-impl Place {
+impl DirEntry {
     fn stat(&self, root: &Root) -> Result<PathStat> {
         let flags = AtFlags::SYMLINK_NOFOLLOW;
         let stat = rustix::fs::statat(&self.parent, self.name.as_os_str(), flags)

@@ -87,14 +87,14 @@ pub(crate) struct Core {
     /// The default log driver and options of new containers.
     pub log_defaults: LogConfig,
     /// What is to be done later, by the engine's own loop.
-    pub wishes: mpsc::UnboundedSender<Wish>,
+    pub wishes: mpsc::UnboundedSender<ExitAction>,
     /// Work that ends with the engine.
     pub tasks: Mutex<Option<Arc<Tasks>>>,
 }
 
 /// Something that an ended container asks of the engine's loop. A container has at most one.
 #[derive(Debug)]
-pub(crate) enum Wish {
+pub(crate) enum ExitAction {
     /// The wait of its restart policy is over.
     Retry(Id),
     /// It ended and is removed when it ends.

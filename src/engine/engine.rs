@@ -21,7 +21,7 @@ use orc_runtime::Runtime;
 use tokio::sync::mpsc;
 
 use crate::cluster;
-use crate::core::{Core, Wish, blocking, whole};
+use crate::core::{Core, ExitAction, blocking, whole};
 use crate::events::Events;
 use crate::execs::Execs;
 use crate::networks::Networks;
@@ -227,21 +227,21 @@ impl Drop for Engine {
 
 /// Does what ended containers ask for, each in a task of its own: one that takes its time does not
 /// hold up the others.
-async fn act(core: Arc<Core>, mut wished: mpsc::UnboundedReceiver<Wish>) {
+async fn act(core: Arc<Core>, mut wished: mpsc::UnboundedReceiver<ExitAction>) {
     while let Some(wish) = wished.recv().await {
         let inner = core.clone();
         core.spawn("wish", async move { fulfil(&inner, wish).await });
     }
 }
 
-async fn fulfil(core: &Arc<Core>, wish: Wish) {
+async fn fulfil(core: &Arc<Core>, wish: ExitAction) {
     let (id, result) = match wish {
-        Wish::Retry(_) if core.closing.load(Ordering::Relaxed) => return,
-        Wish::Retry(id) => match core.containers.get(&id) {
+        ExitAction::Retry(_) if core.closing.load(Ordering::Relaxed) => return,
+        ExitAction::Retry(id) => match core.containers.get(&id) {
             Some(cell) => (id, retry(core, &cell).await),
             None => return,
         },
-        Wish::Remove(id) => match core.containers.get(&id) {
+        ExitAction::Remove(id) => match core.containers.get(&id) {
             Some(cell) => {
                 let options = RemoveOptions {
                     force: false,

@@ -17,7 +17,7 @@ use orc_net::model::Sandbox;
 use orc_net::resolv::{EMBEDDED, Resolver, hosts_file, resolv_conf};
 
 use crate::networks::DEFAULT;
-use crate::records::Place;
+use crate::records::Attachment;
 
 /// The most bytes of a file of the machine that is handed on.
 const MAX_HOST_FILE: u64 = 1 << 20;
@@ -75,7 +75,7 @@ impl<'a> Subject<'a> {
     /// A container with a network of its own, or the machine's.
     pub(crate) fn container(
         spec: &'a ContainerSpec,
-        places: &[Place],
+        places: &[Attachment],
         hostname: &'a str,
         sandbox: Option<&'a Sandbox>,
         config: &'a Config,
@@ -233,7 +233,7 @@ fn resolver(subject: &Subject<'_>) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use orc_base::Id;
-    use orc_net::model::{Endpoint, Ipv6Place};
+    use orc_net::model::{Endpoint, Ipv6Endpoint};
 
     use super::*;
 
@@ -262,7 +262,7 @@ mod tests {
                 resolver: "10.0.0.1".parse().unwrap(),
                 mac: "02:42:0a:00:00:02".parse().unwrap(),
                 names: Vec::new(),
-                ipv6: Some(Ipv6Place {
+                ipv6: Some(Ipv6Endpoint {
                     address: "fd00::2".parse().unwrap(),
                     prefix: 64,
                     gateway: None,

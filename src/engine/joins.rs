@@ -9,7 +9,7 @@ use orc_host::network::{EndpointSpec, NetworkEndpoint};
 
 use crate::cell::Cell;
 use crate::core::{Core, blocking};
-use crate::records::{ContainerRecord, Place};
+use crate::records::{Attachment, ContainerRecord};
 use crate::start::write_files;
 use crate::wiring;
 
@@ -112,7 +112,7 @@ async fn keep(
     Ok(())
 }
 
-fn say(core: &Core, cell: &Cell, action: &str, place: &Place) {
+fn say(core: &Core, cell: &Cell, action: &str, place: &Attachment) {
     let id = place.network.as_str();
     let more = [
         ("name", place.network_name.as_str()),

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use orc_base::{Error, Kind, Result, Time};
-use orc_host::container::{Exit, RestartPace, RestartPolicy, State};
+use orc_host::container::{Exit, RestartPolicy, RestartTiming, State};
 use serde::{Deserialize, Serialize};
 
 use crate::restart::{self, Retry};
@@ -153,7 +153,7 @@ pub(crate) struct Rules {
     /// What happens after it ends.
     pub restart: RestartPolicy,
     /// How that goes on.
-    pub pace: RestartPace,
+    pub pace: RestartTiming,
     /// Remove it when it ends.
     pub auto_remove: bool,
 }
@@ -482,7 +482,7 @@ mod tests {
         }
     }
 
-    const PACE: RestartPace = RestartPace {
+    const PACE: RestartTiming = RestartTiming {
         delay: None,
         window: None,
         max_attempts: None,

@@ -47,7 +47,7 @@ pub(crate) struct ContainerRecord {
     #[serde(default)]
     pub sandbox: Option<Id>,
     /// The networks it joins.
-    pub places: Vec<Place>,
+    pub places: Vec<Attachment>,
 }
 
 impl ContainerRecord {
@@ -78,7 +78,7 @@ pub(crate) struct GivenRecord {
 
 /// A network that a container joins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct Attachment {
     /// The network as it was when the container was made or connected.
     pub network: Id,
     /// Its name then.
@@ -133,7 +133,7 @@ pub(crate) struct SandboxRecord {
     /// The host name that its containers see.
     pub hostname: String,
     /// The networks it joins.
-    pub places: Vec<Place>,
+    pub places: Vec<Attachment>,
     /// What came of that; none when it joins no network.
     pub network: Option<Sandbox>,
 }

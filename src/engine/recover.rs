@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use crate::actions::{perform, retry_after, tear_down};
 use crate::cell::{Cell, Run};
-use crate::core::{Core, Wish, blocking};
+use crate::core::{Core, ExitAction, blocking};
 use crate::create::discard_half;
 use crate::enclose;
 use crate::lifecycle::{Event, Phase};
@@ -287,7 +287,7 @@ async fn at_rest(core: &Arc<Core>, cell: &Arc<Cell>, phase: Phase) -> Result<()>
         }
         Phase::Exited { .. } if cell.record().spec.auto_remove => {
             // The receiver is the engine's own loop.
-            let _ = core.wishes.send(Wish::Remove(cell.id().clone()));
+            let _ = core.wishes.send(ExitAction::Remove(cell.id().clone()));
         }
         _ => {}
     }

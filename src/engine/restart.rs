@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use orc_host::container::{RestartPace, RestartPolicy};
+use orc_host::container::{RestartPolicy, RestartTiming};
 
 /// The first wait.
 const FIRST: Duration = Duration::from_millis(100);
@@ -41,7 +41,7 @@ pub(crate) struct Retry {
 }
 
 /// The next start; `None` when it stays as it is.
-pub(crate) fn after(policy: RestartPolicy, pace: RestartPace, ended: Ended) -> Option<Retry> {
+pub(crate) fn after(policy: RestartPolicy, pace: RestartTiming, ended: Ended) -> Option<Retry> {
     let held = pace.window.is_some_and(|window| ended.ran >= window);
     let attempts = ended.attempts.saturating_sub(u32::from(held));
     let goes_on = !ended.by_hand && wanted(policy, ended.code) && attempts < most(policy, pace);
@@ -68,7 +68,7 @@ fn wanted(policy: RestartPolicy, code: i32) -> bool {
 }
 
 /// The most starts that count. Docker takes 0 for no limit.
-fn most(policy: RestartPolicy, pace: RestartPace) -> u32 {
+fn most(policy: RestartPolicy, pace: RestartTiming) -> u32 {
     let own = match policy {
         RestartPolicy::OnFailure { max_retries } => max_retries,
         _ => None,
@@ -99,13 +99,13 @@ mod tests {
         waited: Duration::ZERO,
     };
 
-    const PLAIN: RestartPace = RestartPace {
+    const PLAIN: RestartTiming = RestartTiming {
         delay: None,
         window: None,
         max_attempts: None,
     };
 
-    fn wait(pace: RestartPace, ended: Ended) -> Duration {
+    fn wait(pace: RestartTiming, ended: Ended) -> Duration {
         after(RestartPolicy::Always, pace, ended).unwrap().wait
     }
 
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn a_delay_is_the_same_each_time() {
         for delay in [Duration::ZERO, Duration::from_secs(300)] {
-            let pace = RestartPace {
+            let pace = RestartTiming {
                 delay: Some(delay),
                 ..PLAIN
             };
@@ -141,7 +141,7 @@ mod tests {
     }
 
     /// Which of these runs, in milliseconds, are followed by another one.
-    fn followed(policy: RestartPolicy, pace: RestartPace, runs: &[u64]) -> Vec<bool> {
+    fn followed(policy: RestartPolicy, pace: RestartTiming, runs: &[u64]) -> Vec<bool> {
         let mut attempts = 0;
         let each = runs.iter().map(|ran| {
             let ended = Ended {
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn starts_that_hold_for_the_window_count_for_no_limit() {
-        let two = RestartPace {
+        let two = RestartTiming {
             max_attempts: Some(2),
             ..PLAIN
         };
@@ -167,7 +167,7 @@ mod tests {
         };
         for (policy, pace) in [(RestartPolicy::Always, two), (failures, PLAIN)] {
             assert_eq!(followed(policy, pace, &[5, 5, 5]), [true, true, false]);
-            let windowed = RestartPace {
+            let windowed = RestartTiming {
                 window: Some(Duration::from_millis(100)),
                 ..pace
             };
@@ -177,7 +177,7 @@ mod tests {
                 [true, true, true, true, false]
             );
         }
-        let none = RestartPace {
+        let none = RestartTiming {
             max_attempts: Some(0),
             ..PLAIN
         };

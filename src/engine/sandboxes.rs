@@ -1,7 +1,7 @@
 //! All sandboxes by id and name, and whether one may be removed.
 //!
 //! Names are unique, also while a sandbox is being made or removed. A container that is being made in
-//! a sandbox holds a [`Seat`] until everybody can see it: whoever removes the sandbox sees one or the
+//! a sandbox holds a [`Reservation`] until everybody can see it: whoever removes the sandbox sees one or the
 //! other.
 
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub(crate) struct Reservation<'a> {
 }
 
 /// The right to make a container in a sandbox.
-pub(crate) struct Seat<'a> {
+pub(crate) struct Reservation<'a> {
     sandboxes: &'a Sandboxes,
     /// The sandbox.
     pub record: Arc<SandboxRecord>,
@@ -112,7 +112,7 @@ impl Sandboxes {
     }
 
     /// Takes a seat in a sandbox for a container.
-    pub(crate) fn enter(&self, typed: &str) -> Result<Seat<'_>> {
+    pub(crate) fn enter(&self, typed: &str) -> Result<Reservation<'_>> {
         let mut entries = self.lock();
         let id = entries.find(typed)?;
         let entry = entries.sandboxes.get_mut(&id).expect("it was found");
@@ -123,7 +123,7 @@ impl Sandboxes {
             )));
         }
         entry.seats += 1;
-        Ok(Seat {
+        Ok(Reservation {
             sandboxes: self,
             record: entry.record.clone(),
         })
@@ -184,7 +184,7 @@ impl Drop for Reservation<'_> {
     }
 }
 
-impl Drop for Seat<'_> {
+impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         if let Some(entry) = self.sandboxes.lock().sandboxes.get_mut(&self.record.id) {
             entry.seats -= 1;

@@ -8,19 +8,19 @@ use std::collections::BTreeSet;
 use orc_base::{Error, Result};
 use orc_host::container::ContainerSpec;
 use orc_host::network::{
-    Endpoint, EndpointSpec, Ipv6Place, Port, PortBinding, Protocol, PublishedPort,
+    Endpoint, EndpointSpec, Ipv6Endpoint, Port, PortBinding, Protocol, PublishedPort,
 };
 use orc_net::model::{self, PeerAlias, PortRange, PortSpec, Sandbox};
 
 use crate::effective::Effective;
 use crate::networks::DEFAULT;
-use crate::records::{ContainerRecord, NetworkRecord, Place, SandboxRecord};
+use crate::records::{Attachment, ContainerRecord, NetworkRecord, SandboxRecord};
 
 /// The networks that a container joins: those of its spec, or the default one.
 pub(crate) fn places(
     spec: &ContainerSpec,
     find: impl Fn(&str) -> Result<NetworkRecord>,
-) -> Result<Vec<Place>> {
+) -> Result<Vec<Attachment>> {
     if !spec.joins_networks() {
         return Ok(Vec::new());
     }
@@ -39,8 +39,8 @@ pub(crate) fn places(
 pub(crate) fn joined(
     wanted: &[EndpointSpec],
     find: impl Fn(&str) -> Result<NetworkRecord>,
-) -> Result<Vec<Place>> {
-    let mut places: Vec<Place> = Vec::with_capacity(wanted.len());
+) -> Result<Vec<Attachment>> {
+    let mut places: Vec<Attachment> = Vec::with_capacity(wanted.len());
     for endpoint in wanted {
         let place = place(endpoint, &find)?;
         if places.iter().any(|other| other.network == place.network) {
@@ -58,7 +58,7 @@ pub(crate) fn joined(
 pub(crate) fn place(
     endpoint: &EndpointSpec,
     find: impl Fn(&str) -> Result<NetworkRecord>,
-) -> Result<Place> {
+) -> Result<Attachment> {
     let network = find(&endpoint.network)?.network;
     if let Some(address) = endpoint.ipv4
         && !network.subnet.contains(address)
@@ -85,7 +85,7 @@ pub(crate) fn place(
             Some(_) => {}
         }
     }
-    Ok(Place {
+    Ok(Attachment {
         network: network.id,
         network_name: network.name.to_string(),
         spec: endpoint.clone(),
@@ -93,19 +93,19 @@ pub(crate) fn place(
 }
 
 /// The places in order of who gives the default route.
-pub(crate) fn by_priority(places: &[Place]) -> Vec<&Place> {
-    let mut sorted: Vec<&Place> = places.iter().collect();
+pub(crate) fn by_priority(places: &[Attachment]) -> Vec<&Attachment> {
+    let mut sorted: Vec<&Attachment> = places.iter().collect();
     sorted.sort_by_key(|place| std::cmp::Reverse(place.spec.gateway_priority));
     sorted
 }
 
 /// A container's place in the words of the network layer.
-pub(crate) fn endpoint(place: &Place, hostname: &str) -> Result<model::EndpointSpec> {
+pub(crate) fn endpoint(place: &Attachment, hostname: &str) -> Result<model::EndpointSpec> {
     known_as(place, extra_names(place, hostname))
 }
 
 /// The same of anybody who is known by these names, beside its own and its short id.
-pub(crate) fn known_as(place: &Place, names: Vec<String>) -> Result<model::EndpointSpec> {
+pub(crate) fn known_as(place: &Attachment, names: Vec<String>) -> Result<model::EndpointSpec> {
     let mut wish = model::EndpointSpec::new(place.network.clone());
     wish.interface = place.spec.interface.clone();
     wish.address = place.spec.ipv4;
@@ -122,7 +122,7 @@ pub(crate) fn known_as(place: &Place, names: Vec<String>) -> Result<model::Endpo
 }
 
 /// The names of a container beside its own and its short id.
-fn extra_names(place: &Place, hostname: &str) -> Vec<String> {
+fn extra_names(place: &Attachment, hostname: &str) -> Vec<String> {
     let mut names = place.spec.aliases.clone();
     if !names.iter().any(|name| name == hostname) {
         names.push(hostname.into());
@@ -172,7 +172,7 @@ pub(crate) fn port(binding: &PortBinding) -> Result<PortSpec> {
 /// The container's places as people see them, with addresses while it runs.
 pub(crate) fn endpoints(record: &ContainerRecord, sandbox: Option<&Sandbox>) -> Vec<Endpoint> {
     let own = [record.name.as_str(), record.id.short()];
-    let names = |place: &Place| extra_names(place, &record.effective.hostname);
+    let names = |place: &Attachment| extra_names(place, &record.effective.hostname);
     let places = record.places.iter();
     places
         .map(|place| seen(place, sandbox, own, names(place)))
@@ -196,7 +196,12 @@ pub(crate) fn sandbox_endpoints(record: &SandboxRecord) -> Vec<Endpoint> {
 }
 
 /// A place as people see it. It is known by its `own` names and by `more`.
-fn seen(place: &Place, sandbox: Option<&Sandbox>, own: [&str; 2], more: Vec<String>) -> Endpoint {
+fn seen(
+    place: &Attachment,
+    sandbox: Option<&Sandbox>,
+    own: [&str; 2],
+    more: Vec<String>,
+) -> Endpoint {
     let now = sandbox.and_then(|sandbox| sandbox.endpoint(&place.network));
     let mut dns_names = own.map(str::to_owned).to_vec();
     for name in more {
@@ -213,7 +218,7 @@ fn seen(place: &Place, sandbox: Option<&Sandbox>, own: [&str; 2], more: Vec<Stri
         gateway: now.and_then(|endpoint| endpoint.gateway),
         ipv6: now
             .and_then(|endpoint| endpoint.ipv6)
-            .map(|place| Ipv6Place {
+            .map(|place| Ipv6Endpoint {
                 address: place.address,
                 prefix: place.prefix,
                 gateway: place.gateway,

@@ -86,7 +86,7 @@ pub struct ContainerSpec {
     /// What happens after it ends.
     pub restart: RestartPolicy,
     /// How that goes on.
-    pub restart_pace: RestartPace,
+    pub restart_pace: RestartTiming,
     /// Remove it, with its anonymous volumes, when it ends.
     pub auto_remove: bool,
     /// All capabilities and devices, no seccomp filter, nothing masked.
@@ -340,7 +340,7 @@ pub enum RestartPolicy {
 /// How a restart policy goes on: `deploy.restart_policy` of the Compose Specification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RestartPace {
+pub struct RestartTiming {
     /// The pause before each start; when absent, one that grows from 100 ms to a minute.
     pub delay: Option<Duration>,
     /// A start that the container then runs so long has succeeded, and counts for no limit; when

@@ -121,7 +121,7 @@ pub struct Link {
 
 /// An IPv6 address on a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ipv6Place {
+pub struct Ipv6Endpoint {
     /// The container's.
     pub address: Ipv6Addr,
     /// Length of the subnet's prefix in bits.
@@ -147,7 +147,7 @@ pub struct Endpoint {
     pub gateway: Option<Ipv4Addr>,
     /// Its IPv6 address, while it runs on a network that has them.
     #[serde(default)]
-    pub ipv6: Option<Ipv6Place>,
+    pub ipv6: Option<Ipv6Endpoint>,
     /// Its hardware address.
     pub mac: Option<String>,
     /// All names it is found under here.

@@ -313,7 +313,7 @@ pub struct TaskSpec {
     pub hooks: Hooks,
     /// Further containers. Docker has no word for them, Compose and Kubernetes have.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub beside: Vec<Beside>,
+    pub beside: Vec<Sidecar>,
 }
 
 impl TaskSpec {
@@ -330,7 +330,7 @@ impl TaskSpec {
 /// is [`Service::part_of`] the one that has the tasks.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Beside {
+pub struct Sidecar {
     /// What that service is called.
     pub name: String,
     /// The services of the same tasks whose containers are started before, and whether these have to be healthy.

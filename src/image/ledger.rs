@@ -21,7 +21,7 @@ const MAX_BYTES: u64 = 256 << 20;
 
 /// The two files.
 #[derive(Debug)]
-pub(crate) struct Ledger {
+pub(crate) struct CatalogFile {
     file: PathBuf,
     copy: PathBuf,
     durability: Durability,
@@ -38,7 +38,7 @@ pub(crate) enum Found {
     Lost,
 }
 
-impl Ledger {
+impl CatalogFile {
     pub(crate) fn new(directory: &Path, durability: Durability) -> Self {
         Self {
             file: directory.join("images.json"),
@@ -136,7 +136,7 @@ fn read(path: &Path) -> Result<Catalog> {
 mod tests {
     use super::*;
 
-    fn kind(ledger: &Ledger) -> &'static str {
+    fn kind(ledger: &CatalogFile) -> &'static str {
         match ledger.read() {
             Ok(Found::Whole(_)) => "whole",
             Ok(Found::Copy(_)) => "copy",
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn one_of_the_two_is_enough() {
         let dir = tempfile::tempdir().unwrap();
-        let ledger = Ledger::new(dir.path(), Durability::Process);
+        let ledger = CatalogFile::new(dir.path(), Durability::Process);
         assert_eq!(kind(&ledger), "whole");
         let catalog = Catalog::default();
         ledger.write(&catalog).unwrap();

@@ -35,7 +35,7 @@ use crate::content::Content;
 use crate::digest::Digest;
 use crate::image::{Image, Removal};
 use crate::layers::Layers;
-use crate::ledger::{self, Ledger};
+use crate::ledger::{self, CatalogFile};
 use crate::rebuild;
 use crate::reference::Reference;
 use crate::reserve::Reserve;
@@ -53,7 +53,7 @@ struct Inner {
     content: Content,
     layers: Layers,
     directory: PathBuf,
-    ledger: Ledger,
+    ledger: CatalogFile,
     reserve: Reserve,
     durability: Durability,
     catalog: Mutex<Catalog>,
@@ -115,7 +115,7 @@ impl Store {
         let content = Content::open(&directory.join("blobs"))?;
         let mut layers = Layers::open(&directory.join("layers"))?;
         layers.limits = limits;
-        let ledger = Ledger::new(directory, durability);
+        let ledger = CatalogFile::new(directory, durability);
         let store = Self(Arc::new(Inner {
             catalog: Mutex::new(load(&ledger, &content, &layers)?),
             content,
@@ -557,7 +557,7 @@ fn name(
 }
 
 /// The catalog as it was, or as the copy or the blobs say it was.
-fn load(ledger: &Ledger, content: &Content, layers: &Layers) -> Result<Catalog> {
+fn load(ledger: &CatalogFile, content: &Content, layers: &Layers) -> Result<Catalog> {
     let catalog = match ledger.read()? {
         ledger::Found::Whole(catalog) => {
             if !catalog.ids().is_empty() && !ledger.copy_is(&catalog) {

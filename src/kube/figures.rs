@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use orc_base::figures::{Figure, Held, Number, Times, labels};
+use orc_base::figures::{Held, Metric, Number, Times, labels};
 
 use crate::kind::Subresource;
 use crate::kinds;
 
 /// All of them.
-pub static FIGURES: &[&dyn Figure] = &[&REQUESTS, &DURATIONS, &LASTING];
+pub static FIGURES: &[&dyn Metric] = &[&REQUESTS, &DURATIONS, &LASTING];
 
 static REQUESTS: Number = Number::counter(
     "apiserver_request_total",

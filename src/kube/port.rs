@@ -1,6 +1,6 @@
 //! The one port of a member: TLS, and behind it whoever answers what the client wants to speak (ALPN).
 //!
-//! A [`Door`] has protocols, a TLS configuration of its own and somebody behind it. The first door is for
+//! A [`AlpnHandler`] has protocols, a TLS configuration of its own and somebody behind it. The first door is for
 //! clients that name no protocol. Connections and handshakes are bounded in number and time.
 
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl From<watch::Receiver<bool>> for Stop {
 
 /// Some protocols and who speaks them.
 #[derive(Clone)]
-pub struct Door {
+pub struct AlpnHandler {
     /// As clients name them.
     pub protocols: &'static [&'static str],
     /// Made for these protocols.
@@ -73,19 +73,19 @@ pub struct Door {
 }
 
 /// Serves until `stop` says so; then lets connections end, for a while.
-pub async fn serve(listener: TcpListener, doors: Vec<Door>, stop: Stop) -> Result<()> {
+pub async fn serve(listener: TcpListener, doors: Vec<AlpnHandler>, stop: Stop) -> Result<()> {
     serve_only(listener, doors, stop, |_| true).await
 }
 
 /// Like [`serve`], and closes connections from addresses that `allows` refuses.
 pub async fn serve_only(
     listener: TcpListener,
-    doors: Vec<Door>,
+    doors: Vec<AlpnHandler>,
     mut stop: Stop,
     allows: impl Fn(std::net::IpAddr) -> bool,
 ) -> Result<()> {
     let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let doors: Arc<[Door]> = doors.into();
+    let doors: Arc<[AlpnHandler]> = doors.into();
     let mut connections = JoinSet::new();
     loop {
         let permit = room.clone().acquire_owned().await;
@@ -121,7 +121,7 @@ pub async fn serve_only(
     Ok(())
 }
 
-async fn enter(stream: TcpStream, doors: &[Door], stop: Stop) -> Result<()> {
+async fn enter(stream: TcpStream, doors: &[AlpnHandler], stop: Stop) -> Result<()> {
     // Small answers are not to wait for more.
     stream.set_nodelay(true).context(|| "set TCP_NODELAY")?;
     let (door, stream) = tokio::time::timeout(HANDSHAKE, shake_hands(stream, doors))
@@ -135,12 +135,15 @@ async fn enter(stream: TcpStream, doors: &[Door], stop: Stop) -> Result<()> {
     door.answer.answer(Client { stream, peer }, stop).await
 }
 
-async fn shake_hands(stream: TcpStream, doors: &[Door]) -> Result<(&Door, TlsStream<TcpStream>)> {
+async fn shake_hands(
+    stream: TcpStream,
+    doors: &[AlpnHandler],
+) -> Result<(&AlpnHandler, TlsStream<TcpStream>)> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream);
     let start = start.await.map_err(explain)?;
     let hello = start.client_hello();
     let offered: Vec<&[u8]> = hello.alpn().into_iter().flatten().collect();
-    let speaks = |door: &&Door| {
+    let speaks = |door: &&AlpnHandler| {
         let mut protocols = door.protocols.iter();
         protocols.any(|protocol| offered.contains(&protocol.as_bytes()))
     };

@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use orc_base::{Context, Error, Result};
 use orc_host::swarm::InitSpec;
-use orc_kube::joining::{self, Place};
+use orc_kube::joining::{self, ListenAddress};
 
 use crate::member::listeners::explain;
 use crate::member::places::{self, Wanted, is_local};
@@ -62,7 +62,7 @@ pub(crate) async fn register(
     if leads {
         door.managers.reverse();
     }
-    let place = Place {
+    let place = ListenAddress {
         address: Some(address.ip()),
         port: address.port(),
     };

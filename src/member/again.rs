@@ -14,7 +14,7 @@ use orc_base::{Clock, Context as _, Error, Result, fs};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::Survivors;
 use orc_kube::LocalObjects;
-use orc_kube::joining::{self, Manager as Place, Welcome, new_member};
+use orc_kube::joining::{self, Manager as ListenAddress, Welcome, new_member};
 use orc_kube::membership::Members;
 use orc_store::{ClusterId, Extent, Lost, Options, Peer, RaftStore, Survivor, Transport};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -74,7 +74,7 @@ pub(crate) async fn look(manager: &Manager, identity: &Identity) -> Result<Survi
     })
 }
 
-async fn ask(identity: &Identity, manager: &Place) -> Option<Extent> {
+async fn ask(identity: &Identity, manager: &ListenAddress) -> Option<Extent> {
     let door = identity.door().ok()?.to(manager);
     let asked = tokio::time::timeout(PATIENCE, joining::extent(&door)).await;
     asked.ok()?.ok()
@@ -171,7 +171,7 @@ async fn settle(
             let objects = LocalObjects::new(Arc::new(store.clone()), clock, settings(&networks));
             orc_cluster::volume::distrust_node(&objects, node).await?;
         }
-        let manager = Place {
+        let manager = ListenAddress {
             node: node.to_owned(),
             address,
         };

@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
-use orc_base::figures::{Figure, Number, labels, page};
-use orc_kube::server::state::Figures;
+use orc_base::figures::{Metric, Number, labels, page};
+use orc_kube::server::state::Metrics;
 use orc_store::RaftStore;
 
 /// Everything, layer by layer.
-const ALL: [&[&dyn Figure]; 4] = [
+const ALL: [&[&dyn Metric]; 4] = [
     orc_kube::figures::FIGURES,
     orc_cluster::figures::FIGURES,
     orc_store::figures::FIGURES,
@@ -45,7 +45,7 @@ static BEGAN: Number = Number::gauge(
 const TICKS: f64 = 100.0;
 
 /// Writes the figures of this process; those of the store too, where there is one.
-pub(crate) fn of(store: Option<RaftStore>) -> Figures {
+pub(crate) fn of(store: Option<RaftStore>) -> Metrics {
     Arc::new(move || {
         store.iter().for_each(RaftStore::count);
         look();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_kube::membership::Members;
-use orc_kube::port::{self, Door, Stop};
+use orc_kube::port::{self, AlpnHandler, Stop};
 use tokio::net::{TcpListener, TcpSocket};
 
 use crate::member::places::is_local;
@@ -50,7 +50,7 @@ pub(crate) async fn serve_pods(
     members: Members,
     node: String,
     port: u16,
-    doors: Vec<Door>,
+    doors: Vec<AlpnHandler>,
     stop: Stop,
 ) {
     let find = async || -> Result<_> {

@@ -13,7 +13,7 @@ use orc_kube::link::{self, Link, MemberAddress};
 use orc_kube::membership::{Known, Members, Networks};
 use orc_kube::pki::tls::ClientCertificates::{Accepted, Required};
 use orc_kube::pki::trust::open_gate;
-use orc_kube::port::Door;
+use orc_kube::port::AlpnHandler;
 use orc_kube::server::service::Service;
 use orc_kube::server::state::Parts;
 use orc_kube::server::{audit, listen};
@@ -84,7 +84,7 @@ impl Manager {
         identity: &Identity,
         calls: &Calls,
         keys: Keys,
-    ) -> Result<Vec<Door>> {
+    ) -> Result<Vec<AlpnHandler>> {
         let clock = identity.clock();
         let (objects, store) = (self.objects.clone(), self.store.clone());
         let others = calls.clone();
@@ -112,7 +112,7 @@ impl Manager {
         };
         let door = |protocols, gate, clients, answer| {
             let tls = identity.server(gate, clients, protocols)?;
-            Ok::<_, Error>(Door {
+            Ok::<_, Error>(AlpnHandler {
                 protocols,
                 tls,
                 answer,

@@ -53,7 +53,7 @@ use orc_host::swarm::{
     Cluster, InitSpec, Invitation, JoinSpec, LocalNode, LocalState, Membership, Node, NodeSpec,
     PORT, Rotate, Services, Survivors,
 };
-use orc_kube::joining::{self, Place, Welcome, new_member};
+use orc_kube::joining::{self, ListenAddress, Welcome, new_member};
 use orc_kube::membership::{Founding, Networks};
 use orc_kube::pki::authority::NODE_LIFE;
 use orc_kube::pki::identity::Role;
@@ -425,7 +425,7 @@ impl Membership for Member {
             Some(_) => Err(error),
         })?;
         let is_known = !address.ip().is_unspecified() && !address.ip().is_loopback();
-        let place = Place {
+        let place = ListenAddress {
             address: is_known.then_some(address.ip()),
             port: if address.port() == 0 {
                 listen.port()
@@ -737,7 +737,7 @@ impl Member {
         token: &JoinToken,
         spec: &JoinSpec,
         name: &str,
-        place: Place,
+        place: ListenAddress,
     ) -> Result<(Welcome, String)> {
         let mut failures = Vec::new();
         for remote in &spec.remote {

@@ -11,7 +11,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Clock, Error, Result};
-use orc_kube::joining::{self, Manager, Place, Welcome};
+use orc_kube::joining::{self, ListenAddress, Manager, Welcome};
 use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::pki::live::Live;
 use orc_kube::pki::tls::{self, ClientCertificates};
@@ -63,9 +63,9 @@ impl Record {
     }
 
     /// Where it is to be found, as it says itself.
-    pub(crate) fn place(&self) -> Place {
+    pub(crate) fn place(&self) -> ListenAddress {
         let address = self.welcome.address;
-        Place {
+        ListenAddress {
             address: Some(address.ip()),
             port: address.port(),
         }

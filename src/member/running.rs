@@ -8,7 +8,7 @@ use futures_util::future::try_join_all;
 use orc_base::task::Tasks;
 use orc_base::{Context as _, Result};
 use orc_cluster::agent::{self, Agent};
-use orc_cluster::network::Place;
+use orc_cluster::network::NodeAddressing;
 use orc_engine::Engine;
 use orc_kube::Objects;
 use orc_kube::auth::jwt::Keys;
@@ -17,7 +17,7 @@ use orc_kube::membership::{Founding, HEARTBEAT, furnish};
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::tls::ClientCertificates;
 use orc_kube::pki::trust::open_gate;
-use orc_kube::port::{self, Door};
+use orc_kube::port::{self, AlpnHandler};
 use orc_kube::remote::RemoteObjects;
 use orc_kube::{announce, joining};
 use tokio::sync::{mpsc, watch};
@@ -98,7 +98,7 @@ impl Running {
         let find = Arc::new(Nodes(objects.clone(), identity.clone()));
         let calls = Calls::new(record.cluster(), identity.client()?, find);
         let settings = agent::Settings::default();
-        let place = Place {
+        let place = NodeAddressing {
             node: record.node.clone(),
             pods: record.welcome.networks.all_pods().parse()?,
             domain: settings.domain.clone(),
@@ -226,7 +226,7 @@ impl Running {
 }
 
 /// Where a worker hears that its managers have moved.
-fn announcements(identity: &Arc<Identity>, api: &Arc<RemoteObjects>) -> Result<Door> {
+fn announcements(identity: &Arc<Identity>, api: &Arc<RemoteObjects>) -> Result<AlpnHandler> {
     let protocols = &[announce::PROTOCOL];
     let tls = identity.server(open_gate(), ClientCertificates::Required, protocols)?;
     let (identity, api) = (identity.clone(), api.clone());
@@ -235,7 +235,7 @@ fn announcements(identity: &Arc<Identity>, api: &Arc<RemoteObjects>) -> Result<D
         api.set_members(members(&identity)?);
         Ok(())
     };
-    Ok(Door {
+    Ok(AlpnHandler {
         protocols,
         tls,
         answer: Arc::new(announce::Receiver(learn)),
@@ -249,10 +249,10 @@ fn own_door(
     agent: Arc<Agent>,
     engine: &Arc<Engine>,
     socket: &Path,
-) -> Result<Door> {
+) -> Result<AlpnHandler> {
     let protocols = &[calls::PROTOCOL];
     let gate = manager.map_or_else(|| identity.gate(), |manager| manager.known.gate());
-    Ok(Door {
+    Ok(AlpnHandler {
         protocols,
         tls: identity.server(gate, ClientCertificates::Required, protocols)?,
         answer: Arc::new(calls::Serve {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use orc_base::clock::SystemClock;
 use orc_base::{Clock as _, Result};
-use orc_cluster::network::{Networks, Place};
+use orc_cluster::network::{Networks, NodeAddressing};
 use orc_engine::Engine;
 use orc_kube::Objects;
 
@@ -17,14 +17,14 @@ const AGAIN: Duration = Duration::from_millis(200);
 const TAKEN: Duration = Duration::from_secs(3);
 
 /// Follows the cluster for good. What was made stays while nobody can be asked.
-pub(crate) async fn wire(engine: Arc<Engine>, objects: Arc<dyn Objects>, place: Place) {
+pub(crate) async fn wire(engine: Arc<Engine>, objects: Arc<dyn Objects>, place: NodeAddressing) {
     while let Err(error) = follow(&engine, &objects, &place).await {
         tracing::debug!(%error, "sync the cluster network");
         tokio::time::sleep(AGAIN).await;
     }
 }
 
-async fn follow(engine: &Engine, objects: &Arc<dyn Objects>, place: &Place) -> Result<()> {
+async fn follow(engine: &Engine, objects: &Arc<dyn Objects>, place: &NodeAddressing) -> Result<()> {
     let mut networks = Networks::open(objects.clone(), place.clone()).await?;
     let mut told = BTreeSet::new();
     let mut network = networks.next().await?;

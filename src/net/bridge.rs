@@ -15,7 +15,7 @@ use orc_base::{Error, Id, Result};
 use tokio::sync::oneshot;
 
 use crate::address::{Mac, shown};
-use crate::driver::{Driver, Place};
+use crate::driver::{Driver, EndpointTarget};
 use crate::model::{Endpoint, Network};
 use crate::netlink;
 use crate::netns;
@@ -144,7 +144,7 @@ impl Bridge {
 
     fn create_veth(
         &mut self,
-        place: &Place<'_>,
+        place: &EndpointTarget<'_>,
         bridge: &Link,
         network: &Network,
         endpoint: &Endpoint,
@@ -169,7 +169,7 @@ impl Bridge {
     /// Whether the pair is there; its end on the host is brought into the state it should be in.
     fn adopt(
         &mut self,
-        place: &Place<'_>,
+        place: &EndpointTarget<'_>,
         veth: &Link,
         bridge: &Link,
         network: &Network,
@@ -222,7 +222,12 @@ impl Driver for Bridge {
         Ok(())
     }
 
-    fn attach(&mut self, place: &Place<'_>, network: &Network, endpoint: &Endpoint) -> Result<()> {
+    fn attach(
+        &mut self,
+        place: &EndpointTarget<'_>,
+        network: &Network,
+        endpoint: &Endpoint,
+    ) -> Result<()> {
         if netns::same(place.namespace, &self.home)? {
             return Err(Error::invalid(
                 "a container in the host network namespace cannot be connected to a network",
@@ -244,7 +249,7 @@ impl Driver for Bridge {
         result
     }
 
-    fn route_by(&mut self, place: &Place<'_>, endpoint: &Endpoint) -> Result<()> {
+    fn route_by(&mut self, place: &EndpointTarget<'_>, endpoint: &Endpoint) -> Result<()> {
         let gateways = place.gateways(endpoint);
         if gateways.is_empty() {
             return Ok(());

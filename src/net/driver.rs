@@ -14,7 +14,7 @@ use crate::model::{Endpoint, Network};
 
 /// A container's end of the work.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place<'a> {
+pub(crate) struct EndpointTarget<'a> {
     /// Whose endpoint it is.
     pub(crate) container: &'a Id,
     /// Its network namespace.
@@ -25,7 +25,7 @@ pub(crate) struct Place<'a> {
     pub(crate) primary_ipv6: bool,
 }
 
-impl Place<'_> {
+impl EndpointTarget<'_> {
     /// The gateways of the endpoint that default routes go by.
     pub(crate) fn gateways(&self, endpoint: &Endpoint) -> Vec<IpAddr> {
         let ipv4 = endpoint.gateway.map(IpAddr::V4);
@@ -46,11 +46,16 @@ pub(crate) trait Driver: Send {
     fn remove_network(&mut self, network: &Network) -> Result<()>;
 
     /// Gives a container its interface on the network, up and with its address.
-    fn attach(&mut self, place: &Place<'_>, network: &Network, endpoint: &Endpoint) -> Result<()>;
+    fn attach(
+        &mut self,
+        place: &EndpointTarget<'_>,
+        network: &Network,
+        endpoint: &Endpoint,
+    ) -> Result<()>;
 
     /// Points the default routes of a container, of which the place tells, to an endpoint that it
     /// has.
-    fn route_by(&mut self, place: &Place<'_>, endpoint: &Endpoint) -> Result<()>;
+    fn route_by(&mut self, place: &EndpointTarget<'_>, endpoint: &Endpoint) -> Result<()>;
 
     /// Begins to take a container's interface away.
     fn detach(&mut self, container: &Id, endpoint: &Endpoint) -> Result<()>;
@@ -69,7 +74,7 @@ pub(crate) mod fake {
 
     use orc_base::Error;
 
-    use super::{Driver, Endpoint, Id, Network, Place, Result, oneshot};
+    use super::{Driver, Endpoint, EndpointTarget, Id, Network, Result, oneshot};
 
     /// Links by name, and whose they are.
     #[derive(Debug, Default)]
@@ -102,7 +107,7 @@ pub(crate) mod fake {
 
         fn attach(
             &mut self,
-            place: &Place<'_>,
+            place: &EndpointTarget<'_>,
             network: &Network,
             endpoint: &Endpoint,
         ) -> Result<()> {
@@ -112,7 +117,7 @@ pub(crate) mod fake {
             Ok(())
         }
 
-        fn route_by(&mut self, _: &Place<'_>, endpoint: &Endpoint) -> Result<()> {
+        fn route_by(&mut self, _: &EndpointTarget<'_>, endpoint: &Endpoint) -> Result<()> {
             self.existing(&endpoint.veth)
         }
 

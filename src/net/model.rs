@@ -220,7 +220,7 @@ pub struct Endpoint {
     pub names: Vec<String>,
     /// Its place in the network's IPv6 addresses, when that has any.
     #[serde(default)]
-    pub ipv6: Option<Ipv6Place>,
+    pub ipv6: Option<Ipv6Endpoint>,
     /// See [`EndpointSpec::link_local`].
     #[serde(default)]
     pub link_local: Vec<IpAddr>,
@@ -231,7 +231,7 @@ pub struct Endpoint {
 
 /// A container's IPv6 address on one network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ipv6Place {
+pub struct Ipv6Endpoint {
     /// Its address.
     pub address: Ipv6Addr,
     /// The prefix length of the network.

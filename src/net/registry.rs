@@ -12,8 +12,8 @@ use crate::address::{Address, Mac, Subnet, Subnet6, shown};
 use crate::bridge;
 use crate::ipam::{self, Taken, TakenBy, Used};
 use crate::model::{
-    AttachRequest, DEFAULT_MTU, Endpoint, EndpointSpec, Ipv6Place, Ipv6Spec, Network, NetworkSpec,
-    Plan, PublishedPort, Sandbox, check_mtu,
+    AttachRequest, DEFAULT_MTU, Endpoint, EndpointSpec, Ipv6Endpoint, Ipv6Spec, Network,
+    NetworkSpec, Plan, PublishedPort, Sandbox, check_mtu,
 };
 use crate::pools::Pool;
 
@@ -265,7 +265,11 @@ impl Registry {
         })
     }
 
-    fn plan_ipv6_place(&self, network: &Network, spec: &EndpointSpec) -> Result<Option<Ipv6Place>> {
+    fn plan_ipv6_place(
+        &self,
+        network: &Network,
+        spec: &EndpointSpec,
+    ) -> Result<Option<Ipv6Endpoint>> {
         let Some(plan) = network.ipv6 else {
             return match spec.ipv6 {
                 None => Ok(None),
@@ -277,7 +281,7 @@ impl Registry {
         };
         let used = self.used(network, |endpoint| Some(endpoint.ipv6?.address));
         let address = ipam::choose_address(&plan, &used, spec.ipv6)?;
-        Ok(Some(Ipv6Place {
+        Ok(Some(Ipv6Endpoint {
             address,
             prefix: plan.subnet.prefix(),
             gateway: (!network.internal).then_some(plan.gateway),

@@ -623,7 +623,7 @@ mod tests {
 
     use super::*;
     use crate::address::Mac;
-    use crate::model::{Endpoint, Ipv6Place, Plan, PublishedPort};
+    use crate::model::{Endpoint, Ipv6Endpoint, Plan, PublishedPort};
 
     fn id(digit: char) -> Id {
         digit.to_string().repeat(64).parse().unwrap()
@@ -672,7 +672,7 @@ mod tests {
                 resolver: network.gateway,
                 mac: Mac::from_address(address),
                 names: vec![],
-                ipv6: network.ipv6.map(|plan| Ipv6Place {
+                ipv6: network.ipv6.map(|plan| Ipv6Endpoint {
                     address: Ipv6Addr::from_bits(
                         plan.subnet.address().to_bits() | u128::from(host),
                     ),

@@ -22,7 +22,7 @@ use crate::cuts::{self, Cut};
 use crate::dns::cluster::{Cluster, ClusterNames};
 use crate::dns::listeners::Listeners;
 use crate::dns::zone::Zone;
-use crate::driver::{Driver, Place};
+use crate::driver::{Driver, EndpointTarget};
 use crate::firewall::host::HostAccess;
 use crate::host_subnets;
 use crate::ipam::{self, Taken, TakenBy};
@@ -336,7 +336,7 @@ impl Runner {
     fn create_interface(&mut self, sandbox: &Sandbox, endpoint: &Endpoint) -> Result<()> {
         let network = self.registry().network(&endpoint.network)?.clone();
         let namespace = netns::open(&sandbox.namespace)?;
-        let place = Place {
+        let place = EndpointTarget {
             container: &sandbox.container,
             namespace: namespace.as_fd(),
             primary: sandbox.primary() == Some(endpoint),
@@ -429,7 +429,7 @@ impl Runner {
                 continue;
             };
             let namespace = netns::open(&sandbox.namespace)?;
-            let place = Place {
+            let place = EndpointTarget {
                 container: &sandbox.container,
                 namespace: namespace.as_fd(),
                 primary: is_ipv4,

@@ -14,12 +14,12 @@ use rustix::net::RecvFlags;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 use rustix::thread::UnshareFlags;
 
-use crate::handshake::{Channel, Due, Stand, Tidings, Word};
+use crate::handshake::{Channel, ChildMessage, Due, ParentMessage, Stand};
 use crate::sys::linux::{self, Alone, Side};
 use crate::wire::{self, Trouble};
 
 /// What to clone.
-pub(crate) struct Birth<'a> {
+pub(crate) struct Spawn<'a> {
     pub(crate) alone: &'a Alone,
     pub(crate) namespaces: UnshareFlags,
     /// A control group of the second version to be born in.
@@ -40,13 +40,13 @@ pub(crate) struct Born {
     pub(crate) warnings: Vec<String>,
 }
 
-impl Birth<'_> {
+impl Spawn<'_> {
     /// `child` runs in the new process and must execute a program; `meanwhile` runs here, says what it
     /// has done, and returns warnings.
     pub(crate) fn bear(
         self,
         child: impl FnOnce(&Channel) -> Result<Infallible>,
-        meanwhile: impl FnOnce(&dyn Fn(Word)) -> Result<Vec<String>>,
+        meanwhile: impl FnOnce(&dyn Fn(ParentMessage)) -> Result<Vec<String>>,
     ) -> Result<Born> {
         let (ours, theirs) = wire::pair()?;
         let side = linux::clone(self.alone, self.namespaces, self.cgroup);
@@ -58,7 +58,7 @@ impl Birth<'_> {
             Side::Parent { pid, pidfd } => (pid, pidfd),
         };
         drop(theirs);
-        let say = |word: Word| {
+        let say = |word: ParentMessage| {
             // A child that has failed does not listen; its error comes by the same socket.
             let _ = wire::send(&ours, &word, &[]);
         };
@@ -133,14 +133,14 @@ impl Birth<'_> {
 fn run_child(socket: OwnedFd, child: impl FnOnce(&Channel) -> Result<Infallible>) -> i32 {
     let channel = Channel::new(socket);
     let Err(error) = child(&channel);
-    let _ = channel.tell(&Tidings::Failed(Trouble::from(&error)));
+    let _ = channel.tell(&ChildMessage::Failed(Trouble::from(&error)));
     1
 }
 
 /// When the parent cannot go on because the child has died, the child's own error is the cause.
 fn last_words(socket: &OwnedFd, error: Error) -> Error {
     while let Ok(Some(packet)) = wire::receive_packet(socket, RecvFlags::DONTWAIT) {
-        if let Ok(Tidings::Failed(trouble)) = packet.parse() {
+        if let Ok(ChildMessage::Failed(trouble)) = packet.parse() {
             return trouble.into();
         }
     }

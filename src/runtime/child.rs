@@ -1,6 +1,6 @@
 //! The life of a container's or an exec's process between its clone and its program.
 //!
-//! Everything that can fail happens before [`Tidings::Executing`]; an error anywhere is the return
+//! Everything that can fail happens before [`ChildMessage::Executing`]; an error anywhere is the return
 //! value and goes home whole. What needs the host's paths comes first, what needs rights next, and
 //! the rights go last.
 
@@ -13,7 +13,7 @@ use orc_base::{Context, Error, Result};
 use rustix::fs::{Mode, OFlags};
 
 use crate::cgroup::Cgroup;
-use crate::handshake::{Channel, Tidings};
+use crate::handshake::{Channel, ChildMessage};
 use crate::program::Program;
 use crate::rootfs::build::{Site, build};
 use crate::seccomp::Filter;
@@ -63,7 +63,7 @@ impl Child<'_> {
         match spec.init {
             false => self.execute(&prepared.program),
             true if spec.process.args.is_empty() => {
-                self.channel.tell(&Tidings::Executing)?;
+                self.channel.tell(&ChildMessage::Executing)?;
                 init::pause(self.alone)
             }
             true => init::with_child(self.alone, spec.stdio.terminal, || {
@@ -132,7 +132,7 @@ impl Child<'_> {
 
     fn execute(&self, program: &Program) -> Result<Infallible> {
         linux::close_from_at_exec(FIRST_OTHER).context(|| "close file descriptors")?;
-        self.channel.tell(&Tidings::Executing)?;
+        self.channel.tell(&ChildMessage::Executing)?;
         disposition::restore()?;
         Err(program.execute())
     }

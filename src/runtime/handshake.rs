@@ -22,7 +22,7 @@ const MAX_WARNINGS: usize = 64;
 
 /// From the child.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Tidings {
+pub(crate) enum ChildMessage {
     /// The master side of the terminal is beside this message.
     Terminal,
     /// The root directory is beside this message.
@@ -37,7 +37,7 @@ pub(crate) enum Tidings {
 
 /// From the monitor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Word {
+pub(crate) enum ParentMessage {
     /// The control groups exist, with their limits. Said to containers only: an exec's exist before.
     Created,
 }
@@ -77,38 +77,45 @@ impl Due {
     }
 
     /// One step: a message with the descriptors beside it, or the end.
-    pub(crate) fn step(&mut self, message: Option<Tidings>, fds: Vec<OwnedFd>) -> Result<Stand> {
+    pub(crate) fn step(
+        &mut self,
+        message: Option<ChildMessage>,
+        fds: Vec<OwnedFd>,
+    ) -> Result<Stand> {
         let Some(message) = message else {
             return self.end();
         };
-        let wanted = usize::from(matches!(message, Tidings::Terminal | Tidings::Root));
+        let wanted = usize::from(matches!(
+            message,
+            ChildMessage::Terminal | ChildMessage::Root
+        ));
         if fds.len() != wanted {
             return Err(out_of_turn("unexpected number of file descriptors"));
         }
         match message {
-            Tidings::Failed(trouble) => Err(trouble.into()),
+            ChildMessage::Failed(trouble) => Err(trouble.into()),
             _ if !self.executing => Err(out_of_turn("unexpected message after the final one")),
-            Tidings::Terminal if self.terminal => {
+            ChildMessage::Terminal if self.terminal => {
                 self.terminal = false;
                 self.handed = fds.into_iter().next();
                 Ok(Stand::Open)
             }
-            Tidings::Terminal => Err(out_of_turn("unexpected terminal")),
-            Tidings::Root => {
+            ChildMessage::Terminal => Err(out_of_turn("unexpected terminal")),
+            ChildMessage::Root => {
                 self.root = fds.into_iter().next();
                 Ok(Stand::Open)
             }
-            Tidings::Warning(_) if self.warnings.len() == MAX_WARNINGS => {
+            ChildMessage::Warning(_) if self.warnings.len() == MAX_WARNINGS => {
                 Err(out_of_turn("too many warnings"))
             }
-            Tidings::Warning(text) => {
+            ChildMessage::Warning(text) => {
                 self.warnings.push(text);
                 Ok(Stand::Open)
             }
-            Tidings::Executing if self.terminal => {
+            ChildMessage::Executing if self.terminal => {
                 Err(out_of_turn("exec reported before the terminal was sent"))
             }
-            Tidings::Executing => {
+            ChildMessage::Executing => {
                 self.executing = false;
                 Ok(Stand::Open)
             }
@@ -144,33 +151,33 @@ impl Channel {
     }
 
     /// Says something that needs no descriptor.
-    pub(crate) fn tell(&self, tidings: &Tidings) -> Result<()> {
+    pub(crate) fn tell(&self, tidings: &ChildMessage) -> Result<()> {
         wire::send(&self.socket, tidings, &[])
     }
 
     /// Warns and goes on.
     pub(crate) fn warn(&self, error: &Error) -> Result<()> {
         let text = wire::clip_warnings(&[error.to_string()]).remove(0);
-        self.tell(&Tidings::Warning(text))
+        self.tell(&ChildMessage::Warning(text))
     }
 
     /// Hands over the master side of the terminal.
     pub(crate) fn hand_terminal(&self, terminal: &OwnedFd) -> Result<()> {
         use std::os::fd::AsFd;
-        wire::send(&self.socket, &Tidings::Terminal, &[terminal.as_fd()])
+        wire::send(&self.socket, &ChildMessage::Terminal, &[terminal.as_fd()])
     }
 
     /// Hands over the root directory.
     pub(crate) fn hand_root(&self, root: BorrowedFd<'_>) -> Result<()> {
-        wire::send(&self.socket, &Tidings::Root, &[root])
+        wire::send(&self.socket, &ChildMessage::Root, &[root])
     }
 
     /// Waits for the monitor to say `word`, which must be the next.
-    pub(crate) fn expect(&self, word: Word) -> Result<()> {
+    pub(crate) fn expect(&self, word: ParentMessage) -> Result<()> {
         let Some(packet) = wire::receive(&self.socket)? else {
             return Err(Error::unavailable("the shim aborted the start"));
         };
-        match packet.parse::<Word>()? == word {
+        match packet.parse::<ParentMessage>()? == word {
             true => Ok(()),
             false => Err(out_of_turn("unexpected message from the shim")),
         }
@@ -181,28 +188,28 @@ impl Channel {
 mod tests {
     use super::*;
 
-    const END: Option<Tidings> = None;
+    const END: Option<ChildMessage> = None;
 
     fn fd() -> OwnedFd {
         wire::pair().unwrap().0
     }
 
-    fn warning() -> Option<Tidings> {
-        Some(Tidings::Warning("w".into()))
+    fn warning() -> Option<ChildMessage> {
+        Some(ChildMessage::Warning("w".into()))
     }
 
-    fn failed() -> Option<Tidings> {
+    fn failed() -> Option<ChildMessage> {
         let error = Error::not_found("no such file or directory").within("exec `x`");
-        Some(Tidings::Failed(Trouble::from(&error)))
+        Some(ChildMessage::Failed(Trouble::from(&error)))
     }
 
     /// Every message of `sequence`; descriptors come where they belong.
-    fn run(terminal: bool, sequence: Vec<Option<Tidings>>) -> String {
+    fn run(terminal: bool, sequence: Vec<Option<ChildMessage>>) -> String {
         let mut due = Due::new(terminal);
         let mut last = String::new();
         for message in sequence {
             let fds = match message {
-                Some(Tidings::Terminal) => vec![fd()],
+                Some(ChildMessage::Terminal) => vec![fd()],
                 _ => Vec::new(),
             };
             last = match due.step(message, fds) {
@@ -220,8 +227,8 @@ mod tests {
 
     #[test]
     fn legal_orders() {
-        let executing = || Some(Tidings::Executing);
-        let terminal = || Some(Tidings::Terminal);
+        let executing = || Some(ChildMessage::Executing);
+        let terminal = || Some(ChildMessage::Terminal);
         for (with, sequence, end) in [
             (
                 false,
@@ -253,8 +260,8 @@ mod tests {
 
     #[test]
     fn illegal_orders() {
-        let executing = || Some(Tidings::Executing);
-        let terminal = || Some(Tidings::Terminal);
+        let executing = || Some(ChildMessage::Executing);
+        let terminal = || Some(ChildMessage::Terminal);
         for (with, sequence, text) in [
             (false, vec![END], "was killed"),
             (true, vec![terminal(), END], "was killed"),
@@ -278,22 +285,34 @@ mod tests {
     #[test]
     fn descriptors_only_where_they_belong() {
         let none = Vec::new();
-        assert!(Due::new(true).step(Some(Tidings::Terminal), none).is_err());
+        assert!(
+            Due::new(true)
+                .step(Some(ChildMessage::Terminal), none)
+                .is_err()
+        );
         let two = vec![fd(), fd()];
-        assert!(Due::new(true).step(Some(Tidings::Terminal), two).is_err());
+        assert!(
+            Due::new(true)
+                .step(Some(ChildMessage::Terminal), two)
+                .is_err()
+        );
         let one = vec![fd()];
-        assert!(Due::new(false).step(Some(Tidings::Executing), one).is_err());
+        assert!(
+            Due::new(false)
+                .step(Some(ChildMessage::Executing), one)
+                .is_err()
+        );
     }
 
     #[test]
     fn the_child_takes_words_in_order() {
         let (monitor, child) = wire::pair().unwrap();
         let channel = Channel::new(child);
-        wire::send(&monitor, &Word::Created, &[]).unwrap();
-        wire::send(&monitor, &Tidings::Executing, &[]).unwrap();
-        channel.expect(Word::Created).unwrap();
-        assert!(channel.expect(Word::Created).is_err());
+        wire::send(&monitor, &ParentMessage::Created, &[]).unwrap();
+        wire::send(&monitor, &ChildMessage::Executing, &[]).unwrap();
+        channel.expect(ParentMessage::Created).unwrap();
+        assert!(channel.expect(ParentMessage::Created).is_err());
         drop(monitor);
-        assert!(channel.expect(Word::Created).is_err());
+        assert!(channel.expect(ParentMessage::Created).is_err());
     }
 }

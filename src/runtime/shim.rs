@@ -10,10 +10,10 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use orc_base::{Context, Error, Result};
 use rustix::thread::UnshareFlags;
 
-use crate::birth::{Birth, Born};
+use crate::birth::{Born, Spawn};
 use crate::cgroup::{Cgroup, devices};
 use crate::child::Child;
-use crate::handshake::Word;
+use crate::handshake::ParentMessage;
 use crate::log::LogWriter;
 use crate::namespaces;
 use crate::rootfs::overlay::KeptMount;
@@ -110,7 +110,7 @@ impl Start<'_> {
         namespaces::join_for_children(&spec.namespaces)?;
         let rules = devices::rules(&spec.devices, &spec.device_rules);
         let rules = (!spec.privileged).then_some(rules.as_slice());
-        let birth = Birth {
+        let birth = Spawn {
             alone: self.alone,
             namespaces: namespaces::new_at_clone(&spec.namespaces),
             cgroup: unified.as_ref().map(AsFd::as_fd),
@@ -129,7 +129,7 @@ impl Start<'_> {
             },
             |say| {
                 let warnings = cgroup.create_rest(&spec.resources, rules)?;
-                say(Word::Created);
+                say(ParentMessage::Created);
                 Ok(warnings)
             },
         )?;
@@ -159,7 +159,7 @@ impl Start<'_> {
         let (program, mut sides) = stdio::open(spec.terminal, spec.stdin, true)?;
         let unified = cgroup.for_exec(container)?.open_unified()?;
         namespaces::join_container_for_children(container)?;
-        let birth = Birth {
+        let birth = Spawn {
             alone: self.alone,
             namespaces: UnshareFlags::empty(),
             cgroup: unified.as_ref().map(AsFd::as_fd),

@@ -1,9 +1,9 @@
 //! What a member of the store counts.
 
-use orc_base::figures::{Figure, Number, Times};
+use orc_base::figures::{Metric, Number, Times};
 
 /// All of them.
-pub static FIGURES: &[&dyn Figure] =
+pub static FIGURES: &[&dyn Metric] =
     &[&HAS_LEADER, &IS_LEADER, &TERM, &APPLIED, &PROPOSALS, &SYNCS];
 
 static HAS_LEADER: Number = Number::gauge(

@@ -11,7 +11,7 @@ use orc_host::stream::Stream;
 use crate::ui::progress::{Progress, TICK};
 
 /// One deed.
-pub(crate) struct Deed<'a> {
+pub(crate) struct Action<'a> {
     /// What it is about: `Container demo-web-1`.
     pub(crate) subject: String,
     /// What is said at its beginning and at its end: `Pausing`, `Paused`.
@@ -24,7 +24,7 @@ pub(crate) struct Deed<'a> {
 pub(crate) async fn carry_out(
     display: &Progress,
     at_once: usize,
-    deeds: Vec<Deed<'_>>,
+    deeds: Vec<Action<'_>>,
 ) -> Vec<Result<()>> {
     let count = deeds.len();
     let mut under_way = stream::iter(deeds.into_iter().enumerate())
@@ -63,7 +63,7 @@ pub(crate) async fn follow(
     Ok(())
 }
 
-async fn one(display: &Progress, id: usize, deed: Deed<'_>) -> (usize, Result<()>) {
+async fn one(display: &Progress, id: usize, deed: Action<'_>) -> (usize, Result<()>) {
     let tell = |text: &str, phase| {
         display.event(OperationEvent {
             id,

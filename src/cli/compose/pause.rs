@@ -8,7 +8,7 @@ use orc_compose::labels;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter, State};
 
-use crate::cli::compose::deeds::{self, Deed};
+use crate::cli::compose::deeds::{self, Action};
 use crate::cli::compose::names;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
@@ -84,7 +84,7 @@ async fn on_all(
     }
     let deeds = containers.iter().map(|container| {
         let (host, id) = (Arc::clone(&host), container.id.clone());
-        Deed {
+        Action {
             subject: format!("Container {}", container.name),
             words: verb.words,
             work: Box::pin(async move {

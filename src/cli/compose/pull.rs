@@ -8,7 +8,7 @@ use orc_compose::model::Project;
 use orc_compose::plan::{self, Action, Goal, Plan};
 
 use crate::cli::compose::carry_out::Work;
-use crate::cli::compose::deeds::{self, Deed};
+use crate::cli::compose::deeds::{self, Action};
 use crate::cli::compose::up::Pull as When;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
@@ -106,7 +106,7 @@ async fn fetch_all(work: &Work<'_>, plan: &Plan) -> Vec<orc_base::Error> {
             let steps = host.pull_image(image, platform.as_deref(), None).await?;
             deeds::follow(display, id, &told, steps).await
         };
-        Deed {
+        Action {
             subject,
             words: ("Pulling", "Pulled"),
             work: Box::pin(fetch),

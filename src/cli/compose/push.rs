@@ -8,7 +8,7 @@ use orc_base::Result;
 use orc_compose::model::Project;
 use orc_host::Host;
 
-use crate::cli::compose::deeds::{self, Deed};
+use crate::cli::compose::deeds::{self, Action};
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
@@ -96,7 +96,7 @@ pub(crate) async fn push(
             let steps = host.push_image(image, None).await?;
             deeds::follow(display, id, &told, steps).await
         };
-        Deed {
+        Action {
             subject,
             words: ("Pushing", "Pushed"),
             work: Box::pin(work),

@@ -23,7 +23,7 @@ use crate::cli::project::ProjectFlags;
 use crate::cli::run::{self as docker_run, Attach};
 use crate::cli::session::Session;
 use crate::cli::stacks;
-use crate::cli::stdio::Wishes;
+use crate::cli::stdio::StdioOptions;
 use crate::ui::{out, terminal};
 
 /// Run a one-off command in a new service container
@@ -229,7 +229,7 @@ impl Run {
         }
         let attach = Attach {
             publishes: spec.publishes_ports(),
-            wishes: Wishes {
+            wishes: StdioOptions {
                 stdin: spec.open_stdin,
                 stdout: true,
                 stderr: true,

@@ -27,7 +27,7 @@ use crate::cli::parse::copy::End;
 use crate::cli::parse::detach::DetachKeys;
 use crate::cli::run::{self, Attach};
 use crate::cli::session::Session;
-use crate::cli::stdio::Wishes;
+use crate::cli::stdio::StdioOptions;
 use crate::ui::out;
 
 /// What marks such an image: docker compose's label and its value.
@@ -98,7 +98,7 @@ async fn one(host: &Arc<dyn Host>, image: &str, mounts: &[Mount]) -> Outcome {
     let id = run::create(&**host, None, &spec, Pull::Missing, false).await?;
     let attach = Attach {
         publishes: false,
-        wishes: Wishes {
+        wishes: StdioOptions {
             stdin: false,
             stdout: true,
             stderr: true,

@@ -38,7 +38,7 @@ use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::cli::stacks;
-use crate::cli::stacks::bring::{Brought, Wish};
+use crate::cli::stacks::bring::{Brought, DeployOptions};
 use crate::cli::stacks::images::Resolve;
 use crate::cli::ufw;
 use crate::ui::color::Ansi;
@@ -430,7 +430,7 @@ impl Up {
             true => Until::Steady,
             false => Until::Started,
         };
-        let wish = Wish {
+        let wish = DeployOptions {
             resolve: match self.make.pull {
                 Some(Pull::Always) => Resolve::Always,
                 _ => Resolve::Never,
@@ -444,7 +444,7 @@ impl Up {
             },
             until: Some(until),
             limit: self.wait_timeout.map(Duration::from_secs),
-            ..Wish::new("up", wanted.build)
+            ..DeployOptions::new("up", wanted.build)
         };
         if flags.dry_run {
             stacks::bring::rehearse(session, &project, &wish).await?;

@@ -17,7 +17,7 @@ use crate::cli::compose::watching::stage::Rebuilds;
 use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::bring::{Wish, bring, narrow};
+use crate::cli::stacks::bring::{DeployOptions, bring, narrow};
 use crate::ui::{escape, out};
 
 /// Start the project and watch its files for changes, as configured in `develop.watch`
@@ -96,9 +96,9 @@ impl Watch {
     }
 
     async fn on_cluster(&self, session: &Session, work: &Work<'_>, watch: Watched) -> Outcome {
-        let wish = Wish {
+        let wish = DeployOptions {
             until: Some(Until::Started),
-            ..Wish::new("up", BuildPolicy::Missing)
+            ..DeployOptions::new("up", BuildPolicy::Missing)
         };
         if !self.no_up {
             bring(session, work.flags, work.project, &wish).await?;

@@ -11,7 +11,7 @@ use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::lab::join::{self, Member};
 use crate::cli::lab::record::{Registries, Shelf};
 use crate::cli::lab::site::Site;
-use crate::cli::lab::wish::Wish;
+use crate::cli::lab::wish::Topology;
 use crate::cli::lab::{kind, target};
 use crate::cli::session::Session;
 use crate::ui::out;
@@ -54,7 +54,7 @@ impl Create {
     pub(crate) async fn run(self, session: &Session, shelf: &Shelf) -> Outcome {
         let wish = match &self.config {
             Some(path) => read(path)?,
-            None => Wish::of(self.managers, self.workers),
+            None => Topology::of(self.managers, self.workers),
         };
         let name = match self.name.or(wish.name.clone()) {
             Some(name) => name,
@@ -85,7 +85,7 @@ impl Create {
     }
 }
 
-fn read(path: &Path) -> Result<Wish> {
+fn read(path: &Path) -> Result<Topology> {
     let path = match path == Path::new("-") {
         true => Path::new("/dev/stdin"),
         false => path,
@@ -106,7 +106,7 @@ fn read(path: &Path) -> Result<Wish> {
         .context(|| "read the cluster config")
 }
 
-async fn make(site: &mut Site, wish: &Wish, joined: bool) -> Result<()> {
+async fn make(site: &mut Site, wish: &Topology, joined: bool) -> Result<()> {
     let nodes = site.record.nodes.clone();
     let name = site.record.name.clone();
     let began = Instant::now();

@@ -10,7 +10,7 @@ use orc_net::model::{PortRange, PortSpec, Protocol};
 use serde_json::{Map, Value};
 
 use crate::cli::lab::record::Role;
-use crate::cli::lab::wish::{Machine, Wish};
+use crate::cli::lab::wish::{Machine, Topology};
 
 const KIND: &str = "Cluster";
 const VERSION: &str = "kind.x-k8s.io/v1alpha4";
@@ -67,7 +67,7 @@ fn mistake<T>(field: impl Into<String>, why: impl Into<String>) -> Read<T> {
 }
 
 /// What the file asks for.
-pub(crate) fn read(document: &Value) -> Read<Wish> {
+pub(crate) fn read(document: &Value) -> Read<Topology> {
     let top = object(document, "")?;
     for (field, wanted) in [("kind", KIND), ("apiVersion", VERSION)] {
         match top.get(field).and_then(Value::as_str) {
@@ -102,7 +102,7 @@ pub(crate) fn read(document: &Value) -> Read<Wish> {
             pods = Some(text(subnet, "networking.podSubnet")?.to_owned());
         }
     }
-    Ok(Wish {
+    Ok(Topology {
         name,
         machines,
         pods,
@@ -257,7 +257,7 @@ mod tests {
 
     use super::*;
 
-    fn cluster(mut rest: Value) -> Read<Wish> {
+    fn cluster(mut rest: Value) -> Read<Topology> {
         let mut document = json!({"kind": KIND, "apiVersion": VERSION});
         let all = document.as_object_mut().unwrap();
         all.append(rest.as_object_mut().unwrap());

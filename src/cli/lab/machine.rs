@@ -22,7 +22,7 @@ use orc_runtime::{Adopted, Config, Monitor, Runtime, capability, signal};
 
 use crate::cli::lab::boot;
 use crate::cli::lab::hosts;
-use crate::cli::lab::record::{Node, Places, Record};
+use crate::cli::lab::record::{LabDirs, Node, Record};
 
 /// The kernel's, of which each machine has its own, and the place of its own files.
 const OWN: [&str; 4] = ["proc", "sys", "dev", "orc"];
@@ -63,13 +63,13 @@ impl Power {
 /// The machines of one lab.
 pub(crate) struct Machines {
     runtime: Runtime,
-    places: Places,
+    places: LabDirs,
     cgroup: String,
 }
 
 impl Machines {
     /// Needs root.
-    pub(crate) fn open(record: &Record, places: &Places) -> Result<Self> {
+    pub(crate) fn open(record: &Record, places: &LabDirs) -> Result<Self> {
         fs::create_dir_all(&places.monitors(), 0o711)?;
         let config = Config {
             state_root: places.monitors(),
@@ -272,7 +272,7 @@ fn link(target: &Path, path: &Path) -> Result<()> {
 struct Blueprint<'a> {
     record: &'a Record,
     node: &'a Node,
-    places: &'a Places,
+    places: &'a LabDirs,
     program: &'a Path,
     tops: &'a [Top],
     /// Names of files in `/etc` that are the machine's own.

@@ -148,8 +148,8 @@ impl Shelf {
     }
 
     /// The places of one lab.
-    pub(crate) fn places(&self, lab: &Name) -> Places {
-        Places {
+    pub(crate) fn places(&self, lab: &Name) -> LabDirs {
+        LabDirs {
             data: self.data.join(lab.as_str()),
             run: self.run.join(lab.as_str()),
         }
@@ -185,12 +185,12 @@ impl Shelf {
 
 /// Where things of one lab are.
 #[derive(Debug, Clone)]
-pub(crate) struct Places {
+pub(crate) struct LabDirs {
     data: PathBuf,
     run: PathBuf,
 }
 
-impl Places {
+impl LabDirs {
     /// An empty directory.
     pub(crate) fn empty(&self) -> PathBuf {
         self.data.join("empty")

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::cli::lab::boot;
 use crate::cli::lab::machine::{Machines, Power, within};
-use crate::cli::lab::record::{Lock, Node, Places, Record, Shelf};
+use crate::cli::lab::record::{LabDirs, Lock, Node, Record, Shelf};
 use crate::cli::lab::wires::{self, Wires};
 use crate::daemon::autostart::last_line;
 
@@ -30,7 +30,7 @@ pub(crate) struct Site {
     /// Its machines.
     pub(crate) machines: Machines,
     shelf: Shelf,
-    places: Places,
+    places: LabDirs,
     wires: OnceCell<Wires>,
     _lock: Lock,
 }
@@ -64,7 +64,7 @@ impl Site {
         Self::new(shelf, places, record, lock)
     }
 
-    fn new(shelf: &Shelf, places: Places, record: Record, lock: Lock) -> Result<Self> {
+    fn new(shelf: &Shelf, places: LabDirs, record: Record, lock: Lock) -> Result<Self> {
         Ok(Self {
             machines: Machines::open(&record, &places)?,
             record,
@@ -169,7 +169,7 @@ impl Site {
 /// The daemon of a machine, as soon as it answers.
 pub(crate) async fn client(
     machines: &Machines,
-    places: &Places,
+    places: &LabDirs,
     node: &Node,
 ) -> Result<Arc<Client>> {
     let off = || {
@@ -203,7 +203,7 @@ pub(crate) async fn client(
 }
 
 /// The last line that the daemon of a machine wrote, to be put behind what went wrong.
-fn last_words(places: &Places, node: &Node) -> String {
+fn last_words(places: &LabDirs, node: &Node) -> String {
     let log = places.node(node).join("data/daemon.log");
     match last_line(&log, 0) {
         Some(line) => format!("; last line of {}: {line}", log.display()),

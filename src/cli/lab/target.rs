@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
     use crate::cli::lab::record::Registries;
-    use crate::cli::lab::wish::Wish;
+    use crate::cli::lab::wish::Topology;
 
     #[test]
     fn words_name_machines() {
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn one_lab_needs_no_name() {
         let record = |name: &str| {
-            let wish = Wish::of(1, 0);
+            let wish = Topology::of(1, 0);
             let name = name.parse().unwrap();
             wish.record(
                 name,

@@ -15,7 +15,7 @@ use orc_net::model::{
 use orc_net::pools::Pool;
 use orc_net::{Config, Net};
 
-use crate::cli::lab::record::{Node, Places, Record};
+use crate::cli::lab::record::{LabDirs, Node, Record};
 
 /// Labs take their addresses from here, apart from those that daemons give their networks first, also the
 /// daemons in the labs.
@@ -30,7 +30,7 @@ pub(crate) struct Wires {
 
 impl Wires {
     /// Finds again what the record says is there, and removes links of the lab that are not in it.
-    pub(crate) async fn open(record: &Record, places: &Places) -> Result<Self> {
+    pub(crate) async fn open(record: &Record, places: &LabDirs) -> Result<Self> {
         let mut config = Config::new(places.namespaces());
         config.table = format!("lab_{}", record.id.short());
         config.pools = vec![Pool::new(POOL.parse::<Subnet>()?, PREFIX)?];
@@ -93,7 +93,7 @@ impl Wires {
     }
 
     /// Removes everything that this lab has in the kernel's network, known or not.
-    pub(crate) async fn remove(record: &Record, places: &Places) -> Result<()> {
+    pub(crate) async fn remove(record: &Record, places: &LabDirs) -> Result<()> {
         let mut nothing = record.clone();
         nothing.network = None;
         nothing.nodes.clear();

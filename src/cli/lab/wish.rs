@@ -14,7 +14,7 @@ const MAX_MACHINES: usize = 100;
 
 /// A lab to make.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Wish {
+pub(crate) struct Topology {
     /// What it is called, when that was said.
     pub(crate) name: Option<Name>,
     /// Its machines.
@@ -45,7 +45,7 @@ impl Machine {
     }
 }
 
-impl Wish {
+impl Topology {
     /// So many of each.
     pub(crate) fn of(managers: usize, workers: usize) -> Self {
         let managers = std::iter::repeat_n(Role::Manager, managers);
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn managers_come_first() {
-        let mut wish = Wish::of(1, 1);
+        let mut wish = Topology::of(1, 1);
         wish.machines.push(Machine::new(Role::Manager));
         let record = wish.record(
             "shop".parse().unwrap(),
@@ -152,8 +152,8 @@ mod tests {
     #[test]
     fn odd_wishes_are_refused() {
         for (wish, why) in [
-            (Wish::of(0, 2), "at least one manager"),
-            (Wish::of(3, 200), "too many nodes: 203 requested"),
+            (Topology::of(0, 2), "at least one manager"),
+            (Topology::of(3, 200), "too many nodes: 203 requested"),
         ] {
             assert!(wish.check().unwrap_err().to_string().contains(why));
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use orc_base::{Context, Error, Result, units, words};
-use orc_host::container::{RestartPace, RestartPolicy};
+use orc_host::container::{RestartPolicy, RestartTiming};
 use orc_host::image::Healthcheck;
 use orc_host::swarm::{
     FailureAction, Resolution, ServiceMode, ServiceSpec, TaskSpec, UpdatePolicy,
@@ -154,8 +154,8 @@ fn duration(flag: &str, text: Option<&str>) -> Result<Option<Duration>> {
 fn restart(
     flags: &ServiceFlags,
     policy: RestartPolicy,
-    pace: RestartPace,
-) -> Result<(RestartPolicy, RestartPace)> {
+    pace: RestartTiming,
+) -> Result<(RestartPolicy, RestartTiming)> {
     let policy = match flags.restart_condition {
         None => policy,
         Some(Condition::None) => RestartPolicy::No,
@@ -163,7 +163,7 @@ fn restart(
         Some(Condition::Any) => RestartPolicy::Always,
     };
     let window = duration("restart-window", flags.restart_window.as_deref())?;
-    let pace = RestartPace {
+    let pace = RestartTiming {
         delay: duration("restart-delay", flags.restart_delay.as_deref())?.or(pace.delay),
         window: match window {
             Some(window) => Some(window).filter(|window| !window.is_zero()),

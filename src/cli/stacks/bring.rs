@@ -31,7 +31,7 @@ use crate::ui::progress::{Progress, TICK};
 
 /// How a project is brought onto the cluster.
 #[derive(Debug, Clone)]
-pub(crate) struct Wish {
+pub(crate) struct DeployOptions {
     /// What people typed, for the header of progress.
     pub(crate) verb: &'static str,
     /// Which images are built first.
@@ -52,7 +52,7 @@ pub(crate) struct Wish {
     pub(crate) job: Option<Job>,
 }
 
-impl Wish {
+impl DeployOptions {
     /// No registry is asked, nothing is replaced or removed without need, and nothing is waited for.
     pub(crate) fn new(verb: &'static str, build: BuildPolicy) -> Self {
         Self {
@@ -94,7 +94,7 @@ pub(crate) async fn bring(
     session: &Session,
     flags: &ProjectFlags,
     project: &Project,
-    wish: &Wish,
+    wish: &DeployOptions,
 ) -> Result<Brought> {
     let membership = session.membership().await?;
     reach::ensure(&*membership).await?;
@@ -138,7 +138,11 @@ pub(crate) async fn bring(
 }
 
 /// Says what would be done; a cluster that does not exist has nothing yet.
-pub(crate) async fn rehearse(session: &Session, project: &Project, wish: &Wish) -> Result<()> {
+pub(crate) async fn rehearse(
+    session: &Session,
+    project: &Project,
+    wish: &DeployOptions,
+) -> Result<()> {
     let membership = session.membership().await?;
     let (running, nodes) = match membership.state().await? {
         LocalState::Inactive => Default::default(),
@@ -182,7 +186,7 @@ pub(crate) fn narrow(
 async fn lowered(
     session: &Session,
     project: &Project,
-    wish: &Wish,
+    wish: &DeployOptions,
     running: &[Service],
 ) -> Result<Stack> {
     let host = session.host().await?;
@@ -202,7 +206,7 @@ async fn lowered(
 }
 
 /// A pin is dropped when the user asks for new tasks, or for a start elsewhere.
-fn keep_pins(stack: &mut Stack, wish: &Wish, running: &[Service], nodes: &[Node]) {
+fn keep_pins(stack: &mut Stack, wish: &DeployOptions, running: &[Service], nodes: &[Node]) {
     let drops = wish.options.anew || wish.volumes.allow_empty_volumes;
     pins::keep(
         &mut stack.services,
@@ -215,7 +219,7 @@ async fn build(
     session: &Session,
     flags: &ProjectFlags,
     project: &Project,
-    wish: &Wish,
+    wish: &DeployOptions,
 ) -> Result<()> {
     let host = session.host().await?;
     let mut services = Vec::new();

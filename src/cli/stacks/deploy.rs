@@ -13,7 +13,7 @@ use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::registry_auth::RegistryAuth;
 use crate::cli::session::Session;
-use crate::cli::stacks::bring::{Wish, bring};
+use crate::cli::stacks::bring::{DeployOptions, bring};
 use crate::cli::stacks::images::Resolve;
 use crate::cli::stacks::volumes::EmptyVolumes;
 use crate::ui::out;
@@ -66,7 +66,7 @@ impl Deploy {
             flags.progress = Mode::Quiet;
         }
         let project = flags.load_to_make(session, &[], false).await?;
-        let wish = Wish {
+        let wish = DeployOptions {
             verb: "deploy",
             build: BuildPolicy::Always,
             resolve: self.resolve_image,

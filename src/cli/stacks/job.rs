@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::cli::failure::{INTERRUPTED, OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::bring::{Wish, bring};
+use crate::cli::stacks::bring::{DeployOptions, bring};
 use crate::cli::start::{Attaching, attach};
 use crate::ui::out;
 
@@ -30,7 +30,7 @@ pub(crate) async fn run(
     detach: bool,
 ) -> Outcome {
     let (name, remove) = (job.name(&project.name), job.options.remove);
-    let mut wish = Wish::new("run", job.options.build);
+    let mut wish = DeployOptions::new("run", job.options.build);
     wish.job = Some(job);
     if flags.dry_run {
         out::line(&format!("create and start {name}"));

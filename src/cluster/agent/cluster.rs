@@ -14,8 +14,8 @@ use serde_json::Value;
 use crate::agent::known::Wanted;
 use crate::agent::pods::Pods;
 use crate::agent::shared::Shared;
-use crate::agent::unit::Wish;
-use crate::feed::{Feeds, Followed, News};
+use crate::agent::unit::DesiredPod;
+use crate::feed::{Informers, Followed, CacheUpdate};
 use crate::object::Facts;
 use crate::reference::{Kind, Ref};
 
@@ -47,12 +47,12 @@ async fn follow_once(shared: &Shared, pods: &Pods) -> Result<()> {
     let mut names = Names::default();
     // Services first, so that the first container of a pod knows them.
     let followed = vec![Followed::all(&SERVICE), own];
-    let learn = |kind, object| names.take(shared, pods, News::Is(kind, object));
-    let mut feeds = Feeds::open(objects, followed, learn).await?;
+    let learn = |kind, object| names.take(shared, pods, CacheUpdate::Is(kind, object));
+    let mut informers = Informers::open(objects, followed, learn).await?;
     pods.keep(&names.uids());
     loop {
-        let event = feeds.wait().await;
-        for news in feeds.read(objects, event).await? {
+        let event = informers.wait().await;
+        for news in informers.read(objects, event).await? {
             names.take(shared, pods, news);
         }
     }
@@ -67,10 +67,10 @@ impl Names {
         self.0.values().cloned().collect()
     }
 
-    fn take(&mut self, shared: &Shared, pods: &Pods, news: News) {
+    fn take(&mut self, shared: &Shared, pods: &Pods, news: CacheUpdate) {
         match news {
-            News::Is(kind, object) if kind == Kind::of::<Pod>() => self.pod(shared, pods, object),
-            News::Is(_, object) => match Service::deserialize(&object) {
+            CacheUpdate::Is(kind, object) if kind == Kind::of::<Pod>() => self.pod(shared, pods, object),
+            CacheUpdate::Is(_, object) => match Service::deserialize(&object) {
                 Ok(service) => {
                     let (namespace, name) =
                         (service.namespace().to_owned(), service.name().to_owned());
@@ -78,15 +78,15 @@ impl Names {
                 }
                 Err(error) => tracing::warn!(%error, "ignoring a service that cannot be decoded"),
             },
-            News::Gone { target, .. } if target.kind == Kind::of::<Pod>() => {
+            CacheUpdate::Gone { target, .. } if target.kind == Kind::of::<Pod>() => {
                 self.gone(shared, pods, &target);
             }
-            News::Gone { target, .. } => shared.set_service(&target.namespace, &target.name, None),
+            CacheUpdate::Gone { target, .. } => shared.set_service(&target.namespace, &target.name, None),
         }
     }
 
     fn pod(&mut self, shared: &Shared, pods: &Pods, object: Value) {
-        let wish = match Wish::read(object) {
+        let wish = match DesiredPod::read(object) {
             Ok(wish) => Arc::new(wish),
             Err(error) => return tracing::warn!(%error, "ignoring a pod that cannot be decoded"),
         };

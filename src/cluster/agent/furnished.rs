@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use orc_base::Time;
 
 /// For whom a token is and how many seconds it lives.
-pub(crate) type TokenWish = (String, i64);
+pub(crate) type TokenRequest = (String, i64);
 
 /// What was put into the volumes of a pod.
 #[derive(Clone, Default)]
-pub(crate) struct Furnished {
+pub(crate) struct Projected {
     /// The volumes.
     pub(crate) volumes: BTreeSet<String>,
     /// When to look again; never when nothing in them can change.
@@ -17,10 +17,10 @@ pub(crate) struct Furnished {
     /// What each volume has, in short.
     pub(crate) digests: BTreeMap<String, u64>,
     /// The tokens, and when each has to be renewed.
-    pub(crate) tokens: BTreeMap<TokenWish, (Vec<u8>, Time)>,
+    pub(crate) tokens: BTreeMap<TokenRequest, (Vec<u8>, Time)>,
 }
 
-impl std::fmt::Debug for Furnished {
+impl std::fmt::Debug for Projected {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_set().entries(&self.volumes).finish()
     }

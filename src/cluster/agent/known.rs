@@ -12,9 +12,9 @@ use orc_host::image::Image;
 use orc_host::sandbox::Sandbox;
 
 use crate::agent::attempt::Attempt;
-use crate::agent::furnished::Furnished;
+use crate::agent::furnished::Projected;
 use crate::agent::probe::track::Probes;
-use crate::agent::unit::{Unit, Wish};
+use crate::agent::unit::{Unit, DesiredPod};
 
 /// What the cluster wants of a pod.
 #[derive(Debug, Clone, Default)]
@@ -23,7 +23,7 @@ pub(crate) enum Wanted {
     #[default]
     Unknown,
     /// This.
-    Pod(Arc<Wish>),
+    Pod(Arc<DesiredPod>),
     /// Nothing: it is gone from the cluster.
     Gone {
         /// When that was seen.
@@ -48,7 +48,7 @@ pub(crate) struct Known {
 
 /// What is worked at: one thing at a time in each place.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Place {
+pub(crate) enum Lane {
     /// The sandbox, and the removal of everything.
     Sandbox,
     /// The volumes.
@@ -91,13 +91,13 @@ pub(crate) enum Busy {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memory {
     /// What is under way.
-    pub(crate) busy: BTreeMap<Place, Busy>,
+    pub(crate) busy: BTreeMap<Lane, Busy>,
     /// What failed and is tried again.
-    pub(crate) waits: BTreeMap<Place, Wait>,
+    pub(crate) waits: BTreeMap<Lane, Wait>,
     /// The images that the next attempts are made of, by unit.
     pub(crate) images: BTreeMap<String, Arc<Image>>,
     /// What was put into the volumes.
-    pub(crate) furnished: Option<Arc<Furnished>>,
+    pub(crate) furnished: Option<Arc<Projected>>,
     /// What the probes found, by container.
     pub(crate) probes: BTreeMap<String, Probes>,
     /// Containers that were ended because of a probe or a new image: they start again however they ended.
@@ -112,7 +112,7 @@ pub(crate) struct Memory {
 
 impl Known {
     /// The pod, if one is wanted.
-    pub(crate) fn wish(&self) -> Option<&Arc<Wish>> {
+    pub(crate) fn wish(&self) -> Option<&Arc<DesiredPod>> {
         match &self.wanted {
             Wanted::Pod(wish) => Some(wish),
             Wanted::Unknown | Wanted::Gone { .. } => None,
@@ -145,12 +145,12 @@ impl Known {
     }
 
     /// Whether something is under way in a place.
-    pub(crate) fn is_busy(&self, place: &Place) -> bool {
+    pub(crate) fn is_busy(&self, place: &Lane) -> bool {
         self.memory.busy.contains_key(place)
     }
 
     /// Until when a place waits after a failure, if it does.
-    pub(crate) fn waits(&self, place: &Place, now: Time) -> Option<Time> {
+    pub(crate) fn waits(&self, place: &Lane, now: Time) -> Option<Time> {
         let wait = self.memory.waits.get(place)?;
         (wait.until > now).then_some(wait.until)
     }

@@ -12,11 +12,11 @@ use orc_host::container::Exit;
 
 use crate::agent::attempt::{Attempt, Life};
 use crate::agent::carry::outcome::{Failure, Outcome};
-use crate::agent::known::{Busy, Known, Place, Wait};
+use crate::agent::known::{Busy, Known, Lane, Wait};
 use crate::agent::life::operation::Operation;
 use crate::agent::marks::Mark;
 use crate::agent::probe::track::Probes;
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 use crate::object::Facts as _;
 
 /// How long images wait after a failure, first and at most, as the kubelet has it.
@@ -114,18 +114,18 @@ impl Known {
     }
 
     /// Something failed and is tried again later, each time a little later.
-    fn wait(&mut self, place: Place, failure: &Failure, now: Time) {
+    fn wait(&mut self, place: Lane, failure: &Failure, now: Time) {
         let before = self.memory.waits.get(&place);
         let failures = before.map_or(0, |wait| wait.failures) + 1;
         let (first, most) = match place {
-            Place::Image(_) => IMAGES,
+            Lane::Image(_) => IMAGES,
             _ => OTHERS,
         };
         let pause = (first * 2_u32.saturating_pow(failures - 1)).min(most);
         let error = &failure.error;
         let (reason, message) = match (&place, failures) {
             // Said once as it is; from then on it is known, and tried again.
-            (Place::Image(_), 2..) if failure.reason == "ErrImagePull" => (
+            (Lane::Image(_), 2..) if failure.reason == "ErrImagePull" => (
                 "ImagePullBackOff",
                 format!("Back-off pulling image: {error}"),
             ),
@@ -170,8 +170,8 @@ impl Known {
     }
 
     /// The cluster wants something else than before, or says something for the first time.
-    pub(crate) fn want(&mut self, wish: &Wish, now: Time) {
-        let own = |wish: &Wish| (wish.pod.labels().clone(), wish.pod.annotations().clone());
+    pub(crate) fn want(&mut self, wish: &DesiredPod, now: Time) {
+        let own = |wish: &DesiredPod| (wish.pod.labels().clone(), wish.pod.annotations().clone());
         let changed = self.wish().is_some_and(|before| own(before) != own(wish));
         if let Some(furnished) = self.memory.furnished.as_mut().filter(|_| changed) {
             // Files may tell of it, and somebody may do it only to have them looked at.
@@ -193,7 +193,7 @@ impl Known {
 
     /// What containers said last, from before this agent began. Returns those that have ended since, of which
     /// only the machine knows that.
-    pub(crate) fn recall(&mut self, wish: &Wish) -> BTreeSet<String> {
+    pub(crate) fn recall(&mut self, wish: &DesiredPod) -> BTreeSet<String> {
         let ended = |attempt: &&Attempt| attempt.exit().is_some() && !attempt.is_lost();
         let ended = self.attempts.values().filter(ended);
         let mut unheard: BTreeSet<String> = ended.map(|attempt| attempt.id.clone()).collect();
@@ -218,7 +218,7 @@ impl Known {
 
     /// Containers that the cluster knows of this pod and the machine does not any more: it was made anew, or
     /// someone removed them.
-    pub(crate) fn miss(&mut self, wish: &Wish, now: Time) {
+    pub(crate) fn miss(&mut self, wish: &DesiredPod, now: Time) {
         for seen in statuses(wish) {
             let id = bare(seen.container_id.as_deref());
             if id.is_empty() || self.last(&seen.name).is_some() {
@@ -263,7 +263,7 @@ impl Known {
 }
 
 /// What the cluster knows of all containers of a pod.
-fn statuses(wish: &Wish) -> impl Iterator<Item = &ContainerStatus> {
+fn statuses(wish: &DesiredPod) -> impl Iterator<Item = &ContainerStatus> {
     let status = wish.status();
     let lists = [
         &status.init_container_statuses,
@@ -280,7 +280,7 @@ fn bare(id: Option<&str>) -> &str {
 }
 
 /// Whether the cluster knows this very container as started and as ready.
-fn told(wish: &Wish, id: &str) -> Option<(bool, bool)> {
+fn told(wish: &DesiredPod, id: &str) -> Option<(bool, bool)> {
     let seen = statuses(wish).find(|seen| bare(seen.container_id.as_deref()) == id)?;
     let runs = seen.state.as_ref()?.running.is_some();
     runs.then_some((seen.started == Some(true), seen.ready))

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ContainerRestartRule;
 use orc_base::Time;
-use orc_host::container::{Exit, RestartPace};
+use orc_host::container::{Exit, RestartTiming};
 
 use crate::agent::attempt::{Attempt, Life, ran};
 use crate::agent::unit::{Policy, Role, Unit, policy};
@@ -95,7 +95,7 @@ fn waits(own: Duration, ran: Duration) -> (Duration, Duration) {
 }
 
 /// Whether a task has been started as often as it may be. One that ran through its window counts for nothing.
-fn is_tired(pace: RestartPace, restarts: u32, ran: Duration) -> bool {
+fn is_tired(pace: RestartTiming, restarts: u32, ran: Duration) -> bool {
     let has_succeeded = pace.window.is_some_and(|window| ran >= window);
     let most = pace.max_attempts.filter(|most| *most > 0);
     !has_succeeded && most.is_some_and(|most| restarts >= most)
@@ -152,12 +152,12 @@ mod tests {
 
     #[test]
     fn tasks_are_started_as_often_as_they_may_be() {
-        let pace = RestartPace {
+        let pace = RestartTiming {
             max_attempts: Some(2),
             window: Some(WELL),
-            ..RestartPace::default()
+            ..RestartTiming::default()
         };
         assert!(!is_tired(pace, 1, FIRST) && is_tired(pace, 2, FIRST));
-        assert!(!is_tired(pace, 2, WELL) && !is_tired(RestartPace::default(), 9, FIRST));
+        assert!(!is_tired(pace, 2, WELL) && !is_tired(RestartTiming::default(), 9, FIRST));
     }
 }

@@ -12,8 +12,8 @@ use crate::agent::parts::Parts;
 use crate::agent::pods::Pods;
 use crate::agent::shared::Shared;
 use crate::agent::{cluster, machine, node};
-use crate::notes::Notes;
-use crate::operation::Note;
+use crate::notes::EventQueue;
+use crate::operation::EventSpec;
 
 /// How long events wait for others: nobody decides by them, and many in one write are cheap.
 const GATHERS: Duration = Duration::from_millis(500);
@@ -23,7 +23,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// The agent of a node.
 pub struct Agent {
     shared: Arc<Shared>,
-    notes: Mutex<Option<mpsc::Receiver<(Note, Time)>>>,
+    notes: Mutex<Option<mpsc::Receiver<(EventSpec, Time)>>>,
 }
 
 impl Agent {
@@ -100,8 +100,8 @@ type Beginning = (
 );
 
 /// Tells events, many at once.
-async fn tell(shared: Arc<Shared>, mut notes: mpsc::Receiver<(Note, Time)>) {
-    let mut waiting = Notes::default();
+async fn tell(shared: Arc<Shared>, mut notes: mpsc::Receiver<(EventSpec, Time)>) {
+    let mut waiting = EventQueue::default();
     while let Some((note, at)) = notes.recv().await {
         waiting.push("kubelet", note, at);
         tokio::time::sleep(GATHERS).await;

@@ -10,9 +10,9 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::agent::images::pull::Images;
 use crate::agent::lower::links::links;
 use crate::agent::parts::Parts;
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 use crate::object::Facts;
-use crate::operation::Note;
+use crate::operation::EventSpec;
 use crate::reference::Ref;
 
 /// Events that wait to be told, at most; the others are dropped, as nobody decides by them.
@@ -37,12 +37,12 @@ pub(crate) struct Shared {
     pub(crate) turns: Semaphore,
     services: Mutex<BTreeMap<(String, String), Arc<Service>>>,
     capacity: Mutex<Capacity>,
-    notes: mpsc::Sender<(Note, Time)>,
+    notes: mpsc::Sender<(EventSpec, Time)>,
 }
 
 impl Shared {
     /// For an agent; what is to be told of comes out of the second one.
-    pub(crate) fn new(parts: Parts) -> (Self, mpsc::Receiver<(Note, Time)>) {
+    pub(crate) fn new(parts: Parts) -> (Self, mpsc::Receiver<(EventSpec, Time)>) {
         let (notes, told) = mpsc::channel(NOTES);
         let shared = Self {
             images: Images::new(parts.clone()),
@@ -81,7 +81,7 @@ impl Shared {
     }
 
     /// The variables by which a pod finds services.
-    pub(crate) fn links(&self, wish: &Wish) -> BTreeMap<String, String> {
+    pub(crate) fn links(&self, wish: &DesiredPod) -> BTreeMap<String, String> {
         let wanted = wish.spec().enable_service_links != Some(false);
         let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
         let all = services.values().map(|service| &**service);
@@ -90,7 +90,7 @@ impl Shared {
 
     /// Tells something about a pod.
     pub(crate) fn note(&self, pod: &Pod, warning: bool, reason: &str, message: impl Into<String>) {
-        let note = Note {
+        let note = EventSpec {
             about: Ref::to::<Pod>(pod.namespace(), pod.name()),
             uid: pod.uid().to_owned(),
             warning,

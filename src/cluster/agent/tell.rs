@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 use crate::object::Facts;
 
 /// How long the steps of a start and of an end may stay untold.
 const STEPS: Duration = Duration::from_secs(1);
 
 /// How long a change of the status may wait for what follows it.
-pub(crate) fn patience(wish: &Wish, old: &Value, new: &Value) -> Duration {
+pub(crate) fn patience(wish: &DesiredPod, old: &Value, new: &Value) -> Duration {
     if wish.leaves_within().is_some() {
         let awaited = wish.pod.meta().finalizers.iter().flatten().count() > 0;
         return if awaited { Duration::ZERO } else { STEPS };

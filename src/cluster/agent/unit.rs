@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, PodStatus};
 use orc_base::{Context, Result, Time};
-use orc_host::container::RestartPace;
+use orc_host::container::RestartTiming;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -49,7 +49,7 @@ pub(crate) struct Unit {
     /// For a look: the container whose processes it sees.
     pub(crate) target: Option<String>,
     /// For a task of Docker Swarm: how it is started again.
-    pub(crate) pace: Option<RestartPace>,
+    pub(crate) pace: Option<RestartTiming>,
     /// For one too: the containers that are started before it, and whether they have to be healthy.
     pub(crate) after: BTreeMap<String, bool>,
 }
@@ -68,7 +68,7 @@ impl Unit {
 
 /// A pod as the cluster wants it.
 #[derive(Debug, Clone)]
-pub(crate) struct Wish {
+pub(crate) struct DesiredPod {
     /// The object as it was read.
     pub(crate) object: Value,
     /// The same, typed.
@@ -79,7 +79,7 @@ pub(crate) struct Wish {
     pub(crate) version: u64,
 }
 
-impl Wish {
+impl DesiredPod {
     /// Reads a pod.
     pub(crate) fn read(object: Value) -> Result<Self> {
         let pod = Pod::deserialize(&object).context(|| {

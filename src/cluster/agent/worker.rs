@@ -30,7 +30,7 @@ use crate::agent::restart::Next;
 use crate::agent::shared::Shared;
 use crate::agent::status::{patch, phase};
 use crate::agent::tell;
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 use crate::feed::plain;
 use crate::figures;
 use crate::object::Facts;
@@ -135,7 +135,7 @@ impl Worker {
         }
     }
 
-    fn want(&mut self, wish: &Arc<Wish>, now: Time) {
+    fn want(&mut self, wish: &Arc<DesiredPod>, now: Time) {
         let before = self.known.wish();
         let old = before.is_some_and(|before| before.version >= wish.version);
         if old || matches!(self.known.wanted, Wanted::Gone { .. }) {
@@ -332,7 +332,7 @@ impl Worker {
 
     fn told(&mut self, result: Result<Object>, now: Time) {
         self.telling = false;
-        let read = result.and_then(|object| Wish::read(plain(object)));
+        let read = result.and_then(|object| DesiredPod::read(plain(object)));
         match read {
             Ok(wish) => self.want(&Arc::new(wish), now),
             Err(error) => {
@@ -344,7 +344,7 @@ impl Worker {
 }
 
 /// Writes what is new in the status of this very pod.
-async fn write(shared: Arc<Shared>, wish: Arc<Wish>, status: Value) -> Result<Object> {
+async fn write(shared: Arc<Shared>, wish: Arc<DesiredPod>, status: Value) -> Result<Object> {
     let pod = &wish.pod;
     let target = Target::new(&POD, pod.namespace(), pod.name()).below(Subresource::Status);
     let patch = Patch::Strategic(json!({ "metadata": { "uid": pod.uid() }, "status": status }));

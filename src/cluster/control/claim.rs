@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::labels;
 use crate::object::Facts;
-use crate::operation::{Decision, Deed};
+use crate::operation::{Decision, Action};
 use crate::reference::Ref;
 
 /// The entry of `ownerReferences` of what `owner` governs.
@@ -61,22 +61,22 @@ pub(crate) fn claim<'w, T: Facts + Resource>(
     own
 }
 
-fn adopt<T: Facts + Resource>(object: &T, me: &Ref, owner: &impl Facts) -> Deed {
+fn adopt<T: Facts + Resource>(object: &T, me: &Ref, owner: &impl Facts) -> Action {
     let mut owners = owners(object);
     owners.retain(|other| other["uid"] != owner.uid());
     owners.push(reference(me, owner));
     set_owners(object, &owners)
 }
 
-fn release<T: Facts + Resource>(object: &T, owner: &impl Facts) -> Deed {
+fn release<T: Facts + Resource>(object: &T, owner: &impl Facts) -> Action {
     let mut owners = owners(object);
     owners.retain(|other| other["uid"] != owner.uid());
     set_owners(object, &owners)
 }
 
-fn set_owners<T: Facts + Resource>(object: &T, owners: &[Value]) -> Deed {
+fn set_owners<T: Facts + Resource>(object: &T, owners: &[Value]) -> Action {
     let target = Ref::to::<T>(object.namespace(), object.name());
-    Deed::patch(
+    Action::patch(
         target,
         object,
         json!({ "metadata": { "ownerReferences": owners } }),

@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Taint, Toleration};
 use orc_base::Time;
 use serde_json::{Value, json};
 
-use crate::control::Rule;
+use crate::control::Controller;
 use crate::control::claim::{claim, reference};
 use crate::control::conditions::difference;
 use crate::control::replica_set::owners_of;
@@ -22,10 +22,10 @@ use crate::control::{names, pods};
 use crate::labels::Labels;
 use crate::marks::is_own;
 use crate::object::Facts;
-use crate::operation::{Decision, Deed};
+use crate::operation::{Decision, Action};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::{meets_affinity, tolerated};
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// The label of pods that says of which template they are.
 pub(crate) const HASH: &str = "controller-revision-hash";
@@ -45,17 +45,17 @@ const TOLERATED: [(&str, &str); 6] = [
 #[derive(Debug, Default)]
 pub struct DaemonSets;
 
-impl Rule for DaemonSets {
+impl Controller for DaemonSets {
     fn name(&self) -> &'static str {
         "daemon-set-controller"
     }
 
-    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         let kind = Kind::of::<DaemonSet>();
         match change.target.kind {
             own if own == kind => vec![change.target.clone()],
             node if node == Kind::of::<Node>() => {
-                let all = world.daemon_sets.all();
+                let all = cache.daemon_sets.all();
                 all.map(|set| Ref::to::<DaemonSet>(set.namespace(), set.name()))
                     .collect()
             }
@@ -66,20 +66,20 @@ impl Rule for DaemonSets {
         }
     }
 
-    fn decide(&self, world: &World, me: &Ref, now: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
         let mut decision = Decision::default();
-        let Some(set) = world.daemon_sets.get(&me.namespace, &me.name) else {
+        let Some(set) = cache.daemon_sets.get(&me.namespace, &me.name) else {
             return decision;
         };
         let Some(spec) = &set.spec else {
             return decision;
         };
-        let around = world.pods_around(set.uid(), &me.namespace);
+        let around = cache.pods_around(set.uid(), &me.namespace);
         let own = claim(me, &**set, &spec.selector, around, &mut decision);
-        let view = View::new(world, me, set, spec, hash(set), &own, now);
+        let view = View::new(cache, me, set, spec, hash(set), &own, now);
         if !set.is_leaving() {
-            view.keep_history(world, &mut decision);
-            view.place(world, &mut decision);
+            view.keep_history(cache, &mut decision);
+            view.place(cache, &mut decision);
             view.update(&mut decision);
         }
         view.report(&mut decision);
@@ -116,7 +116,7 @@ struct OnNode<'w> {
 
 impl<'w> View<'w> {
     fn new(
-        world: &'w World,
+        cache: &'w Cache,
         me: &'w Ref,
         set: &'w DaemonSet,
         spec: &'w DaemonSetSpec,
@@ -125,7 +125,7 @@ impl<'w> View<'w> {
         now: Time,
     ) -> Self {
         let mut nodes: BTreeMap<&str, OnNode> = BTreeMap::new();
-        for node in world.nodes.all() {
+        for node in cache.nodes.all() {
             let (should_run, may_stay) = fits(spec, node);
             let entry = nodes.entry(node.name()).or_default();
             (entry.should_run, entry.may_stay) = (should_run, may_stay);
@@ -158,7 +158,7 @@ impl<'w> View<'w> {
     }
 
     /// One pod where there is none, none where there should not be any, and no two.
-    fn place(&self, world: &World, decision: &mut Decision) {
+    fn place(&self, cache: &Cache, decision: &mut Decision) {
         for (node, there) in &self.nodes {
             let (failed, fine): (Vec<_>, Vec<_>) =
                 there.pods.iter().copied().partition(|pod| is_over(pod));
@@ -181,7 +181,7 @@ impl<'w> View<'w> {
             }
             let waiting = there.pods.len() > fine.len();
             if there.should_run && fine.is_empty() && !waiting && there.leaving == 0 {
-                self.create(world, node, &format!("no pod on {node}"), decision);
+                self.create(cache, node, &format!("no pod on {node}"), decision);
             }
         }
     }
@@ -243,8 +243,8 @@ impl<'w> View<'w> {
         }
     }
 
-    fn create(&self, world: &World, node: &str, cause: &str, decision: &mut Decision) {
-        let taken = |name: &str| world.pods.get(&self.me.namespace, name).is_some();
+    fn create(&self, cache: &Cache, node: &str, cause: &str, decision: &mut Decision) {
+        let taken = |name: &str| cache.pods.get(&self.me.namespace, name).is_some();
         let uid = format!("{}/{node}", self.set.uid());
         for name in names::free(&self.me.name, &uid, 1, taken) {
             self.create_named(&name, node, cause, decision);
@@ -264,7 +264,7 @@ impl<'w> View<'w> {
         let mut object = pods::from_template(&self.spec.template, &target, &prefix, &owner);
         object["metadata"]["labels"][HASH] = json!(self.hash);
         pin(&mut object["spec"], node);
-        decision.push(Deed::Create { target, object }, cause);
+        decision.push(Action::Create { target, object }, cause);
     }
 
     fn delete(&self, pod: &Pod, cause: &str, decision: &mut Decision) {
@@ -272,9 +272,9 @@ impl<'w> View<'w> {
         let told = decision
             .operations
             .iter()
-            .flat_map(|operation| &operation.deeds);
-        if !told.into_iter().any(|deed| *deed.target() == target) {
-            decision.push(Deed::delete(target, pod), cause);
+            .flat_map(|operation| &operation.actions);
+        if !told.into_iter().any(|action| *action.target() == target) {
+            decision.push(Action::delete(target, pod), cause);
         }
     }
 
@@ -312,10 +312,10 @@ impl<'w> View<'w> {
     }
 
     /// Writes down the current template as the newest revision, and forgets the oldest.
-    fn keep_history(&self, world: &World, decision: &mut Decision) {
-        let revisions = world.around::<ControllerRevision>(self.set.uid(), &self.me.namespace);
+    fn keep_history(&self, cache: &Cache, decision: &mut Decision) {
+        let revisions = cache.around::<ControllerRevision>(self.set.uid(), &self.me.namespace);
         let mut own: Vec<_> = revisions
-            .filter_map(|r| world.revisions.get(&r.namespace, &r.name))
+            .filter_map(|r| cache.revisions.get(&r.namespace, &r.name))
             .filter(|revision| revision.is_governed_by(self.set.uid()))
             .collect();
         own.sort_by_key(|revision| revision.revision);
@@ -329,7 +329,7 @@ impl<'w> View<'w> {
                 let target = Ref::to::<ControllerRevision>(&self.me.namespace, own[at].name());
                 let patch = json!({ "revision": newest + 1 });
                 decision.push(
-                    Deed::patch(target, &**own[at], patch),
+                    Action::patch(target, &**own[at], patch),
                     "rolled back to this revision",
                 );
             }
@@ -344,11 +344,11 @@ impl<'w> View<'w> {
         for revision in &spent[..spent.len().saturating_sub(limit)] {
             let target = Ref::to::<ControllerRevision>(&self.me.namespace, revision.name());
             let cause = format!("revision history limit is {limit}");
-            decision.push(Deed::delete(target, &****revision), cause);
+            decision.push(Action::delete(target, &****revision), cause);
         }
     }
 
-    fn new_revision(&self, number: i64) -> Deed {
+    fn new_revision(&self, number: i64) -> Action {
         let name = format!("{}-{}", names::cut(&self.me.name, 240), self.hash);
         let target = Ref::to::<ControllerRevision>(&self.me.namespace, &name);
         let mut template = json!(self.spec.template);
@@ -374,7 +374,7 @@ impl<'w> View<'w> {
             "data": { "spec": { "template": template } },
             "revision": number,
         });
-        Deed::Create { target, object }
+        Action::Create { target, object }
     }
 
     fn report(&self, decision: &mut Decision) {
@@ -404,8 +404,8 @@ impl<'w> View<'w> {
             "observedGeneration": self.set.generation(),
         });
         if let Some(status) = difference(&self.set.status, status) {
-            let deed = Deed::status(self.me.clone(), self.set, status);
-            decision.push(deed, "pods or nodes changed");
+            let action = Action::status(self.me.clone(), self.set, status);
+            decision.push(action, "pods or nodes changed");
         }
     }
 }

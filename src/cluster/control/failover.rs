@@ -11,9 +11,9 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::control::{pods, slots};
 use crate::marks::{AT_MOST_ONE, DRAINED};
 use crate::object::Facts;
-use crate::sched::{Book, Demand, decide};
+use crate::sched::{Assignments, Demand, decide};
 use crate::volume::placement::demand;
-use crate::world::World;
+use crate::cache::Cache;
 
 pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
 pub(super) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
@@ -25,28 +25,28 @@ fn is_at_most_one(pod: &Pod) -> bool {
 }
 
 /// The uids of those of `candidates` whose replacements the scheduler could place together.
-pub(super) fn movable(world: &World, candidates: &[&Pod]) -> BTreeSet<String> {
+pub(super) fn movable(cache: &Cache, candidates: &[&Pod]) -> BTreeSet<String> {
     let candidates = candidates
         .iter()
-        .filter(|pod| !is_at_most_one(pod) && !names_node(world, pod));
+        .filter(|pod| !is_at_most_one(pod) && !names_node(cache, pod));
     let demands: Vec<Demand> = candidates
-        .filter_map(|pod| demand(world, pod).ok())
+        .filter_map(|pod| demand(cache, pod).ok())
         .collect();
     if demands.is_empty() {
         return BTreeSet::new();
     }
-    let mut book = Book::of(world);
+    let mut book = Assignments::of(cache);
     demands
         .iter()
         .for_each(|demand| book.remove_pod(&demand.uid));
     // The replacements of pods that were evicted a moment ago come first.
-    let waiting = world
+    let waiting = cache
         .pods
         .all()
         .filter(|pod| pods::node(pod).is_none() && pods::is_active(pod));
     decide(
         &mut book,
-        waiting.filter_map(|pod| demand(world, pod).ok()).collect(),
+        waiting.filter_map(|pod| demand(cache, pod).ok()).collect(),
         0,
     );
     let placed = decide(&mut book, demands, 0).into_iter();
@@ -57,9 +57,9 @@ pub(super) fn movable(world: &World, candidates: &[&Pod]) -> BTreeSet<String> {
 }
 
 /// Whether the pod's template has a `nodeName`, which bypasses the scheduler.
-fn names_node(world: &World, pod: &Pod) -> bool {
+fn names_node(cache: &Cache, pod: &Pod) -> bool {
     let node = || {
-        let set = world
+        let set = cache
             .replica_sets
             .get(pod.namespace(), &pod.controller()?.name)?;
         set.spec
@@ -75,20 +75,20 @@ fn names_node(world: &World, pod: &Pod) -> bool {
 }
 
 /// The uid of the Deployment, or else of the controller, that a pod belongs to.
-fn workload<'w>(world: &'w World, pod: &'w Pod) -> Option<&'w str> {
+fn workload<'w>(cache: &'w Cache, pod: &'w Pod) -> Option<&'w str> {
     let owner = &pod.controller()?.uid;
-    let above = || world.seen(world.of_uid(owner)?)?.controller();
+    let above = || cache.seen(cache.of_uid(owner)?)?.controller();
     Some(above().map_or(owner, |above| &above.uid))
 }
 
 /// Why an at-most-one pod cannot be scheduled yet: an earlier copy may still be running.
-pub(crate) fn running_predecessor(world: &World, pod: &Pod) -> Option<String> {
-    let own = workload(world, pod).filter(|_| is_at_most_one(pod))?;
-    let node = world
+pub(crate) fn running_predecessor(cache: &Cache, pod: &Pod) -> Option<String> {
+    let own = workload(cache, pod).filter(|_| is_at_most_one(pod))?;
+    let node = cache
         .pods
         .inside(pod.namespace())
         .filter(|other| other.is_leaving() && !pods::has_ended(other))
-        .filter(|other| slots::of(other) == slots::of(pod) && workload(world, other) == Some(own))
+        .filter(|other| slots::of(other) == slots::of(pod) && workload(cache, other) == Some(own))
         .find_map(|other| pods::node(other))?;
     Some(format!(
         "waiting for the previous task to stop on node {node}"
@@ -96,12 +96,12 @@ pub(crate) fn running_predecessor(world: &World, pod: &Pod) -> Option<String> {
 }
 
 /// The value of [`crate::marks::MOVED_FROM`] for the next pod in a slot, if its predecessor was evicted.
-pub(super) fn moved_from(world: &World, ended: &[&Arc<Pod>], slot: u64) -> Option<String> {
+pub(super) fn moved_from(cache: &Cache, ended: &[&Arc<Pod>], slot: u64) -> Option<String> {
     let earlier = ended
         .iter()
         .filter(|pod| pod.is_leaving() && slots::of(pod) == slot);
     let name = pods::node(earlier.max_by_key(|pod| pod.created())?)?;
-    let taints = world.nodes.get("", name)?.spec.as_ref()?.taints.as_ref()?;
+    let taints = cache.nodes.get("", name)?.spec.as_ref()?.taints.as_ref()?;
     let taint = taints.iter().find(|taint| taint.effect == "NoExecute")?;
     Some(match taint.key.as_str() {
         UNREACHABLE => format!("{name} stopped responding"),

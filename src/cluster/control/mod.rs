@@ -1,6 +1,6 @@
 //! The controllers: each a rule that looks at one subject and says what to do about it.
 //!
-//! A [`Rule`] is pure: the world and the time in, a [`Decision`] out. It remembers nothing, so it may be
+//! A [`Controller`] is pure: the world and the time in, a [`Decision`] out. It remembers nothing, so it may be
 //! asked at any time, twice, or by another process after a crash. Who asks, and when, is the driver.
 
 pub mod conditions;
@@ -36,16 +36,16 @@ use orc_base::Time;
 
 use crate::operation::Decision;
 use crate::reference::Ref;
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// One controller.
-pub trait Rule: Send + Sync {
+pub trait Controller: Send + Sync {
     /// Its name, as its writes and events carry it.
     fn name(&self) -> &'static str;
 
     /// The subjects that a change may lead to another decision about.
-    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref>;
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref>;
 
     /// What to do about a subject, which may be gone by now.
-    fn decide(&self, world: &World, subject: &Ref, now: Time) -> Decision;
+    fn decide(&self, cache: &Cache, subject: &Ref, now: Time) -> Decision;
 }

@@ -4,12 +4,12 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
 use orc_base::Time;
 use serde_json::json;
 
-use crate::control::Rule;
+use crate::control::Controller;
 use crate::control::conditions::{Conditions, Says, difference};
 use crate::object::Facts;
-use crate::operation::{Decision, Deed, Guard, Part};
+use crate::operation::{Decision, Action, Guard, Part};
 use crate::reference::{Kind, Ref};
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 const FINALIZER: &str = "kubernetes";
 const ACCOUNT: &str = "default";
@@ -22,16 +22,16 @@ pub struct Namespaces {
     pub root_certificate: String,
 }
 
-impl Rule for Namespaces {
+impl Controller for Namespaces {
     fn name(&self) -> &'static str {
         "namespace-controller"
     }
 
-    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         let target = &change.target;
         let namespace = || Ref::to::<Namespace>("", &target.namespace);
         let leaving = || {
-            let own = world.namespaces.get("", &target.namespace);
+            let own = cache.namespaces.get("", &target.namespace);
             own.is_some_and(|own| own.is_leaving())
         };
         match target.kind {
@@ -46,14 +46,14 @@ impl Rule for Namespaces {
         }
     }
 
-    fn decide(&self, world: &World, me: &Ref, now: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
         let mut decision = Decision::default();
-        let Some(namespace) = world.namespaces.get("", &me.name) else {
+        let Some(namespace) = cache.namespaces.get("", &me.name) else {
             return decision;
         };
         match namespace.is_leaving() {
-            false => self.furnish(world, me, &mut decision),
-            true => empty(world, me, namespace, now, &mut decision),
+            false => self.furnish(cache, me, &mut decision),
+            true => empty(cache, me, namespace, now, &mut decision),
         }
         decision
     }
@@ -61,16 +61,16 @@ impl Rule for Namespaces {
 
 impl Namespaces {
     /// Gives a namespace its service account and the root certificate.
-    fn furnish(&self, world: &World, me: &Ref, decision: &mut Decision) {
+    fn furnish(&self, cache: &Cache, me: &Ref, decision: &mut Decision) {
         let account = Ref::to::<ServiceAccount>(&me.name, ACCOUNT);
-        if world.seen(&account).is_none() {
+        if cache.seen(&account).is_none() {
             let object = json!({
                 "apiVersion": "v1",
                 "kind": "ServiceAccount",
                 "metadata": { "name": ACCOUNT, "namespace": me.name },
             });
             decision.push(
-                Deed::Create {
+                Action::Create {
                     target: account,
                     object,
                 },
@@ -82,7 +82,7 @@ impl Namespaces {
         }
         let target = Ref::to::<ConfigMap>(&me.name, ROOT);
         let data = json!({ "ca.crt": self.root_certificate });
-        match world.config_maps.get(&me.name, ROOT) {
+        match cache.config_maps.get(&me.name, ROOT) {
             None => {
                 let object = json!({
                     "apiVersion": "v1",
@@ -97,14 +97,14 @@ impl Namespaces {
                     "data": data,
                 });
                 decision.push(
-                    Deed::Create { target, object },
+                    Action::Create { target, object },
                     "required in every namespace",
                 );
             }
             Some(there) if json!(there.data) != data => {
                 let patch = json!({ "data": data });
                 decision.push(
-                    Deed::patch(target, &**there, patch),
+                    Action::patch(target, &**there, patch),
                     "CA certificate changed",
                 );
             }
@@ -114,11 +114,11 @@ impl Namespaces {
 }
 
 /// Deletes everything in a namespace, and lets it go when nothing is left.
-fn empty(world: &World, me: &Ref, namespace: &Namespace, now: Time, decision: &mut Decision) {
-    let inside: Vec<_> = world.inside(&me.name).collect();
+fn empty(cache: &Cache, me: &Ref, namespace: &Namespace, now: Time, decision: &mut Decision) {
+    let inside: Vec<_> = cache.inside(&me.name).collect();
     for (target, seen) in inside.iter().filter(|(_, seen)| !seen.is_leaving()) {
-        let deed = Deed::delete((*target).clone(), &***seen);
-        decision.push(deed, format!("namespace {} is being deleted", me.name));
+        let action = Action::delete((*target).clone(), &***seen);
+        decision.push(action, format!("namespace {} is being deleted", me.name));
     }
     let waiting: Vec<String> = inside
         .iter()
@@ -131,7 +131,7 @@ fn empty(world: &World, me: &Ref, namespace: &Namespace, now: Time, decision: &m
     let holds = finalizers.is_some_and(|all| all.iter().any(|name| name == FINALIZER));
     if inside.is_empty() && holds {
         decision.push(
-            Deed::Sweep { target: me.clone() },
+            Action::Sweep { target: me.clone() },
             "all other content is deleted",
         );
         let rest: Vec<_> = finalizers
@@ -139,13 +139,13 @@ fn empty(world: &World, me: &Ref, namespace: &Namespace, now: Time, decision: &m
             .flatten()
             .filter(|f| *f != FINALIZER)
             .collect();
-        let deed = Deed::Patch {
+        let action = Action::Patch {
             target: me.clone(),
             part: Part::Finalize,
             guard: Guard::same(namespace),
             patch: json!({ "spec": { "finalizers": rest } }),
         };
-        decision.push(deed, "namespace is empty");
+        decision.push(action, "namespace is empty");
     }
 }
 
@@ -209,12 +209,12 @@ fn report(
     };
     let wanted = json!({ "phase": "Terminating", "conditions": conditions.to_json() });
     if let Some(status) = difference(&old, wanted) {
-        let deed = Deed::Patch {
+        let action = Action::Patch {
             target: me.clone(),
             part: Part::Status,
             guard: Guard::same(namespace),
             patch: json!({ "status": status }),
         };
-        decision.push(deed, "namespace is terminating");
+        decision.push(action, "namespace is terminating");
     }
 }

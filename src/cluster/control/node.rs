@@ -17,12 +17,12 @@ use crate::control::conditions::{
     Conditions, Says, is_node_ready as is_ready, of_node as condition,
 };
 use crate::control::failover::{NOT_READY, UNREACHABLE, movable};
-use crate::control::{Rule, pods};
+use crate::control::{Controller, pods};
 use crate::object::{Facts, from_kube, to_kube};
-use crate::operation::{Decision, Deed, Note};
+use crate::operation::{Decision, Action, EventSpec};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::tolerated;
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// How many heartbeats may be missed before a node is held for dead.
 pub const MISSED: u32 = 4;
@@ -70,12 +70,12 @@ impl Default for Nodes {
     }
 }
 
-impl Rule for Nodes {
+impl Controller for Nodes {
     fn name(&self) -> &'static str {
         "node-controller"
     }
 
-    fn concerns(&self, _: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, _: &Cache, change: &Change) -> Vec<Ref> {
         let node = |name: &str| Ref::to::<Node>("", name);
         match change.target.kind {
             own if own == Kind::of::<Node>() => vec![change.target.clone()],
@@ -90,27 +90,27 @@ impl Rule for Nodes {
         }
     }
 
-    fn decide(&self, world: &World, me: &Ref, now: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
         let mut decision = Decision::default();
-        let Some(node) = world.nodes.get("", &me.name) else {
+        let Some(node) = cache.nodes.get("", &me.name) else {
             return decision;
         };
-        self.listen(world, me, node, now, &mut decision);
+        self.listen(cache, me, node, now, &mut decision);
         if decision.operations.is_empty() {
             taint(me, node, now, &mut decision);
         }
         if !is_ready(node) {
-            withdraw_pods(world, node, now, &mut decision);
+            withdraw_pods(cache, node, now, &mut decision);
         }
-        self.evict(world, me, node, now, &mut decision);
+        self.evict(cache, me, node, now, &mut decision);
         decision
     }
 }
 
 impl Nodes {
     /// Says `Unknown` when a node has been silent too long.
-    fn listen(&self, world: &World, me: &Ref, node: &Node, now: Time, decision: &mut Decision) {
-        let Some(heard) = world.heartbeats.get(&me.name) else {
+    fn listen(&self, cache: &Cache, me: &Ref, node: &Node, now: Time, decision: &mut Decision) {
+        let Some(heard) = cache.heartbeats.get(&me.name) else {
             return;
         };
         let silent = heard.plus(self.grace);
@@ -147,22 +147,22 @@ impl Nodes {
         }
         if changed {
             let status = json!({ "conditions": conditions.to_json() });
-            let deed = Deed::status(me.clone(), node, status);
+            let action = Action::status(me.clone(), node, status);
             let cause = format!("no heartbeat for {}s", now.since(*heard).as_secs());
             let text = format!("Node {} status is now: NodeNotReady", me.name);
-            decision.push_noted(deed, cause, note(me, node, "NodeNotReady", text));
+            decision.push_noted(action, cause, note(me, node, "NodeNotReady", text));
         }
     }
 
     /// Ends pods whose toleration of a `NoExecute` taint is over.
-    fn evict(&self, world: &World, me: &Ref, node: &Node, now: Time, decision: &mut Decision) {
+    fn evict(&self, cache: &Cache, me: &Ref, node: &Node, now: Time, decision: &mut Decision) {
         let driving: Vec<&Taint> = taints(node).filter(|t| t.effect == "NoExecute").collect();
         if driving.is_empty() {
             return;
         }
-        let all_silent = world.nodes.all().all(|node| !is_ready(node));
+        let all_silent = cache.nodes.all().all(|node| !is_ready(node));
         let mut due = Vec::new();
-        for pod in world.pods_on(&me.name) {
+        for pod in cache.pods_on(&me.name) {
             if pod.is_leaving() || pods::has_ended(pod) {
                 continue;
             }
@@ -185,7 +185,7 @@ impl Nodes {
             }
         }
         let failing_over = due.iter().filter(|(.., is_failover)| *is_failover);
-        let movable = movable(world, &Vec::from_iter(failing_over.map(|(pod, ..)| *pod)));
+        let movable = movable(cache, &Vec::from_iter(failing_over.map(|(pod, ..)| *pod)));
         let mut left = BURST;
         for (pod, taint, is_failover) in due {
             if is_failover && !movable.contains(pod.uid()) {
@@ -198,7 +198,7 @@ impl Nodes {
                     pod.namespace(),
                     pod.name()
                 );
-                let note = Note {
+                let note = EventSpec {
                     about: target.clone(),
                     uid: pod.uid().to_owned(),
                     warning: false,
@@ -206,7 +206,7 @@ impl Nodes {
                     message: text,
                 };
                 let cause = format!("{} has taint {}", me.name, taint.key);
-                decision.push_noted(Deed::delete(target, pod), cause, note);
+                decision.push_noted(Action::delete(target, pod), cause, note);
             }
         }
         if left == 0 {
@@ -306,13 +306,13 @@ fn taint(me: &Ref, node: &Node, now: Time, decision: &mut Decision) {
     }
     if kept != taints(node).count() || wanted.len() != kept {
         let patch = json!({ "spec": { "taints": wanted } });
-        decision.push(Deed::patch(me.clone(), node, patch), "node state changed");
+        decision.push(Action::patch(me.clone(), node, patch), "node state changed");
     }
 }
 
 /// Pods of a node that is not there are not ready, so that nobody is led to them.
-fn withdraw_pods(world: &World, node: &Node, now: Time, decision: &mut Decision) {
-    for pod in world.pods_on(node.name()).filter(|pod| pods::is_ready(pod)) {
+fn withdraw_pods(cache: &Cache, node: &Node, now: Time, decision: &mut Decision) {
+    for pod in cache.pods_on(node.name()).filter(|pod| pods::is_ready(pod)) {
         let old = pod
             .status
             .as_ref()
@@ -328,12 +328,12 @@ fn withdraw_pods(world: &World, node: &Node, now: Time, decision: &mut Decision)
         let target = Ref::to::<Pod>(pod.namespace(), pod.name());
         let status = json!({ "conditions": conditions.to_json() });
         let cause = format!("{} is not ready", node.name());
-        decision.push(Deed::status(target, &**pod, status), cause);
+        decision.push(Action::status(target, &**pod, status), cause);
     }
 }
 
-fn note(me: &Ref, node: &Node, reason: &str, message: String) -> Note {
-    Note {
+fn note(me: &Ref, node: &Node, reason: &str, message: String) -> EventSpec {
+    EventSpec {
         about: me.clone(),
         uid: node.uid().to_owned(),
         warning: false,

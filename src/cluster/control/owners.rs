@@ -16,11 +16,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use orc_base::Time;
 use serde_json::json;
 
-use crate::control::Rule;
+use crate::control::Controller;
 use crate::object::Facts;
-use crate::operation::{Decision, Deed, Dependents, Guard};
+use crate::operation::{Decision, Action, Dependents, Guard};
 use crate::reference::Ref;
-use crate::world::{Change, Seen, World};
+use crate::cache::{Change, Seen, Cache};
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
@@ -29,47 +29,47 @@ const ORPHAN: &str = "orphan";
 #[derive(Debug, Default)]
 pub struct Owners;
 
-impl Rule for Owners {
+impl Controller for Owners {
     fn name(&self) -> &'static str {
         "generic-garbage-collector"
     }
 
-    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         let mut found = vec![change.target.clone()];
         let left = |seen: &Arc<Seen>| seen.is_leaving();
         let ends =
             change.after.as_ref().is_none_or(left) || change.before.as_ref().is_some_and(left);
         for seen in change.both() {
             if ends {
-                found.extend(world.dependents(seen.uid()).cloned());
+                found.extend(cache.dependents(seen.uid()).cloned());
             }
             let owners = seen.meta.owner_references.iter().flatten();
-            let owners = owners.filter_map(|owner| world.of_uid(&owner.uid));
-            found.extend(owners.filter(|owner| waits(world, owner)).cloned());
+            let owners = owners.filter_map(|owner| cache.of_uid(&owner.uid));
+            found.extend(owners.filter(|owner| waits(cache, owner)).cloned());
         }
         found.sort();
         found.dedup();
         found
     }
 
-    fn decide(&self, world: &World, me: &Ref, _: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, _: Time) -> Decision {
         let mut decision = Decision::default();
-        let Some(seen) = world.seen(me) else {
+        let Some(seen) = cache.seen(me) else {
             return decision;
         };
         if !seen.is_leaving() {
-            follow_owners(world, me, seen, &mut decision);
+            follow_owners(cache, me, seen, &mut decision);
         } else if seen.has_finalizer(ORPHAN) {
-            orphan(world, me, seen, &mut decision);
+            orphan(cache, me, seen, &mut decision);
         } else if seen.has_finalizer(FOREGROUND) {
-            go_last(world, me, seen, &mut decision);
+            go_last(cache, me, seen, &mut decision);
         }
         decision
     }
 }
 
-fn waits(world: &World, target: &Ref) -> bool {
-    let seen = world.seen(target);
+fn waits(cache: &Cache, target: &Ref) -> bool {
+    let seen = cache.seen(target);
     seen.is_some_and(|seen| {
         seen.is_leaving() && (seen.has_finalizer(FOREGROUND) || seen.has_finalizer(ORPHAN))
     })
@@ -82,8 +82,8 @@ enum Standing {
     WaitsForMe,
 }
 
-fn standing(world: &World, me: &Ref, owner: &OwnerReference) -> Standing {
-    let Some((kind, namespaced)) = world.kind(&owner.api_version, &owner.kind) else {
+fn standing(cache: &Cache, me: &Ref, owner: &OwnerReference) -> Standing {
+    let Some((kind, namespaced)) = cache.kind(&owner.api_version, &owner.kind) else {
         return Standing::Solid;
     };
     if namespaced && me.namespace.is_empty() {
@@ -95,14 +95,14 @@ fn standing(world: &World, me: &Ref, owner: &OwnerReference) -> Standing {
         String::new()
     };
     let name = owner.name.clone();
-    match world.owner_of(owner, &me.namespace) {
+    match cache.owner_of(owner, &me.namespace) {
         None => Standing::Gone(Ref {
             kind,
             namespace,
             name,
         }),
         Some(target) => {
-            let seen = world.seen(target);
+            let seen = cache.seen(target);
             let waits = seen.is_some_and(|s| s.is_leaving() && s.has_finalizer(FOREGROUND));
             if waits {
                 Standing::WaitsForMe
@@ -114,13 +114,13 @@ fn standing(world: &World, me: &Ref, owner: &OwnerReference) -> Standing {
 }
 
 /// Goes when no owner is left; forgets those that are gone when another stays.
-fn follow_owners(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) {
+fn follow_owners(cache: &Cache, me: &Ref, seen: &Seen, decision: &mut Decision) {
     let owners: Vec<&OwnerReference> = seen.meta.owner_references.iter().flatten().collect();
     let mut solid = Vec::new();
     let mut gone = Vec::new();
     let mut waiting = false;
     for owner in &owners {
-        match standing(world, me, owner) {
+        match standing(cache, me, owner) {
             Standing::Solid => solid.push(*owner),
             Standing::Gone(target) => gone.push((target, owner.uid.clone())),
             Standing::WaitsForMe => waiting = true,
@@ -132,19 +132,19 @@ fn follow_owners(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) 
     if !solid.is_empty() {
         let patch = json!({ "metadata": { "ownerReferences": solid } });
         // Which may be wrong of an owner that was not seen yet: that one is asked for, too.
-        let deed = Deed::Patch {
+        let action = Action::Patch {
             target: me.clone(),
             part: crate::operation::Part::Spec,
             guard: Guard::unchanged(seen),
             patch,
         };
         if gone.is_empty() || waiting {
-            decision.push(deed, "another owner remains");
+            decision.push(action, "another owner remains");
         } else {
             decision.push(
-                Deed::Unless {
+                Action::Unless {
                     gone,
-                    deed: Box::new(deed),
+                    action: Box::new(action),
                 },
                 "another owner remains",
             );
@@ -152,15 +152,15 @@ fn follow_owners(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) 
         return;
     }
     let foreground = waiting
-        && world
+        && cache
             .dependents(seen.uid())
-            .any(|dependent| blocks(world, dependent, seen));
+            .any(|dependent| blocks(cache, dependent, seen));
     let cause = match (&gone[..], waiting) {
         (_, true) => "owner is waiting for its dependents to be deleted".to_owned(),
         ([(owner, _)], _) => format!("owner {owner} was deleted"),
         _ => "all owners were deleted".to_owned(),
     };
-    let deed = Deed::Delete {
+    let action = Action::Delete {
         target: me.clone(),
         guard: Guard::same(seen),
         grace_s: None,
@@ -171,13 +171,13 @@ fn follow_owners(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) 
         },
         gone,
     };
-    decision.push(deed, cause);
+    decision.push(action, cause);
 }
 
 /// Takes the references to an owner that leaves its dependents behind, then its finalizer.
-fn orphan(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) {
-    for target in world.dependents(seen.uid()) {
-        let Some(dependent) = world.seen(target) else {
+fn orphan(cache: &Cache, me: &Ref, seen: &Seen, decision: &mut Decision) {
+    for target in cache.dependents(seen.uid()) {
+        let Some(dependent) = cache.seen(target) else {
             continue;
         };
         let owners = dependent.meta.owner_references.iter().flatten();
@@ -185,7 +185,7 @@ fn orphan(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) {
         let others = (!others.is_empty()).then_some(others);
         let patch = json!({ "metadata": { "ownerReferences": others } });
         decision.push(
-            Deed::patch(target.clone(), &**dependent, patch),
+            Action::patch(target.clone(), &**dependent, patch),
             format!("orphaned by {me}"),
         );
     }
@@ -195,11 +195,11 @@ fn orphan(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) {
 }
 
 /// Waits for the dependents that hold it back.
-fn go_last(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) {
-    let blocking = world
+fn go_last(cache: &Cache, me: &Ref, seen: &Seen, decision: &mut Decision) {
+    let blocking = cache
         .dependents(seen.uid())
-        .filter(|dependent| blocks(world, dependent, seen));
-    let holds = |dependent: &&Ref| !in_circle(world, dependent, me);
+        .filter(|dependent| blocks(cache, dependent, seen));
+    let holds = |dependent: &&Ref| !in_circle(cache, dependent, me);
     if blocking.filter(holds).count() == 0 {
         take_finalizer(
             me,
@@ -212,8 +212,8 @@ fn go_last(world: &World, me: &Ref, seen: &Seen, decision: &mut Decision) {
 }
 
 /// Whether the foreground deletion of `owner` waits for `dependent`.
-fn blocks(world: &World, dependent: &Ref, owner: &Seen) -> bool {
-    let seen = world.seen(dependent);
+fn blocks(cache: &Cache, dependent: &Ref, owner: &Seen) -> bool {
+    let seen = cache.seen(dependent);
     let owners = seen
         .into_iter()
         .flat_map(|seen| seen.meta.owner_references.iter().flatten());
@@ -222,19 +222,19 @@ fn blocks(world: &World, dependent: &Ref, owner: &Seen) -> bool {
 }
 
 /// Whether `from` itself waits, however far round, for `me`: two that wait for each other never end.
-fn in_circle(world: &World, from: &Ref, me: &Ref) -> bool {
+fn in_circle(cache: &Cache, from: &Ref, me: &Ref) -> bool {
     let mut met: BTreeSet<&Ref> = BTreeSet::new();
     let mut open = vec![from];
     while let Some(next) = open.pop() {
         if next == me {
             return true;
         }
-        let Some(seen) = world.seen(next) else {
+        let Some(seen) = cache.seen(next) else {
             continue;
         };
         if met.insert(next) && seen.is_leaving() && seen.has_finalizer(FOREGROUND) {
-            let dependents = world.dependents(seen.uid());
-            open.extend(dependents.filter(|dependent| blocks(world, dependent, seen)));
+            let dependents = cache.dependents(seen.uid());
+            open.extend(dependents.filter(|dependent| blocks(cache, dependent, seen)));
         }
     }
     false
@@ -244,5 +244,5 @@ fn take_finalizer(me: &Ref, seen: &Seen, name: &str, cause: &str, decision: &mut
     let finalizers = seen.meta.finalizers.iter().flatten();
     let rest: Vec<_> = finalizers.filter(|other| *other != name).collect();
     let patch = json!({ "metadata": { "finalizers": rest } });
-    decision.push(Deed::patch(me.clone(), seen, patch), cause);
+    decision.push(Action::patch(me.clone(), seen, patch), cause);
 }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use orc_base::Time;
 
-use crate::control::{Rule, pods};
+use crate::control::{Controller, pods};
 use crate::object::Facts;
-use crate::operation::{Decision, Deed, Dependents, Guard};
+use crate::operation::{Decision, Action, Dependents, Guard};
 use crate::reference::{Kind, Ref};
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
@@ -32,16 +32,16 @@ fn everyone() -> Ref {
     Ref::to::<Pod>("", "")
 }
 
-impl Rule for PodGc {
+impl Controller for PodGc {
     fn name(&self) -> &'static str {
         "pod-garbage-collector"
     }
 
-    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         match change.target.kind {
             own if own == Kind::of::<Pod>() => vec![change.target.clone(), everyone()],
             own if own == Kind::of::<Node>() => {
-                let pods = world.pods_on(&change.target.name);
+                let pods = cache.pods_on(&change.target.name);
                 pods.map(|pod| Ref::to::<Pod>(pod.namespace(), pod.name()))
                     .collect()
             }
@@ -49,12 +49,12 @@ impl Rule for PodGc {
         }
     }
 
-    fn decide(&self, world: &World, me: &Ref, _: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, _: Time) -> Decision {
         let mut decision = Decision::default();
         if *me == everyone() {
-            self.trim(world, &mut decision);
-        } else if let Some(pod) = world.pods.get(&me.namespace, &me.name)
-            && let Some(cause) = hopeless(world, pod)
+            self.trim(cache, &mut decision);
+        } else if let Some(pod) = cache.pods.get(&me.namespace, &me.name)
+            && let Some(cause) = hopeless(cache, pod)
         {
             end(pod, &cause, &mut decision);
         }
@@ -63,8 +63,8 @@ impl Rule for PodGc {
 }
 
 impl PodGc {
-    fn trim(&self, world: &World, decision: &mut Decision) {
-        let ended = world
+    fn trim(&self, cache: &Cache, decision: &mut Decision) {
+        let ended = cache
             .pods
             .all()
             .filter(|pod| pods::has_ended(pod) && !pod.is_leaving());
@@ -84,13 +84,13 @@ impl PodGc {
 }
 
 /// Why nobody will ever end this pod.
-fn hopeless(world: &World, pod: &Pod) -> Option<String> {
+fn hopeless(cache: &Cache, pod: &Pod) -> Option<String> {
     let Some(name) = pods::node(pod) else {
         return pod
             .is_leaving()
             .then(|| "pod was never scheduled".to_owned());
     };
-    let Some(node) = world.nodes.get("", name) else {
+    let Some(node) = cache.nodes.get("", name) else {
         return Some(format!("node {name} no longer exists"));
     };
     let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_ref());
@@ -100,12 +100,12 @@ fn hopeless(world: &World, pod: &Pod) -> Option<String> {
 }
 
 fn end(pod: &Pod, cause: &str, decision: &mut Decision) {
-    let deed = Deed::Delete {
+    let action = Action::Delete {
         target: Ref::to::<Pod>(pod.namespace(), pod.name()),
         guard: Guard::same(pod),
         grace_s: Some(0),
         dependents: Dependents::Background,
         gone: Vec::new(),
     };
-    decision.push(deed, cause);
+    decision.push(action, cause);
 }

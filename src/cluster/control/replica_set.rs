@@ -12,16 +12,16 @@ use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use orc_base::Time;
 use serde_json::json;
 
-use crate::control::Rule;
+use crate::control::Controller;
 use crate::control::claim::{claim, reference};
 use crate::control::conditions::difference;
 use crate::control::{failover, names, pods, slots};
 use crate::labels;
 use crate::marks::{MOVED_FROM, SLOT};
 use crate::object::Facts;
-use crate::operation::{Decision, Deed, Note};
+use crate::operation::{Decision, Action, EventSpec};
 use crate::reference::{Kind, Ref};
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// Of a set under a deployment: how many replicas all its sets have together.
 pub(crate) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
@@ -39,7 +39,7 @@ impl ReplicaSets {
     pub const OF_CONTROLLERS: Self = Self(Kind::of::<ReplicationController>());
 }
 
-impl Rule for ReplicaSets {
+impl Controller for ReplicaSets {
     fn name(&self) -> &'static str {
         match *self == Self::RULE {
             true => "replicaset-controller",
@@ -47,7 +47,7 @@ impl Rule for ReplicaSets {
         }
     }
 
-    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         let kind = self.0;
         match change.target.kind {
             own if own == kind => vec![change.target.clone()],
@@ -56,7 +56,7 @@ impl Rule for ReplicaSets {
                 let strays = change.after.iter().filter(|pod| pod.controller().is_none());
                 let namespace = &change.target.namespace;
                 let pickers = strays.flat_map(|pod| {
-                    let sets = world.replicators(kind).inside(namespace);
+                    let sets = cache.replicators(kind).inside(namespace);
                     sets.filter(|set| picks(set, pod.labels()))
                         .map(|set| Ref {
                             kind,
@@ -71,21 +71,21 @@ impl Rule for ReplicaSets {
         }
     }
 
-    fn decide(&self, world: &World, me: &Ref, now: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
         let mut decision = Decision::default();
-        let Some(set) = world.replicators(self.0).get(&me.namespace, &me.name) else {
+        let Some(set) = cache.replicators(self.0).get(&me.namespace, &me.name) else {
             return decision;
         };
         let Some(spec) = &set.spec else {
             return decision;
         };
-        let around = world.pods_around(set.uid(), &me.namespace);
+        let around = cache.pods_around(set.uid(), &me.namespace);
         let own = claim(me, &**set, &spec.selector, around, &mut decision);
         let (active, ended): (Vec<_>, Vec<_>) = own
             .into_iter()
             .partition(|pod| pods::is_active(pod) || pods::rests(pod));
         if !set.is_leaving() {
-            scale(world, me, set, &active, &ended, &mut decision);
+            scale(cache, me, set, &active, &ended, &mut decision);
         }
         let leaving = ended.iter().filter(|pod| pod.is_leaving()).count();
         report(me, set, &active, leaving, now, &mut decision);
@@ -124,7 +124,7 @@ pub(crate) fn wanted(set: &ReplicaSet) -> i32 {
 }
 
 fn scale(
-    world: &World,
+    cache: &Cache,
     me: &Ref,
     set: &ReplicaSet,
     active: &[&Arc<Pod>],
@@ -135,7 +135,7 @@ fn scale(
     let there = active.len();
     if there < wanted {
         create(
-            world,
+            cache,
             me,
             set,
             active,
@@ -145,7 +145,7 @@ fn scale(
         );
     }
     for pod in surplus(
-        world,
+        cache,
         me,
         set,
         active,
@@ -159,12 +159,12 @@ fn scale(
             format!("Deleted pod: {}", pod.name()),
         );
         let cause = format!("{there} active, {wanted} desired");
-        decision.push_noted(Deed::delete(target, &**pod), cause, note);
+        decision.push_noted(Action::delete(target, &**pod), cause, note);
     }
 }
 
 fn create(
-    world: &World,
+    cache: &Cache,
     me: &Ref,
     set: &ReplicaSet,
     active: &[&Arc<Pod>],
@@ -179,27 +179,27 @@ fn create(
     let whole = set.annotations().get(DESIRED);
     let whole = whole.and_then(|text| text.parse().ok());
     let whole = whole.unwrap_or(u64::try_from(wanted).unwrap_or(0));
-    let mut numbers = slots::free(active, &related(world, me, set), whole);
-    let taken = |name: &str| world.pods.get(&me.namespace, name).is_some();
+    let mut numbers = slots::free(active, &related(cache, me, set), whole);
+    let taken = |name: &str| cache.pods.get(&me.namespace, name).is_some();
     for name in names::free(&me.name, set.uid(), count, taken) {
         let target = Ref::to::<Pod>(&me.namespace, &name);
         let prefix = format!("{}-", me.name);
         let mut object = pods::from_template(template, &target, &prefix, &owner);
         if let Some(number) = numbers.next() {
             object["metadata"]["annotations"][SLOT] = json!(number.to_string());
-            if let Some(reason) = failover::moved_from(world, ended, number) {
+            if let Some(reason) = failover::moved_from(cache, ended, number) {
                 object["metadata"]["annotations"][MOVED_FROM] = json!(reason);
             }
         }
         let note = note(me, set, "SuccessfulCreate", format!("Created pod: {name}"));
         let cause = format!("{count} of {wanted} missing");
-        decision.push_noted(Deed::Create { target, object }, cause, note);
+        decision.push_noted(Action::Create { target, object }, cause, note);
     }
 }
 
 /// The `count` pods that can be spared most.
 fn surplus<'p>(
-    world: &World,
+    cache: &Cache,
     me: &Ref,
     set: &ReplicaSet,
     active: &[&'p Arc<Pod>],
@@ -209,7 +209,7 @@ fn surplus<'p>(
         return Vec::new();
     }
     let mut there: HashMap<&str, usize> = HashMap::new();
-    let family = related(world, me, set);
+    let family = related(cache, me, set);
     for pod in &family {
         if let Some(node) = pods::node(pod) {
             *there.entry(node).or_default() += 1;
@@ -231,16 +231,16 @@ fn surplus<'p>(
 }
 
 /// The pods of all replica sets under the same owner: a rollout's old and new ones.
-fn related<'w>(world: &'w World, me: &Ref, set: &'w ReplicaSet) -> Vec<&'w Arc<Pod>> {
+fn related<'w>(cache: &'w Cache, me: &Ref, set: &'w ReplicaSet) -> Vec<&'w Arc<Pod>> {
     let owner = set.controller().map(|owner| owner.uid.as_str());
-    let sets = world.replicators(me.kind).inside(set.namespace());
+    let sets = cache.replicators(me.kind).inside(set.namespace());
     let family = sets.filter(|other| match owner {
         Some(uid) => other.is_governed_by(uid),
         None => other.uid() == set.uid(),
     });
     family
-        .flat_map(|set| world.dependents(set.uid()))
-        .filter_map(|target| world.pods.get(&target.namespace, &target.name))
+        .flat_map(|set| cache.dependents(set.uid()))
+        .filter_map(|target| cache.pods.get(&target.namespace, &target.name))
         .filter(|pod| pods::is_active(pod))
         .collect()
 }
@@ -285,12 +285,12 @@ fn report(
         wanted["terminatingReplicas"] = leaving.into();
     }
     if let Some(status) = difference(&set.status, wanted) {
-        decision.push(Deed::status(me.clone(), set, status), "pods changed");
+        decision.push(Action::status(me.clone(), set, status), "pods changed");
     }
 }
 
-fn note(me: &Ref, set: &ReplicaSet, reason: &str, message: String) -> Note {
-    Note {
+fn note(me: &Ref, set: &ReplicaSet, reason: &str, message: String) -> EventSpec {
+    EventSpec {
         about: me.clone(),
         uid: set.uid().to_owned(),
         warning: false,

@@ -14,11 +14,11 @@ use orc_base::Time;
 use serde_json::{Value, json};
 
 use crate::control::claim::reference;
-use crate::control::{Rule, names, pods};
+use crate::control::{Controller, names, pods};
 use crate::object::Facts;
-use crate::operation::{Decision, Deed};
+use crate::operation::{Decision, Action};
 use crate::reference::{Kind, Ref};
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 const NAME: &str = "kubernetes.io/service-name";
 const MANAGED: &str = "endpointslice.kubernetes.io/managed-by";
@@ -32,12 +32,12 @@ const ENDPOINTS: usize = 1000;
 #[derive(Debug, Default)]
 pub struct Services;
 
-impl Rule for Services {
+impl Controller for Services {
     fn name(&self) -> &'static str {
         "endpointslice-controller"
     }
 
-    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         let namespace = &change.target.namespace;
         let service = |name: &str| Ref::to::<Service>(namespace, name);
         match change.target.kind {
@@ -48,7 +48,7 @@ impl Rule for Services {
                 names.map(|name| service(name)).collect()
             }
             own if own == Kind::of::<Pod>() => {
-                let picking = world
+                let picking = cache
                     .services
                     .inside(namespace)
                     .filter(|service| change.both().any(|seen| picks(service, seen.labels())));
@@ -58,9 +58,9 @@ impl Rule for Services {
         }
     }
 
-    fn decide(&self, world: &World, me: &Ref, _: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, _: Time) -> Decision {
         let mut decision = Decision::default();
-        let Some(service) = world.services.get(&me.namespace, &me.name) else {
+        let Some(service) = cache.services.get(&me.namespace, &me.name) else {
             return decision;
         };
         let selects = service
@@ -70,9 +70,9 @@ impl Rule for Services {
         if service.is_leaving() || selects.is_none_or(BTreeMap::is_empty) {
             return decision;
         }
-        let backends = backends(world, service);
-        slices(world, me, service, &backends, &mut decision);
-        endpoints(world, me, service, &backends, &mut decision);
+        let backends = backends(cache, service);
+        slices(cache, me, service, &backends, &mut decision);
+        endpoints(cache, me, service, &backends, &mut decision);
         decision
     }
 }
@@ -100,14 +100,14 @@ fn picks(service: &Service, labels: &crate::labels::Labels) -> bool {
     })
 }
 
-fn backends<'w>(world: &'w World, service: &'w Service) -> Vec<Backend<'w>> {
+fn backends<'w>(cache: &'w Cache, service: &'w Service) -> Vec<Backend<'w>> {
     let spec = service.spec.clone().unwrap_or_default();
     let always = spec.publish_not_ready_addresses == Some(true);
-    let pods = world.pods.inside(service.namespace());
+    let pods = cache.pods.inside(service.namespace());
     pods.filter(|pod| picks(service, pod.labels()) && !pods::has_ended(pod))
         .filter_map(|pod| {
             let addresses = addresses(pod);
-            let node = world.nodes.get("", pods::node(pod).unwrap_or_default());
+            let node = cache.nodes.get("", pods::node(pod).unwrap_or_default());
             let serving = pods::is_ready(pod);
             (!addresses.is_empty()).then(|| Backend {
                 pod,
@@ -174,14 +174,14 @@ fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
 }
 
 fn slices(
-    world: &World,
+    cache: &Cache,
     me: &Ref,
     service: &Service,
     backends: &[Backend<'_>],
     decision: &mut Decision,
 ) {
     let wanted = wanted_slices(me, service, backends);
-    let there = world.slices.inside(&me.namespace).filter(|slice| {
+    let there = cache.slices.inside(&me.namespace).filter(|slice| {
         slice
             .labels()
             .get(NAME)
@@ -198,11 +198,11 @@ fn slices(
         match there.get(name.as_str()) {
             None => {
                 let object = object.clone();
-                decision.push(Deed::Create { target, object }, "pods changed");
+                decision.push(Action::Create { target, object }, "pods changed");
             }
             Some(slice) => {
                 if let Some(patch) = changed(&json!(***slice), object, &["endpoints", "ports"]) {
-                    decision.push(Deed::patch(target, &***slice, patch), "pods changed");
+                    decision.push(Action::patch(target, &***slice, patch), "pods changed");
                 }
             }
         }
@@ -212,7 +212,7 @@ fn slices(
         .filter(|(name, slice)| !wanted.contains_key(**name) && !slice.is_leaving());
     for (name, slice) in superfluous {
         let target = Ref::to::<EndpointSlice>(&me.namespace, name);
-        decision.push(Deed::delete(target, &***slice), "slice is no longer needed");
+        decision.push(Action::delete(target, &***slice), "slice is no longer needed");
     }
 }
 
@@ -336,7 +336,7 @@ fn hostname<'p>(service: &Service, pod: &'p Pod) -> Option<&'p str> {
 }
 
 fn endpoints(
-    world: &World,
+    cache: &Cache,
     me: &Ref,
     service: &Service,
     backends: &[Backend<'_>],
@@ -360,11 +360,11 @@ fn endpoints(
         },
         "subsets": subsets,
     });
-    match world.endpoints.get(&me.namespace, &me.name) {
-        None => decision.push(Deed::Create { target, object }, "pods changed"),
+    match cache.endpoints.get(&me.namespace, &me.name) {
+        None => decision.push(Action::Create { target, object }, "pods changed"),
         Some(there) => {
             if let Some(patch) = changed(&json!(**there), &object, &["subsets"]) {
-                decision.push(Deed::patch(target, &**there, patch), "pods changed");
+                decision.push(Action::patch(target, &**there, patch), "pods changed");
             }
         }
     }

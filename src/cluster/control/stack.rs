@@ -10,12 +10,12 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
 use orc_base::Time;
 use serde_json::json;
 
-use crate::control::Rule;
+use crate::control::Controller;
 use crate::marks::{EMPTY, MADE};
 use crate::object::Facts;
-use crate::operation::{Decision, Deed, Dependents, Guard};
+use crate::operation::{Decision, Action, Dependents, Guard};
 use crate::reference::{Kind, Ref};
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// How long an empty namespace stays.
 const STAY: Duration = Duration::from_secs(10);
@@ -24,25 +24,25 @@ const STAY: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct Stacks;
 
-impl Rule for Stacks {
+impl Controller for Stacks {
     fn name(&self) -> &'static str {
         "stack-controller"
     }
 
-    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         let name = match change.target.kind == Kind::of::<Namespace>() {
             true => &change.target.name,
             false => &change.target.namespace,
         };
-        let namespace = world.namespaces.get("", name);
+        let namespace = cache.namespaces.get("", name);
         let made = namespace.is_some_and(|own| own.annotations().contains_key(MADE));
         let target = made.then(|| Ref::to::<Namespace>("", name));
         target.into_iter().collect()
     }
 
-    fn decide(&self, world: &World, me: &Ref, now: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
         let mut decision = Decision::default();
-        let Some(namespace) = world.namespaces.get("", &me.name) else {
+        let Some(namespace) = cache.namespaces.get("", &me.name) else {
             return decision;
         };
         if namespace.is_leaving() {
@@ -52,22 +52,22 @@ impl Rule for Stacks {
         let since = since.and_then(|text| text.parse::<Time>().ok());
         let mark = |text: Option<String>| {
             let patch = json!({ "metadata": { "annotations": { EMPTY: text } } });
-            Deed::patch(me.clone(), &**namespace, patch)
+            Action::patch(me.clone(), &**namespace, patch)
         };
-        match (is_empty(world, me), since) {
+        match (is_empty(cache, me), since) {
             (false, None) => {}
             (false, Some(_)) => decision.push(mark(None), "namespace is not empty"),
             (true, None) => decision.push(mark(Some(now.to_string())), "namespace is empty"),
             (true, Some(since)) if now < since.plus(STAY) => decision.look_again(since.plus(STAY)),
             (true, Some(_)) => {
-                let deed = Deed::Delete {
+                let action = Action::Delete {
                     target: me.clone(),
                     guard: Guard::unchanged(&**namespace),
                     grace_s: None,
                     dependents: Dependents::Background,
                     gone: Vec::new(),
                 };
-                decision.push(deed, "stack was removed");
+                decision.push(action, "stack was removed");
             }
         }
         decision
@@ -75,10 +75,10 @@ impl Rule for Stacks {
 }
 
 /// Whether there is nothing but what every namespace has.
-fn is_empty(world: &World, me: &Ref) -> bool {
+fn is_empty(cache: &Cache, me: &Ref) -> bool {
     let furniture = |target: &Ref| {
         target.kind == Kind::of::<ServiceAccount>() && target.name == "default"
             || target.kind == Kind::of::<ConfigMap>() && target.name == "kube-root-ca.crt"
     };
-    world.inside(&me.name).all(|(target, _)| furniture(target))
+    cache.inside(&me.name).all(|(target, _)| furniture(target))
 }

@@ -12,9 +12,9 @@ use orc_host::swarm::volumes::VolumeState;
 use serde_json::json;
 
 use crate::control::conditions::is_node_ready;
-use crate::control::{Rule, pods};
+use crate::control::{Controller, pods};
 use crate::object::Facts;
-use crate::operation::{Decision, Deed};
+use crate::operation::{Decision, Action};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::meets_affinity;
 use crate::volume::inventory::{ANNOTATION, Inventory};
@@ -22,7 +22,7 @@ use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::record::{
     self, CLAIM_NAMESPACE, Move, NODE_UID, NodeStatus, PROJECT, Phase, REPORTED, Record, is_claimed,
 };
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// How long a node stays assigned to a volume that no task has created.
 const RESERVATION: Duration = Duration::from_secs(60);
@@ -31,12 +31,12 @@ const RESERVATION: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub struct Volumes;
 
-impl Rule for Volumes {
+impl Controller for Volumes {
     fn name(&self) -> &'static str {
         "volume-controller"
     }
 
-    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         let Ref { kind, name, .. } = &change.target;
         let node = |name: &str| Ref::to::<Node>("", name);
         if *kind == Kind::of::<Node>() {
@@ -49,13 +49,13 @@ impl Rule for Volumes {
         } else if *kind == Kind::of::<PersistentVolume>()
             || *kind == Kind::of::<PersistentVolumeClaim>()
         {
-            match world.volumes.get("", name) {
+            match cache.volumes.get("", name) {
                 Some(object) => {
                     Vec::from_iter(Record::read(object).map(|record| node(record.node)))
                 }
                 // If the volume still exists, its node adopts it again.
                 None if *kind == Kind::of::<PersistentVolume>() => {
-                    world.nodes.all().map(|one| node(one.name())).collect()
+                    cache.nodes.all().map(|one| node(one.name())).collect()
                 }
                 None => Vec::new(),
             }
@@ -64,17 +64,17 @@ impl Rule for Volumes {
         }
     }
 
-    fn decide(&self, world: &World, me: &Ref, now: Time) -> Decision {
-        let node = world.nodes.get("", &me.name).map(|node| &**node);
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
+        let node = cache.nodes.get("", &me.name).map(|node| &**node);
         let mut view = View {
-            world,
+            cache,
             node,
             inventory: node.and_then(Inventory::read),
             users: BTreeMap::new(),
             now,
         };
-        for pod in world.pods_on(&me.name).filter(|pod| !pods::has_ended(pod)) {
-            for used in mounts::of_pod(world, pod) {
+        for pod in cache.pods_on(&me.name).filter(|pod| !pods::has_ended(pod)) {
+            for used in mounts::of_pod(cache, pod) {
                 view.users
                     .entry(used.volume.clone())
                     .or_default()
@@ -84,15 +84,15 @@ impl Rule for Volumes {
         let mut decision = Decision::default();
         view.adopt(&mut decision);
         view.release_missing(&mut decision);
-        for record in Record::all(world).filter(|record| record.node == me.name) {
+        for record in Record::all(cache).filter(|record| record.node == me.name) {
             // One write per object: each is guarded by the version that was seen.
             let change = view
                 .follow_move(record, &mut decision)
                 .or_else(|| view.update(record))
                 .or_else(|| view.forget(record, &mut decision))
-                .or_else(|| publish(world, record));
-            if let Some((deed, cause)) = change {
-                decision.push(deed, cause);
+                .or_else(|| publish(cache, record));
+            if let Some((action, cause)) = change {
+                decision.push(action, cause);
             }
         }
         decision
@@ -100,11 +100,11 @@ impl Rule for Volumes {
 }
 
 /// A write and its cause.
-type Step = Option<(Deed, &'static str)>;
+type Step = Option<(Action, &'static str)>;
 
 /// One node.
 struct View<'w> {
-    world: &'w World,
+    cache: &'w Cache,
     node: Option<&'w Node>,
     inventory: Option<Inventory>,
     /// The pods on the node, by the volumes that they mount.
@@ -148,9 +148,9 @@ impl View<'_> {
             .iter()
             .flat_map(|inventory| &inventory.volumes);
         for (volume, project) in BTreeMap::from_iter(mounted.chain(reported)) {
-            if Record::find(self.world, volume, node.name()).is_none() && !self.is_missing(volume) {
-                let deed = record::put(self.world, volume, project, node, self.state(volume));
-                decision.push(deed, "volume exists on the node");
+            if Record::find(self.cache, volume, node.name()).is_none() && !self.is_missing(volume) {
+                let action = record::put(self.cache, volume, project, node, self.state(volume));
+                decision.push(action, "volume exists on the node");
             }
         }
     }
@@ -162,11 +162,11 @@ impl View<'_> {
         };
         let mut next = inventory.clone();
         next.missing
-            .retain(|volume| Record::find(self.world, volume, node.name()).is_some());
+            .retain(|volume| Record::find(self.cache, volume, node.name()).is_some());
         if next != *inventory {
             let patch = json!({ "metadata": { "annotations": { ANNOTATION: next.to_text() } } });
-            let deed = Deed::patch(Ref::to::<Node>("", node.name()), node, patch);
-            decision.push(deed, "missing volume is no longer needed");
+            let action = Action::patch(Ref::to::<Node>("", node.name()), node, patch);
+            decision.push(action, "missing volume is no longer needed");
         }
     }
 
@@ -191,16 +191,16 @@ impl View<'_> {
         let users = self.users(record.volume);
         for (_, pod) in users.iter().filter(|(_, pod)| !pod.is_leaving()) {
             let target = Ref::to::<Pod>(pod.namespace(), pod.name());
-            decision.push(Deed::delete(target, *pod), "volume is being moved");
+            decision.push(Action::delete(target, *pod), "volume is being moved");
         }
         let stopped = Move {
             phase: Phase::Stopped,
             ..lease
         };
-        let deed = record.with_move(record.state(), Some(&stopped));
+        let action = record.with_move(record.state(), Some(&stopped));
         users
             .is_empty()
-            .then_some((deed, "no task uses the volume"))
+            .then_some((action, "no task uses the volume"))
     }
 
     fn update(&self, record: Record<'_>) -> Step {
@@ -232,7 +232,7 @@ impl View<'_> {
 
     fn forget(&self, record: Record<'_>, decision: &mut Decision) -> Step {
         let state = record.state();
-        if record.node_status(self.world) == NodeStatus::Removed || self.is_missing(record.volume) {
+        if record.node_status(self.cache) == NodeStatus::Removed || self.is_missing(record.volume) {
             let is_needed = matches!(state, VolumeState::Bound | VolumeState::Available);
             return (!is_needed).then(|| (record.delete(), "volume data is lost"));
         }
@@ -245,17 +245,17 @@ impl View<'_> {
         }
         // The node may be about to create it, or may have died before it could report it.
         let end = record.object.created().plus(RESERVATION);
-        let is_moving = Record::named(self.world, record.volume)
+        let is_moving = Record::named(self.cache, record.volume)
             .iter()
             .any(|copy| copy.moving().is_some());
         let is_awaited = || {
-            self.world.pods.all().any(|pod| {
+            self.cache.pods.all().any(|pod| {
                 pods::node(pod).is_none()
                     && pod
                         .spec
                         .as_ref()
                         .is_some_and(|spec| meets_affinity(spec, node))
-                    && mounts::is_user(self.world, pod, record.volume)
+                    && mounts::is_user(self.cache, pod, record.volume)
             })
         };
         if self.now < end || is_moving || !is_node_ready(node) || is_claimed(state) && is_awaited()
@@ -272,7 +272,7 @@ impl View<'_> {
 }
 
 /// Derives the phase and the claim from the state.
-fn publish(world: &World, record: Record<'_>) -> Step {
+fn publish(cache: &Cache, record: Record<'_>) -> Step {
     let phase = match record.state() {
         VolumeState::Bound | VolumeState::PerNode => "Bound",
         VolumeState::Available => "Available",
@@ -285,8 +285,8 @@ fn publish(world: &World, record: Record<'_>) -> Step {
         .and_then(|status| status.phase.as_deref())
         != Some(phase)
     {
-        let deed = Deed::status(record.target(), object, json!({ "phase": phase }));
-        return Some((deed, "volume state changed"));
+        let action = Action::status(record.target(), object, json!({ "phase": phase }));
+        return Some((action, "volume state changed"));
     }
     let target = Ref::to::<PersistentVolumeClaim>(CLAIM_NAMESPACE, object.name());
     let is_bound = |claim: &PersistentVolumeClaim| {
@@ -296,19 +296,19 @@ fn publish(world: &World, record: Record<'_>) -> Step {
             .and_then(|status| status.phase.as_deref())
             == Some("Bound")
     };
-    let deed = match (
-        world.claims.get(CLAIM_NAMESPACE, object.name()),
+    let action = match (
+        cache.claims.get(CLAIM_NAMESPACE, object.name()),
         is_claimed(record.state()),
     ) {
-        (None, true) => Deed::Create {
+        (None, true) => Action::Create {
             target,
             object: json!(record.claim()),
         },
         (Some(claim), true) if !is_bound(claim) => {
-            Deed::status(target, &**claim, record::bound_status())
+            Action::status(target, &**claim, record::bound_status())
         }
-        (Some(claim), false) if !claim.is_leaving() => Deed::delete(target, &**claim),
+        (Some(claim), false) if !claim.is_leaving() => Action::delete(target, &**claim),
         _ => return None,
     };
-    Some((deed, "sync the claim with its volume"))
+    Some((action, "sync the claim with its volume"))
 }

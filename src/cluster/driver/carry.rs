@@ -9,7 +9,7 @@ use orc_kube::{DeleteOptions, ListOptions, Objects, Reason, Scope, Write, WriteO
 use serde_json::Value;
 
 use crate::feed::{plain, version_of};
-use crate::operation::{Deed, Note, Operation};
+use crate::operation::{Action, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
 use crate::write::{target, write};
 
@@ -36,7 +36,7 @@ pub(crate) struct Outcome {
     /// The objects that were written.
     pub(crate) written: Vec<Settled>,
     /// What is to be told.
-    pub(crate) notes: Vec<Note>,
+    pub(crate) notes: Vec<EventSpec>,
     /// What went wrong; nothing after it was tried.
     pub(crate) failed: Option<Error>,
     /// For bindings: the pods that could not be bound.
@@ -78,13 +78,13 @@ impl<'o> Carrier<'o> {
             while !lot.is_empty() {
                 let writes = lot
                     .iter()
-                    .flat_map(|o| &o.deeds)
+                    .flat_map(|o| &o.actions)
                     .filter_map(write)
                     .collect();
                 match self.objects.transact(writes, &self.options).await {
                     Ok(written) => {
-                        let deeds = lot.iter().flat_map(|operation| &operation.deeds);
-                        outcome.written.extend(deeds.zip(written).map(settled));
+                        let actions = lot.iter().flat_map(|operation| &operation.actions);
+                        outcome.written.extend(actions.zip(written).map(settled));
                         outcome
                             .notes
                             .extend(lot.drain(..).filter_map(|operation| operation.note));
@@ -92,14 +92,14 @@ impl<'o> Carrier<'o> {
                     Err(refused) => {
                         tracing::debug!(status = %refused.status.message(), "failed to bind pod");
                         let mut owners = lot.iter().enumerate().flat_map(|(at, operation)| {
-                            std::iter::repeat_n(at, operation.deeds.len())
+                            std::iter::repeat_n(at, operation.actions.len())
                         });
                         let out: Vec<Operation> =
                             match refused.index.and_then(|index| owners.nth(index)) {
                                 Some(at) => vec![lot.remove(at)],
                                 None => std::mem::take(&mut lot),
                             };
-                        let pods = out.iter().map(|operation| operation.deeds[0].target());
+                        let pods = out.iter().map(|operation| operation.actions[0].target());
                         outcome.refused.extend(pods.cloned());
                     }
                 }
@@ -109,8 +109,8 @@ impl<'o> Carrier<'o> {
     }
 
     async fn lot(&self, lot: Vec<Operation>, outcome: &mut Outcome) -> Result<()> {
-        let deeds: Vec<&Deed> = lot.iter().flat_map(|operation| &operation.deeds).collect();
-        if lot.len() > 1 && self.together(&deeds, outcome).await.is_ok() {
+        let actions: Vec<&Action> = lot.iter().flat_map(|operation| &operation.actions).collect();
+        if lot.len() > 1 && self.together(&actions, outcome).await.is_ok() {
             outcome
                 .notes
                 .extend(lot.into_iter().filter_map(|operation| operation.note));
@@ -127,34 +127,34 @@ impl<'o> Carrier<'o> {
 
     /// Whether the operation was done now; `false` when there was nothing left to do.
     async fn one(&self, operation: &Operation, outcome: &mut Outcome) -> Result<bool> {
-        if let [Deed::Sweep { target }] = &operation.deeds[..] {
+        if let [Action::Sweep { target }] = &operation.actions[..] {
             return self.sweep(target).await.map(|()| true);
         }
-        for deed in &operation.deeds {
-            if !self.owners_are_gone(deed).await? {
+        for action in &operation.actions {
+            if !self.owners_are_gone(action).await? {
                 return Ok(false);
             }
         }
-        let deeds: Vec<&Deed> = operation.deeds.iter().collect();
-        match self.together(&deeds, outcome).await {
+        let actions: Vec<&Action> = operation.actions.iter().collect();
+        match self.together(&actions, outcome).await {
             Ok(()) => Ok(true),
-            Err(status) if deeds.len() == 1 && is_done(deeds[0], &status) => Ok(false),
+            Err(status) if actions.len() == 1 && is_done(actions[0], &status) => Ok(false),
             Err(status) => Err(Error::from(status).within(operation.to_string())),
         }
     }
 
-    async fn together(&self, deeds: &[&Deed], outcome: &mut Outcome) -> orc_kube::Result<()> {
-        let writes: Vec<Write> = deeds.iter().filter_map(|deed| write(deed)).collect();
+    async fn together(&self, actions: &[&Action], outcome: &mut Outcome) -> orc_kube::Result<()> {
+        let writes: Vec<Write> = actions.iter().filter_map(|action| write(action)).collect();
         let written = self.objects.transact(writes, &self.options).await;
         let written = written.map_err(|refused| refused.status)?;
-        let deeds = deeds.iter().copied();
-        outcome.written.extend(deeds.zip(written).map(settled));
+        let actions = actions.iter().copied();
+        outcome.written.extend(actions.zip(written).map(settled));
         Ok(())
     }
 
     /// Asks for the owners that a deed says must be gone.
-    async fn owners_are_gone(&self, deed: &Deed) -> Result<bool> {
-        let (Deed::Delete { gone, .. } | Deed::Unless { gone, .. }) = deed else {
+    async fn owners_are_gone(&self, action: &Action) -> Result<bool> {
+        let (Action::Delete { gone, .. } | Action::Unless { gone, .. }) = action else {
             return Ok(true);
         };
         for (owner, uid) in gone {
@@ -181,14 +181,14 @@ impl<'o> Carrier<'o> {
 /// object share one.
 fn lots(operations: Vec<Operation>) -> Vec<Vec<Operation>> {
     let mut lots: Vec<Vec<Operation>> = Vec::new();
-    let plain = |operation: &Operation| match &operation.deeds[..] {
-        [Deed::Create { .. }] => true,
-        [Deed::Delete { gone, .. }] => gone.is_empty(),
+    let plain = |operation: &Operation| match &operation.actions[..] {
+        [Action::Create { .. }] => true,
+        [Action::Delete { gone, .. }] => gone.is_empty(),
         _ => false,
     };
     for operation in operations {
         let fits = |lot: &&mut Vec<Operation>| {
-            let other = |o: &Operation| o.deeds[0].target() != operation.deeds[0].target();
+            let other = |o: &Operation| o.actions[0].target() != operation.actions[0].target();
             lot.len() < BATCH && plain(&lot[0]) && plain(&operation) && lot.iter().all(other)
         };
         match lots.last_mut().filter(fits) {
@@ -200,30 +200,30 @@ fn lots(operations: Vec<Operation>) -> Vec<Vec<Operation>> {
 }
 
 /// Whether a refusal says that the deed needs no doing.
-fn is_done(deed: &Deed, status: &orc_kube::Status) -> bool {
-    match (deed, status.reason()) {
-        (Deed::Create { .. }, Reason::AlreadyExists) => true,
-        (Deed::Delete { .. } | Deed::Patch { .. } | Deed::Unless { .. }, Reason::NotFound) => true,
+fn is_done(action: &Action, status: &orc_kube::Status) -> bool {
+    match (action, status.reason()) {
+        (Action::Create { .. }, Reason::AlreadyExists) => true,
+        (Action::Delete { .. } | Action::Patch { .. } | Action::Unless { .. }, Reason::NotFound) => true,
         // Another object has the name by now.
-        (Deed::Delete { guard, .. }, Reason::Conflict) => guard.version.is_none(),
+        (Action::Delete { guard, .. }, Reason::Conflict) => guard.version.is_none(),
         _ => false,
     }
 }
 
 /// What a write made of its object.
-fn settled((deed, written): (&Deed, Written)) -> Settled {
-    let target = deed.target().clone();
+fn settled((action, written): (&Action, Written)) -> Settled {
+    let target = action.target().clone();
     let object = written.object;
     let waits = object
         .number(&["metadata", "deletionGracePeriodSeconds"])
         .unwrap_or(0)
         > 0;
     let free = object.finalizers().is_empty() && object.list(&["spec", "finalizers"]).is_empty();
-    let gone = match deed {
-        Deed::Delete { grace_s, .. } => {
+    let gone = match action {
+        Action::Delete { grace_s, .. } => {
             !object.is_being_deleted() || free && (*grace_s == Some(0) || !waits)
         }
-        Deed::Create { .. } | Deed::Bind { .. } => false,
+        Action::Create { .. } | Action::Bind { .. } => false,
         _ => object.is_being_deleted() && free && !waits,
     };
     let value = plain(object);

@@ -1,6 +1,6 @@
 //! The driver: follows the objects, runs the rules they concern, and carries out what they decide.
 //!
-//! Runs on the leader only. It keeps a copy of the objects ([`World`]) and a queue of who has to look
+//! Runs on the leader only. It keeps a copy of the objects ([`Cache`]) and a queue of who has to look
 //! again; neither is a truth, so it may be dropped and begun anew at any point. What it wrote goes into the
 //! copy at once, so that no rule decides on a world that lacks its own last deed.
 //!
@@ -21,7 +21,7 @@ use orc_base::{Clock, Result, Time};
 use orc_kube::Objects;
 use serde_json::Value;
 
-use crate::control::Rule;
+use crate::control::Controller;
 use crate::control::daemon_set::DaemonSets;
 use crate::control::deployment::Deployments;
 use crate::control::job::Jobs;
@@ -38,11 +38,11 @@ use crate::driver::carry::Carrier;
 use crate::driver::placing::Placing;
 use crate::driver::queue::Queue;
 use crate::driver::timing::backoff;
-use crate::feed::{self, Feeds};
+use crate::feed::{self, Informers};
 use crate::figures;
-use crate::notes::Notes;
+use crate::notes::EventQueue;
 use crate::reference::{Kind, Ref};
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// What a cluster can choose.
 #[derive(Debug, Clone, Default)]
@@ -61,12 +61,12 @@ pub struct Settings {
 pub struct Driver {
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
-    rules: Vec<Box<dyn Rule>>,
-    world: World,
-    feeds: Feeds,
+    rules: Vec<Box<dyn Controller>>,
+    cache: Cache,
+    informers: Informers,
     queue: Queue,
     placing: Placing,
-    notes: Notes,
+    notes: EventQueue,
 }
 
 /// What one turn came to.
@@ -88,20 +88,20 @@ impl Driver {
         clock: Arc<dyn Clock>,
         settings: Settings,
     ) -> Result<Self> {
-        let mut world = World::new(feed::kinds());
+        let mut cache = Cache::new(feed::kinds());
         let mut changes = Vec::new();
-        let feeds = Feeds::open(&*objects, feed::everything(), |kind, object| {
-            changes.extend(enter(&mut world, kind, &object, clock.now()));
+        let informers = Informers::open(&*objects, feed::everything(), |kind, object| {
+            changes.extend(enter(&mut cache, kind, &object, clock.now()));
         });
         let mut driver = Self {
-            feeds: feeds.await?,
+            informers: informers.await?,
             objects,
             clock,
             rules: rules(&settings),
-            world,
+            cache,
             queue: Queue::default(),
             placing: Placing::new(settings.seed),
-            notes: Notes::default(),
+            notes: EventQueue::default(),
         };
         // Behind all of them: a rule that looked before would see too little.
         for change in &changes {
@@ -116,8 +116,8 @@ impl Driver {
             self.absorb().await?;
             if let Turn::Idle(until) = self.work().await {
                 let wait = until.since(self.clock.now()).min(CALM);
-                if let Ok(event) = tokio::time::timeout(wait, self.feeds.wait()).await {
-                    for news in self.feeds.read(&*self.objects, event).await? {
+                if let Ok(event) = tokio::time::timeout(wait, self.informers.wait()).await {
+                    for news in self.informers.read(&*self.objects, event).await? {
                         self.learn(news);
                     }
                 }
@@ -128,7 +128,7 @@ impl Driver {
     /// Takes in what the watches have to say now. Errors as watching does.
     pub async fn absorb(&mut self) -> Result<bool> {
         let mut any = false;
-        for news in self.feeds.ready(&*self.objects).await? {
+        for news in self.informers.ready(&*self.objects).await? {
             any |= self.learn(news);
         }
         Ok(any)
@@ -158,13 +158,13 @@ impl Driver {
     }
 
     /// What is seen now, for those who check the whole.
-    pub fn world(&self) -> &World {
-        &self.world
+    pub fn cache(&self) -> &Cache {
+        &self.cache
     }
 
     async fn decide(&mut self, index: usize, subject: &Ref, now: Time) {
         let rule = &self.rules[index];
-        let decision = rule.decide(&self.world, subject, now);
+        let decision = rule.decide(&self.cache, subject, now);
         if let Some(again) = decision.again {
             self.queue.push((index, subject.clone()), again);
         }
@@ -194,12 +194,12 @@ impl Driver {
     }
 
     async fn place(&mut self, now: Time) -> bool {
-        let batch = self.placing.batch(&self.world, now);
+        let batch = self.placing.batch(&self.cache, now);
         if batch.is_empty() {
             return false;
         }
         let carrier = Carrier::new(&*self.objects, placing::NAME);
-        let placed = self.placing.decide(&self.world, batch, now);
+        let placed = self.placing.decide(&self.cache, batch, now);
         let tried = placed.bindings.len();
         let bound = carrier.bind(placed.bindings).await;
         let failed = bound.refused.len();
@@ -222,16 +222,16 @@ impl Driver {
     }
 
     /// Takes in what a watch said; whether it was news.
-    fn learn(&mut self, news: feed::News) -> bool {
+    fn learn(&mut self, news: feed::CacheUpdate) -> bool {
         let change = match news {
-            feed::News::Is(kind, object) => self.take(kind, &object),
-            feed::News::Gone { target, uid } => {
-                let same = |seen: &Arc<crate::world::Seen>| {
+            feed::CacheUpdate::Is(kind, object) => self.take(kind, &object),
+            feed::CacheUpdate::Gone { target, uid } => {
+                let same = |seen: &Arc<crate::cache::Seen>| {
                     uid.is_empty() || seen.meta.uid.as_deref() == Some(uid.as_str())
                 };
-                let there = self.world.seen(&target).is_some_and(same);
-                self.feeds.forget(&target);
-                there.then(|| self.world.remove(&target))
+                let there = self.cache.seen(&target).is_some_and(same);
+                self.informers.forget(&target);
+                there.then(|| self.cache.remove(&target))
             }
         };
         if let Some(change) = &change {
@@ -245,11 +245,11 @@ impl Driver {
         let change = match written {
             carry::Settled::Is(kind, object) => self.take(kind, &object),
             carry::Settled::Gone { target, version } => {
-                self.feeds.bury(&target, version);
-                self.world
+                self.informers.bury(&target, version);
+                self.cache
                     .seen(&target)
                     .is_some()
-                    .then(|| self.world.remove(&target))
+                    .then(|| self.cache.remove(&target))
             }
         };
         if let Some(change) = &change {
@@ -259,31 +259,31 @@ impl Driver {
 
     /// Takes an object into the world, unless a newer one is there.
     fn take(&mut self, kind: Kind, object: &Value) -> Option<Change> {
-        if !self.feeds.is_news(&self.world, kind, object) {
+        if !self.informers.is_news(&self.cache, kind, object) {
             return None;
         }
-        enter(&mut self.world, kind, object, self.clock.now())
+        enter(&mut self.cache, kind, object, self.clock.now())
     }
 
     /// Queues whom a change concerns.
     fn follow(&mut self, change: &Change) {
         let now = self.clock.now();
         for (index, rule) in self.rules.iter().enumerate() {
-            for subject in rule.concerns(&self.world, change) {
+            for subject in rule.concerns(&self.cache, change) {
                 self.queue.push((index, subject), now);
             }
         }
-        self.placing.follow(&self.world, change, now);
+        self.placing.follow(&self.cache, change, now);
         figures::PENDING.set("", self.placing.waiting() as f64);
     }
 }
 
 /// Puts an object into the world; nothing when it cannot be read.
-fn enter(world: &mut World, kind: Kind, object: &Value, now: Time) -> Option<Change> {
-    let heard = timing::renewal(world, kind, object);
-    match world.set(kind, object) {
+fn enter(cache: &mut Cache, kind: Kind, object: &Value, now: Time) -> Option<Change> {
+    let heard = timing::renewal(cache, kind, object);
+    match cache.set(kind, object) {
         Ok(change) => {
-            timing::hear(world, &change, heard, now);
+            timing::hear(cache, &change, heard, now);
             Some(change)
         }
         Err(error) => {
@@ -293,7 +293,7 @@ fn enter(world: &mut World, kind: Kind, object: &Value, now: Time) -> Option<Cha
     }
 }
 
-fn rules(settings: &Settings) -> Vec<Box<dyn Rule>> {
+fn rules(settings: &Settings) -> Vec<Box<dyn Controller>> {
     vec![
         // First, so that a failover sees the volumes that it adopts.
         Box::new(Volumes),

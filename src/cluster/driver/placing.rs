@@ -16,11 +16,11 @@ use crate::after;
 use crate::control::conditions::{Conditions, Says, difference};
 use crate::control::failover::running_predecessor;
 use crate::object::Facts;
-use crate::operation::{Deed, Note, Operation};
+use crate::operation::{Action, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
-use crate::sched::{Book, Demand, decide};
+use crate::sched::{Assignments, Demand, decide};
 use crate::volume::placement;
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// The scheduler's name.
 pub(crate) const NAME: &str = "default-scheduler";
@@ -36,7 +36,7 @@ const REFUSED: Duration = Duration::from_millis(20);
 /// The book and who waits.
 #[derive(Debug)]
 pub(crate) struct Placing {
-    book: Book,
+    book: Assignments,
     /// By pod: when it is tried, and whether it fitted nowhere before.
     waiting: BTreeMap<Ref, (Time, bool)>,
     /// Those of them that wait for other services.
@@ -57,7 +57,7 @@ impl Placing {
     /// Nothing is known and nobody waits.
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            book: Book::new(),
+            book: Assignments::new(),
             waiting: BTreeMap::new(),
             held: BTreeSet::new(),
             seed,
@@ -65,15 +65,15 @@ impl Placing {
     }
 
     /// Keeps the book, and wakes those whom a change could help.
-    pub(crate) fn follow(&mut self, world: &World, change: &Change, now: Time) {
+    pub(crate) fn follow(&mut self, cache: &Cache, change: &Change, now: Time) {
         let target = &change.target;
         if target.kind == Kind::of::<Pod>() || target.kind == Kind::of::<Job>() {
             self.wake_held(&target.namespace, now);
         }
         if target.kind == Kind::of::<Pod>() {
-            self.follow_pod(world, change, now);
+            self.follow_pod(cache, change, now);
         } else if target.kind == Kind::of::<Node>() {
-            match world.nodes.get("", &target.name) {
+            match cache.nodes.get("", &target.name) {
                 Some(node) => self.book.set_node(node),
                 None => self.book.remove_node(&target.name),
             }
@@ -86,10 +86,10 @@ impl Placing {
         }
     }
 
-    fn follow_pod(&mut self, world: &World, change: &Change, now: Time) {
+    fn follow_pod(&mut self, cache: &Cache, change: &Change, now: Time) {
         let target = &change.target;
         let uids: HashSet<&str> = change.both().map(|seen| seen.uid()).collect();
-        let pod = world.pods.get(&target.namespace, &target.name);
+        let pod = cache.pods.get(&target.namespace, &target.name);
         let held: Vec<String> = uids
             .iter()
             .filter_map(|uid| self.book.node_of(uid).map(str::to_owned))
@@ -122,7 +122,7 @@ impl Placing {
             && held.is_empty()
         {
             // Someone came whom another must be with.
-            self.wake_affine(world, now);
+            self.wake_affine(cache, now);
         }
     }
 
@@ -142,9 +142,9 @@ impl Placing {
         }
     }
 
-    fn wake_affine(&mut self, world: &World, now: Time) {
+    fn wake_affine(&mut self, cache: &Cache, now: Time) {
         for (target, (at, failed)) in &mut self.waiting {
-            let pod = world.pods.get(&target.namespace, &target.name);
+            let pod = cache.pods.get(&target.namespace, &target.name);
             let affinity = pod.and_then(|pod| pod.spec.as_ref()?.affinity.as_ref());
             if *failed && affinity.is_some_and(|affinity| affinity.pod_affinity.is_some()) {
                 *at = (*at).min(now.plus(GATHER));
@@ -163,9 +163,9 @@ impl Placing {
     }
 
     /// The pods whose time has come.
-    pub(crate) fn batch(&self, world: &World, now: Time) -> Vec<Demand> {
+    pub(crate) fn batch(&self, cache: &Cache, now: Time) -> Vec<Demand> {
         let due = self.waiting.iter().filter(|(_, (at, _))| *at <= now);
-        let pods = due.filter_map(|(target, _)| world.pods.get(&target.namespace, &target.name));
+        let pods = due.filter_map(|(target, _)| cache.pods.get(&target.namespace, &target.name));
         let mut pods: Vec<_> = pods.collect();
         // The same order as the scheduler's, so that no batch leaves out who comes first.
         pods.sort_by_cached_key(|pod| {
@@ -182,14 +182,14 @@ impl Placing {
     }
 
     /// Places a batch.
-    pub(crate) fn decide(&mut self, world: &World, batch: Vec<Demand>, now: Time) -> Placed {
+    pub(crate) fn decide(&mut self, cache: &Cache, batch: Vec<Demand>, now: Time) -> Placed {
         let mut placed = Placed::default();
-        let batch = self.hold(world, batch, now, &mut placed);
-        let batch = self.with_volumes(world, batch, now, &mut placed);
+        let batch = self.hold(cache, batch, now, &mut placed);
+        let batch = self.with_volumes(cache, batch, now, &mut placed);
         for placement in decide(&mut self.book, batch, self.seed) {
             let demand = &placement.demand;
             let target = Ref::to::<Pod>(&demand.namespace, &demand.name);
-            let note = |warning: bool, reason: &str, message: String| Note {
+            let note = |warning: bool, reason: &str, message: String| EventSpec {
                 about: target.clone(),
                 uid: demand.uid.clone(),
                 warning,
@@ -201,22 +201,22 @@ impl Placing {
                     self.waiting.remove(&target);
                     let text =
                         format!("Successfully assigned {} to {}", demand.path(), chosen.node);
-                    let pod = world.pods.get(&demand.namespace, &demand.name);
-                    let volumes = pod.map(|pod| placement::bind(world, pod, &chosen.node));
+                    let pod = cache.pods.get(&demand.namespace, &demand.name);
+                    let volumes = pod.map(|pod| placement::bind(cache, pod, &chosen.node));
                     let note = Some(note(false, "Scheduled", text));
-                    let mut deeds = vec![Deed::Bind {
+                    let mut actions = vec![Action::Bind {
                         target,
                         uid: demand.uid.clone(),
                         node: chosen.node,
                     }];
-                    deeds.extend(volumes.into_iter().flatten());
+                    actions.extend(volumes.into_iter().flatten());
                     placed.bindings.push(Operation {
                         cause: format!("best of {} feasible nodes", chosen.fitting),
                         note,
-                        deeds,
+                        actions,
                     });
                 }
-                Err(refusal) => self.postpone(world, demand, refusal, now, &mut placed),
+                Err(refusal) => self.postpone(cache, demand, refusal, now, &mut placed),
             }
         }
         placed
@@ -225,7 +225,7 @@ impl Placing {
     /// Notes that a pod fits nowhere, and why.
     fn postpone(
         &mut self,
-        world: &World,
+        cache: &Cache,
         demand: &Demand,
         why: String,
         now: Time,
@@ -234,8 +234,8 @@ impl Placing {
         let target = Ref::to::<Pod>(&demand.namespace, &demand.name);
         self.waiting
             .insert(target.clone(), (now.plus(RARELY), true));
-        if let Some(deed) = unplaced(world, &target, "Unschedulable", &why, now) {
-            let note = Note {
+        if let Some(action) = unplaced(cache, &target, "Unschedulable", &why, now) {
+            let note = EventSpec {
                 about: target,
                 uid: demand.uid.clone(),
                 warning: true,
@@ -243,7 +243,7 @@ impl Placing {
                 message: why.clone(),
             };
             placed.tellings.push(Operation {
-                deeds: vec![deed],
+                actions: vec![action],
                 note: Some(note),
                 cause: why,
             });
@@ -254,19 +254,19 @@ impl Placing {
     /// placed now, and the others stay due until that binding is known.
     fn with_volumes(
         &mut self,
-        world: &World,
+        cache: &Cache,
         batch: Vec<Demand>,
         now: Time,
         placed: &mut Placed,
     ) -> Vec<Demand> {
         let (mut ready, mut taken) = (Vec::new(), HashSet::new());
         for mut demand in batch {
-            let Some(pod) = world.pods.get(&demand.namespace, &demand.name) else {
+            let Some(pod) = cache.pods.get(&demand.namespace, &demand.name) else {
                 continue;
             };
-            let unsettled = placement::unsettled(world, pod);
-            match placement::constrain(world, pod, &mut demand) {
-                Err(why) => self.postpone(world, &demand, why, now, placed),
+            let unsettled = placement::unsettled(cache, pod);
+            match placement::constrain(cache, pod, &mut demand) {
+                Err(why) => self.postpone(cache, &demand, why, now, placed),
                 Ok(()) if unsettled.iter().any(|volume| taken.contains(volume)) => {}
                 Ok(()) => {
                     taken.extend(unsettled);
@@ -280,7 +280,7 @@ impl Placing {
     /// Keeps those back that wait for others, and says so. The answer is the rest.
     fn hold(
         &mut self,
-        world: &World,
+        cache: &Cache,
         batch: Vec<Demand>,
         now: Time,
         placed: &mut Placed,
@@ -288,9 +288,9 @@ impl Placing {
         let mut free = Vec::new();
         for demand in batch {
             let target = Ref::to::<Pod>(&demand.namespace, &demand.name);
-            let pod = world.pods.get(&demand.namespace, &demand.name);
+            let pod = cache.pods.get(&demand.namespace, &demand.name);
             let Some(why) = pod.and_then(|pod| {
-                after::missing(world, pod).or_else(|| running_predecessor(world, pod))
+                after::missing(cache, pod).or_else(|| running_predecessor(cache, pod))
             }) else {
                 self.held.remove(&target);
                 free.push(demand);
@@ -298,10 +298,10 @@ impl Placing {
             };
             self.waiting
                 .insert(target.clone(), (now.plus(RARELY), false));
-            let deed = unplaced(world, &target, "SchedulingGated", &why, now);
+            let action = unplaced(cache, &target, "SchedulingGated", &why, now);
             self.held.insert(target);
-            placed.tellings.extend(deed.map(|deed| Operation {
-                deeds: vec![deed],
+            placed.tellings.extend(action.map(|action| Operation {
+                actions: vec![action],
                 note: None,
                 cause: why,
             }));
@@ -341,8 +341,8 @@ fn waits(pod: &Pod) -> bool {
 }
 
 /// Says in a pod's status why it has no node; nothing when that is said already.
-fn unplaced(world: &World, target: &Ref, reason: &str, message: &str, now: Time) -> Option<Deed> {
-    let pod = world.pods.get(&target.namespace, &target.name)?;
+fn unplaced(cache: &Cache, target: &Ref, reason: &str, message: &str, now: Time) -> Option<Action> {
+    let pod = cache.pods.get(&target.namespace, &target.name)?;
     let old = pod.status.clone().unwrap_or_default();
     let mut conditions = Conditions::of(old.conditions.as_ref());
     let says = Says {
@@ -353,5 +353,5 @@ fn unplaced(world: &World, target: &Ref, reason: &str, message: &str, now: Time)
     };
     conditions.set(says, now);
     let status = difference(&old, json!({ "conditions": conditions.to_json() }))?;
-    Some(Deed::status(target.clone(), &**pod, status))
+    Some(Action::status(target.clone(), &**pod, status))
 }

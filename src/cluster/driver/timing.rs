@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::control::node::LEASES;
 use crate::reference::Kind;
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// How long to wait after so many failures in a row: 10 ms doubled each time, half a minute at most.
 pub(crate) fn backoff(failures: u32) -> Duration {
@@ -19,21 +19,21 @@ pub(crate) fn backoff(failures: u32) -> Duration {
 
 /// Whether an object is a node's lease with another time in it than was seen. The time itself is the
 /// node's, and says nothing here.
-pub(crate) fn renewal(world: &World, kind: Kind, object: &Value) -> bool {
+pub(crate) fn renewal(cache: &Cache, kind: Kind, object: &Value) -> bool {
     if kind != Kind::of::<Lease>() || object["metadata"]["namespace"] != LEASES {
         return false;
     }
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
-    let before = world.leases.get(LEASES, name);
+    let before = cache.leases.get(LEASES, name);
     let before = before.and_then(|lease| lease.spec.as_ref()?.renew_time.clone());
     let before = before.map(|time| serde_json::json!(time));
     before.as_ref() != Some(&object["spec"]["renewTime"])
 }
 
 /// Notes that a node was heard: its lease was renewed, or it was not known before.
-pub(crate) fn hear(world: &mut World, change: &Change, renewed: bool, now: Time) {
+pub(crate) fn hear(cache: &mut Cache, change: &Change, renewed: bool, now: Time) {
     let name = &change.target.name;
-    if renewed || change.target.kind == Kind::of::<Node>() && !world.heartbeats.contains_key(name) {
-        world.heartbeats.insert(name.clone(), now);
+    if renewed || change.target.kind == Kind::of::<Node>() && !cache.heartbeats.contains_key(name) {
+        cache.heartbeats.insert(name.clone(), now);
     }
 }

@@ -13,7 +13,7 @@ mod template;
 use std::collections::BTreeMap;
 
 use orc_base::{Context, Error, Result};
-use orc_host::container::{ContainerSpec, RestartPace};
+use orc_host::container::{ContainerSpec, RestartTiming};
 use orc_host::sandbox::SandboxSpec;
 use orc_host::swarm::Hooks;
 use serde::{Deserialize, Serialize};
@@ -70,7 +70,7 @@ pub struct Extras {
     pub networks: BTreeMap<String, bool>,
     /// How the container is started again.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub pace: Option<RestartPace>,
+    pub pace: Option<RestartTiming>,
     /// What runs in the container beside the hooks that the pod says.
     #[serde(skip_serializing_if = "is_nothing")]
     pub hooks: Hooks,

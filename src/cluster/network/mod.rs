@@ -13,16 +13,16 @@ use orc_host::cluster::{ClusterNetwork, Subnet};
 use orc_kube::Objects;
 use orc_kube::kinds::{ENDPOINT_SLICE, NODE, SERVICE};
 
-use crate::feed::{self, Feeds, Followed, News};
-use crate::notes::Notes;
+use crate::feed::{self, Informers, Followed, CacheUpdate};
+use crate::notes::EventQueue;
 use crate::object::Facts;
-use crate::operation::Note;
+use crate::operation::EventSpec;
 use crate::reference::Ref;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// For whom a network is made.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct NodeAddressing {
     /// The name of the node.
     pub node: String,
     /// The addresses of the pods of all nodes.
@@ -34,26 +34,26 @@ pub struct Place {
 /// A node's network as it changes.
 pub struct Networks {
     objects: Arc<dyn Objects>,
-    place: Place,
-    feeds: Feeds,
-    world: World,
+    place: NodeAddressing,
+    informers: Informers,
+    cache: Cache,
     told: Option<ClusterNetwork>,
 }
 
 impl Networks {
     /// Reads the objects and begins to follow them. Errors as reading does.
-    pub async fn open(objects: Arc<dyn Objects>, place: Place) -> Result<Self> {
+    pub async fn open(objects: Arc<dyn Objects>, place: NodeAddressing) -> Result<Self> {
         let followed = [&NODE, &SERVICE, &ENDPOINT_SLICE];
         let followed = followed.into_iter().map(Followed::all).collect();
-        let mut world = World::new(feed::kinds());
-        let feeds = Feeds::open(&*objects, followed, |kind, object| {
-            learn(&mut world, News::Is(kind, object));
+        let mut cache = Cache::new(feed::kinds());
+        let informers = Informers::open(&*objects, followed, |kind, object| {
+            learn(&mut cache, CacheUpdate::Is(kind, object));
         });
         Ok(Self {
-            feeds: feeds.await?,
+            informers: informers.await?,
             objects,
             place,
-            world,
+            cache,
             told: None,
         })
     }
@@ -62,17 +62,17 @@ impl Networks {
     /// watching does.
     pub async fn next(&mut self) -> Result<ClusterNetwork> {
         loop {
-            for news in self.feeds.ready(&*self.objects).await? {
-                learn(&mut self.world, news);
+            for news in self.informers.ready(&*self.objects).await? {
+                learn(&mut self.cache, news);
             }
-            let network = table::network(&self.world, &self.place);
+            let network = table::network(&self.cache, &self.place);
             if let Some(network) = network.filter(|network| self.told.as_ref() != Some(network)) {
                 self.told = Some(network.clone());
                 return Ok(network);
             }
-            let event = self.feeds.wait().await;
-            for news in self.feeds.read(&*self.objects, event).await? {
-                learn(&mut self.world, news);
+            let event = self.informers.wait().await;
+            for news in self.informers.read(&*self.objects, event).await? {
+                learn(&mut self.cache, news);
             }
         }
     }
@@ -80,29 +80,29 @@ impl Networks {
     /// Tells with the node that a port of it is not a service's, and why.
     pub async fn warn(&mut self, refusal: &str, now: Time) {
         let name = &self.place.node;
-        let Some(node) = self.world.nodes.get("", name) else {
+        let Some(node) = self.cache.nodes.get("", name) else {
             return;
         };
-        let note = Note {
+        let note = EventSpec {
             about: Ref::to::<Node>("", name),
             uid: node.uid().to_owned(),
             warning: true,
             reason: "NodePortTaken".to_owned(),
             message: format!("{refusal}: services are unreachable on this port of the node"),
         };
-        let mut notes = Notes::default();
+        let mut notes = EventQueue::default();
         notes.push("kube-proxy", note, now);
         notes.flush(&*self.objects).await;
     }
 }
 
-fn learn(world: &mut World, news: News) {
+fn learn(cache: &mut Cache, news: CacheUpdate) {
     match news {
-        News::Is(kind, object) => {
-            if let Err(error) = world.set(kind, &object) {
+        CacheUpdate::Is(kind, object) => {
+            if let Err(error) = cache.set(kind, &object) {
                 tracing::warn!(%error, "ignoring an object that cannot be decoded");
             }
         }
-        News::Gone { target, .. } => drop(world.remove(&target)),
+        CacheUpdate::Gone { target, .. } => drop(cache.remove(&target)),
     }
 }

@@ -12,9 +12,9 @@ use orc_host::network::Protocol;
 use orc_kube::membership::marks::ADDRESS;
 
 use crate::marks::{ALIASES, INTERNAL, LOOPBACK, NETWORKS, SERVICE};
-use crate::network::Place;
+use crate::network::NodeAddressing;
 use crate::object::Facts;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// The label of a slice that says whose endpoints they are.
 const OF_SERVICE: &str = "kubernetes.io/service-name";
@@ -26,11 +26,11 @@ const TASKS: &str = "tasks";
 type Slices<'w> = Vec<&'w EndpointSlice>;
 
 /// The network of a node; nothing while the cluster does not know the node, or has no addresses for it.
-pub(crate) fn network(world: &World, place: &Place) -> Option<ClusterNetwork> {
-    let own = member(world.nodes.get("", &place.node)?)?;
-    let others = world.nodes.all().filter(|node| node.name() != place.node);
+pub(crate) fn network(cache: &Cache, place: &NodeAddressing) -> Option<ClusterNetwork> {
+    let own = member(cache.nodes.get("", &place.node)?)?;
+    let others = cache.nodes.all().filter(|node| node.name() != place.node);
     let mut slices: BTreeMap<(&str, &str), Slices<'_>> = BTreeMap::new();
-    for slice in world.slices.all() {
+    for slice in cache.slices.all() {
         if let Some(service) = slice.labels().get(OF_SERVICE) {
             let of = (slice.namespace(), service.as_str());
             slices.entry(of).or_default().push(slice);
@@ -38,7 +38,7 @@ pub(crate) fn network(world: &World, place: &Place) -> Option<ClusterNetwork> {
     }
     let (mut services, mut names) = (Vec::new(), Vec::new());
     let mut segments = Segments::default();
-    for service in world.services.all() {
+    for service in cache.services.all() {
         let of = (service.namespace(), service.name());
         let slices = slices.get(&of).map_or(&[][..], Vec::as_slice);
         services.extend(ports(service, slices, &place.node));

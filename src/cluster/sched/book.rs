@@ -17,9 +17,9 @@ use crate::sched::resources::Resources;
 
 /// All nodes, and the pods on them.
 #[derive(Debug, Default)]
-pub struct Book {
+pub struct Assignments {
     pub(crate) hot: Vec<Hot>,
-    pub(crate) seats: Vec<Seat>,
+    pub(crate) seats: Vec<NodeInfo>,
     by_name: HashMap<String, usize>,
     free_slots: Vec<usize>,
     pods: HashMap<String, Placed>,
@@ -61,7 +61,7 @@ pub(crate) struct Hot {
 
 /// The rest of a node.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Seat {
+pub(crate) struct NodeInfo {
     pub(crate) name: String,
     pub(crate) labels: Labels,
     pub(crate) allocatable: Resources,
@@ -80,15 +80,15 @@ struct Placed {
 /// Pods that a node takes when it does not say: the kubelet's default.
 const MAX_PODS: i64 = 110;
 
-impl Book {
+impl Assignments {
     /// The accounts of all nodes and bound pods of a world.
-    pub(crate) fn of(world: &crate::world::World) -> Self {
+    pub(crate) fn of(cache: &crate::cache::Cache) -> Self {
         let mut book = Self::new();
-        for namespace in world.namespaces.all() {
+        for namespace in cache.namespaces.all() {
             book.set_namespace(namespace.name(), Some(namespace.labels()));
         }
-        world.nodes.all().for_each(|node| book.set_node(node));
-        world.pods.all().for_each(|pod| book.set_pod(pod));
+        cache.nodes.all().for_each(|node| book.set_node(node));
+        cache.pods.all().for_each(|pod| book.set_pod(pod));
         book
     }
 
@@ -145,7 +145,7 @@ impl Book {
             self.strays.insert(name.to_owned(), pods);
         }
         self.hot[slot] = Hot::default();
-        self.seats[slot] = Seat::default();
+        self.seats[slot] = NodeInfo::default();
         self.topologies.clear();
         self.free_slots.push(slot);
     }
@@ -251,7 +251,7 @@ impl Book {
         slots
     }
 
-    /// The places of a topology label; [`Book::prepare`] made it.
+    /// The places of a topology label; [`Assignments::prepare`] made it.
     pub(crate) fn topology(&self, label: &str) -> &Topology {
         &self.topologies[label]
     }
@@ -310,7 +310,7 @@ impl Book {
         }
         let slot = self.free_slots.pop().unwrap_or_else(|| {
             self.hot.push(Hot::default());
-            self.seats.push(Seat::default());
+            self.seats.push(NodeInfo::default());
             self.seats.len() - 1
         });
         self.seats[slot].name = name.to_owned();

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::sched::book::{Book, hash};
+use crate::sched::book::{Assignments, hash};
 use crate::sched::demand::Demand;
 use crate::sched::filter::Query;
 use crate::sched::resources::Resources;
@@ -35,7 +35,7 @@ pub struct Chosen {
 
 /// Finds a node for each waiting pod and enters it into the book. The same book, pods and seed give the
 /// same places; the seed only breaks ties.
-pub fn decide(book: &mut Book, mut waiting: Vec<Demand>, seed: u64) -> Vec<Placement> {
+pub fn decide(book: &mut Assignments, mut waiting: Vec<Demand>, seed: u64) -> Vec<Placement> {
     waiting.sort_by(|a, b| {
         let urgent = b.priority.cmp(&a.priority);
         let early = || a.created.cmp(&b.created);
@@ -51,7 +51,7 @@ pub fn decide(book: &mut Book, mut waiting: Vec<Demand>, seed: u64) -> Vec<Place
 
 /// `refused` holds the answer to pods whose twins need not ask again: placing others only takes room.
 fn place(
-    book: &mut Book,
+    book: &mut Assignments,
     demand: Arc<Demand>,
     seed: u64,
     refused: &mut HashMap<String, (Resources, String)>,
@@ -88,7 +88,7 @@ fn has_twins(demand: &Demand) -> bool {
         && demand.volumes.is_empty()
 }
 
-fn best(book: &Book, demand: &Demand, seed: u64) -> Option<Chosen> {
+fn best(book: &Assignments, demand: &Demand, seed: u64) -> Option<Chosen> {
     let query = Query::new(book, demand);
     let scale = Scale::new(book, demand);
     let tie = seed ^ hash(&demand.uid);

@@ -9,13 +9,13 @@ use std::collections::HashSet;
 use k8s_openapi::api::core::v1::{NodeSelectorTerm, Taint, Toleration};
 
 use crate::labels::{Labels, holds};
-use crate::sched::book::{Book, Hot, Seat, Topology};
+use crate::sched::book::{Assignments, Hot, NodeInfo, Topology};
 use crate::sched::demand::{Demand, HostPort, Peers, Spread};
 use crate::sched::refusal::Refusal;
 
 /// What one pod asks of the nodes.
 pub(crate) struct Query<'b> {
-    book: &'b Book,
+    book: &'b Assignments,
     pub(crate) demand: &'b Demand,
     /// By set of taints: whether the pod may go there.
     tolerated: Vec<bool>,
@@ -81,7 +81,7 @@ impl Sink for All {
 
 impl<'b> Query<'b> {
     /// Asks for `demand`; the book must have been prepared for it.
-    pub(crate) fn new(book: &'b Book, demand: &'b Demand) -> Self {
+    pub(crate) fn new(book: &'b Assignments, demand: &'b Demand) -> Self {
         let near = |label: &'b str, peers: &Peers| Near::of_peers(book, label, peers);
         let terms = |terms: &'b [crate::sched::demand::Term]| -> Vec<Near<'b>> {
             terms
@@ -165,7 +165,7 @@ impl<'b> Query<'b> {
                 || self.refused_by_pods(slot, sink))
     }
 
-    fn refused_by_volumes(&self, seat: &Seat, sink: &mut impl Sink) -> bool {
+    fn refused_by_volumes(&self, seat: &NodeInfo, sink: &mut impl Sink) -> bool {
         let volumes = self.demand.volumes.iter();
         let mut missing = volumes.filter(|(_, nodes)| !nodes.contains(&seat.name));
         missing.any(|(volume, nodes)| {
@@ -176,7 +176,7 @@ impl<'b> Query<'b> {
         })
     }
 
-    fn refused_by_state(&self, hot: &Hot, seat: &Seat, sink: &mut impl Sink) -> bool {
+    fn refused_by_state(&self, hot: &Hot, seat: &NodeInfo, sink: &mut impl Sink) -> bool {
         if hot.unschedulable && !self.drained_too && sink.refuse(|| Refusal::Drained) {
             return true;
         }
@@ -199,7 +199,7 @@ impl<'b> Query<'b> {
         })
     }
 
-    fn lacks(&self, hot: &Hot, seat: &Seat, sink: &mut impl Sink) -> bool {
+    fn lacks(&self, hot: &Hot, seat: &NodeInfo, sink: &mut impl Sink) -> bool {
         let asked = &self.demand.resources;
         let kinds = [
             (
@@ -248,7 +248,7 @@ impl<'b> Query<'b> {
             })
     }
 
-    fn refused_by_labels(&self, seat: &Seat, sink: &mut impl Sink) -> bool {
+    fn refused_by_labels(&self, seat: &NodeInfo, sink: &mut impl Sink) -> bool {
         if !self.asks_labels {
             return false;
         }
@@ -276,7 +276,7 @@ impl<'b> Query<'b> {
             && sink.refuse(|| Refusal::Affinity)
     }
 
-    fn refused_by_ports(&self, seat: &Seat, sink: &mut impl Sink) -> bool {
+    fn refused_by_ports(&self, seat: &NodeInfo, sink: &mut impl Sink) -> bool {
         let clash = |asked: &&HostPort| seat.ports.iter().any(|taken| clashes(asked, taken));
         let mut clashing = self.demand.ports.iter().filter(clash);
         clashing.any(|asked| {
@@ -339,12 +339,12 @@ impl<'b> Query<'b> {
 }
 
 impl<'b> Near<'b> {
-    fn of_peers(book: &'b Book, label: &'b str, peers: &Peers) -> Self {
+    fn of_peers(book: &'b Assignments, label: &'b str, peers: &Peers) -> Self {
         Self::new(book, label, book.counts.of(peers).into_iter().flatten())
     }
 
     fn new<'c>(
-        book: &'b Book,
+        book: &'b Assignments,
         label: &'b str,
         found: impl Iterator<Item = (&'c usize, &'c i64)>,
     ) -> Self {
@@ -424,7 +424,7 @@ pub(crate) fn tolerated(toleration: &Toleration, taint: &Taint) -> bool {
 }
 
 /// Whether a node meets one term of a node affinity; a term that asks nothing is met by none.
-pub(crate) fn meets(seat: &Seat, term: &NodeSelectorTerm) -> bool {
+pub(crate) fn meets(seat: &NodeInfo, term: &NodeSelectorTerm) -> bool {
     term_met(&seat.name, &seat.labels, term)
 }
 

@@ -1,6 +1,6 @@
 //! The scheduler: which node each waiting pod goes to, and why not the others.
 //!
-//! [`Book`] is the accounts of all nodes, kept up by whoever watches; [`decide`] places a batch of pods
+//! [`Assignments`] is the accounts of all nodes, kept up by whoever watches; [`decide`] places a batch of pods
 //! into it; [`why`] explains a refusal. Pure: no clock, no I/O, and the same book, pods and seed lead to
 //! the same places.
 
@@ -15,7 +15,7 @@ mod resources;
 mod score;
 pub mod why;
 
-pub use book::Book;
+pub use book::Assignments;
 pub(crate) use book::hash;
 pub use decide::{Chosen, Placement, decide};
 pub use demand::Demand;

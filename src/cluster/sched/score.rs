@@ -5,14 +5,14 @@
 //! and for peers (2), an even soft spread (2), no unwanted taint (3). Whole numbers only, so that every
 //! machine comes to the same order.
 
-use crate::sched::book::{Book, Topology};
+use crate::sched::book::{Assignments, Topology};
 use crate::sched::demand::Demand;
 use crate::sched::filter::{meets, tolerated};
 use crate::sched::peers::BySlot;
 
 /// What is worked out once for a pod.
 pub(crate) struct Scale<'b> {
-    book: &'b Book,
+    book: &'b Assignments,
     demand: &'b Demand,
     /// By slot; empty when the pod has no siblings that are placed.
     siblings: Vec<i64>,
@@ -41,7 +41,7 @@ const SIBLING: i64 = 75;
 
 impl<'b> Scale<'b> {
     /// A scale for `demand`; the book must have been prepared for it.
-    pub(crate) fn new(book: &'b Book, demand: &'b Demand) -> Self {
+    pub(crate) fn new(book: &'b Assignments, demand: &'b Demand) -> Self {
         let avoided = |set: &Vec<k8s_openapi::api::core::v1::Taint>| {
             let soft = set
                 .iter()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::sched::book::Book;
+use crate::sched::book::Assignments;
 use crate::sched::demand::Demand;
 use crate::sched::filter::Query;
 use crate::sched::refusal::Refusal;
@@ -13,12 +13,12 @@ use crate::sched::score::Scale;
 #[derive(Debug, Clone)]
 pub struct Why {
     /// Each node.
-    pub nodes: Vec<Place>,
+    pub nodes: Vec<NodeFit>,
 }
 
 /// What a node is to the pod.
 #[derive(Debug, Clone, Default)]
-pub struct Place {
+pub struct NodeFit {
     /// Its name.
     pub node: String,
     /// Everything that keeps the pod from it; nothing where it would fit.
@@ -28,17 +28,17 @@ pub struct Place {
 }
 
 /// Asks every node.
-pub fn explain(book: &mut Book, demand: &Demand) -> Why {
+pub fn explain(book: &mut Assignments, demand: &Demand) -> Why {
     book.prepare(demand);
     ask(book, demand)
 }
 
 /// One line for all nodes; the book has been prepared for the pod.
-pub(crate) fn summary(book: &Book, demand: &Demand) -> String {
+pub(crate) fn summary(book: &Assignments, demand: &Demand) -> String {
     let query = Query::new(book, demand);
-    let node = |slot: usize| Place {
+    let node = |slot: usize| NodeFit {
         refusals: query.refusal(slot).into_iter().collect(),
-        ..Place::default()
+        ..NodeFit::default()
     };
     Why {
         nodes: book.slots().into_iter().map(node).collect(),
@@ -46,9 +46,9 @@ pub(crate) fn summary(book: &Book, demand: &Demand) -> String {
     .summary()
 }
 
-fn ask(book: &Book, demand: &Demand) -> Why {
+fn ask(book: &Assignments, demand: &Demand) -> Why {
     let (query, scale) = (Query::new(book, demand), Scale::new(book, demand));
-    let node = |slot: usize| Place {
+    let node = |slot: usize| NodeFit {
         node: book.seats[slot].name.clone(),
         refusals: query.refusals(slot),
         score: scale.of(slot),
@@ -113,7 +113,7 @@ fn effort(refusals: &[Refusal]) -> (usize, i64) {
 impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.summary())?;
-        for Place {
+        for NodeFit {
             node,
             refusals,
             score,

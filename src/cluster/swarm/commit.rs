@@ -3,7 +3,7 @@
 use orc_base::{Error, Result};
 use orc_kube::{Objects, Write, WriteOptions};
 
-use crate::operation::Deed;
+use crate::operation::Action;
 use crate::write::write;
 
 /// Who writes, as the fields of objects remember it.
@@ -11,16 +11,16 @@ pub(crate) const BY: &str = "swarm";
 
 /// Does all of it at once. Returns what the API warns of. `Conflict` when an object was made or changed by
 /// others since it was read.
-pub(crate) async fn commit(objects: &dyn Objects, deeds: &[Deed]) -> Result<Vec<String>> {
-    let writes: Vec<Write> = deeds.iter().filter_map(write).collect();
+pub(crate) async fn commit(objects: &dyn Objects, actions: &[Action]) -> Result<Vec<String>> {
+    let writes: Vec<Write> = actions.iter().filter_map(write).collect();
     let written = objects.transact(writes, &WriteOptions::by(BY)).await;
     match written {
         Ok(written) => Ok(written.into_iter().flat_map(|one| one.warnings).collect()),
         Err(refused) => {
             let error = Error::from(refused.status);
-            let deed = refused.index.and_then(|index| deeds.get(index));
-            Err(match deed {
-                Some(deed) => error.within(deed.target().to_string()),
+            let action = refused.index.and_then(|index| actions.get(index));
+            Err(match action {
+                Some(action) => error.within(action.target().to_string()),
                 None => error,
             })
         }

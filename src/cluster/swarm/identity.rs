@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::id;
 use crate::marks::{ID, ITERATION, SERVICE};
-use crate::swarm::names::{self, Place, label};
+use crate::swarm::names::{self, NamespacedName, label};
 
 /// A service's place, and how its pods are known.
 #[derive(Debug, Clone, PartialEq)]
@@ -17,7 +17,7 @@ pub(crate) struct Identity {
     /// Its id.
     pub(crate) id: String,
     /// Its namespace, and the name under which it is found.
-    pub(crate) place: Place,
+    pub(crate) place: NamespacedName,
     /// The name of the container in its pods.
     pub(crate) container: String,
     /// The labels of its pods that tell them from others.
@@ -31,7 +31,7 @@ pub(crate) struct Identity {
 impl Identity {
     /// That of a service to be made. `Invalid` when nothing can have its name.
     pub(crate) fn new(spec: &ServiceSpec, id: String) -> Result<Self> {
-        let place = Place::of(&spec.name, &spec.labels)?;
+        let place = NamespacedName::of(&spec.name, &spec.labels)?;
         Ok(Self {
             name: spec.name.clone(),
             id,
@@ -51,7 +51,7 @@ impl Identity {
         let secrets = workload.list(&["spec", "template", "spec", "imagePullSecrets"]);
         let registry = secrets.first().and_then(|one| one["name"].as_str());
         let own = match workload.label(SERVICE) {
-            Some(_) => Place::of(&name, &labels_of(workload)).ok(),
+            Some(_) => NamespacedName::of(&name, &labels_of(workload)).ok(),
             None => None,
         };
         let iteration = workload.annotation(ITERATION);
@@ -64,7 +64,7 @@ impl Identity {
             },
             iteration: iteration.and_then(|text| text.parse().ok()).unwrap_or(0),
             registry: registry.map(str::to_owned),
-            place: own.unwrap_or_else(|| Place {
+            place: own.unwrap_or_else(|| NamespacedName {
                 namespace: workload.namespace().to_owned(),
                 name: label(workload.name()),
             }),

@@ -74,14 +74,14 @@ impl Swarm {
 }
 
 /// Does it again while it comes into conflict with others.
-async fn insist<T, F: Future<Output = Result<T>>>(mut deed: impl FnMut() -> F) -> Result<T> {
+async fn insist<T, F: Future<Output = Result<T>>>(mut action: impl FnMut() -> F) -> Result<T> {
     for _ in 1..TRIES {
-        match deed().await {
+        match action().await {
             Err(error) if error.kind() == Kind::Conflict => {}
             done => return done,
         }
     }
-    deed().await
+    action().await
 }
 
 #[async_trait]

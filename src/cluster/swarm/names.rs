@@ -21,14 +21,14 @@ const LONGEST: usize = 63;
 
 /// A namespace and a name in it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct NamespacedName {
     /// The namespace.
     pub(crate) namespace: String,
     /// The name.
     pub(crate) name: String,
 }
 
-impl Place {
+impl NamespacedName {
     /// Where a thing of this name and labels is. `Invalid` when it has no place.
     pub(crate) fn of(name: &str, labels: &BTreeMap<String, String>) -> Result<Self> {
         if name.is_empty() {
@@ -127,7 +127,7 @@ mod tests {
 
     fn place(name: &str, stack: &str) -> Result<String> {
         let labels = BTreeMap::from([(STACK.to_owned(), stack.to_owned())]);
-        Place::of(name, &labels).map(|place| format!("{}/{}", place.namespace, place.name))
+        NamespacedName::of(name, &labels).map(|place| format!("{}/{}", place.namespace, place.name))
     }
 
     #[test]

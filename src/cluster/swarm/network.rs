@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::id;
 use crate::marks::{NAME, PART};
 use crate::swarm::find::Named;
-use crate::swarm::names::Place;
+use crate::swarm::names::NamespacedName;
 
 /// What marks the config maps.
 const NETWORK: &str = "network";
@@ -36,7 +36,7 @@ pub(crate) fn object(spec: &NetworkSpec) -> Result<Object> {
             spec.driver
         )));
     }
-    let place = Place::of(&spec.name, &spec.labels)?;
+    let place = NamespacedName::of(&spec.name, &spec.labels)?;
     let name = format!("{}.{NETWORK}", place.name);
     let row = &kinds::CONFIG_MAP;
     let mut object = Object::new(&row.api_version(), row.kind, &place.namespace, &name);

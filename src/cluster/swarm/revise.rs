@@ -5,14 +5,14 @@ use orc_kube::{Object, kinds};
 use serde_json::Value;
 
 use crate::feed::kind_of;
-use crate::operation::{Deed, Dependents, Guard, Part};
+use crate::operation::{Action, Dependents, Guard, Part};
 use crate::reference::Ref;
 use crate::swarm::merge::{difference, merge};
 
 /// The deeds that carry the difference between `before` and `after` over to `live`. Each object is changed
 /// only if it is still as it was read.
-pub(crate) fn revise(live: &[&Object], before: &[Value], after: &[Value]) -> Result<Vec<Deed>> {
-    let mut deeds = Vec::new();
+pub(crate) fn revise(live: &[&Object], before: &[Value], after: &[Value]) -> Result<Vec<Action>> {
+    let mut actions = Vec::new();
     for wanted in after {
         let was = before.iter().find(|one| same(one, wanted));
         let there = live.iter().find(|one| is(one, wanted));
@@ -20,11 +20,11 @@ pub(crate) fn revise(live: &[&Object], before: &[Value], after: &[Value]) -> Res
             (Some(there), _) => {
                 let now = Value::Object(there.as_map().clone());
                 let merged = merge(was.unwrap_or(&Value::Null), wanted, &now);
-                deeds.extend(change(there, &now, &merged)?);
+                actions.extend(change(there, &now, &merged)?);
             }
             // Others have removed it, or it never was: what does not change does not come back.
             (None, Some(was)) if was == wanted => {}
-            (None, _) => deeds.push(create(wanted)?),
+            (None, _) => actions.push(create(wanted)?),
         }
     }
     let gone = before
@@ -32,28 +32,28 @@ pub(crate) fn revise(live: &[&Object], before: &[Value], after: &[Value]) -> Res
         .filter(|was| !after.iter().any(|one| same(one, was)));
     for was in gone {
         if let Some(there) = live.iter().find(|one| is(one, was)) {
-            deeds.push(delete(there)?);
+            actions.push(delete(there)?);
         }
     }
-    Ok(deeds)
+    Ok(actions)
 }
 
 /// Makes an object.
-pub(crate) fn create(object: &Value) -> Result<Deed> {
+pub(crate) fn create(object: &Value) -> Result<Action> {
     let target = reference(&Object::from_value(object.clone())?)?;
     let object = object.clone();
-    Ok(Deed::Create { target, object })
+    Ok(Action::Create { target, object })
 }
 
 /// Makes `to` of an object; nothing when it is that already.
-pub(crate) fn change(there: &Object, from: &Value, to: &Value) -> Result<Option<Deed>> {
+pub(crate) fn change(there: &Object, from: &Value, to: &Value) -> Result<Option<Action>> {
     let patched = difference(from, to).map(|difference| patch(there, difference));
     patched.transpose()
 }
 
 /// Changes an object, if it is still as it was read.
-pub(crate) fn patch(there: &Object, patch: Value) -> Result<Deed> {
-    Ok(Deed::Patch {
+pub(crate) fn patch(there: &Object, patch: Value) -> Result<Action> {
+    Ok(Action::Patch {
         target: reference(there)?,
         part: Part::Spec,
         guard: Guard {
@@ -65,8 +65,8 @@ pub(crate) fn patch(there: &Object, patch: Value) -> Result<Deed> {
 }
 
 /// Deletes an object, and what belongs to it afterwards.
-pub(crate) fn delete(there: &Object) -> Result<Deed> {
-    Ok(Deed::Delete {
+pub(crate) fn delete(there: &Object) -> Result<Action> {
+    Ok(Action::Delete {
         target: reference(there)?,
         guard: Guard {
             uid: there.uid().to_owned(),

@@ -10,7 +10,7 @@ use orc_kube::{Object, Objects, Target};
 
 use crate::id;
 use crate::marks::{APPLIED, PREVIOUS};
-use crate::operation::Deed;
+use crate::operation::Action;
 use crate::swarm::applied::{Applied, changes};
 use crate::swarm::commit::commit;
 use crate::swarm::find::find;
@@ -45,12 +45,12 @@ pub(crate) async fn make(objects: &dyn Objects, spec: &ServiceSpec, now: Time) -
     if let Some(workload) = made.first_mut() {
         mark(workload, APPLIED, Some(applied.to_text()?));
     }
-    let mut deeds = needs.deeds;
+    let mut actions = needs.actions;
     for object in &made {
-        deeds.push(create(object)?);
+        actions.push(create(object)?);
     }
     room::enter(objects, &me.place.namespace).await?;
-    let warnings = commit(objects, &deeds).await?;
+    let warnings = commit(objects, &actions).await?;
     Ok(Made {
         id: me.id,
         warnings: needs.lowered.warnings.into_iter().chain(warnings).collect(),
@@ -96,9 +96,9 @@ pub(crate) async fn update(
     if turn.replaces_tasks() && !is_job(spec.mode) {
         turn.update = Some(begins(UpdateState::Updating, "update in progress", now));
     }
-    let mut deeds = needs.deeds;
-    deeds.extend(follow(&turn, group)?);
-    let warnings = commit(objects, &deeds).await?;
+    let mut actions = needs.actions;
+    actions.extend(follow(&turn, group)?);
+    let warnings = commit(objects, &actions).await?;
     Ok(needs.lowered.warnings.into_iter().chain(warnings).collect())
 }
 
@@ -145,18 +145,18 @@ pub(crate) async fn remove(objects: &dyn Objects, name: &str) -> Result<()> {
         .flat_map(|one| &one.fronts)
         .map(Object::uid)
         .collect();
-    let mut deeds = vec![delete(&group.workload)?];
+    let mut actions = vec![delete(&group.workload)?];
     for front in group.fronts.iter().filter(|one| !kept.contains(one.uid())) {
-        deeds.push(delete(front)?);
+        actions.push(delete(front)?);
     }
     let me = Identity::of(&group.workload);
     if me.registry.as_deref() == Some(registry::name(&me).as_str()) {
         let target = Target::new(&SECRET, &me.place.namespace, &registry::name(&me));
         if let Ok(secret) = objects.get(&target, "").await {
-            deeds.push(delete(&secret)?);
+            actions.push(delete(&secret)?);
         }
     }
-    commit(objects, &deeds).await.map(drop)
+    commit(objects, &actions).await.map(drop)
 }
 
 /// The service that is meant. `Unsupported` for a container beside that of another service.
@@ -181,9 +181,9 @@ fn current<'g>(groups: &'g [Group], name: &str, version: u64) -> Result<&'g Grou
 }
 
 /// The deeds of a turn. A job begins anew under another name, since what a job runs never changes.
-fn follow(turn: &Turn<'_>, group: &Group) -> Result<Vec<Deed>> {
+fn follow(turn: &Turn<'_>, group: &Group) -> Result<Vec<Action>> {
     let (Some(made), "Job") = (turn.to.objects.first(), group.workload.kind()) else {
-        return turn.deeds(&group.workload, &group.fronts);
+        return turn.actions(&group.workload, &group.fronts);
     };
     let fronts: Vec<&Object> = group.fronts.iter().collect();
     let mut made = made.clone();
@@ -191,10 +191,10 @@ fn follow(turn: &Turn<'_>, group: &Group) -> Result<Vec<Deed>> {
     let previous = turn.previous.map(Applied::to_text).transpose()?;
     mark(&mut made, PREVIOUS, previous);
     let rest = |applied: &Applied| applied.objects.get(1..).unwrap_or_default().to_vec();
-    let mut deeds = vec![create(&made)?, delete(&group.workload)?];
+    let mut actions = vec![create(&made)?, delete(&group.workload)?];
     let others = crate::swarm::revise::revise(&fronts, &rest(turn.from), &rest(turn.to))?;
-    deeds.extend(others);
-    Ok(deeds)
+    actions.extend(others);
+    Ok(actions)
 }
 
 /// Docker's word for the sort of a mode, which never changes.
@@ -241,18 +241,18 @@ fn check_name(name: &str) -> Result<()> {
 /// The objects of a service, and what has to be made for them before.
 struct Needs {
     lowered: Lowered,
-    deeds: Vec<Deed>,
+    actions: Vec<Action>,
 }
 
 impl Needs {
     async fn of(objects: &dyn Objects, spec: &ServiceSpec, me: &mut Identity) -> Result<Self> {
         let mut known = read::known(objects).await?;
-        let mut deeds = bring(objects, spec, me, &mut known).await?;
+        let mut actions = bring(objects, spec, me, &mut known).await?;
         if let Some(credentials) = &spec.task.credentials {
-            deeds.push(admit(objects, spec, me, credentials).await?);
+            actions.push(admit(objects, spec, me, credentials).await?);
         }
         let lowered = lower::lower(spec, me, &known)?;
-        Ok(Self { lowered, deeds })
+        Ok(Self { lowered, actions })
     }
 }
 
@@ -262,9 +262,9 @@ async fn bring(
     spec: &ServiceSpec,
     me: &Identity,
     known: &mut Known,
-) -> Result<Vec<Deed>> {
+) -> Result<Vec<Action>> {
     let namespace = &me.place.namespace;
-    let mut deeds = Vec::new();
+    let mut actions = Vec::new();
     for kind in [SourceKind::Secret, SourceKind::Config] {
         let files = spec.containers().flat_map(|task| match kind {
             SourceKind::Secret => &task.secrets,
@@ -286,14 +286,14 @@ async fn bring(
             {
                 let target = Target::new(row, &held.namespace, &held.name);
                 let found = objects.get(&target, "").await.map_err(Error::from)?;
-                deeds.push(create(
+                actions.push(create(
                     &source::copy(&found, &held, namespace).into_value(),
                 )?);
             }
             known.rename((kind, name), namespace, &copy);
         }
     }
-    Ok(deeds)
+    Ok(actions)
 }
 
 /// Keeps who asks the registry: for the nodes, which fetch the image.
@@ -302,7 +302,7 @@ async fn admit(
     spec: &ServiceSpec,
     me: &mut Identity,
     credentials: &Credentials,
-) -> Result<Deed> {
+) -> Result<Action> {
     let secret = registry::object(me, &spec.task.container.image, credentials)?;
     let target = Target::of(&SECRET, &secret);
     me.registry = Some(secret.name().to_owned());
@@ -310,8 +310,8 @@ async fn admit(
         Err(_) => create(&secret.into_value()),
         Ok(there) => {
             let data = serde_json::json!({ "data": secret.at(&["data"]) });
-            let deed = crate::swarm::revise::patch(&there, data)?;
-            Ok(deed)
+            let action = crate::swarm::revise::patch(&there, data)?;
+            Ok(action)
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::id;
 use crate::marks::{LABELS, NAME, PART};
 use crate::swarm::find::Named;
 use crate::swarm::known::{Held, word};
-use crate::swarm::names::{Place, of_source};
+use crate::swarm::names::{NamespacedName, of_source};
 
 /// Bytes of a secret and of a config, at most: Docker's own.
 const MOST: [usize; 2] = [500 << 10, 1000 << 10];
@@ -72,7 +72,7 @@ pub(crate) fn object(kind: SourceKind, spec: &SourceSpec) -> Result<Object> {
         )));
     }
     check_name(word, &spec.name)?;
-    let place = Place::of(&spec.name, &spec.labels)?;
+    let place = NamespacedName::of(&spec.name, &spec.labels)?;
     let row = row(kind);
     let mut object = Object::new(&row.api_version(), row.kind, &place.namespace, &place.name);
     object.set(&["metadata", "annotations", NAME], spec.name.as_str());

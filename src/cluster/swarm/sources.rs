@@ -8,7 +8,7 @@ use orc_host::swarm::{Source, SourceKind, SourceSpec, TaskSpec};
 use orc_kube::kinds::CONFIG_MAP;
 use orc_kube::{Object, Objects, Scope, WriteOptions};
 
-use crate::operation::Deed;
+use crate::operation::Action;
 use crate::swarm::commit::{BY, commit};
 use crate::swarm::find::find;
 use crate::swarm::known::{Held, word};
@@ -59,8 +59,8 @@ pub(crate) async fn update(
     let mut labelled = object.clone();
     source::label(&mut labelled, &spec.labels)?;
     let (from, to) = (object.clone().into_value(), labelled.into_value());
-    let deeds: Vec<Deed> = change(object, &from, &to)?.into_iter().collect();
-    commit(objects, &deeds).await.map(drop)
+    let actions: Vec<Action> = change(object, &from, &to)?.into_iter().collect();
+    commit(objects, &actions).await.map(drop)
 }
 
 /// Removes a secret or a config, and the copies that other namespaces have of it.
@@ -80,13 +80,13 @@ pub(crate) async fn remove(objects: &dyn Objects, kind: SourceKind, name: &str) 
         keys: Vec::new(),
     };
     let copy = source::name_of_copy(&held);
-    let mut deeds = vec![delete(object)?];
+    let mut actions = vec![delete(object)?];
     for other in read::list(objects, source::row(kind)).await? {
         if other.name() == copy {
-            deeds.push(delete(&other)?);
+            actions.push(delete(&other)?);
         }
     }
-    commit(objects, &deeds).await.map(drop)
+    commit(objects, &actions).await.map(drop)
 }
 
 /// Makes a network; its id.

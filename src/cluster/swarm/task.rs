@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::Time;
-use orc_host::swarm::{Beside, ServiceMode, Task, TaskSpec, TaskState};
+use orc_host::swarm::{Sidecar, ServiceMode, Task, TaskSpec, TaskState};
 use orc_kube::Object;
 use serde_json::Value;
 
@@ -124,7 +124,7 @@ pub(crate) fn id_of(pod: &Object, container: Option<&str>) -> String {
 /// What a task of an earlier template runs.
 fn was(pod: &Value, namespace: &str, group: &Group) -> TaskSpec {
     let mut task = lift::task(pod, namespace);
-    let own = |one: &Beside| one.name == group.service.spec.name;
+    let own = |one: &Sidecar| one.name == group.service.spec.name;
     match task.beside.iter().position(own) {
         Some(at) => task.beside.swap_remove(at).task,
         None => task,

@@ -9,7 +9,7 @@ use orc_kube::Object;
 use serde_json::{Value, json};
 
 use crate::marks::{APPLIED, PREVIOUS, UPDATE};
-use crate::operation::Deed;
+use crate::operation::Action;
 use crate::swarm::applied::Applied;
 use crate::swarm::lower::policy::strategy;
 use crate::swarm::merge::merge;
@@ -30,9 +30,9 @@ pub(crate) struct Turn<'a> {
 
 impl Turn<'_> {
     /// The deeds. `workload` and `fronts` are its objects as they are.
-    pub(crate) fn deeds(&self, workload: &Object, fronts: &[Object]) -> Result<Vec<Deed>> {
+    pub(crate) fn actions(&self, workload: &Object, fronts: &[Object]) -> Result<Vec<Action>> {
         let fronts: Vec<&Object> = fronts.iter().collect();
-        let mut deeds = revise(&fronts, rest(self.from), rest(self.to))?;
+        let mut actions = revise(&fronts, rest(self.from), rest(self.to))?;
         let now = Value::Object(workload.as_map().clone());
         let nothing = Value::Null;
         let (from, to) = (
@@ -46,8 +46,8 @@ impl Turn<'_> {
         mark(&mut wanted, PREVIOUS, previous);
         let update = self.update.as_ref().map(serde_json::to_string);
         mark(&mut wanted, UPDATE, update.transpose()?);
-        deeds.extend(change(workload, &now, &wanted)?);
-        Ok(deeds)
+        actions.extend(change(workload, &now, &wanted)?);
+        Ok(actions)
     }
 
     /// Whether tasks are replaced by it.

@@ -13,7 +13,7 @@ use crate::swarm::applied::{Applied, changes};
 use crate::swarm::find::Named;
 use crate::swarm::identity::id_of;
 use crate::swarm::lift::{self, lift};
-use crate::swarm::names::Place;
+use crate::swarm::names::NamespacedName;
 
 /// A workload with the Services that lead to its pods.
 #[derive(Debug, Clone)]
@@ -56,7 +56,7 @@ impl Group {
     pub(crate) fn beside(&self) -> Vec<Self> {
         let of = &self.service.spec;
         let beside = of.task.beside.iter().filter_map(|one| {
-            let container = Place::of(&one.name, &of.labels).ok()?.name;
+            let container = NamespacedName::of(&one.name, &of.labels).ok()?.name;
             let mut labels = of.labels.clone();
             // As the file names it: without what pins it.
             let image = one.task.container.image.split('@').next();

@@ -21,12 +21,12 @@ use std::path::Path;
 
 use orc_base::Time;
 
-use crate::control::Rule;
-use crate::tests::state::{NOW, reference, world};
+use crate::control::Controller;
+use crate::tests::state::{NOW, reference, cache};
 
 /// What a rule decides about a subject, one line an operation.
-fn decide(rule: &dyn Rule, subject: &str, state: &str) -> String {
-    let decision = rule.decide(&world(state), &reference(subject), now());
+fn decide(rule: &dyn Controller, subject: &str, state: &str) -> String {
+    let decision = rule.decide(&cache(state), &reference(subject), now());
     let lines = decision
         .operations
         .iter()
@@ -42,7 +42,7 @@ fn decide(rule: &dyn Rule, subject: &str, state: &str) -> String {
 /// a golden file, which `BLESS=1` writes anew.
 #[track_caller]
 #[expect(clippy::disallowed_methods, reason = "reads and writes golden files")]
-fn check(rule: &dyn Rule, subject: &str, state: &str, expected: &str) {
+fn check(rule: &dyn Controller, subject: &str, state: &str, expected: &str) {
     let found = decide(rule, subject, state);
     let golden = expected
         .strip_prefix('?')

@@ -3,37 +3,37 @@
 use orc_host::cluster::{ClusterNetwork, NameTarget, ServicePort};
 use orc_kube::membership::marks::ADDRESS;
 
-use super::state::{reference, world};
-use crate::control::Rule as _;
+use super::state::{reference, cache};
+use crate::control::Controller as _;
 use crate::control::service::Services;
-use crate::network::{Place, table};
-use crate::operation::Deed;
+use crate::network::{NodeAddressing, table};
+use crate::operation::Action;
 
 /// The network of `n1` for a state: a line for each service's port and for each name.
 fn told(state: &str) -> String {
     let nodes = [1, 2].map(|n| {
         format!("node n{n} annotation:{ADDRESS}=192.0.2.{n}:2377 spec:podCIDR=10.244.{n}.0/24\n")
     });
-    let mut world = world(&(nodes.concat() + state));
+    let mut cache = cache(&(nodes.concat() + state));
     // The endpoints are what the rule for services makes of the pods.
     for line in state.lines().map(str::trim) {
         if !line.starts_with("svc ") {
             continue;
         }
         let name = line.split_whitespace().nth(1).unwrap();
-        let decision = Services.decide(&world, &reference(&format!("svc {name}")), super::now());
-        for deed in decision.operations.into_iter().flat_map(|one| one.deeds) {
-            if let Deed::Create { target, object } = deed {
-                world.set(target.kind, &object).unwrap();
+        let decision = Services.decide(&cache, &reference(&format!("svc {name}")), super::now());
+        for action in decision.operations.into_iter().flat_map(|one| one.actions) {
+            if let Action::Create { target, object } = action {
+                cache.set(target.kind, &object).unwrap();
             }
         }
     }
-    let place = Place {
+    let place = NodeAddressing {
         node: "n1".into(),
         pods: "10.244.0.0/16".parse().unwrap(),
         domain: "cluster.local".into(),
     };
-    let network = table::network(&world, &place).unwrap();
+    let network = table::network(&cache, &place).unwrap();
     assert_eq!(network.peers.len(), 1);
     lines(&network).join("\n")
 }

@@ -1,9 +1,9 @@
 //! Decisions about replica sets.
 
-use super::{check, decide, reference, world};
-use crate::control::Rule;
+use super::{check, decide, reference, cache};
+use crate::control::Controller;
 use crate::control::replica_set::ReplicaSets;
-use crate::operation::Deed;
+use crate::operation::Action;
 
 const SETTLED: &str = "status:replicas=2 status:fullyLabeledReplicas=2 status:readyReplicas=2 \
     status:availableReplicas=2 status:observedGeneration=1";
@@ -50,11 +50,11 @@ fn decides_the_same_again_and_only_what_is_still_missing() {
         decide(&ReplicaSets::RULE, "rs default/web", state)
     );
     let decision =
-        ReplicaSets::RULE.decide(&world(state), &reference("rs default/web"), super::now());
+        ReplicaSets::RULE.decide(&cache(state), &reference("rs default/web"), super::now());
     let names: Vec<String> = decision
         .operations
         .iter()
-        .map(|o| o.deeds[0].target().name.clone())
+        .map(|o| o.actions[0].target().name.clone())
         .collect();
     let [first, second, third, ..] = &names[..] else {
         panic!("three pods")
@@ -68,7 +68,7 @@ fn decides_the_same_again_and_only_what_is_still_missing() {
     let made = decision
         .operations
         .iter()
-        .filter(|o| matches!(o.deeds[0], Deed::Create { .. }));
+        .filter(|o| matches!(o.actions[0], Action::Create { .. }));
     assert_eq!(made.count(), 3);
 }
 

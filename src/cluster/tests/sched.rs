@@ -3,11 +3,11 @@
 use proptest::prelude::*;
 
 use super::state::object;
-use crate::sched::{Book, Demand, Resources, decide, why};
+use crate::sched::{Assignments, Demand, Resources, decide, why};
 
 /// A book of the objects in a text, and the pods in it that wait, in the order of the text.
-fn book(text: &str) -> (Book, Vec<Demand>) {
-    let mut book = Book::new();
+fn book(text: &str) -> (Assignments, Vec<Demand>) {
+    let mut book = Assignments::new();
     let mut waiting = Vec::new();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (kind, value) = object(line);
@@ -196,11 +196,11 @@ fn spreads_siblings_over_nodes() {
 #[test]
 fn frees_what_ended_and_what_moved() {
     let (mut accounts, _) = book("node n1 cpu=1 memory=1Gi\npod default/a node=n1 cpu=1");
-    let set = |accounts: &mut Book, line: &str| {
+    let set = |accounts: &mut Assignments, line: &str| {
         let (_, value) = object(line);
         accounts.set_pod(&serde_json::from_value(value).unwrap());
     };
-    let used = |accounts: &Book| accounts.account("n1").unwrap().1.cpu_milli;
+    let used = |accounts: &Assignments| accounts.account("n1").unwrap().1.cpu_milli;
     assert_eq!(used(&accounts), 1000);
     set(&mut accounts, "pod default/a node=n1 cpu=1 phase=Succeeded");
     assert_eq!(used(&accounts), 0);

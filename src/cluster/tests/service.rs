@@ -16,18 +16,18 @@ fn leads_to_the_pods_that_are_ready() {
         pod default/e label:app=web phase=Pending
         pod default/f label:app=other ip=10.0.0.6 phase=Running ready";
     check(&RULE, "svc default/web", state, "?create");
-    use crate::control::Rule;
-    use crate::operation::Deed;
+    use crate::control::Controller;
+    use crate::operation::Action;
     let decision = RULE.decide(
-        &super::world(state),
+        &super::cache(state),
         &super::reference("svc default/web"),
         super::now(),
     );
     let objects: Vec<_> = decision
         .operations
         .iter()
-        .map(|o| match &o.deeds[0] {
-            Deed::Create { object, .. } => object,
+        .map(|o| match &o.actions[0] {
+            Action::Create { object, .. } => object,
             other => panic!("{other}"),
         })
         .collect();

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use crate::object::to_kube;
 use crate::reference::{Kind, Ref};
-use crate::world::World;
+use crate::cache::Cache;
 
 /// When every test takes place.
 pub(super) const NOW: &str = "2026-01-01T00:10:00Z";
@@ -47,18 +47,18 @@ const fn of<T: Resource>() -> Kind {
 }
 
 /// The world that a text describes.
-pub(super) fn world(text: &str) -> World {
-    let mut world = World::new(KINDS.map(|(_, kind, namespaced)| (kind, namespaced)));
+pub(super) fn cache(text: &str) -> Cache {
+    let mut cache = Cache::new(KINDS.map(|(_, kind, namespaced)| (kind, namespaced)));
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if let Some(rest) = line.strip_prefix("heard ") {
             let (node, ago) = rest.split_once(' ').expect("heard NODE SECONDS");
-            world.heartbeats.insert(node.to_owned(), before(ago));
+            cache.heartbeats.insert(node.to_owned(), before(ago));
         } else {
             let (kind, value) = object(line);
-            world.set(kind, &value).expect(line);
+            cache.set(kind, &value).expect(line);
         }
     }
-    world
+    cache
 }
 
 /// `rs default/web` as a reference.

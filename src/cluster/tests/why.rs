@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Event;
 use serde_json::{Value, json};
 
-use super::state::world;
+use super::state::cache;
 use crate::why::explain::answer;
 use crate::why::find::{Wanted, find};
 
@@ -25,12 +25,12 @@ fn event(line: &str) -> Event {
 
 #[track_caller]
 fn check(state: &str, events: &[&str], name: &str, expected: &str) {
-    let world = world(state);
+    let cache = cache(state);
     let wanted = Wanted::parse(name).expect("a name");
-    let pods = find(&world, &wanted, Some("default"));
+    let pods = find(&cache, &wanted, Some("default"));
     let events = events.iter().map(|line| event(line)).collect();
     let events = BTreeMap::from([("default".to_owned(), events)]);
-    let found = answer(&world, &pods, &events).join("\n");
+    let found = answer(&cache, &pods, &events).join("\n");
     let lines = expected.lines().map(str::trim);
     let expected = lines.filter(|line| !line.is_empty()).collect::<Vec<_>>();
     let found: Vec<&str> = found.lines().map(str::trim).collect();

@@ -18,7 +18,7 @@ use crate::volume::mounts::{self, service};
 use crate::volume::record::{self, NodeStatus, PROJECT, Record};
 use crate::volume::remote::{Cluster, Connect, RECORDS, STOP_TIMEOUT, TASKS};
 use crate::volume::{moving, prepare};
-use crate::world::World;
+use crate::cache::Cache;
 
 /// The volumes of a cluster.
 pub struct Volumes {
@@ -58,8 +58,8 @@ impl Volumes {
                 "the node is down: run `orc volume rm --cluster {name}` when it is back, or now with --force to stop using that copy"
             )));
         }
-        let abandon = |world: &World, _| {
-            let copy = Record::find(world, name, node);
+        let abandon = |cache: &Cache, _| {
+            let copy = Record::find(cache, name, node);
             Ok((
                 Vec::from_iter(copy.map(|copy| copy.patch(VolumeState::Obsolete, &[]))),
                 (),
@@ -76,10 +76,10 @@ impl Volumes {
 #[async_trait]
 impl ClusterVolumes for Volumes {
     async fn cluster_volumes(&self) -> Result<Vec<ClusterVolume>> {
-        let world = self.cluster.read(TASKS).await?;
+        let cache = self.cluster.read(TASKS).await?;
         let mut users: BTreeMap<(String, &str), BTreeSet<String>> = BTreeMap::new();
-        for pod in world.pods.all().filter(|pod| !pods::has_ended(pod)) {
-            for (used, node) in mounts::of_pod(&world, pod)
+        for pod in cache.pods.all().filter(|pod| !pods::has_ended(pod)) {
+            for (used, node) in mounts::of_pod(&cache, pod)
                 .into_iter()
                 .zip(pods::node(pod).into_iter().cycle())
             {
@@ -89,14 +89,14 @@ impl ClusterVolumes for Volumes {
                     .insert(service(pod).to_owned());
             }
         }
-        let copies = Record::all(&world).map(|copy| ClusterVolume {
+        let copies = Record::all(&cache).map(|copy| ClusterVolume {
             name: copy.volume.to_owned(),
             node: copy.node.to_owned(),
             state: copy.state(),
-            node_status: if copy.is_missing(&world) {
+            node_status: if copy.is_missing(&cache) {
                 "volume-missing".to_owned()
             } else {
-                copy.node_status(&world).as_str().to_owned()
+                copy.node_status(&cache).as_str().to_owned()
             },
             project: copy.annotation(PROJECT).to_owned(),
             services: Vec::from_iter(
@@ -112,17 +112,17 @@ impl ClusterVolumes for Volumes {
 
     async fn prepare_volumes(&self, request: &Prepare) -> Result<Prepared> {
         self.cluster
-            .change(TASKS, |world, _| prepare::plan(world, request, &self.own))
+            .change(TASKS, |cache, _| prepare::plan(cache, request, &self.own))
             .await
     }
 
     async fn remove_cluster_volume(&self, name: &str, force: bool) -> Result<Vec<String>> {
         let what = format!("the tasks that use volume {name} to stop");
         self.cluster
-            .wait(TASKS, STOP_TIMEOUT, &what, |world| is_unused(world, name))
+            .wait(TASKS, STOP_TIMEOUT, &what, |cache| is_unused(cache, name))
             .await?;
-        let world = self.cluster.read(RECORDS).await?;
-        let copies = Record::named(&world, name);
+        let cache = self.cluster.read(RECORDS).await?;
+        let copies = Record::named(&cache, name);
         if copies.is_empty() {
             return Err(Error::not_found(format!(
                 "volume {name} not found in the cluster"
@@ -131,7 +131,7 @@ impl ClusterVolumes for Volumes {
         let (mut warnings, mut errors) = (Vec::new(), Vec::new());
         for copy in copies {
             let removed = self
-                .remove(name, copy.node, copy.node_status(&world), force)
+                .remove(name, copy.node, copy.node_status(&cache), force)
                 .await;
             match removed.context(|| format!("remove volume {name} on node {}", copy.node)) {
                 Ok(warning) => warnings.extend(warning),
@@ -165,17 +165,17 @@ impl ClusterVolumes for Volumes {
             .import_volume(name, tar, replace)
             .await;
         imported.context(|| format!("node {node}"))?;
-        let adopt = |world: &World, _| {
-            let is_lost = |copy: &Record<'_>| copy.is_lost(world);
-            let others = Record::named(world, name)
+        let adopt = |cache: &Cache, _| {
+            let is_lost = |copy: &Record<'_>| copy.is_lost(cache);
+            let others = Record::named(cache, name)
                 .into_iter()
                 .filter(|copy| copy.node != node);
             let (lost, present): (Vec<_>, Vec<_>) = others.partition(is_lost);
-            let mut deeds: Vec<_> = lost
+            let mut actions: Vec<_> = lost
                 .iter()
                 .map(|copy| copy.patch(VolumeState::Released, &[]))
                 .collect();
-            let own = Record::find(world, name, node).map(Record::state);
+            let own = Record::find(cache, name, node).map(Record::state);
             let is_taken = present
                 .iter()
                 .any(|copy| copy.state() == VolumeState::Bound);
@@ -184,55 +184,55 @@ impl ClusterVolumes for Volumes {
                 _ if is_taken => VolumeState::Available,
                 _ => VolumeState::Bound,
             };
-            deeds.extend(
-                world
+            actions.extend(
+                cache
                     .nodes
                     .get("", node)
-                    .map(|node| record::put(world, name, "", node, state)),
+                    .map(|node| record::put(cache, name, "", node, state)),
             );
-            Ok((deeds, ()))
+            Ok((actions, ()))
         };
         self.cluster.change(RECORDS, adopt).await
     }
 }
 
 /// Whether the last task of removed services has gone. `Conflict` while a service or a move needs the volume.
-fn is_unused(world: &World, volume: &str) -> Result<bool> {
-    if Record::named(world, volume)
+fn is_unused(cache: &Cache, volume: &str) -> Result<bool> {
+    if Record::named(cache, volume)
         .iter()
         .any(|copy| copy.moving().is_some())
     {
         return Err(Error::conflict(format!("volume {volume} is being moved")));
     }
     let mut is_unused = true;
-    for pod in world.pods.all() {
-        if !mounts::of_pod(world, pod)
+    for pod in cache.pods.all() {
+        if !mounts::of_pod(cache, pod)
             .iter()
             .any(|used| used.volume == volume)
         {
             continue;
         }
-        if !pod.is_leaving() && has_workload(world, pod) {
+        if !pod.is_leaving() && has_workload(cache, pod) {
             return Err(Error::conflict(format!(
                 "volume {volume} is in use by service {}",
                 service(pod)
             )));
         }
-        let node = pods::node(pod).and_then(|node| world.nodes.get("", node));
+        let node = pods::node(pod).and_then(|node| cache.nodes.get("", node));
         is_unused &= node.is_none_or(|node| !NodeStatus::of(node).is_reachable());
     }
     Ok(is_unused)
 }
 
 /// Whether the chain of a pod's controllers is intact, so that nothing is about to delete it.
-fn has_workload(world: &World, pod: &Pod) -> bool {
+fn has_workload(cache: &Cache, pod: &Pod) -> bool {
     let mut owner = pod.controller();
     // A pod, its ReplicaSet, their Deployment.
     for _ in 0..2 {
         let Some(reference) = owner else { break };
-        match world
+        match cache
             .of_uid(&reference.uid)
-            .and_then(|target| world.seen(target))
+            .and_then(|target| cache.seen(target))
         {
             Some(seen) if !seen.is_leaving() => owner = seen.controller(),
             _ => return false,

@@ -11,7 +11,7 @@ use crate::extras::{Extras, asks, fill};
 use crate::marks::{EXTRAS, SERVICE};
 use crate::object::Facts;
 use crate::volume::inventory::project;
-use crate::world::World;
+use crate::cache::Cache;
 
 const SLOT: &str = ".Task.Slot";
 /// The slots of a service whose volumes are checked before it is deployed.
@@ -59,7 +59,7 @@ pub(crate) fn may_have_volumes(pod: &impl Facts) -> bool {
         .is_some_and(|extras| extras.contains("\"mounts\""))
 }
 
-pub(crate) fn of_pod(world: &World, pod: &Pod) -> Vec<Use> {
+pub(crate) fn of_pod(cache: &Cache, pod: &Pod) -> Vec<Use> {
     if !may_have_volumes(pod) {
         return Vec::new();
     }
@@ -75,12 +75,12 @@ pub(crate) fn of_pod(world: &World, pod: &Pod) -> Vec<Use> {
     let mut answers = facts::of_task(pod, node.unwrap_or_default());
     // A volume that is named after its task is never used again.
     answers.retain(|key, _| key == SLOT || node.is_some() && key.starts_with(".Node."));
-    resolve(mounts.iter(), &answers, sharing(world, pod))
+    resolve(mounts.iter(), &answers, sharing(cache, pod))
 }
 
 /// Whether a pod that has not ended mounts a volume.
-pub(crate) fn is_user(world: &World, pod: &Pod, volume: &str) -> bool {
-    !pods::has_ended(pod) && of_pod(world, pod).iter().any(|used| used.volume == volume)
+pub(crate) fn is_user(cache: &Cache, pod: &Pod, volume: &str) -> bool {
+    !pods::has_ended(pod) && of_pod(cache, pod).iter().any(|used| used.volume == volume)
 }
 
 /// Those of all slots of a service that is not deployed yet.
@@ -143,7 +143,7 @@ fn resolve<'m>(
     uses
 }
 
-fn sharing(world: &World, pod: &Pod) -> Sharing {
+fn sharing(cache: &Cache, pod: &Pod) -> Sharing {
     let Some((owner, spec)) = pod.controller().zip(pod.spec.as_ref()) else {
         return Sharing::Service;
     };
@@ -162,19 +162,19 @@ fn sharing(world: &World, pod: &Pod) -> Sharing {
     let replicas = || {
         let namespace = pod.namespace();
         if owner.kind == "Job" {
-            return world
+            return cache
                 .jobs
                 .get(namespace, &owner.name)?
                 .spec
                 .as_ref()?
                 .parallelism;
         }
-        let deployment = &world
+        let deployment = &cache
             .replica_sets
             .get(namespace, &owner.name)?
             .controller()?
             .name;
-        world
+        cache
             .deployments
             .get(namespace, deployment)?
             .spec

@@ -25,13 +25,13 @@ use crate::agent::marks::UID;
 use crate::control::pods;
 use crate::id;
 use crate::object::Facts;
-use crate::operation::Deed;
-use crate::sched::{Book, Demand, Refusal, why};
+use crate::operation::Action;
+use crate::sched::{Assignments, Demand, Refusal, why};
 use crate::volume::inventory::is_outdated;
 use crate::volume::mounts::{self, Sharing, service};
 use crate::volume::record::{self, Move, NodeStatus, PROJECT, Phase, Record};
 use crate::volume::remote::{Cluster, RECORDS, REPORT_TIMEOUT, STOP_TIMEOUT, TASKS};
-use crate::world::World;
+use crate::cache::Cache;
 
 /// How long tasks stay stopped if the manager that moves their volume dies.
 const LEASE: Duration = Duration::from_secs(15);
@@ -61,8 +61,8 @@ async fn run(
     to: &str,
     events: &mpsc::UnboundedSender<MoveEvent>,
 ) -> Result<()> {
-    let is_idle = |world: &World| {
-        Ok(Record::named(world, volume)
+    let is_idle = |cache: &Cache| {
+        Ok(Record::named(cache, volume)
             .iter()
             .all(|copy| copy.moving().is_none()))
     };
@@ -76,7 +76,7 @@ async fn run(
     }
     let id = id::random();
     let plan = cluster
-        .change(TASKS, |world, now| begin(world, volume, to, &id, now))
+        .change(TASKS, |cache, now| begin(cache, volume, to, &id, now))
         .await?;
     let mover = Mover {
         cluster,
@@ -110,14 +110,14 @@ struct Plan {
 }
 
 /// Checks that the move can work, and takes the lease.
-fn begin(world: &World, volume: &str, to: &str, id: &str, now: Time) -> Result<(Vec<Deed>, Plan)> {
-    let target = world
+fn begin(cache: &Cache, volume: &str, to: &str, id: &str, now: Time) -> Result<(Vec<Action>, Plan)> {
+    let target = cache
         .nodes
         .all()
         .find(|node| node.name() == to || id::of(node.name()) == to);
     let target = target.ok_or_else(|| Error::not_found(format!("node {to} not found")))?;
-    let (to, from) = (target.name(), source(world, volume)?);
-    if let Some(node) = world.nodes.all().find(|node| {
+    let (to, from) = (target.name(), source(cache, volume)?);
+    if let Some(node) = cache.nodes.all().find(|node| {
         let is_manager = node
             .labels()
             .contains_key(orc_kube::membership::marks::MANAGER);
@@ -128,9 +128,9 @@ fn begin(world: &World, volume: &str, to: &str, id: &str, now: Time) -> Result<(
             node.name()
         )));
     }
-    let (volumes, users) = companions(world, volume, from.node)?;
+    let (volumes, users) = companions(cache, volume, from.node)?;
     if from.node != to {
-        check_fit(world, &users, to)?;
+        check_fit(cache, &users, to)?;
     }
     let lease = Move {
         id: id.to_owned(),
@@ -138,31 +138,31 @@ fn begin(world: &World, volume: &str, to: &str, id: &str, now: Time) -> Result<(
         expires: now.plus(LEASE),
         phase: Phase::Copying,
     };
-    let mut deeds = Vec::new();
+    let mut actions = Vec::new();
     for volume in &volumes {
-        let copy = source(world, volume)?;
+        let copy = source(cache, volume)?;
         if copy.moving().is_some() {
             return Err(Error::conflict(format!(
                 "volume {volume} is already being moved"
             )));
         }
-        let other = Record::find(world, volume, to).filter(|other| other.node != copy.node);
+        let other = Record::find(cache, volume, to).filter(|other| other.node != copy.node);
         if other.is_some_and(|other| other.state() != VolumeState::Obsolete) {
             return Err(Error::conflict(format!(
                 "node {to} already has a different volume named {volume}: remove it with `orc volume rm` on {to}"
             )));
         }
-        deeds.push(copy.with_move(VolumeState::Bound, Some(&lease)));
+        actions.push(copy.with_move(VolumeState::Bound, Some(&lease)));
     }
     let (from, to) = (from.node.to_owned(), to.to_owned());
     let plan = Plan { volumes, from, to };
-    check_nodes(world, &plan)?;
-    Ok((deeds, plan))
+    check_nodes(cache, &plan)?;
+    Ok((actions, plan))
 }
 
 /// The one copy that services use.
-fn source<'w>(world: &'w World, volume: &str) -> Result<Record<'w>> {
-    let mut copies = Record::named(world, volume);
+fn source<'w>(cache: &'w Cache, volume: &str) -> Result<Record<'w>> {
+    let mut copies = Record::named(cache, volume);
     let best = copies.iter().map(|copy| copy.state()).min();
     copies.retain(|copy| Some(copy.state()) == best && copy.state() != VolumeState::Obsolete);
     match copies[..] {
@@ -179,13 +179,13 @@ fn source<'w>(world: &'w World, volume: &str) -> Result<Record<'w>> {
 
 /// The volumes on a node that tasks mount together with `volume`, and those tasks.
 fn companions<'w>(
-    world: &'w World,
+    cache: &'w Cache,
     volume: &str,
     node: &str,
 ) -> Result<(Vec<String>, Vec<&'w Pod>)> {
-    let pods = world.pods.all().filter(|pod| pods::is_active(pod));
+    let pods = cache.pods.all().filter(|pod| pods::is_active(pod));
     let mut others: Vec<_> = pods
-        .map(|pod| (&**pod, mounts::of_pod(world, pod)))
+        .map(|pod| (&**pod, mounts::of_pod(cache, pod)))
         .collect();
     let (mut volumes, mut users) = (BTreeSet::from([volume.to_owned()]), Vec::new());
     while let Some(at) = others.iter().position(|(pod, uses)| {
@@ -204,7 +204,7 @@ fn companions<'w>(
             )));
         }
         uses.retain(|used| {
-            let copy = Record::find(world, &used.volume, node);
+            let copy = Record::find(cache, &used.volume, node);
             used.sharing != Sharing::PerNode
                 && copy.is_some_and(|copy| copy.state() <= VolumeState::Available)
         });
@@ -215,8 +215,8 @@ fn companions<'w>(
 }
 
 /// Asks the scheduler whether the target takes all these tasks.
-fn check_fit(world: &World, users: &[&Pod], to: &str) -> Result<()> {
-    let mut book = Book::of(world);
+fn check_fit(cache: &Cache, users: &[&Pod], to: &str) -> Result<()> {
+    let mut book = Assignments::of(cache);
     users.iter().for_each(|pod| book.remove_pod(pod.uid()));
     for pod in users {
         let demand = Demand::of(pod);
@@ -243,10 +243,10 @@ fn check_fit(world: &World, users: &[&Pod], to: &str) -> Result<()> {
     Ok(())
 }
 
-fn check_nodes(world: &World, plan: &Plan) -> Result<()> {
+fn check_nodes(cache: &Cache, plan: &Plan) -> Result<()> {
     let source =
-        Record::find(world, &plan.volumes[0], &plan.from).map(|copy| copy.node_status(world));
-    let target = world
+        Record::find(cache, &plan.volumes[0], &plan.from).map(|copy| copy.node_status(cache));
+    let target = cache
         .nodes
         .get("", &plan.to)
         .map(|node| NodeStatus::of(node));
@@ -283,9 +283,9 @@ impl Mover<'_> {
     }
 
     /// The source records with this move's lease.
-    fn leased<'w>(&self, world: &'w World) -> Result<Vec<(Record<'w>, Move)>> {
+    fn leased<'w>(&self, cache: &'w Cache) -> Result<Vec<(Record<'w>, Move)>> {
         let leased = self.plan.volumes.iter().map(|volume| {
-            let copy = Record::find(world, volume, &self.plan.from)?;
+            let copy = Record::find(cache, volume, &self.plan.from)?;
             let lease = copy.moving().filter(|lease| lease.id == self.id)?;
             (copy.state() == VolumeState::Bound).then_some((copy, lease))
         });
@@ -298,13 +298,13 @@ impl Mover<'_> {
     /// Renews the lease, and advances it to at least `phase`.
     async fn advance(&self, phase: Phase) -> Result<()> {
         self.cluster
-            .change(RECORDS, |world, now| {
-                check_nodes(world, &self.plan)?;
-                let deeds = self.leased(world)?.into_iter().map(|(copy, mut lease)| {
+            .change(RECORDS, |cache, now| {
+                check_nodes(cache, &self.plan)?;
+                let actions = self.leased(cache)?.into_iter().map(|(copy, mut lease)| {
                     (lease.expires, lease.phase) = (now.plus(LEASE), lease.phase.max(phase));
                     copy.with_move(VolumeState::Bound, Some(&lease))
                 });
-                Ok((deeds.collect(), ()))
+                Ok((actions.collect(), ()))
             })
             .await
     }
@@ -318,8 +318,8 @@ impl Mover<'_> {
 
     async fn release(&self) -> Result<()> {
         self.cluster
-            .change(RECORDS, |world, _| {
-                let own = Record::all(world)
+            .change(RECORDS, |cache, _| {
+                let own = Record::all(cache)
                     .filter(|copy| copy.moving().is_some_and(|lease| lease.id == self.id));
                 Ok((
                     own.map(|copy| copy.with_move(copy.state(), None)).collect(),
@@ -355,9 +355,9 @@ impl Mover<'_> {
         failpoint("move", "copied");
         self.progress("Stopping tasks".into());
         self.advance(Phase::Stopping).await?;
-        let is_stopped = |world: &World| {
+        let is_stopped = |cache: &Cache| {
             Ok(self
-                .leased(world)?
+                .leased(cache)?
                 .iter()
                 .all(|(_, lease)| lease.phase == Phase::Stopped))
         };
@@ -430,11 +430,11 @@ impl Mover<'_> {
 
     /// Removes a node's copy if its record says, while this move has the lease, that it is obsolete.
     async fn remove_obsolete(&self, name: &str, node: &str) -> Result<()> {
-        let world = self.cluster.read(RECORDS).await?;
-        let mut leases = Record::named(&world, name)
+        let cache = self.cluster.read(RECORDS).await?;
+        let mut leases = Record::named(&cache, name)
             .into_iter()
             .filter_map(Record::moving);
-        let is_obsolete = Record::find(&world, name, node)
+        let is_obsolete = Record::find(&cache, name, node)
             .is_some_and(|copy| copy.state() == VolumeState::Obsolete);
         if is_obsolete && leases.any(|lease| lease.id == self.id) {
             let removed = self.cluster.remove_copy(name, node).await;
@@ -472,21 +472,21 @@ impl Mover<'_> {
                 taken.name
             )));
         }
-        let announce = |world: &World, _| {
-            let node = world
+        let announce = |cache: &Cache, _| {
+            let node = cache
                 .nodes
                 .get("", to)
                 .ok_or_else(|| Error::not_found(format!("node {to} not found")))?;
-            let deeds = self.leased(world)?.into_iter().map(|(copy, _)| {
+            let actions = self.leased(cache)?.into_iter().map(|(copy, _)| {
                 record::put(
-                    world,
+                    cache,
                     copy.volume,
                     copy.annotation(PROJECT),
                     node,
                     VolumeState::Obsolete,
                 )
             });
-            Ok((deeds.collect(), ()))
+            Ok((actions.collect(), ()))
         };
         self.cluster.change(RECORDS, announce).await?;
         for Transfer {
@@ -501,10 +501,10 @@ impl Mover<'_> {
             let committed = target.commit_replica(replica, &spec).await;
             committed.context(|| format!("create volume {} on node {to}", volume.name))?;
         }
-        let is_reported = |world: &World| {
+        let is_reported = |cache: &Cache| {
             Ok(volumes
                 .iter()
-                .all(|name| Record::find(world, name, to).is_some_and(Record::is_reported)))
+                .all(|name| Record::find(cache, name, to).is_some_and(Record::is_reported)))
         };
         self.cluster
             .wait(
@@ -519,17 +519,17 @@ impl Mover<'_> {
     /// Binds the target. The lease goes along, so that no other move begins before the source is removed.
     async fn switch(&self) -> Result<()> {
         let Plan { volumes, from, to } = &self.plan;
-        let switch = |world: &World, now: Time| {
-            let mut deeds = Vec::new();
-            for (copy, mut lease) in self.leased(world)? {
-                let target = Record::find(world, copy.volume, to);
+        let switch = |cache: &Cache, now: Time| {
+            let mut actions = Vec::new();
+            for (copy, mut lease) in self.leased(cache)? {
+                let target = Record::find(cache, copy.volume, to);
                 let target = target
                     .ok_or_else(|| Error::conflict(format!("the copy on node {to} was removed")))?;
                 (lease.expires, lease.phase) = (now.plus(LEASE), Phase::Copying);
-                deeds.push(copy.with_move(VolumeState::Obsolete, None));
-                deeds.push(target.with_move(VolumeState::Bound, Some(&lease)));
+                actions.push(copy.with_move(VolumeState::Obsolete, None));
+                actions.push(target.with_move(VolumeState::Bound, Some(&lease)));
             }
-            Ok((deeds, ()))
+            Ok((actions, ()))
         };
         if from != to {
             self.progress(format!("Switching to {to}"));
@@ -539,11 +539,11 @@ impl Mover<'_> {
             )?;
             failpoint("move", "switched");
         }
-        let world = self.cluster.read(RECORDS).await?;
+        let cache = self.cluster.read(RECORDS).await?;
         for copy in
-            Record::all(&world).filter(|copy| volumes.iter().any(|name| name == copy.volume))
+            Record::all(&cache).filter(|copy| volumes.iter().any(|name| name == copy.volume))
         {
-            if copy.node_status(&world).is_reachable()
+            if copy.node_status(&cache).is_reachable()
                 && let Err(error) = self.remove_obsolete(copy.volume, copy.node).await
             {
                 let _ = self.events.send(MoveEvent::Warning(error.to_string()));

@@ -8,26 +8,26 @@ use orc_host::swarm::volumes::VolumeState;
 
 use crate::marks::SLOT;
 use crate::object::Facts;
-use crate::operation::Deed;
+use crate::operation::Action;
 use crate::sched::Demand;
 use crate::sched::place::meets_affinity;
 use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::record::{self, NodeStatus, Phase, Record};
-use crate::world::World;
+use crate::cache::Cache;
 
 /// What a pod asks of a node, its volumes included; or why it has to wait.
-pub(crate) fn demand(world: &World, pod: &Pod) -> Result<Demand, String> {
+pub(crate) fn demand(cache: &Cache, pod: &Pod) -> Result<Demand, String> {
     let mut demand = Demand::of(pod);
-    constrain(world, pod, &mut demand).map(|()| demand)
+    constrain(cache, pod, &mut demand).map(|()| demand)
 }
 
 /// Adds the nodes of a pod's volumes to its demand.
-pub(crate) fn constrain(world: &World, pod: &Pod, demand: &mut Demand) -> Result<(), String> {
+pub(crate) fn constrain(cache: &Cache, pod: &Pod, demand: &mut Demand) -> Result<(), String> {
     let Some(spec) = &pod.spec else {
         return Ok(());
     };
-    for used in mounts::of_pod(world, pod) {
-        let copies = Record::named(world, &used.volume);
+    for used in mounts::of_pod(cache, pod) {
+        let copies = Record::named(cache, &used.volume);
         let mut moves = copies.iter().filter_map(|copy| copy.moving());
         let stopped = moves.find(|lease| lease.phase != Phase::Copying);
         if let Some(lease) = stopped.filter(|_| used.sharing != Sharing::PerNode) {
@@ -36,17 +36,17 @@ pub(crate) fn constrain(world: &World, pod: &Pod, demand: &mut Demand) -> Result
                 used.volume, lease.to
             ));
         }
-        let sources = sources(world, &used, spec)?;
-        if let Some(why) = unreachable(world, &sources, spec) {
+        let sources = sources(cache, &used, spec)?;
+        if let Some(why) = unreachable(cache, &sources, spec) {
             return Err(why);
         }
-        if let Some(node) = stopping_predecessor(world, pod, &sources) {
+        if let Some(node) = stopping_predecessor(cache, pod, &sources) {
             return Err(format!(
                 "waiting for the previous task to release volume {} on node {node}",
                 used.volume
             ));
         }
-        let present = sources.iter().filter(|copy| !copy.is_lost(world));
+        let present = sources.iter().filter(|copy| !copy.is_lost(cache));
         let nodes: Vec<String> = present.map(|copy| copy.node.to_owned()).collect();
         if !nodes.is_empty() {
             demand.volumes.push((used.volume, nodes));
@@ -57,7 +57,7 @@ pub(crate) fn constrain(world: &World, pod: &Pod, demand: &mut Demand) -> Result
 
 /// The node on which the task that this one replaces is still stopping. A database must not be opened
 /// while its previous process writes its last checkpoint: lock files do not work across PID namespaces.
-fn stopping_predecessor<'w>(world: &World, pod: &Pod, sources: &[Record<'w>]) -> Option<&'w str> {
+fn stopping_predecessor<'w>(cache: &Cache, pod: &Pod, sources: &[Record<'w>]) -> Option<&'w str> {
     let is_predecessor = |other: &Pod| {
         other.is_leaving()
             && other.namespace() == pod.namespace()
@@ -66,24 +66,24 @@ fn stopping_predecessor<'w>(world: &World, pod: &Pod, sources: &[Record<'w>]) ->
     };
     let reachable = sources
         .iter()
-        .filter(|copy| copy.node_status(world).is_reachable());
+        .filter(|copy| copy.node_status(cache).is_reachable());
     let mut busy = reachable.filter(|copy| {
-        world
+        cache
             .pods_on(copy.node)
-            .any(|other| is_predecessor(other) && mounts::is_user(world, other, copy.volume))
+            .any(|other| is_predecessor(other) && mounts::is_user(cache, other, copy.volume))
     });
     busy.next().map(|copy| copy.node)
 }
 
 /// The copies of which a task must get one. None means that it may start anywhere, on an empty volume.
 pub(crate) fn sources<'w>(
-    world: &'w World,
+    cache: &'w Cache,
     used: &Use,
     spec: &PodSpec,
 ) -> Result<Vec<Record<'w>>, String> {
     use VolumeState::{Available, Bound, PerNode, Released};
 
-    let copies = Record::named(world, &used.volume);
+    let copies = Record::named(cache, &used.volume);
     let in_state = |states: &[VolumeState]| -> Vec<Record<'w>> {
         copies
             .iter()
@@ -108,7 +108,7 @@ pub(crate) fn sources<'w>(
         return Ok(bound);
     }
     let allowed = available.iter().filter(|copy| {
-        world
+        cache
             .nodes
             .get("", copy.node)
             .is_none_or(|node| meets_affinity(spec, node))
@@ -123,27 +123,27 @@ pub(crate) fn sources<'w>(
     }
     // A released copy is still better than an empty volume.
     let mut released = in_state(&[Released]);
-    released.retain(|copy| obstacle(world, *copy, spec).is_none());
+    released.retain(|copy| obstacle(cache, *copy, spec).is_none());
     let mut tiers = [allowed, available, in_state(&[PerNode]), released].into_iter();
     Ok(tiers.find(|tier| !tier.is_empty()).unwrap_or_default())
 }
 
 /// Why a task cannot run with this copy, as a relative clause about its node.
-pub(crate) fn obstacle(world: &World, copy: Record<'_>, spec: &PodSpec) -> Option<&'static str> {
+pub(crate) fn obstacle(cache: &Cache, copy: Record<'_>, spec: &PodSpec) -> Option<&'static str> {
     let is_in_use = || {
-        world
+        cache
             .pods_on(copy.node)
-            .any(|pod| mounts::is_user(world, pod, copy.volume))
+            .any(|pod| mounts::is_user(cache, pod, copy.volume))
     };
     let is_excluded = || {
-        world
+        cache
             .nodes
             .get("", copy.node)
             .is_some_and(|node| !meets_affinity(spec, node))
     };
-    match copy.node_status(world) {
+    match copy.node_status(cache) {
         NodeStatus::Removed => Some("was removed from the cluster"),
-        _ if copy.is_missing(world) => Some("reports it as missing"),
+        _ if copy.is_missing(cache) => Some("reports it as missing"),
         NodeStatus::Down => Some("is down"),
         NodeStatus::Drained => Some("is drained"),
         NodeStatus::Paused if !is_in_use() => Some("is paused"),
@@ -153,12 +153,12 @@ pub(crate) fn obstacle(world: &World, copy: Record<'_>, spec: &PodSpec) -> Optio
 }
 
 /// `volume db_data is on node n1, which is down`, if a task can run with none of its sources.
-pub(crate) fn unreachable(world: &World, sources: &[Record<'_>], spec: &PodSpec) -> Option<String> {
+pub(crate) fn unreachable(cache: &Cache, sources: &[Record<'_>], spec: &PodSpec) -> Option<String> {
     let clause = |copy: &Record<'_>| {
         Some(format!(
             "node {}, which {}",
             copy.node,
-            obstacle(world, *copy, spec)?
+            obstacle(cache, *copy, spec)?
         ))
     };
     let clauses: Vec<String> = sources.iter().map(clause).collect::<Option<_>>()?;
@@ -170,13 +170,13 @@ pub(crate) fn unreachable(world: &World, sources: &[Record<'_>], spec: &PodSpec)
 }
 
 /// The volumes whose records may change when this pod is scheduled.
-pub(crate) fn unsettled(world: &World, pod: &Pod) -> Vec<String> {
+pub(crate) fn unsettled(cache: &Cache, pod: &Pod) -> Vec<String> {
     let is_bound = |volume: &str| {
-        Record::named(world, volume)
+        Record::named(cache, volume)
             .iter()
             .any(|copy| copy.state() == VolumeState::Bound)
     };
-    let uses = mounts::of_pod(world, pod).into_iter();
+    let uses = mounts::of_pod(cache, pod).into_iter();
     let uses = uses.filter(|used| match used.sharing {
         Sharing::PerNode => false,
         Sharing::Nodes(_) => true,
@@ -186,16 +186,16 @@ pub(crate) fn unsettled(world: &World, pod: &Pod) -> Vec<String> {
 }
 
 /// Records that a pod's volumes are on the node that it is being bound to.
-pub(crate) fn bind(world: &World, pod: &Pod, node: &str) -> Vec<Deed> {
-    let Some(node) = world.nodes.get("", node) else {
+pub(crate) fn bind(cache: &Cache, pod: &Pod, node: &str) -> Vec<Action> {
+    let Some(node) = cache.nodes.get("", node) else {
         return Vec::new();
     };
     let is_new = |used: &Use| {
-        let record = Record::find(world, &used.volume, node.name());
+        let record = Record::find(cache, &used.volume, node.name());
         used.sharing != Sharing::PerNode
             && record.is_none_or(|record| record.state() != VolumeState::Bound)
     };
-    let uses = mounts::of_pod(world, pod).into_iter().filter(is_new);
-    uses.map(|used| record::put(world, &used.volume, &used.project, node, VolumeState::Bound))
+    let uses = mounts::of_pod(cache, pod).into_iter().filter(is_new);
+    uses.map(|used| record::put(cache, &used.volume, &used.project, node, VolumeState::Bound))
         .collect()
 }

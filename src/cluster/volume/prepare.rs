@@ -10,14 +10,14 @@ use orc_kube::membership::marks::MANAGER;
 
 use crate::id;
 use crate::object::Facts;
-use crate::operation::Deed;
+use crate::operation::Action;
 use crate::sched::place::meets_affinity;
 use crate::swarm::lower::place::affinity;
 use crate::volume::inventory::is_outdated;
 use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::placement::{obstacle, sources, unreachable};
 use crate::volume::record::{self, NodeStatus, PROJECT, Record};
-use crate::world::World;
+use crate::cache::Cache;
 
 const START_EMPTY: &str = "use `--allow-empty-volumes` to start the service without that data";
 
@@ -29,10 +29,10 @@ struct Service<'s> {
 }
 
 /// The writes and the answer. New volumes go to `own`, the node on which the user deploys, if possible.
-pub(crate) fn plan(world: &World, request: &Prepare, own: &str) -> Result<(Vec<Deed>, Prepared)> {
-    let services = request.services.iter().map(|spec| service(world, spec));
+pub(crate) fn plan(cache: &Cache, request: &Prepare, own: &str) -> Result<(Vec<Action>, Prepared)> {
+    let services = request.services.iter().map(|spec| service(cache, spec));
     let services: Vec<Service<'_>> = services.collect::<Result<_>>()?;
-    let mut managers = world
+    let mut managers = cache
         .nodes
         .all()
         .filter(|node| node.labels().contains_key(MANAGER));
@@ -49,20 +49,20 @@ pub(crate) fn plan(world: &World, request: &Prepare, own: &str) -> Result<(Vec<D
     {
         for used in uses.iter().filter(|used| used.sharing != Sharing::PerNode) {
             let conflict = |why: String| Error::conflict(why).within(format!("service {name}"));
-            let sources = sources(world, used, placement).map_err(conflict)?;
-            let blocked = unreachable(world, &sources, placement);
+            let sources = sources(cache, used, placement).map_err(conflict)?;
+            let blocked = unreachable(cache, &sources, placement);
             if request.allow_empty
                 && (blocked.is_some() || matches!(used.sharing, Sharing::Nodes(_)))
             {
-                for copy in Record::named(world, &used.volume) {
+                for copy in Record::named(cache, &used.volume) {
                     let in_use =
                         matches!(copy.state(), VolumeState::Bound | VolumeState::Available);
-                    if let Some(why) = obstacle(world, copy, placement).filter(|_| in_use) {
+                    if let Some(why) = obstacle(cache, copy, placement).filter(|_| in_use) {
                         released.insert((copy.volume, copy.node), (copy, why));
                     }
                 }
             } else if let Some(why) = blocked {
-                if sources.iter().all(|copy| copy.is_lost(world)) {
+                if sources.iter().all(|copy| copy.is_lost(cache)) {
                     errors.push(conflict(format!(
                         "{why}: bring that node and its data back, or restore a backup with `orc volume import`; {START_EMPTY}"
                     )));
@@ -74,22 +74,22 @@ pub(crate) fn plan(world: &World, request: &Prepare, own: &str) -> Result<(Vec<D
         }
     }
     Error::all(errors)?;
-    let mut deeds = Vec::new();
+    let mut actions = Vec::new();
     for ((volume, node), (copy, why)) in released {
-        deeds.push(copy.patch(VolumeState::Released, &[]));
+        actions.push(copy.patch(VolumeState::Released, &[]));
         let text = format!("the data of volume {volume} remains on node {node}, which {why}");
         prepared.warnings.push(text);
     }
     if !prepared.needs_constraints {
         for group in groups(&services) {
-            deeds.extend(reserve(world, &group, own));
+            actions.extend(reserve(cache, &group, own));
         }
     }
-    Ok((deeds, prepared))
+    Ok((actions, prepared))
 }
 
-fn service<'s>(world: &World, spec: &'s ServiceSpec) -> Result<Service<'s>> {
-    let nodes = world
+fn service<'s>(cache: &Cache, spec: &'s ServiceSpec) -> Result<Service<'s>> {
+    let nodes = cache
         .nodes
         .all()
         .map(|node| (id::of(node.name()), node.name().to_owned()));
@@ -129,11 +129,11 @@ fn groups<'a, 's>(services: &'a [Service<'s>]) -> Vec<Vec<&'a Service<'s>>> {
 }
 
 /// Assigns a group's new volumes to one node: that of its other volumes, else the project's, else `own`.
-fn reserve(world: &World, group: &[&Service<'_>], own: &str) -> Vec<Deed> {
+fn reserve(cache: &Cache, group: &[&Service<'_>], own: &str) -> Vec<Action> {
     let uses = group.iter().flat_map(|service| shared(service));
     let projects: BTreeMap<&str, &str> = uses.map(|used| (&*used.volume, &*used.project)).collect();
     let existing =
-        Vec::from_iter(Record::all(world).filter(|copy| copy.state() <= VolumeState::PerNode));
+        Vec::from_iter(Record::all(cache).filter(|copy| copy.state() <= VolumeState::PerNode));
     let fits = |node: &&Node| {
         NodeStatus::of(node) == NodeStatus::Ready
             && group
@@ -155,7 +155,7 @@ fn reserve(world: &World, group: &[&Service<'_>], own: &str) -> Vec<Deed> {
         let of_group = has(node, &|copy| projects.contains_key(copy.volume));
         (of_group, has(node, &of_project), node.name() == own)
     };
-    let Some(node) = world
+    let Some(node) = cache
         .nodes
         .all()
         .map(|node| &**node)
@@ -174,13 +174,13 @@ fn reserve(world: &World, group: &[&Service<'_>], own: &str) -> Vec<Deed> {
         group.len() > 1 || rank(node) > (false, false, false)
     };
     let is_new = |volume: &str| {
-        Record::named(world, volume)
+        Record::named(cache, volume)
             .iter()
             .all(|copy| copy.state() == VolumeState::Obsolete)
     };
     let new = projects
         .iter()
         .filter(|(volume, _)| has_reason && is_new(volume));
-    new.map(|(volume, project)| record::put(world, volume, project, node, VolumeState::Bound))
+    new.map(|(volume, project)| record::put(cache, volume, project, node, VolumeState::Bound))
         .collect()
 }

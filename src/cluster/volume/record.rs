@@ -17,10 +17,10 @@ use serde_json::{Value, json};
 use crate::control::conditions::is_node_ready;
 use crate::marks::DRAINED;
 use crate::object::Facts;
-use crate::operation::{Deed, Dependents, Guard};
+use crate::operation::{Action, Dependents, Guard};
 use crate::reference::Ref;
 use crate::volume::inventory::Inventory;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// The driver and the storage class. The volume handle is the volume's name.
 const DRIVER: &str = "volumes.orc.dev";
@@ -127,19 +127,19 @@ impl<'w> Record<'w> {
         })
     }
 
-    pub(crate) fn all(world: &'w World) -> impl Iterator<Item = Self> {
-        world.volumes.all().filter_map(|object| Self::read(object))
+    pub(crate) fn all(cache: &'w Cache) -> impl Iterator<Item = Self> {
+        cache.volumes.all().filter_map(|object| Self::read(object))
     }
 
     /// The copies of a volume.
-    pub(crate) fn named(world: &'w World, volume: &str) -> Vec<Self> {
-        Self::all(world)
+    pub(crate) fn named(cache: &'w Cache, volume: &str) -> Vec<Self> {
+        Self::all(cache)
             .filter(|record| record.volume == volume)
             .collect()
     }
 
-    pub(crate) fn find(world: &'w World, volume: &str, node: &str) -> Option<Self> {
-        Self::read(world.volumes.get("", &object_name(volume, node))?)
+    pub(crate) fn find(cache: &'w Cache, volume: &str, node: &str) -> Option<Self> {
+        Self::read(cache.volumes.get("", &object_name(volume, node))?)
     }
 
     pub(crate) fn annotation(self, key: &str) -> &'w str {
@@ -164,15 +164,15 @@ impl<'w> Record<'w> {
         serde_json::from_str(self.annotation(MOVE)).ok()
     }
 
-    pub(crate) fn node_status(self, world: &World) -> NodeStatus {
-        let node = world.nodes.get("", self.node);
+    pub(crate) fn node_status(self, cache: &Cache) -> NodeStatus {
+        let node = cache.nodes.get("", self.node);
         let node = node.filter(|node| node.uid() == self.annotation(NODE_UID));
         node.map_or(NodeStatus::Removed, |node| NodeStatus::of(node))
     }
 
     /// Whether its node reports that the data has disappeared.
-    pub(crate) fn is_missing(self, world: &World) -> bool {
-        let inventory = world
+    pub(crate) fn is_missing(self, cache: &Cache) -> bool {
+        let inventory = cache
             .nodes
             .get("", self.node)
             .and_then(|node| Inventory::read(node));
@@ -180,8 +180,8 @@ impl<'w> Record<'w> {
     }
 
     /// Whether waiting will not bring the data back.
-    pub(crate) fn is_lost(self, world: &World) -> bool {
-        self.node_status(world) == NodeStatus::Removed || self.is_missing(world)
+    pub(crate) fn is_lost(self, cache: &Cache) -> bool {
+        self.node_status(cache) == NodeStatus::Removed || self.is_missing(cache)
     }
 
     pub(crate) fn target(self) -> Ref {
@@ -189,7 +189,7 @@ impl<'w> Record<'w> {
     }
 
     /// Changes this version of the object. An empty value removes an annotation.
-    pub(crate) fn patch(self, state: VolumeState, annotations: &[(&str, &str)]) -> Deed {
+    pub(crate) fn patch(self, state: VolumeState, annotations: &[(&str, &str)]) -> Action {
         let mut patch = json!({
             "metadata": { "annotations": { STATE: state.as_str() } },
             "spec": { "claimRef": claim_ref(self.object.name(), state) },
@@ -197,18 +197,18 @@ impl<'w> Record<'w> {
         for (key, value) in annotations {
             patch["metadata"]["annotations"][key] = json!((!value.is_empty()).then_some(value));
         }
-        Deed::patch(self.target(), self.object, patch)
+        Action::patch(self.target(), self.object, patch)
     }
 
     /// Sets the state, and starts, renews or ends a move.
-    pub(crate) fn with_move(self, state: VolumeState, lease: Option<&Move>) -> Deed {
+    pub(crate) fn with_move(self, state: VolumeState, lease: Option<&Move>) -> Action {
         let text = lease.map(|lease| json!(lease).to_string());
         self.patch(state, &[(MOVE, &text.unwrap_or_default())])
     }
 
     /// Deletes this version of the object. The data is not touched.
-    pub(crate) fn delete(self) -> Deed {
-        Deed::Delete {
+    pub(crate) fn delete(self) -> Action {
+        Action::Delete {
             target: self.target(),
             guard: Guard::unchanged(self.object),
             grace_s: None,
@@ -251,18 +251,18 @@ impl<'w> Record<'w> {
 
 /// Creates the record of a volume on a node, or gives the existing one this state.
 pub(crate) fn put(
-    world: &World,
+    cache: &Cache,
     volume: &str,
     project: &str,
     node: &Node,
     state: VolumeState,
-) -> Deed {
-    match Record::find(world, volume, node.name()) {
+) -> Action {
+    match Record::find(cache, volume, node.name()) {
         Some(record) if record.annotation(NODE_UID) == node.uid() => record.patch(state, &[]),
         Some(record) => record.patch(state, &[(NODE_UID, node.uid()), (REPORTED, "")]),
         None => {
             let object = object(volume, project, node, state);
-            Deed::Create {
+            Action::Create {
                 target: Ref::to::<PersistentVolume>("", object.name()),
                 object: json!(object),
             }

@@ -13,11 +13,11 @@ use orc_kube::{ObjectKind, Objects};
 use tokio::time::Instant;
 
 use crate::feed;
-use crate::operation::Deed;
+use crate::operation::Action;
 use crate::swarm::commit::commit;
 use crate::volume::inventory::Inventory;
 use crate::volume::record::Record;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// Records and nodes.
 pub(super) const RECORDS: &[&ObjectKind] = &[&NODE, &PERSISTENT_VOLUME];
@@ -57,7 +57,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) async fn read(&self, kinds: &[&'static ObjectKind]) -> Result<World> {
+    pub(super) async fn read(&self, kinds: &[&'static ObjectKind]) -> Result<Cache> {
         feed::read(&*self.objects, kinds).await
     }
 
@@ -65,15 +65,15 @@ impl Cluster {
     pub(super) async fn change<T>(
         &self,
         kinds: &[&'static ObjectKind],
-        plan: impl Fn(&World, Time) -> Result<(Vec<Deed>, T)> + Send + Sync,
+        plan: impl Fn(&Cache, Time) -> Result<(Vec<Action>, T)> + Send + Sync,
     ) -> Result<T> {
         let mut tries = 1..TRIES;
         loop {
-            let (deeds, result) = plan(&self.read(kinds).await?, self.clock.now())?;
-            if deeds.is_empty() {
+            let (actions, result) = plan(&self.read(kinds).await?, self.clock.now())?;
+            if actions.is_empty() {
                 return Ok(result);
             }
-            match commit(&*self.objects, &deeds).await {
+            match commit(&*self.objects, &actions).await {
                 Err(error)
                     if matches!(error.kind(), Kind::Conflict | Kind::NotFound)
                         && tries.next().is_some() => {}
@@ -88,7 +88,7 @@ impl Cluster {
         kinds: &[&'static ObjectKind],
         timeout: Duration,
         what: &str,
-        is_done: impl Fn(&World) -> Result<bool> + Send + Sync,
+        is_done: impl Fn(&Cache) -> Result<bool> + Send + Sync,
     ) -> Result<()> {
         let deadline = Instant::now() + timeout;
         while !is_done(&self.read(kinds).await?)? {
@@ -106,21 +106,21 @@ impl Cluster {
     pub(super) async fn remove_copy(&self, volume: &str, node: &str) -> Result<()> {
         (self.connect)(node).remove_volume(volume, true).await?;
         // The controller would adopt it again from an outdated report.
-        let is_reported = |world: &World| {
-            let inventory = world
+        let is_reported = |cache: &Cache| {
+            let inventory = cache
                 .nodes
                 .get("", node)
                 .and_then(|node| Inventory::read(node));
             inventory.is_some_and(|inventory| inventory.volumes.contains_key(volume))
         };
         let what = "the node to report the removal";
-        self.wait(RECORDS, REPORT_TIMEOUT, what, |world| {
-            Ok(!is_reported(world))
+        self.wait(RECORDS, REPORT_TIMEOUT, what, |cache| {
+            Ok(!is_reported(cache))
         })
         .await?;
-        self.change(RECORDS, |world, _| {
+        self.change(RECORDS, |cache, _| {
             Ok((
-                Vec::from_iter(Record::find(world, volume, node).map(Record::delete)),
+                Vec::from_iter(Record::find(cache, volume, node).map(Record::delete)),
                 (),
             ))
         })

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::control::is_active;
 use crate::feed;
 use crate::object::Facts;
-use crate::operation::{Deed, Dependents, Guard};
+use crate::operation::{Action, Dependents, Guard};
 use crate::reference::Ref;
 use crate::swarm::commit::commit;
 use crate::volume::record::{NODE_UID, Record};
@@ -18,26 +18,26 @@ use crate::volume::{inventory, mounts};
 /// Makes a node's volumes count as lost until it reports them again, and unschedules the tasks that
 /// mount them. Must run before the node's agent starts, which would create the volumes empty.
 pub async fn distrust_node(objects: &dyn Objects, name: &str) -> Result<()> {
-    let world = feed::read(objects, TASKS).await?;
-    let Some(node) = world.nodes.get("", name) else {
+    let cache = feed::read(objects, TASKS).await?;
+    let Some(node) = cache.nodes.get("", name) else {
         return Ok(());
     };
     let forget = json!({ "metadata": { "annotations": { inventory::ANNOTATION: null } } });
-    let mut deeds = vec![Deed::patch(Ref::to::<Node>("", name), &**node, forget)];
-    let records = Record::all(&world).filter(|record| record.node == name);
-    deeds.extend(records.map(|record| record.patch(record.state(), &[(NODE_UID, "")])));
-    let tasks = world
+    let mut actions = vec![Action::patch(Ref::to::<Node>("", name), &**node, forget)];
+    let records = Record::all(&cache).filter(|record| record.node == name);
+    actions.extend(records.map(|record| record.patch(record.state(), &[(NODE_UID, "")])));
+    let tasks = cache
         .pods_on(name)
-        .filter(|pod| is_active(pod) && !mounts::of_pod(&world, pod).is_empty());
-    deeds.extend(tasks.map(|pod| Deed::Delete {
+        .filter(|pod| is_active(pod) && !mounts::of_pod(&cache, pod).is_empty());
+    actions.extend(tasks.map(|pod| Action::Delete {
         target: Ref::to::<Pod>(pod.namespace(), pod.name()),
         guard: Guard::same(&**pod),
         grace_s: Some(0),
         dependents: Dependents::Background,
         gone: Vec::new(),
     }));
-    for deed in deeds {
-        commit(objects, &[deed]).await?;
+    for action in actions {
+        commit(objects, &[action]).await?;
     }
     Ok(())
 }

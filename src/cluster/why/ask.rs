@@ -38,17 +38,17 @@ pub async fn ask(
     only: bool,
 ) -> Result<Vec<String>> {
     let wanted = Wanted::parse(name)?;
-    let world = feed::read(objects, &READ).await?;
-    let mut pods = find(&world, &wanted, Some(namespace));
+    let cache = feed::read(objects, &READ).await?;
+    let mut pods = find(&cache, &wanted, Some(namespace));
     if pods.is_empty() && !only {
-        pods = find(&world, &wanted, None);
+        pods = find(&cache, &wanted, None);
     }
     if pods.is_empty() {
-        let found = workload(&world, &wanted, namespace);
+        let found = workload(&cache, &wanted, namespace);
         let found = found
             .ok_or_else(|| Error::not_found(format!("no such pod, workload or service: {name}")))?;
         let events = events(objects, &found.namespace).await?;
-        return Ok(vec![without_pods(&world, found, &events)]);
+        return Ok(vec![without_pods(&cache, found, &events)]);
     }
     let mut told = BTreeMap::new();
     for pod in &pods {
@@ -59,7 +59,7 @@ pub async fn ask(
             );
         }
     }
-    Ok(answer(&world, &pods, &told))
+    Ok(answer(&cache, &pods, &told))
 }
 
 async fn events(objects: &dyn Objects, namespace: &str) -> Result<Vec<Event>> {

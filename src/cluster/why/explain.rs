@@ -10,10 +10,10 @@ use crate::control::pods::{has_ended, is_ready, node, phase};
 use crate::driver::placing;
 use crate::object::Facts;
 use crate::reference::Ref;
-use crate::sched::{Book, Demand, why};
+use crate::sched::{Assignments, Demand, why};
 use crate::volume::placement::demand;
 use crate::why::trace::trace;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// Warnings that are shown of one object, at most.
 const WARNINGS: usize = 3;
@@ -60,28 +60,28 @@ impl Answer {
 
 /// Explains pods, with the events of their namespaces.
 pub(crate) fn answer(
-    world: &World,
+    cache: &Cache,
     pods: &[&Arc<Pod>],
     events: &BTreeMap<String, Vec<Event>>,
 ) -> Vec<String> {
-    let mut book = Book::of(world);
+    let mut book = Assignments::of(cache);
     let of = |pod: &Pod| events.get(pod.namespace()).map_or(&[][..], Vec::as_slice);
     let answers = pods
         .iter()
-        .map(|pod| explain(world, &mut book, pod, of(pod)));
+        .map(|pod| explain(cache, &mut book, pod, of(pod)));
     Answer::print(answers.collect())
 }
 
 /// `book` has all pods, and has them again afterwards.
-fn explain(world: &World, book: &mut Book, pod: &Pod, events: &[Event]) -> Answer {
+fn explain(cache: &Cache, book: &mut Assignments, pod: &Pod, events: &[Event]) -> Answer {
     let events = about(events, pod.uid());
     let (says, details, is_fine) = match node(pod) {
         None => (
-            format!("is waiting{}", waits(world, book, pod)),
+            format!("is waiting{}", waits(cache, book, pod)),
             String::new(),
             false,
         ),
-        Some(node) => placed(world, book, pod, node, &events),
+        Some(node) => placed(cache, book, pod, node, &events),
     };
     Answer {
         pod: format!("{}/{}", pod.namespace(), pod.name()),
@@ -92,10 +92,10 @@ fn explain(world: &World, book: &mut Book, pod: &Pod, events: &[Event]) -> Answe
 }
 
 /// What a workload says that has no pods.
-pub(crate) fn without_pods(world: &World, workload: &Ref, events: &[Event]) -> String {
-    let uid = |target: &Ref| world.seen(target).map(|seen| seen.uid().to_owned());
+pub(crate) fn without_pods(cache: &Cache, workload: &Ref, events: &[Event]) -> String {
+    let uid = |target: &Ref| cache.seen(target).map(|seen| seen.uid().to_owned());
     let own = uid(workload).unwrap_or_default();
-    let below = world.dependents(&own).filter_map(uid);
+    let below = cache.dependents(&own).filter_map(uid);
     let all: Vec<String> = below.chain([own.clone()]).collect();
     let events: Vec<&Event> = all.iter().flat_map(|uid| about(events, uid)).collect();
     let warnings = warnings(&events);
@@ -107,7 +107,7 @@ pub(crate) fn without_pods(world: &World, workload: &Ref, events: &[Event]) -> S
 }
 
 /// What keeps a pod from having a node.
-fn waits(world: &World, book: &mut Book, pod: &Pod) -> String {
+fn waits(cache: &Cache, book: &mut Assignments, pod: &Pod) -> String {
     let spec = pod.spec.clone().unwrap_or_default();
     let gates = spec.scheduling_gates.unwrap_or_default();
     let other = spec
@@ -119,9 +119,9 @@ fn waits(world: &World, book: &mut Book, pod: &Pod) -> String {
     if let Some(name) = other {
         return format!(" for scheduler {name}, which is not part of orc");
     }
-    match after::missing(world, pod) {
+    match after::missing(cache, pod) {
         Some(missing) => missing.trim_start_matches("waits").to_owned(),
-        None => match demand(world, pod) {
+        None => match demand(cache, pod) {
             Ok(demand) => format!(": {}", why::explain(book, &demand)),
             Err(why) => format!(": {why}"),
         },
@@ -129,8 +129,8 @@ fn waits(world: &World, book: &mut Book, pod: &Pod) -> String {
 }
 
 fn placed(
-    world: &World,
-    book: &mut Book,
+    cache: &Cache,
+    book: &mut Assignments,
     pod: &Pod,
     node: &str,
     events: &[&Event],
@@ -150,7 +150,7 @@ fn placed(
         return (format!("is not ready on {node}"), trace + &troubles, false);
     }
     book.remove_pod(pod.uid());
-    let demand = demand(world, pod).unwrap_or_else(|_| Demand::of(pod));
+    let demand = demand(cache, pod).unwrap_or_else(|_| Demand::of(pod));
     let why = why::explain(book, &demand);
     book.set_pod(pod);
     let choice = format!("\nif scheduled again, {}", why.to_string().trim_end());

@@ -12,7 +12,7 @@ use crate::id;
 use crate::marks::{SERVICE, SLOT};
 use crate::object::Facts;
 use crate::reference::Ref;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// Workloads above each other, at most: a deployment, its replica set, the pod.
 const OWNERS: usize = 4;
@@ -52,29 +52,29 @@ impl<'a> Wanted<'a> {
 
 /// The pods that are meant, in one namespace or in all.
 pub(crate) fn find<'w>(
-    world: &'w World,
+    cache: &'w Cache,
     wanted: &Wanted<'_>,
     namespace: Option<&str>,
 ) -> Vec<&'w Arc<Pod>> {
     let near = |pod: &&Arc<Pod>| namespace.is_none_or(|namespace| pod.namespace() == namespace);
-    let all = || world.pods.all().filter(near);
+    let all = || cache.pods.all().filter(near);
     let own: Vec<_> = match wanted.is_of(&POD) {
         true => all().filter(|pod| pod.name() == wanted.name).collect(),
         false => Vec::new(),
     };
     match own.is_empty() {
-        true => all().filter(|pod| belongs(world, pod, wanted)).collect(),
+        true => all().filter(|pod| belongs(cache, pod, wanted)).collect(),
         false => own,
     }
 }
 
 /// The workload that is meant, when it has no pods.
 pub(crate) fn workload<'w>(
-    world: &'w World,
+    cache: &'w Cache,
     wanted: &Wanted<'_>,
     namespace: &str,
 ) -> Option<&'w Ref> {
-    let mut all = world.all().map(|(target, _)| target);
+    let mut all = cache.all().map(|(target, _)| target);
     all.find(|target| {
         target.name == wanted.name
             && target.namespace == namespace
@@ -82,20 +82,20 @@ pub(crate) fn workload<'w>(
     })
 }
 
-fn belongs(world: &World, pod: &Pod, wanted: &Wanted<'_>) -> bool {
-    has_owner(world, pod, wanted) || wanted.kind.is_none() && is_task(pod, wanted.name)
+fn belongs(cache: &Cache, pod: &Pod, wanted: &Wanted<'_>) -> bool {
+    has_owner(cache, pod, wanted) || wanted.kind.is_none() && is_task(pod, wanted.name)
 }
 
-fn has_owner(world: &World, pod: &Pod, wanted: &Wanted<'_>) -> bool {
+fn has_owner(cache: &Cache, pod: &Pod, wanted: &Wanted<'_>) -> bool {
     let mut next = pod.controller().cloned();
     for _ in 0..OWNERS {
         let Some(owner) = next else { return false };
-        let target = world.owner_of(&owner, pod.namespace());
+        let target = cache.owner_of(&owner, pod.namespace());
         let is_kind = |row| target.is_some_and(|target| kind_of(row) == target.kind);
         if owner.name == wanted.name && wanted.kind.is_none_or(is_kind) {
             return true;
         }
-        let seen = target.and_then(|target| world.seen(target));
+        let seen = target.and_then(|target| cache.seen(target));
         next = seen.and_then(|seen| seen.controller().cloned());
     }
     false

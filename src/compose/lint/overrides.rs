@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::files::Files;
-use crate::ledger::Ledger;
+use crate::ledger::LoadContext;
 use crate::lint::remark::{Report, Rule};
 use crate::model::Project;
 use crate::node::{Entry, Map, Node, Span};
@@ -17,7 +17,7 @@ use crate::yaml;
 pub(crate) fn versions(report: &mut Report, files: &[(&str, &str)]) {
     for (name, text) in files {
         let source = Arc::new(Source::new(*name, *text));
-        let documents = yaml::parse(&source, &mut Ledger::default());
+        let documents = yaml::parse(&source, &mut LoadContext::default());
         for document in documents.unwrap_or_default() {
             if let Some(version) = document.map().and_then(|map| map.entry("version")) {
                 report.add(

@@ -62,7 +62,7 @@ pub(crate) fn binds(project: &Project, service: &Service) -> Result<Vec<Mount>> 
 
 /// Where a secret or config appears, and how: for a cluster, which keeps what is in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place<'a> {
+pub(crate) struct SecretMount<'a> {
     /// Whether it is a secret.
     pub(crate) is_secret: bool,
     /// Its key in the file.
@@ -78,11 +78,14 @@ pub(crate) struct Place<'a> {
 }
 
 /// All secrets and configs of a service.
-pub(crate) fn places<'a>(project: &'a Project, service: &'a Service) -> Result<Vec<Place<'a>>> {
+pub(crate) fn places<'a>(
+    project: &'a Project,
+    service: &'a Service,
+) -> Result<Vec<SecretMount<'a>>> {
     granted(project, service)
         .map(|granted| {
             let granted = granted?;
-            Ok(Place {
+            Ok(SecretMount {
                 is_secret: granted.kind == "secret",
                 key: &granted.grant.source,
                 target: granted.target(),

@@ -1,7 +1,7 @@
 //! Updates: the containers of a service take the places of others, lot after lot.
 //!
 //! `rolling.rs` reads the course out of the file; here it becomes steps. Each replica has to prove
-//! itself before the next lot begins; what happens when one does not is said in the step (`Trial`) and
+//! itself before the next lot begins; what happens when one does not is said in the step (`FailurePolicy`) and
 //! carried out by `converge.rs`.
 
 use orc_base::Result;
@@ -16,7 +16,7 @@ use crate::plan::fate::Fate;
 use crate::plan::planner::{Planner, replica};
 use crate::plan::removal::Removal;
 use crate::plan::rolling::{self, Course};
-use crate::plan::{Action, Trial};
+use crate::plan::{Action, FailurePolicy};
 
 /// An update that is under way: replicas are replaced lot after lot.
 pub(super) struct Update {
@@ -164,7 +164,7 @@ impl<'a> Planner<'a> {
         let action = Action::Prove {
             name: name.to_owned(),
             steady: update.course.steady,
-            trial: Trial {
+            trial: FailurePolicy {
                 allowed_failures: update.course.allowed_failures,
                 on_failure: update.course.on_failure,
                 beside: beside.map(str::to_owned),

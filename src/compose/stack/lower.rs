@@ -6,7 +6,7 @@ use std::path::Path;
 use orc_base::{Error, Result};
 use orc_host::container::Content;
 use orc_host::network::NetworkSpec;
-use orc_host::swarm::{Beside, STACK, ServiceSpec, SourceKind, SourceSpec, TaskSpec};
+use orc_host::swarm::{STACK, ServiceSpec, Sidecar, SourceKind, SourceSpec, TaskSpec};
 
 use crate::model::resources::FileSource;
 use crate::model::{Project, Severity};
@@ -84,7 +84,7 @@ fn join(main: &mut TaskSpec, spec: ServiceSpec, after: BTreeMap<String, bool>) {
         }
     }
     (task.spread, task.max_per_node) = (Vec::new(), 0);
-    main.beside.push(Beside {
+    main.beside.push(Sidecar {
         name: spec.name,
         after,
         task,

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use orc_host::container::{
-    ContainerSpec, Mount, NamespaceMode, NetworkMode, RestartPace, RestartPolicy, Submounts,
+    ContainerSpec, Mount, NamespaceMode, NetworkMode, RestartPolicy, RestartTiming, Submounts,
     VolumesFrom,
 };
 use orc_host::network::EndpointSpec;
@@ -130,7 +130,7 @@ async fn restarts_have_the_pace_of_the_file() {
         let spec = spec(&format!("{{image: busybox, {service}}}"), "").await;
         (spec.restart, spec.restart_pace)
     };
-    let pace = RestartPace {
+    let pace = RestartTiming {
         delay: Some(Duration::from_millis(1500)),
         window: Some(Duration::from_secs(60)),
         max_attempts: Some(3),
@@ -156,7 +156,7 @@ async fn restarts_have_the_pace_of_the_file() {
     let alone = wish("restart: unless-stopped, deploy: {replicas: 1}").await;
     assert_eq!(
         alone,
-        (RestartPolicy::UnlessStopped, RestartPace::default())
+        (RestartPolicy::UnlessStopped, RestartTiming::default())
     );
 }
 

@@ -12,7 +12,7 @@ use orc_host::swarm::{
 };
 use serde_json::{Value, json};
 
-use crate::convert::unsupported::{self, Place, is_neutral};
+use crate::convert::unsupported::{self, Section, is_neutral};
 use crate::convert::{certificate, info, resources, time};
 use crate::wire::cluster as wire;
 
@@ -208,7 +208,7 @@ pub(crate) fn changes(wanted: &Value, cluster: &Cluster) -> Result<Changes> {
 
 /// What `POST /swarm/init` asks for.
 pub(crate) fn init_spec(body: &wire::InitBody) -> Result<InitSpec> {
-    unsupported::refuse_all(Place::Other("Init"), &body.other)?;
+    unsupported::refuse_all(Section::Other("Init"), &body.other)?;
     check_data_path(&body.data_path_addr, body.data_path_port)?;
     check_settings(&body.spec, &Value::Null, "")?;
     if body.force_new_cluster {
@@ -262,7 +262,7 @@ pub(crate) fn init_body(spec: &InitSpec) -> wire::InitBody {
 
 /// What `POST /swarm/join` asks for.
 pub(crate) fn join_spec(body: &wire::JoinBody) -> Result<JoinSpec> {
-    unsupported::refuse_all(Place::Other("Join"), &body.other)?;
+    unsupported::refuse_all(Section::Other("Join"), &body.other)?;
     check_data_path(&body.data_path_addr, 0)?;
     let (advertise, interface) = advertised(&body.advertise_addr);
     Ok(JoinSpec {
@@ -417,7 +417,7 @@ pub(crate) fn node_body(spec: &NodeSpec) -> wire::NodeSpec {
 
 /// The inverse of [`node_body`].
 pub(crate) fn node_spec(body: &wire::NodeSpec) -> Result<NodeSpec> {
-    unsupported::refuse_all(Place::Other("Node"), &body.other)?;
+    unsupported::refuse_all(Section::Other("Node"), &body.other)?;
     if !body.name.is_empty() {
         return Err(Error::unsupported(
             "cannot change the `Name` of a node: it is set when the node joins",

@@ -334,7 +334,7 @@ mod tests {
                 address: Some("172.20.0.2".parse().unwrap()),
                 prefix: 16,
                 gateway: Some("172.20.0.1".parse().unwrap()),
-                ipv6: Some(orc_host::network::Ipv6Place {
+                ipv6: Some(orc_host::network::Ipv6Endpoint {
                     address: "fd00::2".parse().unwrap(),
                     prefix: 64,
                     gateway: Some("fd00::1".parse().unwrap()),

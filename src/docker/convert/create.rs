@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::convert::mount::Bind;
 use crate::convert::namespace::{self, Network};
-use crate::convert::unsupported::{self, Place};
+use crate::convert::unsupported::{self, Section};
 use crate::convert::{endpoint, given_file, health, mount, port, resources, time};
 use crate::wire::container::{Config, NetworkingConfig};
 use crate::wire::host_config::{self as wire, HostConfig};
@@ -221,11 +221,11 @@ pub(crate) fn spec(
 }
 
 fn check_members(body: &Config, host: &HostConfig, warnings: &mut Vec<String>) -> Result<()> {
-    unsupported::check(Place::Config, &body.other, warnings)?;
-    unsupported::check(Place::HostConfig, &host.other, warnings)?;
+    unsupported::check(Section::Config, &body.other, warnings)?;
+    unsupported::check(Section::HostConfig, &host.other, warnings)?;
     if let Some(networking) = &body.networking_config {
         unsupported::check(
-            Place::Other("NetworkingConfig"),
+            Section::Other("NetworkingConfig"),
             &networking.other,
             warnings,
         )?;

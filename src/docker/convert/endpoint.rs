@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use orc_base::{Context, Error, Result};
-use orc_host::network::{Endpoint, EndpointSpec, Ipv6Place, Link};
+use orc_host::network::{Endpoint, EndpointSpec, Ipv6Endpoint, Link};
 
 use crate::convert::namespace::DEFAULT_NETWORK;
 use crate::convert::resources;
@@ -138,11 +138,11 @@ pub(crate) fn from_wire(network: &str, settings: &EndpointSettings) -> Result<En
     })
 }
 
-fn ipv6_place(settings: &EndpointSettings) -> Result<Option<Ipv6Place>> {
+fn ipv6_place(settings: &EndpointSettings) -> Result<Option<Ipv6Endpoint>> {
     let Some(own) = address(&settings.global_ipv6_address)? else {
         return Ok(None);
     };
-    Ok(Some(Ipv6Place {
+    Ok(Some(Ipv6Endpoint {
         address: own,
         prefix: settings.global_ipv6_prefix_len,
         gateway: address(&settings.ipv6_gateway)?,

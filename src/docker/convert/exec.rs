@@ -5,7 +5,7 @@ use orc_host::exec::{Exec, ExecSpec};
 use orc_host::stream::TerminalSize;
 
 use crate::convert::resources;
-use crate::convert::unsupported::{self, Place};
+use crate::convert::unsupported::{self, Section};
 use crate::wire::exec as wire;
 use crate::wire::json::Words;
 
@@ -28,7 +28,7 @@ pub(crate) fn body(spec: &ExecSpec) -> wire::CreateBody {
 
 /// The inverse of [`body`].
 pub(crate) fn spec(body: &wire::CreateBody) -> Result<ExecSpec> {
-    unsupported::refuse_all(Place::Exec, &body.other)?;
+    unsupported::refuse_all(Section::Exec, &body.other)?;
     Ok(ExecSpec {
         command: body.cmd.0.clone().unwrap_or_default(),
         env: body.env.clone(),

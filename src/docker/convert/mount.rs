@@ -11,7 +11,7 @@ use orc_base::{Context, Error, Result};
 use orc_host::container::{Mount, MountKind, MountPoint, Submounts, VolumesFrom};
 
 use crate::convert::resources;
-use crate::convert::unsupported::{self, Place};
+use crate::convert::unsupported::{self, Section};
 use crate::wire::container as wire_container;
 use crate::wire::host_config as wire;
 use crate::wire::json::Ordered;
@@ -118,7 +118,7 @@ fn words(option: &str) -> Vec<String> {
 /// The inverse of [`to_wire`].
 pub(crate) fn from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<Mount> {
     let named = || format!("`HostConfig.Mounts` at `{}`", mount.target);
-    unsupported::check(Place::Mount, &mount.other, warnings)?;
+    unsupported::check(Section::Mount, &mount.other, warnings)?;
     match mount.r#type.as_str() {
         "bind" => bind_from_wire(mount, warnings),
         "volume" => volume_from_wire(mount, warnings),
@@ -137,7 +137,7 @@ pub(crate) fn from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Resu
 
 fn bind_from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<Mount> {
     let options = mount.bind_options.clone().unwrap_or_default();
-    unsupported::check(Place::Bind, &options.other, warnings)?;
+    unsupported::check(Section::Bind, &options.other, warnings)?;
     if !mount.source.starts_with('/') {
         return Err(Error::invalid(format!(
             "`Source`: `{}` is not an absolute path",
@@ -172,7 +172,7 @@ fn submounts(options: &wire::BindOptions) -> Result<Submounts> {
 
 fn image_from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<Mount> {
     let options = mount.image_options.clone().unwrap_or_default();
-    unsupported::check(Place::Other("ImageOptions"), &options.other, warnings)?;
+    unsupported::check(Section::Other("ImageOptions"), &options.other, warnings)?;
     if mount.source.is_empty() {
         return Err(Error::invalid("`Source` is required for image mounts"));
     }
@@ -185,7 +185,7 @@ fn image_from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<Mo
 
 fn volume_from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<Mount> {
     let options = mount.volume_options.clone().unwrap_or_default();
-    unsupported::check(Place::Other("VolumeOptions"), &options.other, warnings)?;
+    unsupported::check(Section::Other("VolumeOptions"), &options.other, warnings)?;
     let driver = options.driver_config.unwrap_or_default();
     if !matches!(driver.name.as_str(), "" | "local") {
         return Err(Error::unsupported(format!(
@@ -206,7 +206,7 @@ fn volume_from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<M
 
 fn tmpfs_from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<Mount> {
     let options = mount.tmpfs_options.clone().unwrap_or_default();
-    unsupported::check(Place::Other("TmpfsOptions"), &options.other, warnings)?;
+    unsupported::check(Section::Other("TmpfsOptions"), &options.other, warnings)?;
     if !mount.source.is_empty() {
         return Err(Error::invalid("`Source` must be empty for tmpfs mounts"));
     }

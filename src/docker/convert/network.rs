@@ -7,7 +7,7 @@ use orc_base::{Context, Error, Result};
 use orc_host::network::{AddressPool, Network, NetworkEndpoint, NetworkSpec, OPTIONS};
 
 use crate::convert::resources;
-use crate::convert::unsupported::{self, Place};
+use crate::convert::unsupported::{self, Section};
 use crate::wire::network as wire;
 
 /// The driver of the networks that a cluster has, and no machine.
@@ -104,7 +104,7 @@ pub(crate) fn is_overlay(body: &wire::CreateBody) -> bool {
 /// refused.
 pub(crate) fn overlay(body: &wire::CreateBody) -> Result<(NetworkSpec, Vec<String>)> {
     let mut warnings = Vec::new();
-    unsupported::check(Place::Network, &body.other, &mut warnings)?;
+    unsupported::check(Section::Network, &body.other, &mut warnings)?;
     refuse_members(body, body.scope == "local")?;
     if body.options.contains_key(ENCRYPTED) {
         return Err(Error::unsupported(
@@ -159,7 +159,7 @@ fn refuse_members(body: &wire::CreateBody, is_elsewhere: bool) -> Result<()> {
 /// What a body asks for, and what of it is not done.
 pub(crate) fn spec(body: &wire::CreateBody) -> Result<(NetworkSpec, Vec<String>)> {
     let mut warnings = Vec::new();
-    unsupported::check(Place::Network, &body.other, &mut warnings)?;
+    unsupported::check(Section::Network, &body.other, &mut warnings)?;
     refuse_members(body, !matches!(body.scope.as_str(), "" | "local"))?;
     let none = wire::Ipam::default();
     let ipam = body.ipam.as_ref().unwrap_or(&none);

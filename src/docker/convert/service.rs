@@ -7,7 +7,7 @@ use orc_host::swarm::{
     UpdateStatus,
 };
 
-use crate::convert::unsupported::{self, Place, printable};
+use crate::convert::unsupported::{self, Section, printable};
 use crate::convert::{task_spec, time};
 use crate::wire::cluster::Version;
 use crate::wire::json::Empty;
@@ -105,7 +105,7 @@ pub(crate) fn spec(body: &wire::ServiceSpec) -> Result<(ServiceSpec, Vec<String>
         return Ok((ServiceSpec::clone(whole), Vec::new()));
     }
     let mut warnings = Vec::new();
-    unsupported::check(Place::Other("Service"), &body.other, &mut warnings)?;
+    unsupported::check(Section::Other("Service"), &body.other, &mut warnings)?;
     let policy = |member, policy: &Option<wire::UpdateConfig>, warnings: &mut Vec<String>| {
         policy
             .as_ref()
@@ -117,7 +117,11 @@ pub(crate) fn spec(body: &wire::ServiceSpec) -> Result<(ServiceSpec, Vec<String>
         task_spec::join(&mut task.container, &body.networks, &mut warnings)?;
     }
     let endpoint = &body.endpoint_spec;
-    unsupported::check(Place::Other("EndpointSpec"), &endpoint.other, &mut warnings)?;
+    unsupported::check(
+        Section::Other("EndpointSpec"),
+        &endpoint.other,
+        &mut warnings,
+    )?;
     let spec = ServiceSpec {
         name: body.name.clone(),
         labels: body.labels.clone(),
@@ -180,7 +184,7 @@ fn mode_to_wire(mode: ServiceMode) -> wire::Mode {
 /// The inverse of [`mode_to_wire`]; no mode is one task, and a job runs all its tasks at once unless it
 /// says how many.
 fn mode_from_wire(mode: &wire::Mode) -> Result<ServiceMode> {
-    unsupported::refuse_all(Place::Other("Mode"), &mode.other)?;
+    unsupported::refuse_all(Section::Other("Mode"), &mode.other)?;
     match (
         &mode.replicated,
         mode.global,
@@ -226,7 +230,7 @@ fn policy_from_wire(
     policy: &wire::UpdateConfig,
     warnings: &mut Vec<String>,
 ) -> Result<UpdatePolicy> {
-    unsupported::check(Place::Other(member), &policy.other, warnings)?;
+    unsupported::check(Section::Other(member), &policy.other, warnings)?;
     let named = |name: &str| format!("{member}.{name}");
     let duration =
         |name: &str, nanos| time::from_nanos(&named(name), nanos).map(Option::unwrap_or_default);

@@ -6,7 +6,7 @@ use orc_base::{Context, Error, Result};
 use orc_host::container::Content;
 use orc_host::swarm::{Source, SourceSpec};
 
-use crate::convert::unsupported::{self, Place};
+use crate::convert::unsupported::{self, Section};
 use crate::wire::cluster::Version;
 use crate::wire::source as wire;
 
@@ -52,7 +52,7 @@ pub(crate) fn body(spec: &SourceSpec) -> wire::SourceSpec {
 /// What a body asks for. The error repeats nothing of the data: it may be secret.
 pub(crate) fn spec(body: &wire::SourceSpec) -> Result<SourceSpec> {
     // `Driver` and `Templating` have no place for a warning.
-    unsupported::refuse_all(Place::Other("Spec"), &body.other)?;
+    unsupported::refuse_all(Section::Other("Spec"), &body.other)?;
     let data = STANDARD
         .decode(&body.data)
         .or_else(|_| URL_SAFE.decode(&body.data))

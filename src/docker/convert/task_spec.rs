@@ -8,13 +8,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use orc_base::{Context, Error, Result};
 use orc_host::container::{
-    ContainerSpec, LogConfig, NetworkMode, Resources, RestartPace, RestartPolicy,
+    ContainerSpec, LogConfig, NetworkMode, Resources, RestartPolicy, RestartTiming,
 };
 use orc_host::network::EndpointSpec;
 use orc_host::swarm::{Hooks, SourceFile, TaskSpec};
 
 use crate::convert::service::not_a;
-use crate::convert::unsupported::{self, Place};
+use crate::convert::unsupported::{self, Section};
 use crate::convert::{create, health, info, mount, resources, time};
 use crate::wire::cluster::Platform;
 use crate::wire::service as wire;
@@ -175,7 +175,7 @@ fn container_body(spec: &TaskSpec) -> Result<wire::TaskContainer> {
 
 /// What a body asks for; what of it is not done is added to `warnings`.
 pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<TaskSpec> {
-    unsupported::check(Place::Task, &body.other, warnings)?;
+    unsupported::check(Section::Task, &body.other, warnings)?;
     if !matches!(body.runtime.as_str(), "" | "container") {
         return Err(Error::unsupported(format!(
             "`TaskTemplate.Runtime`: {} is not supported: only container tasks are supported",
@@ -196,7 +196,7 @@ pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<
     }
     let none = wire::Placement::default();
     let placement = body.placement.as_ref().unwrap_or(&none);
-    unsupported::check(Place::Other("Placement"), &placement.other, warnings)?;
+    unsupported::check(Section::Other("Placement"), &placement.other, warnings)?;
     // An image for several platforms runs on any of them: that is no constraint.
     if let [platform] = &placement.platforms[..] {
         let arch = info::go_arch(&platform.architecture);
@@ -236,7 +236,7 @@ pub(crate) fn join(
     warnings: &mut Vec<String>,
 ) -> Result<()> {
     for place in places {
-        unsupported::check(Place::Other("Networks"), &place.other, warnings)?;
+        unsupported::check(Section::Other("Networks"), &place.other, warnings)?;
         match place.target.as_str() {
             HOST if places.len() == 1 => container.network_mode = NetworkMode::Host,
             HOST => {
@@ -262,7 +262,7 @@ pub(crate) fn join(
 }
 
 fn container_spec(body: &wire::TaskContainer, warnings: &mut Vec<String>) -> Result<ContainerSpec> {
-    unsupported::check(Place::TaskContainer, &body.other, warnings)?;
+    unsupported::check(Section::TaskContainer, &body.other, warnings)?;
     let some = |words: &Vec<String>| (!words.is_empty()).then(|| words.clone());
     let dns = body.dns_config.clone().unwrap_or_default();
     let mut spec = ContainerSpec {
@@ -352,7 +352,7 @@ fn privileges_from_wire(
     spec: &mut ContainerSpec,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    unsupported::check(Place::Privileges, &privileges.other, warnings)?;
+    unsupported::check(Section::Privileges, &privileges.other, warnings)?;
     spec.no_new_privileges = privileges.no_new_privileges;
     let none = wire::Seccomp::default();
     let seccomp = privileges.seccomp.as_ref().unwrap_or(&none);
@@ -384,13 +384,13 @@ fn file_to_wire(file: &SourceFile) -> wire::File {
 }
 
 fn secret(reference: &wire::SecretReference) -> Result<SourceFile> {
-    unsupported::refuse_all(Place::Other("Secrets"), &reference.other)?;
+    unsupported::refuse_all(Section::Other("Secrets"), &reference.other)?;
     file(&reference.secret_name, reference.file.as_ref(), SECRETS)
         .context(|| format!("secret {}", unsupported::printable(&reference.secret_name)))
 }
 
 fn config(reference: &wire::ConfigReference) -> Result<SourceFile> {
-    unsupported::refuse_all(Place::Other("Configs"), &reference.other)?;
+    unsupported::refuse_all(Section::Other("Configs"), &reference.other)?;
     file(&reference.config_name, reference.file.as_ref(), "/")
         .context(|| format!("config {}", unsupported::printable(&reference.config_name)))
 }
@@ -427,10 +427,10 @@ fn amounts(
 ) -> Result<(Resources, Resources)> {
     let none = wire::Resources::default();
     let wish = wish.unwrap_or(&none);
-    unsupported::check(Place::Other("Resources"), &wish.other, warnings)?;
+    unsupported::check(Section::Other("Resources"), &wish.other, warnings)?;
     let mut read = |member: &'static str, amounts: &Option<wire::Amounts>| -> Result<Resources> {
         let amounts = amounts.clone().unwrap_or_default();
-        unsupported::check(Place::Other(member), &amounts.other, warnings)?;
+        unsupported::check(Section::Other(member), &amounts.other, warnings)?;
         let amount = |name: &str, value| resources::unsigned_at(&format!("{member}.{name}"), value);
         Ok(Resources {
             nano_cpus: amount("NanoCPUs", amounts.nano_cpus)?,
@@ -466,10 +466,10 @@ fn restart_to_wire(container: &ContainerSpec) -> wire::RestartPolicy {
 fn restart_from_wire(
     policy: Option<&wire::RestartPolicy>,
     warnings: &mut Vec<String>,
-) -> Result<(RestartPolicy, RestartPace)> {
+) -> Result<(RestartPolicy, RestartTiming)> {
     let none = wire::RestartPolicy::default();
     let policy = policy.unwrap_or(&none);
-    unsupported::check(Place::Other("RestartPolicy"), &policy.other, warnings)?;
+    unsupported::check(Section::Other("RestartPolicy"), &policy.other, warnings)?;
     let duration = |name: &str, nanos: Option<i64>| {
         nanos
             .map(|nanos| time::from_nanos(&format!("RestartPolicy.{name}"), nanos))
@@ -484,7 +484,7 @@ fn restart_from_wire(
             return Err(not_a("RestartPolicy.Condition", other, known));
         }
     };
-    let pace = RestartPace {
+    let pace = RestartTiming {
         // No pause at all is a wish, too; a window of nothing is none.
         delay: duration("Delay", policy.delay)?.map(Option::unwrap_or_default),
         window: duration("Window", policy.window)?.flatten(),

@@ -101,7 +101,7 @@ const NOTHING_MORE: &[Row] = &[];
 
 /// Where a member was found.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Place {
+pub(crate) enum Section {
     /// `HostConfig`.
     HostConfig,
     /// The body of a container's create.
@@ -124,7 +124,7 @@ pub(crate) enum Place {
     Other(&'static str),
 }
 
-impl Place {
+impl Section {
     fn rows(self) -> &'static [Row] {
         match self {
             Self::HostConfig => HOST_CONFIG,
@@ -156,7 +156,7 @@ impl Place {
 
 /// Refuses members that cannot be left out, and adds the others that are set to `warnings`.
 pub(crate) fn check(
-    place: Place,
+    place: Section,
     members: &BTreeMap<String, Value>,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
@@ -189,7 +189,7 @@ pub(crate) fn check(
 }
 
 /// As [`check`], where the answer has no room for warnings: everything that is set is refused.
-pub(crate) fn refuse_all(place: Place, members: &BTreeMap<String, Value>) -> Result<()> {
+pub(crate) fn refuse_all(place: Section, members: &BTreeMap<String, Value>) -> Result<()> {
     let mut warnings = Vec::new();
     check(place, members, &mut warnings)?;
     match warnings.is_empty() {
@@ -242,7 +242,7 @@ mod tests {
     fn check_host_config(member: &str, value: Value) -> Result<Vec<String>> {
         let mut warnings = Vec::new();
         let members = BTreeMap::from([(member.to_owned(), value)]);
-        check(Place::HostConfig, &members, &mut warnings)?;
+        check(Section::HostConfig, &members, &mut warnings)?;
         Ok(warnings)
     }
 

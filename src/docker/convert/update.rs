@@ -4,7 +4,7 @@ use orc_base::{Error, Result};
 use orc_host::container::Resources;
 use orc_host::update::ContainerUpdate;
 
-use crate::convert::unsupported::{self, Place};
+use crate::convert::unsupported::{self, Section};
 use crate::convert::{create, resources};
 use crate::wire::host_config::{HostConfig, RestartPolicy};
 
@@ -24,7 +24,7 @@ pub(crate) fn to_wire(update: &ContainerUpdate) -> HostConfig {
 /// The inverse of [`to_wire`], and what of the body is not done.
 pub(crate) fn from_wire(body: &HostConfig) -> Result<(ContainerUpdate, Vec<String>)> {
     let mut warnings = Vec::new();
-    unsupported::check(Place::HostConfig, &body.other, &mut warnings)?;
+    unsupported::check(Section::HostConfig, &body.other, &mut warnings)?;
     if !says_no_more(body) {
         return Err(Error::invalid(
             "only resource limits and `RestartPolicy` can be updated on an existing container: omit the other fields",

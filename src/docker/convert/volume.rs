@@ -3,7 +3,7 @@
 use orc_base::{Error, Result};
 use orc_host::volume::{Volume, VolumeSpec};
 
-use crate::convert::unsupported::{self, Place};
+use crate::convert::unsupported::{self, Section};
 use crate::wire::volume as wire;
 
 /// What `docker volume inspect` prints.
@@ -51,7 +51,7 @@ pub(crate) fn body(spec: &VolumeSpec) -> wire::CreateBody {
 
 /// The inverse of [`body`].
 pub(crate) fn spec(body: &wire::CreateBody) -> Result<VolumeSpec> {
-    unsupported::refuse_all(Place::Other("Volume"), &body.other)?;
+    unsupported::refuse_all(Section::Other("Volume"), &body.other)?;
     Ok(VolumeSpec {
         name: body.name.clone(),
         driver: body.driver.clone(),

@@ -6,7 +6,7 @@ use orc_host::network::{EndpointSpec, Network};
 use orc_host::swarm;
 
 use crate::convert::filter::{self, Filters, Label};
-use crate::convert::unsupported::{self, Place};
+use crate::convert::unsupported::{self, Section};
 use crate::convert::{endpoint, network, pattern};
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
@@ -173,7 +173,7 @@ pub(crate) async fn create(mut call: Call) -> Result<Reply> {
 /// `POST /networks/{}/connect`
 pub(crate) async fn connect(mut call: Call) -> Result<Reply> {
     let body: wire::ConnectBody = call.json().await?;
-    unsupported::refuse_all(Place::Other("Connect"), &body.other)?;
+    unsupported::refuse_all(Section::Other("Connect"), &body.other)?;
     let mut warnings = Vec::new();
     let spec = match &body.endpoint_config {
         Some(settings) => endpoint::spec_from_wire(&call.name, settings, &mut warnings)?,

@@ -77,7 +77,7 @@ wire! {
         #[serde(skip_serializing_if = "is_zero")]
         orc_api_socket: bool,
         #[serde(skip_serializing_if = "is_zero")]
-        orc_restart_pace: orc_host::container::RestartPace,
+        orc_restart_pace: orc_host::container::RestartTiming,
         ..other
     }
 }

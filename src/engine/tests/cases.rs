@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use orc_base::Kind;
 use orc_host::Host;
 use orc_host::container::{
-    ContainerSpec, HealthStatus, Mount, RestartPace, RestartPolicy, State, Submounts,
+    ContainerSpec, HealthStatus, Mount, RestartPolicy, RestartTiming, State, Submounts,
 };
 use orc_host::image::Healthcheck;
 use orc_host::stop::StopOptions;
@@ -583,7 +583,7 @@ async fn a_restart_policy_has_its_pace(bed: Arc<Bed>) {
     let engine = bed.open_with_image().await;
     let spec = ContainerSpec {
         restart: RestartPolicy::Always,
-        restart_pace: RestartPace {
+        restart_pace: RestartTiming {
             delay: Some(Duration::from_millis(250)),
             window: Some(Duration::from_secs(60)),
             max_attempts: Some(2),

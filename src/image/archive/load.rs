@@ -29,7 +29,7 @@ use crate::store::{Commit, Ingest};
 use crate::unpack::compression::{Compression, MAGIC_BYTES};
 use crate::unpack::entry::EntryKind;
 use crate::unpack::limits::Limits;
-use crate::unpack::path::{self, Place};
+use crate::unpack::path::{self, EntryPath};
 use crate::unpack::stream::{self, Watch, read_full};
 use crate::unpack::tar::Reader;
 
@@ -114,8 +114,8 @@ fn keep(
     reader: &mut Reader<impl std::io::BufRead>,
 ) -> Result<()> {
     let path = match path::place(name)? {
-        Place::File(path) => path.into_os_string().into_encoded_bytes(),
-        Place::Root if *kind == EntryKind::Directory => return Ok(()),
+        EntryPath::File(path) => path.into_os_string().into_encoded_bytes(),
+        EntryPath::Root if *kind == EntryKind::Directory => return Ok(()),
         _ => return Err(Error::invalid("unexpected entry in an image archive")),
     };
     match kind {
@@ -207,7 +207,7 @@ impl Files {
                 path::shown(path.as_bytes())
             ))
         };
-        let Place::File(clean) = path::place(path.as_bytes())? else {
+        let EntryPath::File(clean) = path::place(path.as_bytes())? else {
             return Err(missing());
         };
         let mut path = clean.into_os_string().into_encoded_bytes();

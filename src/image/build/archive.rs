@@ -16,7 +16,7 @@ use crate::build::view::path_of;
 use crate::unpack::compression::{Compression, MAGIC_BYTES};
 use crate::unpack::entry::Entry;
 use crate::unpack::limits::Limits;
-use crate::unpack::path::{self, Place};
+use crate::unpack::path::{self, EntryPath};
 use crate::unpack::stream::{self, Watch, read_full};
 use crate::unpack::tar::Reader;
 use crate::unpack::tree::Tree;
@@ -56,12 +56,15 @@ pub(crate) fn unpack(
 
 fn check(entry: &Entry) -> Result<()> {
     match path::place(&entry.name) {
-        Ok(Place::Whiteout(_) | Place::Opaque(_) | Place::AufsLink(_) | Place::Ignored) => {
-            Err(Error::invalid(format!(
-                "archive entry {}: names starting with `.wh.` are reserved for whiteouts",
-                path::shown(&entry.name)
-            )))
-        }
+        Ok(
+            EntryPath::Whiteout(_)
+            | EntryPath::Opaque(_)
+            | EntryPath::AufsLink(_)
+            | EntryPath::Ignored,
+        ) => Err(Error::invalid(format!(
+            "archive entry {}: names starting with `.wh.` are reserved for whiteouts",
+            path::shown(&entry.name)
+        ))),
         _ => Ok(()),
     }
 }

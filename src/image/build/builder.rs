@@ -21,10 +21,10 @@ use crate::build::executor::{self, Outcome};
 use crate::build::fingerprint::Fingerprints;
 use crate::build::finish;
 use crate::build::graph::{Network, Op, Plan};
-use crate::build::place::Places;
+use crate::build::place::WorkDirs;
 use crate::build::plan::make;
 use crate::build::plan::options::PlanOptions;
-use crate::build::remote_cache::{self, Export, Place as CachePlace, RemoteCache, Spec};
+use crate::build::remote_cache::{self, CacheLocation as CachePlace, Export, RemoteCache, Spec};
 use crate::build::request::{BuildEvent, BuildOptions, DockerfileSource, Events, StepInfo};
 use crate::build::runner::StepRunner;
 use crate::build::shared::Shared;
@@ -45,7 +45,7 @@ use crate::unpack::compression::Compression;
 #[derive(Debug, Clone)]
 pub(crate) struct Builder {
     /// Where they work.
-    places: Places,
+    places: WorkDirs,
     /// What files contain.
     fingerprints: Fingerprints,
     /// Who works on what.
@@ -68,7 +68,7 @@ impl Builder {
     /// Builds below `directory`, where what a crash left is removed.
     pub(crate) fn open(directory: &std::path::Path) -> Result<Self> {
         Ok(Self {
-            places: Places::open(directory)?,
+            places: WorkDirs::open(directory)?,
             fingerprints: Fingerprints::default(),
             flights: Arc::default(),
         })

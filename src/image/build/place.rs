@@ -27,17 +27,17 @@ const MAX_MOUNTINFO: u64 = 64 << 20;
 
 /// The directories of all builds.
 #[derive(Debug, Clone)]
-pub(crate) struct Places(Arc<Path>);
+pub(crate) struct WorkDirs(Arc<Path>);
 
 /// The directory of one build.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct WorkDir {
     directory: PathBuf,
     next: AtomicUsize,
     mounts: Mutex<Vec<PathBuf>>,
 }
 
-impl Places {
+impl WorkDirs {
     /// Opens them at `directory`, and removes what a crash left.
     pub(crate) fn open(directory: &Path) -> Result<Self> {
         fs::create_dir_all(directory, 0o700)
@@ -53,10 +53,10 @@ impl Places {
     }
 
     /// Makes the directory of a build.
-    pub(crate) fn create(&self) -> Result<Place> {
+    pub(crate) fn create(&self) -> Result<WorkDir> {
         let directory = self.0.join(id::hex(&id::random_bytes::<8>()));
         fs::create_dir_all(&directory, 0o700).context(|| "create the temporary build directory")?;
-        Ok(Place {
+        Ok(WorkDir {
             directory,
             next: AtomicUsize::new(0),
             mounts: Mutex::default(),
@@ -64,7 +64,7 @@ impl Places {
     }
 }
 
-impl Place {
+impl WorkDir {
     /// A new empty directory, for root only.
     pub(crate) fn directory(&self, what: &str) -> Result<PathBuf> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
@@ -91,7 +91,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for WorkDir {
     /// It is gone at once; its files are removed by a thread of their own, for there may be many.
     fn drop(&mut self) {
         let name = format!("{GONE}{}", base(&self.directory).to_string_lossy());
@@ -170,7 +170,7 @@ mod tests {
     fn a_build_leaves_nothing_and_neither_does_a_crash() {
         let dir = tempfile::tempdir().unwrap();
         let directory = dir.path().join("with space");
-        let places = Places::open(&directory).unwrap();
+        let places = WorkDirs::open(&directory).unwrap();
         for name in ["one", "two", "empty"] {
             std::fs::create_dir(dir.path().join(name)).unwrap();
         }
@@ -193,7 +193,7 @@ mod tests {
         let place = places.create().unwrap();
         place.mount(&mounted(), "stage").unwrap();
         std::mem::forget(place);
-        Places::open(&directory).unwrap();
+        WorkDirs::open(&directory).unwrap();
         assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 0);
         assert!(dir.path().join("one/kept").exists());
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();

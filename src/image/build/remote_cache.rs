@@ -42,7 +42,7 @@ pub(crate) const MAX_LAYERS: usize = 500;
 
 /// Where results are kept elsewhere.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum CacheLocation {
     /// In the image that is built.
     Inline,
     /// Under a name in a registry.
@@ -55,7 +55,7 @@ pub(crate) enum Place {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Spec {
     /// Where.
-    pub(crate) place: Place,
+    pub(crate) place: CacheLocation,
     /// Results of all stages, not only those the image is made of: `mode=max`.
     pub(crate) all: bool,
 }
@@ -85,7 +85,7 @@ impl Spec {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let wrong = |why: &str| Error::invalid(format!("invalid cache option `{text}`: {why}"));
         if !text.contains('=') {
-            let place = Place::Registry(Reference::parse(text)?);
+            let place = CacheLocation::Registry(Reference::parse(text)?);
             return Ok(Self { place, all: false });
         }
         let mut words = BTreeMap::new();
@@ -96,16 +96,16 @@ impl Spec {
             words.insert(name.trim(), value.trim());
         }
         let place = match words.get("type").copied() {
-            Some("inline") => Place::Inline,
+            Some("inline") => CacheLocation::Inline,
             Some("registry") => {
                 let name = words.get("ref").ok_or_else(|| wrong("ref= is required"))?;
-                Place::Registry(Reference::parse(name)?)
+                CacheLocation::Registry(Reference::parse(name)?)
             }
             Some("local") => {
                 let path = words.get("src").or(words.get("dest"));
                 let path = Path::new(*path.ok_or_else(|| wrong("src= or dest= is required"))?);
                 match path.is_absolute() {
-                    true => Place::Local(path.to_owned()),
+                    true => CacheLocation::Local(path.to_owned()),
                     false => return Err(wrong("the path must be absolute")),
                 }
             }
@@ -145,10 +145,10 @@ impl RemoteCache {
         credentials: &BTreeMap<String, Credentials>,
     ) -> Result<Self> {
         match &spec.place {
-            Place::Inline => Err(Error::invalid(
+            CacheLocation::Inline => Err(Error::invalid(
                 "to import an inline cache, specify the image name",
             )),
-            Place::Registry(reference) => {
+            CacheLocation::Registry(reference) => {
                 let credentials = credentials.get(reference.registry()).cloned();
                 let session = Session::open(http, reference, Access::Pull, &[], credentials);
                 let session = session.await?;
@@ -156,7 +156,7 @@ impl RemoteCache {
                 let origin = Origin::Registry(Arc::new(session));
                 Self::new(origin, &found.manifest, &found.config)
             }
-            Place::Local(path) => {
+            CacheLocation::Local(path) => {
                 let path = path.clone();
                 blocking(move || {
                     let layout = Layout::open(&path)?;
@@ -308,7 +308,7 @@ impl Export {
         self,
         http: &Arc<Http>,
         store: &Store,
-        place: &Place,
+        place: &CacheLocation,
         credentials: &BTreeMap<String, Credentials>,
     ) -> Result<()> {
         let (work, place) = (store.clone(), place.clone());
@@ -317,12 +317,12 @@ impl Export {
             blocking(move || self.image(&work)).await?
         };
         match place {
-            Place::Inline => Ok(()),
-            Place::Local(path) => {
+            CacheLocation::Inline => Ok(()),
+            CacheLocation::Local(path) => {
                 let write = move || layout::write(&path, work.content(), &image, &parts, "cache");
                 blocking(write).await.context(|| "export the cache")
             }
-            Place::Registry(reference) => {
+            CacheLocation::Registry(reference) => {
                 let push = Push {
                     reference: &reference,
                     manifest: &image.digest,
@@ -342,19 +342,23 @@ mod tests {
 
     #[test]
     fn reads_what_buildx_takes() {
-        let registry = |name: &str| Place::Registry(Reference::parse(name).unwrap());
+        let registry = |name: &str| CacheLocation::Registry(Reference::parse(name).unwrap());
         for (text, place, all) in [
-            ("type=inline", Place::Inline, false),
+            ("type=inline", CacheLocation::Inline, false),
             ("r.example/a:b", registry("r.example/a:b"), false),
             (
                 "type=registry,ref=r.example/a:b,mode=max",
                 registry("r.example/a:b"),
                 true,
             ),
-            ("type=local,dest=/x", Place::Local("/x".into()), false),
+            (
+                "type=local,dest=/x",
+                CacheLocation::Local("/x".into()),
+                false,
+            ),
             (
                 "type=local,src=/x,mode=min",
-                Place::Local("/x".into()),
+                CacheLocation::Local("/x".into()),
                 false,
             ),
         ] {

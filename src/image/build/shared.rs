@@ -13,7 +13,7 @@ use crate::build::blobs::{Blobs, Packing};
 use crate::build::files::Files;
 use crate::build::fingerprint::Fingerprints;
 use crate::build::graph::StepId;
-use crate::build::place::Place;
+use crate::build::place::WorkDir;
 use crate::build::remote_cache::RemoteCache;
 use crate::build::request::{BuildEvent, Events, Secret, SshAgent, StepState};
 use crate::build::runner::StepRunner;
@@ -32,7 +32,7 @@ pub(crate) struct Shared {
     /// Nothing that is found or made goes away while it is held.
     pub(crate) ingest: Ingest,
     /// Where directories are made.
-    pub(crate) place: Place,
+    pub(crate) place: WorkDir,
     /// An empty directory.
     pub(crate) empty: PathBuf,
     /// Runs programs.

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::dockerfile::ast::Command;
 use crate::dockerfile::lines::Statement;
-use crate::dockerfile::source::Mistake;
+use crate::dockerfile::source::Diagnostic;
 
 /// A list in JSON, or not.
 pub(crate) enum Json {
@@ -24,7 +24,7 @@ pub(crate) struct Arguments<'a> {
 }
 
 /// A result, or what is wrong.
-pub(crate) type Outcome<T> = std::result::Result<T, Mistake>;
+pub(crate) type Outcome<T> = std::result::Result<T, Diagnostic>;
 
 impl<'a> Arguments<'a> {
     /// All arguments as one text.
@@ -33,7 +33,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// Something wrong with the arguments, or with the keyword when there are none.
-    pub(crate) fn wrong(self, message: impl Into<String>) -> Mistake {
+    pub(crate) fn wrong(self, message: impl Into<String>) -> Diagnostic {
         let part = match self.rest() {
             "" => 0..self.statement.keyword().len(),
             rest => self.start..self.start + rest.len(),
@@ -41,7 +41,7 @@ impl<'a> Arguments<'a> {
         self.statement.mistake(part, message)
     }
 
-    pub(crate) fn needs(self, what: &str) -> Mistake {
+    pub(crate) fn needs(self, what: &str) -> Diagnostic {
         self.wrong(format!("{} requires {what}", self.name))
     }
 
@@ -123,7 +123,7 @@ impl<'a> Arguments<'a> {
         }
     }
 
-    pub(crate) fn not_strings(self) -> Mistake {
+    pub(crate) fn not_strings(self) -> Diagnostic {
         self.wrong(format!(
             "the JSON array of {} must contain only strings",
             self.name

@@ -42,14 +42,14 @@ pub struct Stage {
     /// `--platform`; may have variables.
     pub platform: Option<String>,
     /// The `FROM` itself.
-    pub from: Place,
+    pub from: Location,
     /// What follows.
     pub instructions: Vec<Instruction>,
 }
 
 /// Where an instruction is and how it is written.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Place {
+pub struct Location {
     /// Its first line, from 1.
     pub line: usize,
     /// Its last line, here-documents included.
@@ -66,7 +66,7 @@ pub struct Place {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Instruction {
     /// Where it is.
-    pub place: Place,
+    pub place: Location,
     /// What it says.
     pub kind: Kind,
 }

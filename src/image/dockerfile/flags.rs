@@ -5,7 +5,7 @@ use std::ops::Range;
 use orc_base::spelling;
 
 use crate::dockerfile::lines::Statement;
-use crate::dockerfile::source::Mistake;
+use crate::dockerfile::source::Diagnostic;
 
 /// How many mistakes of one instruction are kept.
 const MAX_MISTAKES: usize = 100;
@@ -25,7 +25,7 @@ pub(crate) struct Flags<'a> {
     instruction: &'static str,
     flags: Vec<Flag>,
     known: Vec<&'static str>,
-    pub(crate) mistakes: Vec<Mistake>,
+    pub(crate) mistakes: Vec<Diagnostic>,
 }
 
 /// Splits off the flags from `start` of a statement's text; returns where the arguments start.
@@ -167,7 +167,7 @@ impl Flags<'_> {
     }
 
     /// Refuses what is left over and returns all that was wrong.
-    pub(crate) fn finish(mut self) -> Vec<Mistake> {
+    pub(crate) fn finish(mut self) -> Vec<Diagnostic> {
         for flag in std::mem::take(&mut self.flags)
             .into_iter()
             .take(MAX_MISTAKES)

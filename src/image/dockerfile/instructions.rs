@@ -16,7 +16,7 @@ use crate::dockerfile::flags::{self, Flags};
 use crate::dockerfile::heredoc;
 use crate::dockerfile::lines::Statement;
 use crate::dockerfile::mount::{self, MountOptions};
-use crate::dockerfile::source::Mistake;
+use crate::dockerfile::source::Diagnostic;
 use crate::dockerfile::words::Words;
 
 /// All instructions, by their names.
@@ -58,7 +58,10 @@ pub(crate) struct From {
 }
 
 /// Reads one statement.
-pub(crate) fn read(statement: &Statement, escape: char) -> std::result::Result<Read, Vec<Mistake>> {
+pub(crate) fn read(
+    statement: &Statement,
+    escape: char,
+) -> std::result::Result<Read, Vec<Diagnostic>> {
     let keyword = statement.keyword();
     let upper = keyword.to_ascii_uppercase();
     let Some(name) = NAMES.into_iter().find(|name| *name == upper) else {
@@ -80,7 +83,7 @@ pub(crate) fn read(statement: &Statement, escape: char) -> std::result::Result<R
 }
 
 impl Arguments<'_> {
-    fn read(self, mut flags: Flags<'_>) -> std::result::Result<Read, Vec<Mistake>> {
+    fn read(self, mut flags: Flags<'_>) -> std::result::Result<Read, Vec<Diagnostic>> {
         let read = match self.name {
             "FROM" => self.from(&mut flags).map(Read::From),
             _ => self.instruction(&mut flags).map(Read::Instruction),

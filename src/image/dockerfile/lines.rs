@@ -10,7 +10,7 @@ use orc_base::{Error, Result};
 use crate::dockerfile::ast::{Directives, Heredoc};
 use crate::dockerfile::checks::{Checks, Rule, Warning};
 use crate::dockerfile::heredoc;
-use crate::dockerfile::source::Mistake;
+use crate::dockerfile::source::Diagnostic;
 
 /// One instruction on one line.
 #[derive(Debug, Clone, Default)]
@@ -38,7 +38,7 @@ struct Piece {
 
 impl Statement {
     /// Something wrong with a part of the text.
-    pub(crate) fn mistake(&self, part: Range<usize>, message: impl Into<String>) -> Mistake {
+    pub(crate) fn mistake(&self, part: Range<usize>, message: impl Into<String>) -> Diagnostic {
         let before = |piece: &&Piece| piece.start <= part.start;
         let piece = self.pieces.iter().rev().find(before).copied();
         let piece = piece.unwrap_or(Piece {
@@ -57,7 +57,7 @@ impl Statement {
             let start = piece.column + before.chars().count();
             start..start + marked.trim_end().chars().count()
         });
-        Mistake {
+        Diagnostic {
             line: piece.line,
             columns: columns.filter(|columns| !columns.is_empty()),
             message: message.into(),
@@ -82,8 +82,8 @@ impl Statement {
     }
 
     /// Something wrong with all of it.
-    pub(crate) fn wrong(&self, message: impl Into<String>) -> Mistake {
-        Mistake {
+    pub(crate) fn wrong(&self, message: impl Into<String>) -> Diagnostic {
+        Diagnostic {
             line: self.line,
             columns: None,
             message: message.into(),
@@ -97,7 +97,7 @@ pub(crate) struct Statements {
     pub(crate) directives: Directives,
     pub(crate) statements: Vec<Statement>,
     pub(crate) warnings: Vec<Warning>,
-    pub(crate) mistakes: Vec<Mistake>,
+    pub(crate) mistakes: Vec<Diagnostic>,
 }
 
 /// Splits a file into statements.
@@ -132,7 +132,7 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn mistake(&mut self, line: usize, message: impl Into<String>) {
-        self.result.mistakes.push(Mistake {
+        self.result.mistakes.push(Diagnostic {
             line,
             columns: None,
             message: message.into(),
@@ -269,7 +269,7 @@ impl<'a> Reader<'a> {
         &mut self,
         heredoc: &mut Heredoc,
         statement: &Statement,
-    ) -> std::result::Result<(), Mistake> {
+    ) -> std::result::Result<(), Diagnostic> {
         while let Some(line) = self.lines.get(self.at) {
             self.at += 1;
             let mut end = trim_newline(line);

@@ -5,10 +5,10 @@
 
 use orc_base::{Error, Kind as ErrorKind, Result};
 
-use crate::dockerfile::ast::{Dockerfile, Instruction, Kind, Place, Stage};
+use crate::dockerfile::ast::{Dockerfile, Instruction, Kind, Location, Stage};
 use crate::dockerfile::instructions::{self, From, Read};
 use crate::dockerfile::lines::{self, Statement};
-use crate::dockerfile::source::{Mistake, Source};
+use crate::dockerfile::source::{Diagnostic, Source};
 use crate::dockerfile::style;
 
 /// The most bytes a Dockerfile may have.
@@ -67,7 +67,7 @@ pub fn instruction(text: &str) -> Result<Instruction> {
         return Err(too_large("the instruction", &format!("{MAX_BYTES} bytes")));
     }
     let split = lines::split(text);
-    let told = |mistakes: Vec<Mistake>| {
+    let told = |mistakes: Vec<Diagnostic>| {
         let messages: Vec<String> = mistakes.into_iter().map(|one| one.message).collect();
         Error::invalid(messages.join("; "))
     };
@@ -114,8 +114,8 @@ fn too_large(name: &str, limit: &str) -> Error {
     )
 }
 
-fn place(statement: &Statement) -> Place {
-    Place {
+fn place(statement: &Statement) -> Location {
+    Location {
         line: statement.line,
         end_line: statement.end_line,
         keyword: statement.keyword().into(),
@@ -135,7 +135,7 @@ struct Builder {
 }
 
 impl Builder {
-    fn add(&mut self, statement: &Statement, read: Read, mistakes: &mut Vec<Mistake>) {
+    fn add(&mut self, statement: &Statement, read: Read, mistakes: &mut Vec<Diagnostic>) {
         let kind = match read {
             Read::From(from) => return self.stage(statement, from),
             Read::Instruction(kind) => kind,

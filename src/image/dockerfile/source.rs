@@ -21,7 +21,7 @@ pub struct Source {
 
 /// Something that is wrong, and where.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Mistake {
+pub(crate) struct Diagnostic {
     /// Its line, from 1.
     pub(crate) line: usize,
     /// Which characters of the line, from 0.
@@ -41,7 +41,7 @@ impl Source {
 
     /// `error` as something that is wrong in a line, which is shown; its kind stays.
     pub fn wrong(&self, line: usize, error: &Error) -> Error {
-        let mistake = Mistake {
+        let mistake = Diagnostic {
             line,
             columns: None,
             message: error.to_string(),
@@ -50,7 +50,7 @@ impl Source {
     }
 
     /// All mistakes as one error; none is fine.
-    pub(crate) fn refuse(&self, mistakes: &[Mistake]) -> Result<()> {
+    pub(crate) fn refuse(&self, mistakes: &[Diagnostic]) -> Result<()> {
         if mistakes.is_empty() {
             return Ok(());
         }
@@ -63,7 +63,7 @@ impl Source {
     }
 
     /// `Dockerfile:7: message`, the line, and marks under the part that is meant.
-    fn show(&self, mistake: &Mistake) -> String {
+    fn show(&self, mistake: &Diagnostic) -> String {
         let mut text = format!("{}:{}: {}", self.name, mistake.line, mistake.message);
         let Some(line) = self.lines.get(mistake.line.wrapping_sub(1)) else {
             return text;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::dockerfile::ast::{Dockerfile, Kind, Place};
+use crate::dockerfile::ast::{Dockerfile, Kind, Location};
 use crate::dockerfile::checks::{Rule, Warning};
 
 /// Finds what is surprising in how a file is written. `as_words` has `AS` and the name of each stage
@@ -73,7 +73,7 @@ fn syntax(dockerfile: &Dockerfile, warnings: &mut Vec<Warning>) {
     }
 }
 
-fn stage_words(from: &Place, word: &str, name: &str, warnings: &mut Vec<Warning>) {
+fn stage_words(from: &Location, word: &str, name: &str, warnings: &mut Vec<Warning>) {
     if name.chars().any(char::is_uppercase) {
         let message = format!("Stage name '{name}' should be lowercase");
         warnings.push(Warning::new(from.line, Rule::StageNameCasing, message));
@@ -115,7 +115,7 @@ fn stage_names(dockerfile: &Dockerfile, warnings: &mut Vec<Warning>) {
 
 /// A comment right above an `ARG` or a named stage describes it, and begins with its name.
 fn descriptions(dockerfile: &Dockerfile, warnings: &mut Vec<Warning>) {
-    let mut describe = |place: &Place, what: &str, names: &[&str]| {
+    let mut describe = |place: &Location, what: &str, names: &[&str]| {
         let first = place
             .comments
             .last()
@@ -168,7 +168,7 @@ fn case(word: &str) -> Option<Case> {
 
 /// All keywords are in capitals, or none.
 fn casing(dockerfile: &Dockerfile, warnings: &mut Vec<Warning>) {
-    let places: Vec<&Place> = dockerfile
+    let places: Vec<&Location> = dockerfile
         .stages
         .iter()
         .flat_map(|stage| {

@@ -17,7 +17,7 @@ use rustix::fs::{FileType, Stat};
 use orc_base::{Error, Result, Time};
 
 use crate::pack::look;
-use crate::pack::tape::{Header, Kind, Tape};
+use crate::pack::tape::{Header, Kind, TarWriter};
 use crate::pack::walk::Met;
 use crate::unpack::sparse::{Map, Piece};
 
@@ -38,7 +38,7 @@ pub struct Packed {
 
 /// An archive to which files are added.
 pub(super) struct Entries<'o> {
-    tape: Tape<'o>,
+    tape: TarWriter<'o>,
     clamp: Option<Time>,
     /// The first name of each file that has several.
     links: HashMap<(u64, u64), Vec<u8>>,
@@ -55,7 +55,7 @@ pub(super) struct Entries<'o> {
 impl<'o> Entries<'o> {
     pub(super) fn new(out: &'o mut dyn Write, clamp: Option<Time>) -> Self {
         Self {
-            tape: Tape::new(out),
+            tape: TarWriter::new(out),
             clamp,
             links: HashMap::new(),
             buffer: vec![0; CHUNK_BYTES],

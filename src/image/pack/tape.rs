@@ -3,7 +3,7 @@
 //! An entry that fits into the old header gets no more than that; what does not (a long name, a large
 //! number, a time before 1970, extended attributes, holes) goes into one PAX header before it, with
 //! its records in a fixed order. Nothing here looks at files or clocks: the same entries give the same
-//! bytes. Knows no way to leave out an end: [`Tape::finish`] writes it.
+//! bytes. Knows no way to leave out an end: [`TarWriter::finish`] writes it.
 
 use std::io::Write;
 
@@ -54,7 +54,7 @@ pub(super) struct Header {
 }
 
 /// An archive on its way to `out`.
-pub(super) struct Tape<'o> {
+pub(super) struct TarWriter<'o> {
     out: &'o mut dyn Write,
     bytes: u64,
     /// Bytes of data that are still to come.
@@ -62,7 +62,7 @@ pub(super) struct Tape<'o> {
     padding: usize,
 }
 
-impl<'o> Tape<'o> {
+impl<'o> TarWriter<'o> {
     pub(super) fn new(out: &'o mut dyn Write) -> Self {
         Self {
             out,
@@ -343,7 +343,7 @@ mod tests {
 
     fn written(header: &Header, data: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let mut tape = Tape::new(&mut bytes);
+        let mut tape = TarWriter::new(&mut bytes);
         tape.header(header).unwrap();
         tape.data(data).unwrap();
         assert_eq!(tape.finish().unwrap() as usize, bytes.len());

@@ -6,7 +6,7 @@ use reqwest::Url;
 
 /// Whether names in a foreign URL may lead to this address.
 pub(crate) fn is_outside(address: IpAddr) -> bool {
-    place(address) == Place::Network
+    place(address) == AddressScope::Network
 }
 
 /// Scheme, host and port, for people; never the path or query, which may hold a signature.
@@ -26,29 +26,29 @@ pub(crate) fn is_loopback(url: &Url) -> bool {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum AddressScope {
     Machine,
     Link,
     Network,
 }
 
-pub(crate) fn place_of(url: &Url) -> Place {
+pub(crate) fn place_of(url: &Url) -> AddressScope {
     match literal(url) {
-        _ if is_loopback(url) => Place::Machine,
+        _ if is_loopback(url) => AddressScope::Machine,
         Some(address) => place(address),
-        None => Place::Network,
+        None => AddressScope::Network,
     }
 }
 
-fn place(address: IpAddr) -> Place {
+fn place(address: IpAddr) -> AddressScope {
     match unmapped(address) {
-        IpAddr::V4(v4) if v4.is_loopback() || v4.octets()[0] == 0 => Place::Machine,
+        IpAddr::V4(v4) if v4.is_loopback() || v4.octets()[0] == 0 => AddressScope::Machine,
         IpAddr::V4(v4) if v4.is_link_local() || v4.is_multicast() || v4.is_broadcast() => {
-            Place::Link
+            AddressScope::Link
         }
-        IpAddr::V6(v6) if v6.is_loopback() || v6.is_unspecified() => Place::Machine,
-        IpAddr::V6(v6) if v6.is_unicast_link_local() || v6.is_multicast() => Place::Link,
-        _ => Place::Network,
+        IpAddr::V6(v6) if v6.is_loopback() || v6.is_unspecified() => AddressScope::Machine,
+        IpAddr::V6(v6) if v6.is_unicast_link_local() || v6.is_multicast() => AddressScope::Link,
+        _ => AddressScope::Network,
     }
 }
 

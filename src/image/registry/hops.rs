@@ -10,7 +10,7 @@ use reqwest::Url;
 use orc_base::{Error, Result};
 
 use crate::reference::DEFAULT_REGISTRY;
-use crate::registry::address::{Place, is_loopback, literal, origin, place_of};
+use crate::registry::address::{AddressScope, is_loopback, literal, origin, place_of};
 use crate::registry::config::{HostConfig, Mirror, RegistryConfig};
 
 /// How many redirects one request may take.
@@ -141,7 +141,7 @@ pub(crate) fn judge(home: &Home, target: &Url, config: &RegistryConfig) -> Resul
     }
     let same_host = target.host_str() == home.url.host_str();
     let place = place_of(target);
-    if place != Place::Network && !same_host && place != place_of(&home.url) {
+    if place != AddressScope::Network && !same_host && place != place_of(&home.url) {
         return refuse("the target is a loopback or link-local address, unlike the registry");
     }
     if target.scheme() == "http" {

@@ -40,7 +40,7 @@ const DIGEST: &str = "docker-content-digest";
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What all requests share.
-pub(super) struct Desk {
+pub(super) struct Handler {
     store: Store,
     writable: bool,
     /// It is only to be spoken to under a name of this machine itself.
@@ -84,7 +84,7 @@ impl Call {
     }
 }
 
-impl Desk {
+impl Handler {
     pub(super) fn new(store: Store, writable: bool, local_only: bool, in_use: InUse) -> Self {
         Self {
             writable,

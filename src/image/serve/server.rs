@@ -22,7 +22,7 @@ use tokio_rustls::TlsAcceptor;
 
 use orc_base::{Context, Result};
 
-use crate::serve::desk::Desk;
+use crate::serve::desk::Handler;
 use crate::serve::options::ServeOptions;
 use crate::store::Store;
 
@@ -76,7 +76,7 @@ impl Server {
             .local_addr()
             .context(|| "get the registry's listen address")?;
         let local_only = tls.is_none();
-        let desk = Desk::new(store.clone(), options.writable, local_only, options.in_use);
+        let desk = Handler::new(store.clone(), options.writable, local_only, options.in_use);
         let desk = Arc::new(desk);
         let (told, answers) = mpsc::channel(TOLD);
         let mut tasks = JoinSet::new();
@@ -101,7 +101,7 @@ impl Server {
 }
 
 /// Ends what nobody goes on with.
-async fn expire(desk: Arc<Desk>) {
+async fn expire(desk: Arc<Handler>) {
     loop {
         tokio::time::sleep(TICK).await;
         desk.uploads.expire(Instant::now());
@@ -112,7 +112,7 @@ async fn expire(desk: Arc<Desk>) {
 async fn accept(
     listener: TcpListener,
     tls: Option<TlsAcceptor>,
-    desk: Arc<Desk>,
+    desk: Arc<Handler>,
     told: mpsc::Sender<Answered>,
 ) {
     let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
@@ -145,7 +145,7 @@ async fn connection(
     stream: TcpStream,
     peer: SocketAddr,
     tls: Option<TlsAcceptor>,
-    desk: Arc<Desk>,
+    desk: Arc<Handler>,
     told: mpsc::Sender<Answered>,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
@@ -164,7 +164,7 @@ async fn connection(
 async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     peer: SocketAddr,
-    desk: Arc<Desk>,
+    desk: Arc<Handler>,
     told: mpsc::Sender<Answered>,
 ) -> io::Result<()> {
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {

@@ -25,7 +25,7 @@ pub(crate) const AUFS_LINKS: &str = ".wh..wh.plnk";
 
 /// What the name of an entry asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum EntryPath {
     /// The root of the layer itself.
     Root,
     /// A file, at this path below the root.
@@ -41,42 +41,42 @@ pub enum Place {
 }
 
 /// Reads the name of an entry.
-pub fn place(name: &[u8]) -> Result<Place> {
+pub fn place(name: &[u8]) -> Result<EntryPath> {
     let path = clean(name)?;
     let Some(last) = path.file_name().map(OsStrExt::as_bytes) else {
-        return Ok(Place::Root);
+        return Ok(EntryPath::Root);
     };
     let parent = path.parent().unwrap_or(Path::new(""));
     if parent == Path::new(AUFS_LINKS) {
-        return Ok(Place::AufsLink(path));
+        return Ok(EntryPath::AufsLink(path));
     }
     let top = parent.iter().next().unwrap_or_default().as_bytes();
     if top.starts_with(AUFS) && top != OPAQUE {
-        return Ok(Place::Ignored);
+        return Ok(EntryPath::Ignored);
     }
     let hidden = |component: &OsStr| component.as_bytes().starts_with(WHITEOUT);
     if parent.iter().any(hidden) {
         return Err(refuse("path has a whiteout as a parent directory"));
     }
     if last == OPAQUE {
-        return Ok(Place::Opaque(parent.to_owned()));
+        return Ok(EntryPath::Opaque(parent.to_owned()));
     }
     if last.starts_with(AUFS) {
-        return Ok(Place::Ignored);
+        return Ok(EntryPath::Ignored);
     }
     match last.strip_prefix(WHITEOUT) {
-        None => Ok(Place::File(path)),
+        None => Ok(EntryPath::File(path)),
         Some(b"" | b"." | b"..") => Err(refuse("whiteout has no valid target name")),
-        Some(name) => Ok(Place::Whiteout(parent.join(OsStr::from_bytes(name)))),
+        Some(name) => Ok(EntryPath::Whiteout(parent.join(OsStr::from_bytes(name)))),
     }
 }
 
 /// Reads the name of an entry where whiteouts mean nothing: in an archive of plain files.
-pub fn plain(name: &[u8]) -> Result<Place> {
+pub fn plain(name: &[u8]) -> Result<EntryPath> {
     let path = clean(name)?;
     Ok(match path.file_name() {
-        Some(_) => Place::File(path),
-        None => Place::Root,
+        Some(_) => EntryPath::File(path),
+        None => EntryPath::Root,
     })
 }
 
@@ -145,25 +145,37 @@ mod tests {
             "a/b", "/a/b", "./a/b", "//a//b//", "a/./b/", "/./a/b/.", "a/x/../b",
         ] {
             let place = place(name.as_bytes()).unwrap();
-            assert_eq!(place, Place::File("a/b".into()), "{name}");
+            assert_eq!(place, EntryPath::File("a/b".into()), "{name}");
         }
         for name in ["/", ".", "./", "././/", "//"] {
-            assert_eq!(place(name.as_bytes()).unwrap(), Place::Root, "{name}");
+            assert_eq!(place(name.as_bytes()).unwrap(), EntryPath::Root, "{name}");
         }
         let raw = place(b"\xff\xfe").unwrap();
-        assert_eq!(raw, Place::File(OsStr::from_bytes(b"\xff\xfe").into()));
-        assert_eq!(place(b"...").unwrap(), Place::File("...".into()));
+        assert_eq!(raw, EntryPath::File(OsStr::from_bytes(b"\xff\xfe").into()));
+        assert_eq!(place(b"...").unwrap(), EntryPath::File("...".into()));
     }
 
     #[test]
     fn whiteouts_by_the_letter() {
-        assert_eq!(place(b".wh.a").unwrap(), Place::Whiteout("a".into()));
-        assert_eq!(place(b"./x/.wh.a").unwrap(), Place::Whiteout("x/a".into()));
-        assert_eq!(place(b"x/.wh..a").unwrap(), Place::Whiteout("x/.a".into()));
-        assert_eq!(place(b"x/.wh..wh..opq").unwrap(), Place::Opaque("x".into()));
-        assert_eq!(place(b".wh..wh..opq").unwrap(), Place::Opaque("".into()));
-        assert_eq!(place(b".wh..wh.aufs").unwrap(), Place::Ignored);
-        assert_eq!(place(b"a/.wh..wh.plnk/").unwrap(), Place::Ignored);
+        assert_eq!(place(b".wh.a").unwrap(), EntryPath::Whiteout("a".into()));
+        assert_eq!(
+            place(b"./x/.wh.a").unwrap(),
+            EntryPath::Whiteout("x/a".into())
+        );
+        assert_eq!(
+            place(b"x/.wh..a").unwrap(),
+            EntryPath::Whiteout("x/.a".into())
+        );
+        assert_eq!(
+            place(b"x/.wh..wh..opq").unwrap(),
+            EntryPath::Opaque("x".into())
+        );
+        assert_eq!(
+            place(b".wh..wh..opq").unwrap(),
+            EntryPath::Opaque("".into())
+        );
+        assert_eq!(place(b".wh..wh.aufs").unwrap(), EntryPath::Ignored);
+        assert_eq!(place(b"a/.wh..wh.plnk/").unwrap(), EntryPath::Ignored);
         for bad in [
             ".wh.",
             ".wh..",
@@ -178,8 +190,11 @@ mod tests {
 
     #[test]
     fn plain_names_mean_themselves() {
-        assert_eq!(plain(b"a/.wh.b").unwrap(), Place::File("a/.wh.b".into()));
-        assert_eq!(plain(b"./").unwrap(), Place::Root);
+        assert_eq!(
+            plain(b"a/.wh.b").unwrap(),
+            EntryPath::File("a/.wh.b".into())
+        );
+        assert_eq!(plain(b"./").unwrap(), EntryPath::Root);
         assert!(plain(b"a/../../b").is_err());
     }
 

@@ -30,7 +30,7 @@ use crate::unpack::contents::{self, Data};
 use crate::unpack::entry::{Device, Entry, EntryKind};
 use crate::unpack::limits::Limits;
 use crate::unpack::parents::{Parent, Parents};
-use crate::unpack::path::{self, Place};
+use crate::unpack::path::{self, EntryPath};
 use crate::unpack::stream::Watch;
 
 /// The mode of directories that no entry describes.
@@ -184,25 +184,25 @@ impl Tree {
         let adapted = self.files.as_ref().map(|files| files.adapted(entry));
         let entry = adapted.as_ref().unwrap_or(entry);
         let result = self.place(&entry.name).and_then(|place| match place {
-            Place::Root => self.root_entry(entry),
-            Place::File(path) => self.file(&path, entry, data),
-            Place::Whiteout(path) => self.whiteout(&path),
-            Place::Opaque(path) => self.opaque(&path),
-            Place::AufsLink(path) => {
+            EntryPath::Root => self.root_entry(entry),
+            EntryPath::File(path) => self.file(&path, entry, data),
+            EntryPath::Whiteout(path) => self.whiteout(&path),
+            EntryPath::Opaque(path) => self.opaque(&path),
+            EntryPath::AufsLink(path) => {
                 self.has_aufs_links = true;
                 self.file(&path, entry, data)
             }
-            Place::Ignored => Ok(()),
+            EntryPath::Ignored => Ok(()),
         });
         result.context(|| format!("archive entry {}", path::shown(&entry.name)))
     }
 
-    fn place(&self, name: &[u8]) -> Result<Place> {
+    fn place(&self, name: &[u8]) -> Result<EntryPath> {
         let Some(files) = &self.files else {
             return path::place(name);
         };
         Ok(match path::plain(name)? {
-            Place::File(path) => Place::File(files.directory.join(path)),
+            EntryPath::File(path) => EntryPath::File(files.directory.join(path)),
             other => other,
         })
     }

@@ -21,7 +21,7 @@ use crate::frame::{self, Frame};
 use crate::object::Object;
 use crate::pki::identity::{NodeIdentity, Role};
 use crate::port::{Answer, Client, Stop};
-use crate::server::state::Figures;
+use crate::server::state::Metrics;
 use crate::server::streams::node::{Connection, ContainerTarget, Log, NodeStreams, Terminal};
 
 /// How long a node that calls may take to say what it wants.
@@ -36,7 +36,7 @@ pub struct Serve {
     /// Its images.
     pub images: Arc<dyn Images>,
     /// What it counts.
-    pub figures: Figures,
+    pub figures: Metrics,
     /// Where its daemon listens. Managers gain no power by that: they may run any pod on any node.
     pub socket: PathBuf,
 }

@@ -21,7 +21,7 @@ use crate::pki::live::Live;
 use crate::pki::rotation::Roots;
 use crate::pki::tls::{self, ClientCertificates};
 use crate::pki::trust::{Trust, open_gate};
-use crate::port::{self, Door};
+use crate::port::{self, AlpnHandler};
 use crate::server::streams::node::{
     Connection, ContainerTarget, Log, LogOptions, NodeStreams, Size, Terminal,
 };
@@ -135,7 +135,7 @@ async fn ways() -> (Calls, Calls, watch::Sender<bool>) {
         &[PROTOCOL],
         clock.clone(),
     );
-    let door = Door {
+    let door = AlpnHandler {
         protocols: &[PROTOCOL],
         tls: Arc::new(tls.unwrap()),
         answer: Arc::new(Serve {

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::frame::{self, Frame};
-use crate::joining::{Manager, PROTOCOL, Place, Question, Welcome, read};
+use crate::joining::{ListenAddress, Manager, PROTOCOL, Question, Welcome, read};
 use crate::pki::authority;
 use crate::pki::identity::{NodeIdentity, Role};
 use crate::pki::join;
@@ -29,7 +29,7 @@ const ANSWER: Duration = Duration::from_secs(90);
 
 /// The way of a node to its managers.
 #[derive(Clone)]
-pub struct Door {
+pub struct ManagerClient {
     /// The cluster's id.
     pub cluster: String,
     /// Shows the node's certificate.
@@ -44,7 +44,7 @@ pub async fn join(
     token: &JoinToken,
     manager: SocketAddr,
     node: &str,
-    place: Place,
+    place: ListenAddress,
     clock: Arc<dyn Clock>,
 ) -> Result<(Welcome, String)> {
     let (request, key) = join::ask(token, node, clock.now())?;
@@ -59,7 +59,10 @@ pub async fn join(
 }
 
 /// The next certificate of a node, with its key; nothing when the node was removed from the cluster.
-pub async fn renew(door: &Door, place: Place) -> Result<Option<(Welcome, String)>> {
+pub async fn renew(
+    door: &ManagerClient,
+    place: ListenAddress,
+) -> Result<Option<(Welcome, String)>> {
     let (request, key) = authority::request()?;
     let request = STANDARD.encode(request);
     let welcome: Option<Welcome> = door.ask(&Question::Renew { request, place }).await?;
@@ -67,26 +70,26 @@ pub async fn renew(door: &Door, place: Place) -> Result<Option<(Welcome, String)
 }
 
 /// Lets a manager that listens take part in the store. Returns when it does.
-pub async fn take_seat(door: &Door) -> Result<()> {
+pub async fn take_seat(door: &ManagerClient) -> Result<()> {
     door.ask(&Question::TakeSeat).await
 }
 
 /// Takes the node out of the cluster.
-pub async fn leave(door: &Door) -> Result<()> {
+pub async fn leave(door: &ManagerClient) -> Result<()> {
     door.ask(&Question::Leave).await
 }
 
 /// How much of the cluster's store the first manager has that answers. Also without a majority.
-pub async fn extent(door: &Door) -> Result<Extent> {
+pub async fn extent(door: &ManagerClient) -> Result<Extent> {
     door.ask(&Question::Extent).await
 }
 
 /// How often the cluster has begun again, as the first manager knows it that answers.
-pub async fn beginnings(door: &Door) -> Result<u32> {
+pub async fn beginnings(door: &ManagerClient) -> Result<u32> {
     door.ask(&Question::Beginnings).await
 }
 
-impl Door {
+impl ManagerClient {
     /// The same way, to one manager alone.
     pub fn to(&self, manager: &Manager) -> Self {
         Self {

@@ -1,6 +1,6 @@
 //! How a machine enters a cluster, stays in it and leaves: one question and one answer a connection.
 //!
-//! [`ask`] is the machine's side, [`Porter`] a manager's. A machine that joins has only a token and
+//! [`ask`] is the machine's side, [`JoinServer`] a manager's. A machine that joins has only a token and
 //! believes only the root that the token names; all others show their certificate. A manager that joins
 //! takes its seat in the store by a question of its own, once it listens. The door is open to every certificate
 //! of the cluster: a node that was removed, or has another role now, learns it here.
@@ -24,8 +24,8 @@ use crate::pki::join::{JoinAnswer, JoinRequest};
 use crate::status::Status;
 
 pub(crate) use ask::exchange;
-pub use ask::{Door, beginnings, extent, join, leave, renew, take_seat};
-pub use porter::{Porter, new_member};
+pub use ask::{ManagerClient, beginnings, extent, join, leave, renew, take_seat};
+pub use porter::{JoinServer, new_member};
 
 /// What such a connection speaks (ALPN).
 pub const PROTOCOL: &str = "orc-join/1";
@@ -35,7 +35,7 @@ const REFUSED: u64 = 1;
 
 /// Where a machine listens. Without an address it is the one that the manager sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct ListenAddress {
     /// Its address.
     pub address: Option<IpAddr>,
     /// Its port.
@@ -70,8 +70,14 @@ pub struct Welcome {
 
 #[derive(Serialize, Deserialize)]
 enum Question {
-    Join { request: JoinRequest, place: Place },
-    Renew { request: String, place: Place },
+    Join {
+        request: JoinRequest,
+        place: ListenAddress,
+    },
+    Renew {
+        request: String,
+        place: ListenAddress,
+    },
     TakeSeat,
     Leave,
     Extent,

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::frame;
-use crate::joining::{Manager, Place, Question, Welcome, answer};
+use crate::joining::{ListenAddress, Manager, Question, Welcome, answer};
 use crate::link::MemberAddress;
 use crate::membership::{Members, NodeRecord, furnish};
 use crate::objects::Objects;
@@ -25,7 +25,7 @@ use crate::port::{Answer, Client, Stop};
 const QUESTION: Duration = Duration::from_secs(10);
 
 /// Lets machines in and out.
-pub struct Porter {
+pub struct JoinServer {
     /// Who belongs to the cluster.
     pub members: Members,
     /// Where managers take their seats.
@@ -35,7 +35,7 @@ pub struct Porter {
 }
 
 #[async_trait]
-impl Answer for Porter {
+impl Answer for JoinServer {
     async fn answer(&self, client: Client, mut stop: Stop) -> Result<()> {
         let Client { mut stream, peer } = client;
         let from = stream.get_ref().0.peer_addr()?.ip().to_canonical();
@@ -58,14 +58,14 @@ impl Answer for Porter {
     }
 }
 
-impl Porter {
+impl JoinServer {
     async fn decide(&self, question: Question, peer: Option<&Peer>, from: IpAddr) -> Result<Value> {
         let node = || {
             peer.ok_or_else(|| {
                 Error::denied("this request requires a node certificate of this cluster")
             })
         };
-        let at = |place: Place| SocketAddr::new(place.address.unwrap_or(from), place.port);
+        let at = |place: ListenAddress| SocketAddr::new(place.address.unwrap_or(from), place.port);
         match question {
             Question::Join { request, place } => {
                 let address = at(place);

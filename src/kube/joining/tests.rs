@@ -20,7 +20,7 @@ use crate::pki::live::Live;
 use crate::pki::tls::{self, ClientCertificates};
 use crate::pki::token::JoinToken;
 use crate::pki::trust::{Trust, open_gate};
-use crate::port::{self, Door};
+use crate::port::{self, AlpnHandler};
 
 fn clock() -> Arc<dyn Clock> {
     Arc::new(SystemClock)
@@ -85,12 +85,12 @@ async fn serve(machine: &Machine, listener: TcpListener, directory: &std::path::
         objects: objects.clone(),
     };
     let doors = vec![
-        Door {
+        AlpnHandler {
             protocols: &[PROTOCOL],
             tls: tls(PROTOCOL, open_gate(), ClientCertificates::Accepted),
             answer: Arc::new(porter),
         },
-        Door {
+        AlpnHandler {
             protocols: &[link::PROTOCOL],
             tls: tls(link::PROTOCOL, known.gate(), ClientCertificates::Required),
             answer: Arc::new(link::Serve(Arc::new(store.clone()))),

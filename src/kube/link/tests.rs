@@ -21,7 +21,7 @@ use crate::pki::live::Live;
 use crate::pki::rotation::Roots;
 use crate::pki::tls::{self, ClientCertificates};
 use crate::pki::trust::{Trust, open_gate};
-use crate::port::{self, Door};
+use crate::port::{self, AlpnHandler};
 
 const CLUSTER: &str = "c1";
 
@@ -85,7 +85,7 @@ impl World {
             &[PROTOCOL],
             clock(),
         );
-        let door = Door {
+        let door = AlpnHandler {
             protocols: &[PROTOCOL],
             tls: Arc::new(tls.unwrap()),
             answer: Arc::new(Serve(Arc::new(store.clone()))),

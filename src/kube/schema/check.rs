@@ -33,7 +33,11 @@ pub fn check(
         unknown: Vec::new(),
     };
     let mut value = Value::Object(std::mem::take(object.as_map_mut()));
-    let outcome = decoder.value(&shapes.kind(kind), &mut value, &Place::root(kind.kind));
+    let outcome = decoder.value(
+        &shapes.kind(kind),
+        &mut value,
+        &FieldPosition::root(kind.kind),
+    );
     if let Value::Object(map) = value {
         *object.as_map_mut() = map;
     }
@@ -80,13 +84,13 @@ struct Wrong {
 }
 
 /// Where the decoder is, for texts.
-struct Place {
+struct FieldPosition {
     /// The Go type whose field this is.
     owner: String,
     path: String,
 }
 
-impl Place {
+impl FieldPosition {
     fn root(kind: &str) -> Self {
         Self {
             owner: kind.to_owned(),
@@ -147,7 +151,12 @@ struct Decoder {
 }
 
 impl Decoder {
-    fn value(&mut self, shape: &Shape, value: &mut Value, place: &Place) -> Result<(), Wrong> {
+    fn value(
+        &mut self,
+        shape: &Shape,
+        value: &mut Value,
+        place: &FieldPosition,
+    ) -> Result<(), Wrong> {
         match self.shapes.resolve(shape) {
             Shape::Named(name) => {
                 let shapes = self.shapes;
@@ -196,7 +205,7 @@ impl Decoder {
         &mut self,
         item: &Shape,
         map: &mut Map<String, Value>,
-        place: &Place,
+        place: &FieldPosition,
     ) -> Result<(), Wrong> {
         for (name, value) in map {
             // Go reads `null` as the type's empty value.
@@ -214,7 +223,7 @@ impl Decoder {
     }
 }
 
-fn leaf(leaf: Leaf, value: &mut Value, place: &Place) -> Result<(), Wrong> {
+fn leaf(leaf: Leaf, value: &mut Value, place: &FieldPosition) -> Result<(), Wrong> {
     match leaf {
         Leaf::Any => Ok(()),
         Leaf::Text if value.is_string() => Ok(()),
@@ -247,7 +256,7 @@ fn leaf(leaf: Leaf, value: &mut Value, place: &Place) -> Result<(), Wrong> {
     }
 }
 
-fn whole(bits: u8, value: &mut Value, place: &Place) -> Result<(), Wrong> {
+fn whole(bits: u8, value: &mut Value, place: &FieldPosition) -> Result<(), Wrong> {
     let wanted = if bits == 32 { "int32" } else { "int64" };
     let number = match value {
         Value::Number(number) => number.as_i64().or_else(|| {
@@ -271,7 +280,7 @@ fn whole(bits: u8, value: &mut Value, place: &Place) -> Result<(), Wrong> {
     }
 }
 
-fn amount(value: &mut Value, place: &Place) -> Result<(), Wrong> {
+fn amount(value: &mut Value, place: &FieldPosition) -> Result<(), Wrong> {
     let text = match value {
         Value::String(text) => text.clone(),
         Value::Number(number) => number.to_string(),

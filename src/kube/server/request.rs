@@ -97,7 +97,7 @@ pub(super) struct Resource {
 
 /// What a path names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum RequestTarget {
     /// Objects.
     Resource(Resource),
     /// Anything else: discovery, health, documents. The path in decoded parts.
@@ -106,7 +106,7 @@ pub(super) enum Place {
 
 /// Takes a path apart. 400 for parts that could be read as something else, 404 for more parts than a
 /// resource has.
-pub(super) fn place(path: &str) -> Result<Place> {
+pub(super) fn place(path: &str) -> Result<RequestTarget> {
     if path.len() > MAX_LENGTH {
         return Err(Status::bad_request("the request path is too long"));
     }
@@ -119,7 +119,7 @@ pub(super) fn place(path: &str) -> Result<Place> {
     let (group, version, rest) = match &words[..] {
         ["api", version, rest @ ..] if !rest.is_empty() => ("", *version, rest),
         ["apis", group, version, rest @ ..] if !rest.is_empty() => (*group, *version, rest),
-        _ => return Ok(Place::Other(parts)),
+        _ => return Ok(RequestTarget::Other(parts)),
     };
     let (namespace, rest) = match rest {
         // A namespace itself, and what stands below it, are resources of the cluster.
@@ -139,10 +139,10 @@ pub(super) fn place(path: &str) -> Result<Place> {
     };
     let more = (next(), next());
     match (resource.below.as_str(), more.0.as_str(), more.1.as_str()) {
-        (_, "", "") => Ok(Place::Resource(resource)),
+        (_, "", "") => Ok(RequestTarget::Resource(resource)),
         ("proxy", "metrics", "") if resource.plural == "nodes" => {
             let below = NODE_FIGURES.to_owned();
-            Ok(Place::Resource(Resource { below, ..resource }))
+            Ok(RequestTarget::Resource(Resource { below, ..resource }))
         }
         _ => Err(not_found()),
     }
@@ -226,11 +226,11 @@ mod tests {
 
     fn resource(path: &str) -> String {
         match place(path).unwrap() {
-            Place::Resource(r) => format!(
+            RequestTarget::Resource(r) => format!(
                 "{}/{} {}/{}/{}/{}",
                 r.group, r.version, r.namespace, r.plural, r.name, r.below
             ),
-            Place::Other(parts) => parts.join(" "),
+            RequestTarget::Other(parts) => parts.join(" "),
         }
     }
 
@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn knows_verbs() {
         let of = |method: Method, path: &str, query: &str| {
-            let Place::Resource(resource) = place(path).unwrap() else {
+            let RequestTarget::Resource(resource) = place(path).unwrap() else {
                 panic!("{path}");
             };
             verb(&method, &resource, &Query::parse(query).unwrap())

@@ -20,7 +20,7 @@ use crate::selector::FieldSelector;
 use crate::server::accept::{self, Form};
 use crate::server::audit::Line;
 use crate::server::reply::{self, Reply};
-use crate::server::request::{self as asked, Place, Query, Resource, not_found};
+use crate::server::request::{self as asked, Query, RequestTarget, Resource, not_found};
 use crate::server::state::{Call, Parts, State};
 use crate::server::{body, discovery, guard, reviews, upgrade, verbs, watching};
 use crate::status::{Reason, Result, Status};
@@ -79,10 +79,10 @@ impl Service {
         let credential = credential(&head.headers, peer)?;
         let user = self.state.user(&credential).await?;
         let resource = match place {
-            Place::Other(parts) => {
+            RequestTarget::Other(parts) => {
                 return self.other(&head, &user, &parts, &query).await;
             }
-            Place::Resource(resource) => resource,
+            RequestTarget::Resource(resource) => resource,
         };
         let verb = asked::verb(&head.method, &resource, &query)?;
         let wanted = attributes(verb, &resource, &query)?;

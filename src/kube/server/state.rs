@@ -26,10 +26,10 @@ const MAX_STREAMS: usize = 1000;
 const RECHECK: Duration = Duration::from_secs(20);
 
 /// Writes what a process counts, for Prometheus.
-pub type Figures = Arc<dyn Fn() -> String + Send + Sync>;
+pub type Metrics = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// Asks a node for its figures.
-pub type NodeFigures =
+pub type NodeMetrics =
     Box<dyn Fn(&str) -> BoxFuture<'static, orc_base::Result<String>> + Send + Sync>;
 
 /// What a server stands on.
@@ -47,9 +47,9 @@ pub struct Parts {
     /// Whether the store can be written now: what `/readyz` says.
     pub ready: Box<dyn Fn() -> orc_base::Result<()> + Send + Sync>,
     /// The figures of this process: what `/metrics` says.
-    pub figures: Figures,
+    pub figures: Metrics,
     /// The figures of a node by its name.
-    pub node_figures: NodeFigures,
+    pub node_figures: NodeMetrics,
     /// Watches at once, at most; who comes then is told to come again.
     pub max_watches: usize,
 }

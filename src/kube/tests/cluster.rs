@@ -19,7 +19,7 @@ use orc_kube::pki::live::Live;
 use orc_kube::pki::rotation::Roots;
 use orc_kube::pki::tls::{self, ClientCertificates};
 use orc_kube::pki::trust::{Trust, open_gate};
-use orc_kube::port::{self, Door};
+use orc_kube::port::{self, AlpnHandler};
 use orc_kube::server::kubeconfig;
 use orc_kube::server::listen;
 use orc_kube::server::service::Service;
@@ -134,7 +134,7 @@ impl Cluster {
         );
         let listener = TcpListener::bind(("127.0.0.1", PORT)).await.unwrap();
         let stop = watch::Sender::new(false);
-        let door = Door {
+        let door = AlpnHandler {
             protocols: listen::PROTOCOLS,
             tls: Arc::new(tls.unwrap()),
             answer: Arc::new(listen::Api(service)),

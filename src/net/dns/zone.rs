@@ -316,7 +316,7 @@ mod tests {
 
     use super::*;
     use crate::address::Mac;
-    use crate::model::{Endpoint, Ipv6Place, PeerAlias, Plan};
+    use crate::model::{Endpoint, Ipv6Endpoint, PeerAlias, Plan};
 
     /// Networks `front` (10.0.0.0/24), `back` (10.0.1.0/24) and the internal `inner` (10.0.2.0/24).
     struct World {
@@ -400,7 +400,7 @@ mod tests {
             for sandbox in self.sandboxes.values_mut() {
                 for endpoint in &mut sandbox.endpoints {
                     let last = endpoint.address.octets()[3];
-                    endpoint.ipv6 = (endpoint.network == self.ids[0]).then(|| Ipv6Place {
+                    endpoint.ipv6 = (endpoint.network == self.ids[0]).then(|| Ipv6Endpoint {
                         address: format!("fd00::{last}").parse().unwrap(),
                         prefix: 64,
                         gateway: None,

@@ -9,8 +9,8 @@ use super::lab::{Lab, on_a_machine};
 use crate::address::Mac;
 use crate::bridge::{self, Bridge};
 use crate::driver::fake::FakeDriver;
-use crate::driver::{Driver, Place};
-use crate::model::{Endpoint, Ipv6Place, Network, Plan};
+use crate::driver::{Driver, EndpointTarget};
+use crate::model::{Endpoint, Ipv6Endpoint, Network, Plan};
 use crate::netns;
 use crate::route::Routes;
 
@@ -41,7 +41,7 @@ fn keeps_the_contract<D: Driver>(lab: &Lab, mut driver: D, links: impl Fn(&D) ->
     let (front, back) = (network("front", 0, false), network("back", 1, true));
     let request = lab.request("web", &[]);
     let namespace = netns::open(&request.namespace).unwrap();
-    let place = Place {
+    let place = EndpointTarget {
         container: &request.container,
         namespace: namespace.as_fd(),
         primary: true,
@@ -140,7 +140,7 @@ fn endpoint(container: &Id, network: &Network, interface: &str) -> Endpoint {
         resolver: network.gateway,
         mac: Mac::from_address(address),
         names: vec![],
-        ipv6: network.ipv6.map(|plan| Ipv6Place {
+        ipv6: network.ipv6.map(|plan| Ipv6Endpoint {
             address: plan.subnet.hosts().nth(1).unwrap(),
             prefix: 64,
             gateway: Some(plan.gateway),

@@ -17,7 +17,7 @@ use rustix::mount::{
 };
 
 use crate::cgroup::Cgroup;
-use crate::handshake::{Channel, Word};
+use crate::handshake::{Channel, ParentMessage};
 use crate::rootfs::mount::{
     NODEV, NOEXEC, NOSUID, RDONLY, attach, clone_of, filesystem, mounted, set_attributes,
 };
@@ -132,7 +132,7 @@ impl Work {
             }
             Step::Console { size } => self.console(*size, site.channel),
             Step::EnterCgroups => {
-                site.channel.expect(Word::Created)?;
+                site.channel.expect(ParentMessage::Created)?;
                 site.cgroup.enter(site.alone)
             }
             Step::Cgroups { own, readonly } => self.cgroups(*own, *readonly, site),

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use orc_base::id::random_bytes;
 use orc_base::{Context, Error, Result, fs, id};
 
-use crate::cli::place::Place;
+use crate::cli::place::DaemonEndpoint;
 
 /// The directory of all copies.
 #[derive(Debug, Clone)]
@@ -28,7 +28,7 @@ pub(crate) struct Draft {
 
 impl Cache {
     /// The cache of the current user.
-    pub(crate) fn of(place: &Place) -> Result<Self> {
+    pub(crate) fn of(place: &DaemonEndpoint) -> Result<Self> {
         let mut cache = Self::at(&home()?.join("orc/remote"))?;
         let dirs = place.dirs()?;
         if place.socket()? == dirs.socket() && rustix::process::geteuid().is_root() {

@@ -12,7 +12,7 @@ use crate::cli::compose::remote::{artifact, git};
 use crate::cli::compose::settings::Settings;
 use crate::cli::connect;
 use crate::cli::failure::INTERRUPTED;
-use crate::cli::place::Place;
+use crate::cli::place::DaemonEndpoint;
 use crate::ui::out;
 
 /// Docker compose's switches; both are on.
@@ -22,13 +22,13 @@ const GIT_SWITCH: &str = "COMPOSE_EXPERIMENTAL_GIT_REMOTE";
 /// Fetches through the daemon of a place, and by this machine's git.
 #[derive(Debug)]
 pub(crate) struct Fetcher {
-    place: Place,
+    place: DaemonEndpoint,
     settings: Settings,
 }
 
 impl Fetcher {
     /// Nothing is connected yet.
-    pub(crate) fn new(place: Place, settings: Settings) -> Self {
+    pub(crate) fn new(place: DaemonEndpoint, settings: Settings) -> Self {
         Self { place, settings }
     }
 

@@ -17,7 +17,7 @@ use crate::cli::compose::carry_out::Work;
 use crate::cli::compose::watching::stage::{Rebuilds, Replica, Stage, with_followers};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::bring::{Wish, bring};
+use crate::cli::stacks::bring::{DeployOptions, bring};
 use crate::cli::stacks::{images, inside};
 
 /// Between two looks for new tasks.
@@ -28,7 +28,7 @@ pub(crate) struct OnCluster<'a> {
     session: &'a Session,
     project: &'a Project,
     flags: ProjectFlags,
-    wish: Wish,
+    wish: DeployOptions,
     prune: bool,
 }
 
@@ -37,7 +37,7 @@ impl<'a> OnCluster<'a> {
     pub(crate) fn new(
         session: &'a Session,
         work: &Work<'a>,
-        wish: &Wish,
+        wish: &DeployOptions,
         rebuilds: Rebuilds,
     ) -> Self {
         Self {
@@ -45,9 +45,9 @@ impl<'a> OnCluster<'a> {
             project: work.project,
             flags: rebuilds.flags(work.flags),
             // Nothing is waited for: the next change may be what mends an update that is stuck.
-            wish: Wish {
+            wish: DeployOptions {
                 resolve: wish.resolve,
-                ..Wish::new(wish.verb, BuildPolicy::Never)
+                ..DeployOptions::new(wish.verb, BuildPolicy::Never)
             },
             prune: rebuilds.prune,
         }

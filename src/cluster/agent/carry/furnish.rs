@@ -15,14 +15,14 @@ use serde_json::json;
 
 use crate::agent::carry::given::given;
 use crate::agent::carry::run::Job;
-use crate::agent::furnished::{Furnished, TokenWish};
+use crate::agent::furnished::{Projected, TokenRequest};
 use crate::agent::lower::content;
 use crate::agent::lower::volumes::{self, Backing};
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 use crate::object::Facts;
 
 /// Makes what is missing and writes what has changed.
-pub(crate) async fn furnish(job: &Job, wish: &Wish) -> Result<Furnished> {
+pub(crate) async fn furnish(job: &Job, wish: &DesiredPod) -> Result<Projected> {
     let before = job.known.memory.furnished.as_deref();
     let mut done = before.cloned().unwrap_or_default();
     let now = job.shared.now();
@@ -61,7 +61,7 @@ pub(crate) async fn furnish(job: &Job, wish: &Wish) -> Result<Furnished> {
 }
 
 /// An empty directory that everybody in the pod may write to; only a new one is given away.
-async fn empty(job: &Job, wish: &Wish, volume: &str) -> Result<()> {
+async fn empty(job: &Job, wish: &DesiredPod, volume: &str) -> Result<()> {
     let host = &job.shared.parts.host;
     let spec = volumes::spec(wish, volume, BTreeMap::new());
     match host.inspect_volume(&spec.name).await {
@@ -80,7 +80,7 @@ async fn write(
     job: &Job,
     spec: &VolumeSpec,
     files: Vec<VolumeFile>,
-    done: &mut Furnished,
+    done: &mut Projected,
 ) -> Result<()> {
     let digest = digest(&files);
     if done.digests.get(&spec.name) == Some(&digest) {
@@ -121,12 +121,12 @@ async fn fetch(job: &Job, volume: &Volume, image: &str) -> Result<()> {
 /// Asks for the tokens that are missing or have lived for most of their time.
 async fn renew(
     job: &Job,
-    wish: &Wish,
+    wish: &DesiredPod,
     volumes: &[&Volume],
-    done: &Furnished,
+    done: &Projected,
     now: Time,
-) -> Result<Vec<(TokenWish, (Vec<u8>, Time))>> {
-    let wanted: BTreeSet<TokenWish> = volumes
+) -> Result<Vec<(TokenRequest, (Vec<u8>, Time))>> {
+    let wanted: BTreeSet<TokenRequest> = volumes
         .iter()
         .flat_map(|volume| content::tokens(volume))
         .collect();
@@ -143,8 +143,8 @@ async fn renew(
 
 async fn token_for(
     job: &Job,
-    wish: &Wish,
-    (audience, seconds): &TokenWish,
+    wish: &DesiredPod,
+    (audience, seconds): &TokenRequest,
     now: Time,
 ) -> Result<(Vec<u8>, Time)> {
     let pod = &wish.pod;

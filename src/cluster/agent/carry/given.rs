@@ -8,13 +8,13 @@ use crate::agent::carry::run::Job;
 use crate::agent::lower::given::{Given, Sort};
 use crate::agent::sources;
 use crate::agent::status::phase::addresses;
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 use crate::object::Facts;
 
 /// What a pod is made with, and the config maps and secrets that are named.
 pub(crate) async fn given(
     job: &Job,
-    wish: &Wish,
+    wish: &DesiredPod,
     names: BTreeSet<(Sort, String)>,
 ) -> Result<Given> {
     let parts = &job.shared.parts;

@@ -7,7 +7,7 @@ use orc_host::exec::ExecSpec;
 use orc_host::swarm;
 
 use crate::agent::probe::ask::{Asked, Question, ask, run};
-use crate::agent::unit::{Unit, Wish};
+use crate::agent::unit::{Unit, DesiredPod};
 
 /// The hooks of one moment.
 pub(crate) struct Hooks<'w> {
@@ -16,7 +16,7 @@ pub(crate) struct Hooks<'w> {
 }
 
 impl<'w> Hooks<'w> {
-    pub(crate) fn after_start(wish: &Wish, unit: &'w Unit) -> Self {
+    pub(crate) fn after_start(wish: &DesiredPod, unit: &'w Unit) -> Self {
         Self::of(
             wish,
             unit,
@@ -25,12 +25,12 @@ impl<'w> Hooks<'w> {
         )
     }
 
-    pub(crate) fn before_stop(wish: &Wish, unit: &'w Unit) -> Self {
+    pub(crate) fn before_stop(wish: &DesiredPod, unit: &'w Unit) -> Self {
         Self::of(wish, unit, |all| all.pre_stop.as_ref(), |all| all.pre_stop)
     }
 
     fn of(
-        wish: &Wish,
+        wish: &DesiredPod,
         unit: &'w Unit,
         own: fn(&'w Lifecycle) -> Option<&'w LifecycleHandler>,
         more: fn(swarm::Hooks) -> Vec<ExecSpec>,

@@ -20,7 +20,7 @@ use crate::agent::carry::hooks::Hooks;
 use crate::agent::carry::outcome::{Failure, Outcome};
 use crate::agent::carry::run::Job;
 use crate::agent::carry::see::see;
-use crate::agent::furnished::Furnished;
+use crate::agent::furnished::Projected;
 use crate::agent::images::credentials::credentials;
 use crate::agent::images::source::Source;
 use crate::agent::lower::container::{Lowered, Placed};
@@ -29,7 +29,7 @@ use crate::agent::lower::{container, env, sandbox};
 use crate::agent::marks;
 use crate::agent::probe::ask::Asked;
 use crate::agent::sources;
-use crate::agent::unit::{Role, Unit, Wish};
+use crate::agent::unit::{Role, Unit, DesiredPod};
 use crate::object::Facts;
 use crate::volume::inventory::{self, Inventory};
 use crate::volume::mounts::may_have_volumes;
@@ -60,7 +60,7 @@ pub(crate) async fn sandbox(job: &Job) -> Option<Result<Sandbox, Failure>> {
 }
 
 /// Makes the volumes of a pod, and puts into them what the cluster has.
-pub(crate) async fn volumes(job: &Job) -> Option<Result<Furnished, Failure>> {
+pub(crate) async fn volumes(job: &Job) -> Option<Result<Projected, Failure>> {
     let wish = job.wish()?;
     let furnished = furnish(job, wish).await;
     if let Err(error) = &furnished {
@@ -117,7 +117,7 @@ pub(crate) async fn image(job: &Job, unit: &str) -> Option<Result<Arc<Image>, Fa
 /// The accounts that the pod names for the registry of an image.
 async fn accounts(
     job: &Job,
-    wish: &Wish,
+    wish: &DesiredPod,
     image: &str,
 ) -> Result<Vec<orc_host::image::Credentials>> {
     let secrets = wish.spec().image_pull_secrets.iter().flatten();
@@ -160,7 +160,7 @@ pub(crate) async fn start(job: &Job, unit: &str, number: u32, wait: Duration) ->
 
 /// The container whose processes this one sees: the target of a look, or any other of a pod that shares them
 /// without the help of its sandbox.
-fn processes<'j>(job: &'j Job, wish: &Wish, unit: &Unit) -> Option<&'j str> {
+fn processes<'j>(job: &'j Job, wish: &DesiredPod, unit: &Unit) -> Option<&'j str> {
     let running = |other: &Unit| job.known.running(other).map(|one| one.id.as_str());
     if let Some(target) = unit.target.as_deref().filter(|target| !target.is_empty()) {
         let target = wish.units.iter().find(|other| other.name() == target);
@@ -178,7 +178,7 @@ fn processes<'j>(job: &'j Job, wish: &Wish, unit: &Unit) -> Option<&'j str> {
 /// the second answer.
 async fn make(
     job: &Job,
-    wish: &Wish,
+    wish: &DesiredPod,
     unit: &Unit,
     placed: Placed<'_>,
 ) -> Result<(Attempt, Result<(), Failure>), Failure> {
@@ -259,7 +259,7 @@ async fn directories(job: &Job, lowered: &Lowered) -> Result<()> {
     Ok(())
 }
 
-async fn lower(job: &Job, wish: &Wish, unit: &Unit, placed: Placed<'_>) -> Result<Lowered> {
+async fn lower(job: &Job, wish: &DesiredPod, unit: &Unit, placed: Placed<'_>) -> Result<Lowered> {
     let given = given(job, wish, env::sources(unit)).await?;
     container::container(wish, unit, &given, placed)
 }
@@ -291,7 +291,7 @@ async fn create(job: &Job, name: &str, spec: &ContainerSpec) -> Result<String> {
 /// Runs what is to run after the start; a container whose hook fails is ended.
 async fn after_start(
     job: &Job,
-    wish: &Wish,
+    wish: &DesiredPod,
     unit: &Unit,
     attempt: &Attempt,
 ) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use orc_host::image::Image;
 use orc_host::sandbox::Sandbox;
 
 use crate::agent::attempt::Attempt;
-use crate::agent::furnished::Furnished;
+use crate::agent::furnished::Projected;
 
 /// A step that failed, in the cluster's words.
 #[derive(Debug, Clone)]
@@ -33,7 +33,7 @@ pub(crate) enum Outcome {
     /// The image is here.
     Image(Result<Arc<Image>, Failure>),
     /// The volumes have what they should.
-    Furnished(Result<Furnished, Failure>),
+    Projected(Result<Projected, Failure>),
     /// A container was made and, if nothing is wrong, runs.
     Started {
         /// It, as soon as there is one.

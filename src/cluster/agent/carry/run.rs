@@ -9,7 +9,7 @@ use crate::agent::carry::{make, remove, stop};
 use crate::agent::known::Known;
 use crate::agent::life::operation::Operation;
 use crate::agent::shared::Shared;
-use crate::agent::unit::{Unit, Wish};
+use crate::agent::unit::{Unit, DesiredPod};
 
 /// What an operation is carried out with.
 pub(crate) struct Job {
@@ -23,12 +23,12 @@ pub(crate) struct Job {
 
 impl Job {
     /// The pod; nothing when it is gone from the cluster.
-    pub(crate) fn wish(&self) -> Option<&Arc<Wish>> {
+    pub(crate) fn wish(&self) -> Option<&Arc<DesiredPod>> {
         self.known.wish()
     }
 
     /// The pod and one of its units.
-    pub(crate) fn unit(&self, name: &str) -> Option<(&Arc<Wish>, &Unit)> {
+    pub(crate) fn unit(&self, name: &str) -> Option<(&Arc<DesiredPod>, &Unit)> {
         let wish = self.wish()?;
         let mut units = wish.units.iter();
         Some((wish, units.find(|unit| unit.name() == name)?))

@@ -8,7 +8,7 @@ use orc_host::stream::LogOptions;
 
 use crate::agent::attempt::Attempt;
 use crate::agent::marks;
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 
 /// Lines and bytes of a log that stand in for a last word.
 const LINES: usize = 80;
@@ -19,7 +19,7 @@ pub(crate) async fn see(
     host: &dyn Host,
     uid: &str,
     id: &str,
-    wish: Option<&Wish>,
+    wish: Option<&DesiredPod>,
 ) -> Result<Option<Attempt>> {
     let container = match host.inspect_container(id).await {
         Err(error) if error.kind() == Kind::NotFound => return Ok(None),
@@ -42,7 +42,7 @@ async fn words(
     host: &dyn Host,
     attempt: &Attempt,
     exit: &Exit,
-    wish: Option<&Wish>,
+    wish: Option<&DesiredPod>,
 ) -> Result<String> {
     let said = host.last_words(&attempt.id).await?;
     let mut units = wish.into_iter().flat_map(|wish| &wish.units);

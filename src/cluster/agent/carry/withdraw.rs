@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::agent::carry::run::Job;
 use crate::agent::status::phase::addresses;
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 use crate::object::Facts;
 
 /// How long the slices may take to follow.
@@ -24,7 +24,7 @@ const LOOK: Duration = Duration::from_millis(100);
 const SPREAD: Duration = Duration::from_secs(1);
 
 /// Waits until no node leads anybody to a pod, but no longer than this.
-pub(crate) async fn withdrawn(job: &Job, wish: &Wish, at_most: Duration) {
+pub(crate) async fn withdrawn(job: &Job, wish: &DesiredPod, at_most: Duration) {
     let gone = async {
         loop {
             match found(job, wish).await {
@@ -49,7 +49,7 @@ pub(crate) async fn withdrawn(job: &Job, wish: &Wish, at_most: Duration) {
 }
 
 /// Whether a service leads to the pod, as long as one knows it as something that answers.
-async fn found(job: &Job, wish: &Wish) -> Result<Option<bool>> {
+async fn found(job: &Job, wish: &DesiredPod) -> Result<Option<bool>> {
     let own = addresses(&job.known, wish, job.shared.parts.address);
     let scope = Scope::inside(&ENDPOINT_SLICE, wish.pod.namespace());
     let known = ListOptions {

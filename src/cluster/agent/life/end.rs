@@ -5,29 +5,29 @@ use std::time::Duration;
 use orc_base::Time;
 
 use crate::agent::attempt::Attempt;
-use crate::agent::known::{Busy, Known, Place};
+use crate::agent::known::{Busy, Known, Lane};
 use crate::agent::life::operation::{Decision, Operation};
-use crate::agent::unit::{Role, Wish};
+use crate::agent::unit::{Role, DesiredPod};
 use crate::object::Facts;
 
 /// How long the containers of a pod may take that is gone from the cluster: someone did not want to wait.
 const FORCED: Duration = Duration::from_secs(2);
 
 /// The pod has ended: what runs beside its main containers ends too. All stays to be looked at.
-pub(crate) fn rest(known: &Known, wish: &Wish, now: Time, decision: &mut Decision) {
+pub(crate) fn rest(known: &Known, wish: &DesiredPod, now: Time, decision: &mut Decision) {
     let ended = stop(known, Some(wish), now.plus(wish.grace()), now, decision);
-    if !ended || known.sandbox.is_none() || known.is_busy(&Place::Sandbox) {
+    if !ended || known.sandbox.is_none() || known.is_busy(&Lane::Sandbox) {
         return;
     }
     // Its address and its ports are free for others.
-    match known.waits(&Place::Sandbox, now) {
+    match known.waits(&Lane::Sandbox, now) {
         Some(until) => decision.look_again(until),
         None => decision.push(Operation::Release, "all containers have exited"),
     }
 }
 
 /// The pod is being deleted.
-pub(crate) fn leave(known: &Known, wish: &Wish, now: Time, decision: &mut Decision) {
+pub(crate) fn leave(known: &Known, wish: &DesiredPod, now: Time, decision: &mut Decision) {
     let until = known.memory.end.map_or(now, |(_, until)| until);
     if !stop(known, Some(wish), until, now, decision) {
         return;
@@ -37,10 +37,10 @@ pub(crate) fn leave(known: &Known, wish: &Wish, now: Time, decision: &mut Decisi
     if awaited && !known.memory.told {
         return;
     }
-    if !clear(known, now, decision) || known.memory.deleted || known.is_busy(&Place::Object) {
+    if !clear(known, now, decision) || known.memory.deleted || known.is_busy(&Lane::Object) {
         return;
     }
-    match known.waits(&Place::Object, now) {
+    match known.waits(&Lane::Object, now) {
         Some(until) => decision.look_again(until),
         None => decision.push(Operation::Delete, "the pod's resources are cleaned up"),
     }
@@ -56,7 +56,7 @@ pub(crate) fn vanished(known: &Known, since: Time, now: Time, decision: &mut Dec
 /// Ends all that runs until a time; whether nothing does.
 fn stop(
     known: &Known,
-    wish: Option<&Wish>,
+    wish: Option<&DesiredPod>,
     until: Time,
     now: Time,
     decision: &mut Decision,
@@ -74,13 +74,13 @@ fn stop(
     for attempt in running.iter().filter(|attempt| rank(attempt) == turn) {
         stop_one(known, attempt, until, now, decision);
     }
-    let works = |place: &Place| matches!(place, Place::Unit(_) | Place::Rest(_));
+    let works = |place: &Lane| matches!(place, Lane::Unit(_) | Lane::Rest(_));
     running.is_empty() && !known.memory.busy.keys().any(works)
 }
 
 fn stop_one(known: &Known, attempt: &Attempt, until: Time, now: Time, decision: &mut Decision) {
     let (unit, id) = (attempt.mark.unit.clone(), attempt.id.clone());
-    let place = Place::Unit(unit.clone());
+    let place = Lane::Unit(unit.clone());
     let Some(busy) = known.memory.busy.get(&place) else {
         return match known.waits(&place, now) {
             Some(later) => decision.look_again(later),
@@ -110,13 +110,13 @@ fn stop_one(known: &Known, attempt: &Attempt, until: Time, now: Time, decision: 
 
 /// Takes away all that the pod had on the machine; whether nothing is left.
 fn clear(known: &Known, now: Time, decision: &mut Decision) -> bool {
-    if known.is_busy(&Place::Sandbox) {
+    if known.is_busy(&Lane::Sandbox) {
         return false;
     }
     if known.is_clear() {
         return true;
     }
-    match known.waits(&Place::Sandbox, now) {
+    match known.waits(&Lane::Sandbox, now) {
         Some(until) => decision.look_again(until),
         None => decision.push(Operation::Clear, "all containers have exited"),
     }

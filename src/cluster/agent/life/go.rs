@@ -6,19 +6,19 @@ use orc_base::Time;
 use orc_host::sandbox::Sandbox;
 
 use crate::agent::attempt::Attempt;
-use crate::agent::known::{Busy, Known, Place};
+use crate::agent::known::{Busy, Known, Lane};
 use crate::agent::life::operation::{Decision, Operation};
 use crate::agent::life::outcome::{self, deadline};
 use crate::agent::lower::volumes;
 use crate::agent::probe::track::Purpose;
 use crate::agent::restart::Next;
-use crate::agent::unit::{Role, Unit, Wish, seconds_of};
+use crate::agent::unit::{Role, Unit, DesiredPod, seconds_of};
 
 /// Attempts at a unit that are kept: the last one, and the one before for its log.
 const KEPT: usize = 2;
 
 /// What a pod that goes on needs next.
-pub(crate) fn on(known: &Known, wish: &Wish, now: Time, decision: &mut Decision) {
+pub(crate) fn on(known: &Known, wish: &DesiredPod, now: Time, decision: &mut Decision) {
     if let Some(end) = deadline(wish) {
         decision.look_again(end);
     }
@@ -52,17 +52,17 @@ pub(crate) fn on(known: &Known, wish: &Wish, now: Time, decision: &mut Decision)
 }
 
 fn make_sandbox(known: &Known, now: Time, decision: &mut Decision) {
-    if known.is_busy(&Place::Sandbox) {
+    if known.is_busy(&Lane::Sandbox) {
         return;
     }
-    match known.waits(&Place::Sandbox, now) {
+    match known.waits(&Lane::Sandbox, now) {
         Some(until) => decision.look_again(until),
         None => decision.push(Operation::MakeSandbox, "the pod has no sandbox"),
     }
 }
 
 /// Makes the volumes, and looks after them from time to time; whether all are there.
-fn furnish(known: &Known, wish: &Wish, now: Time, decision: &mut Decision) -> bool {
+fn furnish(known: &Known, wish: &DesiredPod, now: Time, decision: &mut Decision) -> bool {
     let mut used = volumes::used(wish).peekable();
     if used.peek().is_none() {
         return true;
@@ -75,11 +75,11 @@ fn furnish(known: &Known, wish: &Wish, now: Time, decision: &mut Decision) -> bo
         (true, Some(next)) => (next, "volume contents may have changed"),
         (true, None) => return true,
     };
-    if known.is_busy(&Place::Volumes) {
+    if known.is_busy(&Lane::Volumes) {
         return whole;
     }
     match known
-        .waits(&Place::Volumes, now)
+        .waits(&Lane::Volumes, now)
         .or((due > now).then_some(due))
     {
         Some(later) => decision.look_again(later),
@@ -89,7 +89,7 @@ fn furnish(known: &Known, wish: &Wish, now: Time, decision: &mut Decision) -> bo
 }
 
 /// What comes next for a unit; initialisation counts for the sandbox it was made in only.
-fn next(known: &Known, wish: &Wish, unit: &Unit) -> Next {
+fn next(known: &Known, wish: &DesiredPod, unit: &Unit) -> Next {
     let next = outcome::next(known, wish, unit);
     let here = known.sandbox.as_ref().map(|sandbox| sandbox.id.as_str());
     match known.last(unit.name()) {
@@ -110,7 +110,7 @@ fn next(known: &Known, wish: &Wish, unit: &Unit) -> Next {
 }
 
 /// Whether a main container was started in this sandbox, so that initialisation is behind it.
-fn main_began(known: &Known, wish: &Wish) -> bool {
+fn main_began(known: &Known, wish: &DesiredPod) -> bool {
     let here = known.sandbox.as_ref().map(|sandbox| sandbox.id.as_str());
     let mut attempts = wish
         .of(Role::Main)
@@ -119,11 +119,11 @@ fn main_began(known: &Known, wish: &Wish) -> bool {
 }
 
 /// Brings the image of what is to start here.
-fn fetch(known: &Known, wish: &Wish, unit: &Unit, now: Time, decision: &mut Decision) {
+fn fetch(known: &Known, wish: &DesiredPod, unit: &Unit, now: Time, decision: &mut Decision) {
     let Next::Start { at, .. } = next(known, wish, unit) else {
         return;
     };
-    let place = Place::Image(unit.name().to_owned());
+    let place = Lane::Image(unit.name().to_owned());
     if at > now || known.memory.images.contains_key(unit.name()) || known.is_busy(&place) {
         return;
     }
@@ -139,7 +139,7 @@ fn fetch(known: &Known, wish: &Wish, unit: &Unit, now: Time, decision: &mut Deci
 /// Whether all that comes before the main containers is done.
 fn initialise(
     known: &Known,
-    wish: &Wish,
+    wish: &DesiredPod,
     sandbox: &Sandbox,
     now: Time,
     decision: &mut Decision,
@@ -166,7 +166,7 @@ fn initialise(
 }
 
 /// Whether the containers that one waits for are as far as they have to be.
-fn is_due(known: &Known, wish: &Wish, unit: &Unit) -> bool {
+fn is_due(known: &Known, wish: &DesiredPod, unit: &Unit) -> bool {
     unit.after.iter().all(|(name, healthy)| {
         let mut others = wish.of(Role::Main);
         let other = others.find(|other| other.name() == name);
@@ -177,15 +177,15 @@ fn is_due(known: &Known, wish: &Wish, unit: &Unit) -> bool {
 
 /// Whether a container has started: its hook is done and its startup probe has succeeded.
 pub(crate) fn has_started(known: &Known, unit: &Unit, attempt: &Attempt) -> bool {
-    let place = Place::Unit(unit.name().to_owned());
+    let place = Lane::Unit(unit.name().to_owned());
     let probes = known.memory.probes.get(&attempt.id);
     attempt.runs() && !known.is_busy(&place) && probes.is_some_and(|probes| probes.started)
 }
 
 /// Starts a container when it is its time. Whether those after it may begin.
-fn begin(known: &Known, wish: &Wish, unit: &Unit, now: Time, decision: &mut Decision) -> bool {
+fn begin(known: &Known, wish: &DesiredPod, unit: &Unit, now: Time, decision: &mut Decision) -> bool {
     let name = unit.name().to_owned();
-    let place = Place::Unit(name.clone());
+    let place = Lane::Unit(name.clone());
     if let Some(busy) = known.memory.busy.get(&place) {
         return *busy != Busy::Works;
     }
@@ -199,7 +199,7 @@ fn begin(known: &Known, wish: &Wish, unit: &Unit, now: Time, decision: &mut Deci
     }
     if !known.memory.images.contains_key(&name) {
         // Those after it go on when its image cannot be had for now.
-        return known.waits(&Place::Image(name), now).is_some();
+        return known.waits(&Lane::Image(name), now).is_some();
     }
     let cause = match known.last(&name).and_then(Attempt::exit) {
         Some(exit) => format!("exited with code {}", exit.code),
@@ -213,13 +213,13 @@ fn begin(known: &Known, wish: &Wish, unit: &Unit, now: Time, decision: &mut Deci
 /// Looks at a running container when it is time, and ends it when it has to begin anew.
 fn watch_over(
     known: &Known,
-    wish: &Wish,
+    wish: &DesiredPod,
     unit: &Unit,
     attempt: &Attempt,
     now: Time,
     decision: &mut Decision,
 ) {
-    let place = Place::Unit(unit.name().to_owned());
+    let place = Lane::Unit(unit.name().to_owned());
     if known.is_busy(&place) {
         return;
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use orc_base::Time;
 
-use crate::agent::known::Place;
+use crate::agent::known::Lane;
 use crate::agent::probe::track::Purpose;
 
 /// One deed.
@@ -75,15 +75,15 @@ pub(crate) enum Operation {
 
 impl Operation {
     /// Where it works.
-    pub(crate) fn place(&self) -> Place {
+    pub(crate) fn place(&self) -> Lane {
         match self {
-            Self::MakeSandbox | Self::Release | Self::Clear => Place::Sandbox,
-            Self::Furnish => Place::Volumes,
-            Self::Fetch { unit } => Place::Image(unit.clone()),
-            Self::Start { unit, .. } | Self::Stop { unit, .. } => Place::Unit(unit.clone()),
-            Self::Kill { id, .. } | Self::Remove { id, .. } => Place::Rest(id.clone()),
-            Self::Probe { id, purpose, .. } => Place::Probe(id.clone(), *purpose),
-            Self::Delete => Place::Object,
+            Self::MakeSandbox | Self::Release | Self::Clear => Lane::Sandbox,
+            Self::Furnish => Lane::Volumes,
+            Self::Fetch { unit } => Lane::Image(unit.clone()),
+            Self::Start { unit, .. } | Self::Stop { unit, .. } => Lane::Unit(unit.clone()),
+            Self::Kill { id, .. } | Self::Remove { id, .. } => Lane::Rest(id.clone()),
+            Self::Probe { id, purpose, .. } => Lane::Probe(id.clone(), *purpose),
+            Self::Delete => Lane::Object,
         }
     }
 }

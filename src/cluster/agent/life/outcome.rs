@@ -6,7 +6,7 @@ use orc_base::Time;
 
 use crate::agent::known::Known;
 use crate::agent::restart::{self, Next};
-use crate::agent::unit::{Role, Unit, Wish, seconds_of};
+use crate::agent::unit::{Role, Unit, DesiredPod, seconds_of};
 
 /// Whether a pod goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(crate) enum Outcome {
 }
 
 /// Whether a pod goes on.
-pub(crate) fn outcome(known: &Known, wish: &Wish, now: Time) -> Outcome {
+pub(crate) fn outcome(known: &Known, wish: &DesiredPod, now: Time) -> Outcome {
     if matches!(wish.phase(), "Succeeded" | "Failed") {
         return Outcome::Told;
     }
@@ -49,13 +49,13 @@ pub(crate) fn outcome(known: &Known, wish: &Wish, now: Time) -> Outcome {
 }
 
 /// When a pod has been active long enough, if that is limited.
-pub(crate) fn deadline(wish: &Wish) -> Option<Time> {
+pub(crate) fn deadline(wish: &DesiredPod) -> Option<Time> {
     let most = seconds_of(wish.spec().active_deadline_seconds?);
     Some(wish.started()?.plus(most))
 }
 
 /// What comes next for a unit.
-pub(crate) fn next(known: &Known, wish: &Wish, unit: &Unit) -> Next {
+pub(crate) fn next(known: &Known, wish: &DesiredPod, unit: &Unit) -> Next {
     let last = known.last(unit.name());
     let replaced = last.is_some_and(|last| known.memory.replaced.contains(&last.id));
     restart::next(unit, wish.policy(), last, replaced)

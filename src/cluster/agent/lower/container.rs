@@ -13,7 +13,7 @@ use crate::agent::lower::given::Given;
 use crate::agent::lower::volumes::{self, Mounts};
 use crate::agent::lower::{resources, security};
 use crate::agent::marks::Mark;
-use crate::agent::unit::{Unit, Wish};
+use crate::agent::unit::{Unit, DesiredPod};
 use crate::extras::facts;
 
 /// Where a container is put.
@@ -44,7 +44,7 @@ pub(crate) struct Lowered {
 
 /// A container of a pod.
 pub(crate) fn container(
-    wish: &Wish,
+    wish: &DesiredPod,
     unit: &Unit,
     given: &Given,
     placed: Placed<'_>,

@@ -9,17 +9,17 @@ use orc_base::{Error, Result};
 use orc_host::container::Content;
 use orc_host::volume::{Access, VolumeFile};
 
-use crate::agent::furnished::TokenWish;
+use crate::agent::furnished::TokenRequest;
 use crate::agent::lower::fields;
 use crate::agent::lower::given::{Given, Sort};
 use crate::agent::lower::volumes::{group, mounts_of};
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 
 /// The config map in every namespace by which programs know the API.
 const ROOT: &str = "kube-root-ca.crt";
 
 /// The tokens of a pod.
-pub(crate) type Tokens = BTreeMap<TokenWish, Vec<u8>>;
+pub(crate) type Tokens = BTreeMap<TokenRequest, Vec<u8>>;
 
 /// A part of a volume.
 enum Part<'v> {
@@ -113,7 +113,7 @@ pub(crate) fn changes(volume: &Volume) -> bool {
 }
 
 /// The tokens that a volume is made of.
-pub(crate) fn tokens(volume: &Volume) -> BTreeSet<TokenWish> {
+pub(crate) fn tokens(volume: &Volume) -> BTreeSet<TokenRequest> {
     let parts = parts(volume).into_iter();
     let wishes = parts.filter_map(|part| match part {
         Part::Token(token) => Some(wish_of(token)),
@@ -122,14 +122,14 @@ pub(crate) fn tokens(volume: &Volume) -> BTreeSet<TokenWish> {
     wishes.collect()
 }
 
-fn wish_of(token: &ServiceAccountTokenProjection) -> TokenWish {
+fn wish_of(token: &ServiceAccountTokenProjection) -> TokenRequest {
     let audience = token.audience.clone().unwrap_or_default();
     (audience, token.expiration_seconds.unwrap_or(3600))
 }
 
 /// The files of a volume. Each belongs to whom the pod's extras say, where it is mounted alone.
 pub(crate) fn files(
-    wish: &Wish,
+    wish: &DesiredPod,
     volume: &Volume,
     given: &Given,
     tokens: &Tokens,
@@ -154,7 +154,7 @@ pub(crate) fn files(
 }
 
 fn written(
-    wish: &Wish,
+    wish: &DesiredPod,
     volume: &Volume,
     given: &Given,
     tokens: &Tokens,
@@ -247,7 +247,7 @@ fn default_mode(volume: &Volume) -> u32 {
 }
 
 /// Who may read a token: the pod's group, the one user that all its containers run as, or everybody in it.
-fn secret(wish: &Wish, group: Option<u32>) -> Access {
+fn secret(wish: &DesiredPod, group: Option<u32>) -> Access {
     let pod = wish.spec().security_context.as_ref();
     let pod = pod.and_then(|pod| pod.run_as_user);
     let users = wish.units.iter().map(|unit| {
@@ -280,7 +280,7 @@ fn secret(wish: &Wish, group: Option<u32>) -> Access {
     }
 }
 
-fn downward(wish: &Wish, item: &DownwardAPIVolumeFile, given: &Given) -> Result<String> {
+fn downward(wish: &DesiredPod, item: &DownwardAPIVolumeFile, given: &Given) -> Result<String> {
     if let Some(field) = &item.field_ref {
         return fields::field(wish, given, &field.field_path);
     }

@@ -9,7 +9,7 @@ use orc_kube::names;
 use crate::agent::lower::expand::expand;
 use crate::agent::lower::fields;
 use crate::agent::lower::given::{Data, Given, Sort};
-use crate::agent::unit::{Unit, Wish};
+use crate::agent::unit::{Unit, DesiredPod};
 
 /// Variables by name.
 pub(crate) type Variables = BTreeMap<String, String>;
@@ -40,7 +40,7 @@ pub(crate) fn sources(unit: &Unit) -> BTreeSet<(Sort, String)> {
 
 /// The variables of a container: those of services, under those of whole config maps and secrets, under its
 /// own.
-pub(crate) fn variables(wish: &Wish, unit: &Unit, given: &Given) -> Result<Variables> {
+pub(crate) fn variables(wish: &DesiredPod, unit: &Unit, given: &Given) -> Result<Variables> {
     let mut variables = Variables::new();
     for from in unit.container.env_from.iter().flatten() {
         let prefix = from.prefix.as_deref().unwrap_or_default();
@@ -98,7 +98,7 @@ fn take(data: Option<&Data>, prefix: &str, variables: &mut Variables) {
 }
 
 /// A value from elsewhere; nothing when it may be missing and is.
-fn found(wish: &Wish, unit: &Unit, variable: &EnvVar, given: &Given) -> Result<Option<String>> {
+fn found(wish: &DesiredPod, unit: &Unit, variable: &EnvVar, given: &Given) -> Result<Option<String>> {
     let Some(from) = &variable.value_from else {
         return Ok(Some(String::new()));
     };

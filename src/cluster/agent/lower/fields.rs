@@ -7,11 +7,11 @@ use orc_base::{Context, Error, Result};
 use orc_kube::Quantity;
 
 use crate::agent::lower::given::Given;
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 use crate::object::Facts;
 
 /// The value of a field of the pod.
-pub(crate) fn field(wish: &Wish, given: &Given, path: &str) -> Result<String> {
+pub(crate) fn field(wish: &DesiredPod, given: &Given, path: &str) -> Result<String> {
     let pod = &wish.pod;
     if let Some((map, key)) = path
         .strip_suffix("']")

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use orc_base::{Error, Result};
 
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 
 /// What a pod can read its settings from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -66,7 +66,7 @@ impl Given {
     /// One value of a config map or secret.
     pub(crate) fn value(
         &self,
-        wish: &Wish,
+        wish: &DesiredPod,
         sort: Sort,
         name: &str,
         key: &str,

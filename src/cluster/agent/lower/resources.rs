@@ -7,7 +7,7 @@ use orc_base::{Context, Result};
 use orc_host::container::Resources;
 use orc_kube::Quantity;
 
-use crate::agent::unit::{Unit, Wish};
+use crate::agent::unit::{Unit, DesiredPod};
 
 /// The limits of a container. What asks for processors weighs as much against others; what says nothing
 /// weighs as any container of the machine. What is not kept is told in `warnings`.
@@ -51,7 +51,7 @@ fn amount(amounts: Option<&BTreeMap<String, Text>>, name: &str) -> Result<Option
 
 /// How soon the kernel ends a container when memory is short: guaranteed pods last, those that asked for
 /// nothing first, the others by their share (`k8s.io/kubernetes/pkg/kubelet/qos/policy.go`).
-pub(crate) fn oom_score(wish: &Wish, unit: &Unit, memory_bytes: i64) -> Result<i32> {
+pub(crate) fn oom_score(wish: &DesiredPod, unit: &Unit, memory_bytes: i64) -> Result<i32> {
     let asked = unit.container.resources.as_ref();
     let requests = asked.and_then(|asked| asked.requests.as_ref());
     Ok(match wish.status().qos_class.as_deref() {

@@ -10,7 +10,7 @@ use orc_host::sandbox::SandboxSpec;
 
 use crate::agent::marks;
 use crate::agent::parts::Settings;
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 use crate::extras::facts;
 use crate::object::Facts;
 
@@ -18,7 +18,7 @@ use crate::object::Facts;
 const MAX_HOSTNAME: usize = 63;
 
 /// The sandbox of a pod on the node of that name.
-pub(crate) fn sandbox(wish: &Wish, node: &str, settings: &Settings) -> Result<SandboxSpec> {
+pub(crate) fn sandbox(wish: &DesiredPod, node: &str, settings: &Settings) -> Result<SandboxSpec> {
     let (pod, spec) = (&wish.pod, wish.spec());
     if spec.host_ipc == Some(true) {
         return Err(Error::unsupported(
@@ -78,7 +78,7 @@ pub(crate) fn sandbox(wish: &Wish, node: &str, settings: &Settings) -> Result<Sa
 }
 
 /// The name that a pod's containers see.
-pub(crate) fn hostname(wish: &Wish) -> String {
+pub(crate) fn hostname(wish: &DesiredPod) -> String {
     let spec = wish.spec();
     let own = spec.hostname.as_deref().filter(|own| !own.is_empty());
     let name = own.unwrap_or(wish.pod.name());
@@ -130,7 +130,7 @@ struct Names {
 }
 
 /// The machine's servers answer for the cluster's names, too; a pod differs in where it looks first.
-fn names(wish: &Wish, settings: &Settings, on_host: bool) -> Names {
+fn names(wish: &DesiredPod, settings: &Settings, on_host: bool) -> Names {
     let spec = wish.spec();
     let domain = &settings.domain;
     let of_cluster = match spec.dns_policy.as_deref() {
@@ -182,7 +182,7 @@ mod tests {
         let pod = json!({
             "metadata": { "name": "web-0", "namespace": "shop", "uid": "u" }, "spec": spec,
         });
-        sandbox(&Wish::read(pod).unwrap(), "n1", &Settings::default())
+        sandbox(&DesiredPod::read(pod).unwrap(), "n1", &Settings::default())
     }
 
     #[test]

@@ -7,12 +7,12 @@ use orc_base::{Error, Result};
 use orc_host::container::ContainerSpec;
 use orc_host::image::ImageConfig;
 
-use crate::agent::unit::{Unit, Wish};
+use crate::agent::unit::{Unit, DesiredPod};
 use crate::object::Facts;
 
 /// Puts the security context into a container. What is left out is told in `warnings`.
 pub(crate) fn confine(
-    wish: &Wish,
+    wish: &DesiredPod,
     unit: &Unit,
     image: &ImageConfig,
     spec: &mut ContainerSpec,
@@ -70,7 +70,7 @@ pub(crate) fn confine(
 }
 
 /// Refuses a container that is not to run as root, and would or may.
-fn check_user(wish: &Wish, unit: &Unit, user: Option<i64>, of_image: &str) -> Result<()> {
+fn check_user(wish: &DesiredPod, unit: &Unit, user: Option<i64>, of_image: &str) -> Result<()> {
     let of_image = of_image.split(':').next().unwrap_or_default();
     let why = match (user, of_image, of_image.parse::<i64>()) {
         (Some(0), ..) => "container's runAsUser breaks non-root policy".to_owned(),
@@ -118,7 +118,7 @@ mod tests {
                 "containers": [{ "name": "c", "securityContext": own }],
             },
         });
-        let wish = Wish::read(pod).unwrap();
+        let wish = DesiredPod::read(pod).unwrap();
         let image = ImageConfig {
             user: image_user.into(),
             ..ImageConfig::default()

@@ -14,7 +14,7 @@ use orc_kube::Quantity;
 use crate::agent::lower::env::Variables;
 use crate::agent::lower::expand::expand;
 use crate::agent::marks;
-use crate::agent::unit::{Unit, Wish};
+use crate::agent::unit::{Unit, DesiredPod};
 use crate::object::Facts;
 
 /// Options of a volume's driver.
@@ -41,7 +41,7 @@ pub(crate) enum Backing {
 }
 
 /// The volumes that the containers of a pod mount.
-pub(crate) fn used(wish: &Wish) -> impl Iterator<Item = &Volume> {
+pub(crate) fn used(wish: &DesiredPod) -> impl Iterator<Item = &Volume> {
     let mounts = wish.units.iter().flat_map(mounts_of);
     let names: BTreeSet<&str> = mounts.map(|mount| mount.name.as_str()).collect();
     let volumes = wish.spec().volumes.iter().flatten();
@@ -54,7 +54,7 @@ pub(crate) fn mounts_of(unit: &Unit) -> impl Iterator<Item = &VolumeMount> {
 }
 
 /// What a volume is on the machine.
-pub(crate) fn backing(wish: &Wish, volume: &Volume) -> Result<Backing> {
+pub(crate) fn backing(wish: &DesiredPod, volume: &Volume) -> Result<Backing> {
     let files = [
         volume.config_map.is_some(),
         volume.secret.is_some(),
@@ -111,7 +111,7 @@ pub(crate) fn backing(wish: &Wish, volume: &Volume) -> Result<Backing> {
     }))
 }
 
-fn empty_dir(wish: &Wish, empty: &EmptyDirVolumeSource) -> Result<Options> {
+fn empty_dir(wish: &DesiredPod, empty: &EmptyDirVolumeSource) -> Result<Options> {
     match empty.medium.as_deref().unwrap_or_default() {
         "" => Ok(Options::new()),
         "Memory" => {
@@ -150,7 +150,7 @@ fn options(pairs: &[(&str, &str)]) -> Options {
 }
 
 /// Whose an empty volume is: everybody may write, and what is written belongs to the pod's group.
-pub(crate) fn access(wish: &Wish) -> Access {
+pub(crate) fn access(wish: &DesiredPod) -> Access {
     let group = group(wish);
     Access {
         uid: 0,
@@ -160,13 +160,13 @@ pub(crate) fn access(wish: &Wish) -> Access {
 }
 
 /// The group that the pod's volumes belong to.
-pub(crate) fn group(wish: &Wish) -> Option<u32> {
+pub(crate) fn group(wish: &DesiredPod) -> Option<u32> {
     let security = wish.spec().security_context.as_ref()?;
     u32::try_from(security.fs_group?).ok()
 }
 
 /// The volume of the machine behind one of the pod.
-pub(crate) fn spec(wish: &Wish, volume: &str, options: Options) -> VolumeSpec {
+pub(crate) fn spec(wish: &DesiredPod, volume: &str, options: Options) -> VolumeSpec {
     VolumeSpec {
         name: marks::volume_name(wish.pod.uid(), volume),
         labels: marks::of_pod(&wish.pod),
@@ -185,7 +185,7 @@ pub(crate) struct Mounts {
 }
 
 /// What a container mounts.
-pub(crate) fn mounts(wish: &Wish, unit: &Unit, variables: &Variables) -> Result<Mounts> {
+pub(crate) fn mounts(wish: &DesiredPod, unit: &Unit, variables: &Variables) -> Result<Mounts> {
     let mut all = Mounts::default();
     for mount in mounts_of(unit) {
         let mut volumes = wish.spec().volumes.iter().flatten();
@@ -202,7 +202,7 @@ pub(crate) fn mounts(wish: &Wish, unit: &Unit, variables: &Variables) -> Result<
 }
 
 fn one(
-    wish: &Wish,
+    wish: &DesiredPod,
     mount: &VolumeMount,
     backing: Backing,
     subpath: Option<String>,
@@ -282,13 +282,13 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn pod(volume: Value, mount: Value) -> Wish {
+    fn pod(volume: Value, mount: Value) -> DesiredPod {
         let mut volume = volume;
         volume["name"] = "v".into();
         let mut mount = mount;
         mount["name"] = "v".into();
         mount["mountPath"] = "/v".into();
-        Wish::read(json!({
+        DesiredPod::read(json!({
             "metadata": { "name": "p", "namespace": "n", "uid": "u" },
             "spec": {
                 "securityContext": { "fsGroup": 7 },

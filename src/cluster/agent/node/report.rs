@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use crate::agent::node::status::{self, Seen};
 use crate::agent::shared::Shared;
-use crate::feed::{Feeds, Followed, News, plain, version_of};
+use crate::feed::{Informers, Followed, CacheUpdate, plain, version_of};
 use crate::reference::Kind;
 use crate::volume::inventory::{self, Inventory};
 
@@ -39,7 +39,7 @@ async fn follow(shared: &Shared, changed: &Notify, is_first: &mut bool) -> Resul
         fields: FieldSelector::equal("metadata.name", &shared.parts.node),
     };
     let mut node = None;
-    let mut feeds = Feeds::open(objects, vec![own], |_, found| node = Some(found)).await?;
+    let mut informers = Informers::open(objects, vec![own], |_, found| node = Some(found)).await?;
     loop {
         let seen = observe(shared).await?;
         if let Some(known) = &mut node {
@@ -47,8 +47,8 @@ async fn follow(shared: &Shared, changed: &Notify, is_first: &mut bool) -> Resul
             *is_first = false;
         }
         tokio::select! {
-            event = feeds.wait() => {
-                for news in feeds.read(objects, event).await? {
+            event = informers.wait() => {
+                for news in informers.read(objects, event).await? {
                     learn(&mut node, news);
                 }
             }
@@ -58,16 +58,16 @@ async fn follow(shared: &Shared, changed: &Notify, is_first: &mut bool) -> Resul
     }
 }
 
-fn learn(node: &mut Option<Value>, news: News) {
+fn learn(node: &mut Option<Value>, news: CacheUpdate) {
     match news {
-        News::Is(kind, object) if kind == Kind::of::<Node>() => {
+        CacheUpdate::Is(kind, object) if kind == Kind::of::<Node>() => {
             let old = node.as_ref().map_or(0, version_of);
             if version_of(&object) > old {
                 *node = Some(object);
             }
         }
-        News::Is(..) => {}
-        News::Gone { .. } => *node = None,
+        CacheUpdate::Is(..) => {}
+        CacheUpdate::Gone { .. } => *node = None,
     }
 }
 

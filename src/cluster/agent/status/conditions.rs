@@ -12,7 +12,7 @@ use crate::agent::attempt::Attempt;
 use crate::agent::known::Known;
 use crate::agent::life::go::has_started;
 use crate::agent::status::containers::is_ready;
-use crate::agent::unit::{Role, Unit, Wish};
+use crate::agent::unit::{Role, Unit, DesiredPod};
 
 /// What a condition says.
 struct Says {
@@ -24,7 +24,7 @@ struct Says {
 }
 
 /// The conditions, as JSON.
-pub(crate) fn conditions(known: &Known, wish: &Wish, phase: &str, now: Time) -> Vec<Value> {
+pub(crate) fn conditions(known: &Known, wish: &DesiredPod, phase: &str, now: Time) -> Vec<Value> {
     let old = wish.status().conditions.as_deref().unwrap_or_default();
     let ended = matches!(phase, "Succeeded" | "Failed");
     let ready = containers_ready(known, wish, ended, phase);
@@ -62,7 +62,7 @@ impl Says {
     }
 }
 
-fn initialised(known: &Known, wish: &Wish, phase: &str) -> Says {
+fn initialised(known: &Known, wish: &DesiredPod, phase: &str) -> Says {
     let says = |holds, reason, message| Says {
         kind: "Initialized",
         holds,
@@ -97,7 +97,7 @@ fn has_succeeded(attempt: &Attempt) -> bool {
     attempt.exit().is_some_and(|exit| exit.code == 0)
 }
 
-fn containers_ready(known: &Known, wish: &Wish, ended: bool, phase: &str) -> Says {
+fn containers_ready(known: &Known, wish: &DesiredPod, ended: bool, phase: &str) -> Says {
     let says = |holds, reason, message| Says {
         kind: "ContainersReady",
         holds,
@@ -126,7 +126,7 @@ fn containers_ready(known: &Known, wish: &Wish, ended: bool, phase: &str) -> Say
 }
 
 /// `Ready`: the containers, and what else the pod waits for.
-fn with_gates(containers: &Says, wish: &Wish, old: &[PodCondition]) -> Says {
+fn with_gates(containers: &Says, wish: &DesiredPod, old: &[PodCondition]) -> Says {
     let gates = wish.spec().readiness_gates.iter().flatten();
     let open = |kind: &str| old.iter().any(|c| c.type_ == kind && c.status == "True");
     let closed = gates

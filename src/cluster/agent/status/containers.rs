@@ -5,10 +5,10 @@ use orc_kube::seconds;
 use serde_json::{Value, json};
 
 use crate::agent::attempt::{Attempt, Life};
-use crate::agent::known::{Busy, Known, Place, Wait};
+use crate::agent::known::{Busy, Known, Lane, Wait};
 use crate::agent::life::outcome;
 use crate::agent::restart::Next;
-use crate::agent::unit::{Role, Unit, Wish};
+use crate::agent::unit::{Role, Unit, DesiredPod};
 use crate::object::Facts;
 
 /// What a container's state is, beside its attempts.
@@ -19,7 +19,7 @@ enum State<'k> {
 }
 
 /// The status of one container.
-pub(crate) fn status(known: &Known, wish: &Wish, unit: &Unit, now: Time) -> Value {
+pub(crate) fn status(known: &Known, wish: &DesiredPod, unit: &Unit, now: Time) -> Value {
     let last = known.last(unit.name());
     let state = state(known, wish, unit, now);
     let ended = match (&state, last) {
@@ -70,7 +70,7 @@ fn has_started(known: &Known, unit: &Unit) -> bool {
 
 /// Whether its start is still under way, hooks included.
 fn is_starting(known: &Known, unit: &Unit) -> bool {
-    let place = Place::Unit(unit.name().to_owned());
+    let place = Lane::Unit(unit.name().to_owned());
     known.memory.busy.get(&place) == Some(&Busy::Works)
 }
 
@@ -81,14 +81,14 @@ fn before<'k>(known: &'k Known, unit: &Unit) -> Option<&'k Attempt> {
     before.last().copied().filter(|one| one.exit().is_some())
 }
 
-fn state<'k>(known: &'k Known, wish: &Wish, unit: &Unit, now: Time) -> State<'k> {
+fn state<'k>(known: &'k Known, wish: &DesiredPod, unit: &Unit, now: Time) -> State<'k> {
     let waiting = |wait: &Wait| State::Waits {
         reason: wait.reason.clone(),
         message: wait.message.clone(),
     };
     let failed = [
-        Place::Unit(unit.name().to_owned()),
-        Place::Image(unit.name().to_owned()),
+        Lane::Unit(unit.name().to_owned()),
+        Lane::Image(unit.name().to_owned()),
     ];
     let failed = failed
         .iter()
@@ -118,8 +118,8 @@ fn state<'k>(known: &'k Known, wish: &Wish, unit: &Unit, now: Time) -> State<'k>
 }
 
 /// A container that has not run yet, and nothing is wrong.
-fn begins<'k>(known: &Known, wish: &Wish, unit: &Unit) -> State<'k> {
-    let places = [Place::Sandbox, Place::Volumes];
+fn begins<'k>(known: &Known, wish: &DesiredPod, unit: &Unit) -> State<'k> {
+    let places = [Lane::Sandbox, Lane::Volumes];
     let common = places
         .iter()
         .find_map(|place| known.memory.waits.get(place));

@@ -10,10 +10,10 @@ use crate::agent::attempt::{Attempt, Life};
 use crate::agent::known::Known;
 use crate::agent::life::outcome::{Outcome, outcome};
 use crate::agent::status::{conditions, containers};
-use crate::agent::unit::{Role, Wish};
+use crate::agent::unit::{Role, DesiredPod};
 
 /// The status of a pod on the node with this address, whose agent has known it `since` then.
-pub(crate) fn status(known: &Known, wish: &Wish, node: IpAddr, since: Time, now: Time) -> Value {
+pub(crate) fn status(known: &Known, wish: &DesiredPod, node: IpAddr, since: Time, now: Time) -> Value {
     let phase = phase(known, wish, now);
     let started = wish.started().unwrap_or(since);
     let mut status = json!({
@@ -50,7 +50,7 @@ pub(crate) fn status(known: &Known, wish: &Wish, node: IpAddr, since: Time, now:
 }
 
 /// The addresses of a pod, the main one first; none without a sandbox.
-pub(crate) fn addresses(known: &Known, wish: &Wish, node: IpAddr) -> Vec<String> {
+pub(crate) fn addresses(known: &Known, wish: &DesiredPod, node: IpAddr) -> Vec<String> {
     let Some(sandbox) = &known.sandbox else {
         return Vec::new();
     };
@@ -67,7 +67,7 @@ pub(crate) fn addresses(known: &Known, wish: &Wish, node: IpAddr) -> Vec<String>
 }
 
 /// `status.phase`, as the kubelet finds it. It says that a pod has ended when nothing of it runs any more.
-fn phase(known: &Known, wish: &Wish, now: Time) -> &'static str {
+fn phase(known: &Known, wish: &DesiredPod, now: Time) -> &'static str {
     let still = known.attempts.values().any(Attempt::runs);
     match outcome(known, wish, now) {
         Outcome::Told if wish.phase() == "Succeeded" => return "Succeeded",

@@ -14,7 +14,7 @@ use crate::agent::attempt::{Attempt, LIFE, Life};
 use crate::agent::marks;
 use crate::agent::restart::{self, Next};
 use crate::agent::streams::find;
-use crate::agent::unit::Wish;
+use crate::agent::unit::DesiredPod;
 
 /// Opens the log of a container.
 pub(crate) async fn open(
@@ -160,7 +160,7 @@ impl Follower {
     }
 
     fn starts_again(&self, last: &Attempt) -> Result<bool> {
-        let wish = Wish::read(self.target.pod.clone().into_value())?;
+        let wish = DesiredPod::read(self.target.pod.clone().into_value())?;
         let mut units = wish.units.iter();
         let unit = units.find(|unit| unit.name() == self.target.container);
         Ok(unit.is_some_and(|unit| {

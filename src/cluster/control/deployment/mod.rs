@@ -11,7 +11,7 @@ mod status;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use orc_base::Time;
 
-use crate::control::Rule;
+use crate::control::Controller;
 use crate::control::claim::claim;
 use crate::control::deployment::sets::Family;
 use crate::control::replica_set::owners_of;
@@ -19,18 +19,18 @@ use crate::labels;
 use crate::object::Facts;
 use crate::operation::Decision;
 use crate::reference::{Kind, Ref};
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// The rule.
 #[derive(Debug, Default)]
 pub struct Deployments;
 
-impl Rule for Deployments {
+impl Controller for Deployments {
     fn name(&self) -> &'static str {
         "deployment-controller"
     }
 
-    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         let kind = Kind::of::<Deployment>();
         let namespace = &change.target.namespace;
         match change.target.kind {
@@ -38,7 +38,7 @@ impl Rule for Deployments {
             set if set == Kind::of::<ReplicaSet>() => {
                 let strays = change.after.iter().filter(|set| set.controller().is_none());
                 let pickers = strays.flat_map(|set| {
-                    let all = world.deployments.inside(namespace);
+                    let all = cache.deployments.inside(namespace);
                     all.filter(|d| {
                         let spec = d.spec.as_ref();
                         spec.is_some_and(|spec| labels::matches(&spec.selector, set.labels()))
@@ -51,7 +51,7 @@ impl Rule for Deployments {
             // A `Recreate` waits for the last old pod.
             pod if pod == Kind::of::<k8s_openapi::api::core::v1::Pod>() => {
                 let sets = owners_of(change, Kind::of::<ReplicaSet>());
-                let sets = sets.iter().filter_map(|set| world.seen(set));
+                let sets = sets.iter().filter_map(|set| cache.seen(set));
                 sets.filter_map(|set| {
                     let owner = set.controller()?;
                     (owner.kind == kind.name).then(|| Ref::to::<Deployment>(namespace, &owner.name))
@@ -62,20 +62,20 @@ impl Rule for Deployments {
         }
     }
 
-    fn decide(&self, world: &World, me: &Ref, now: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
         let mut decision = Decision::default();
-        let Some(deployment) = world.deployments.get(&me.namespace, &me.name) else {
+        let Some(deployment) = cache.deployments.get(&me.namespace, &me.name) else {
             return decision;
         };
         let Some(spec) = &deployment.spec else {
             return decision;
         };
-        let around = world.around::<ReplicaSet>(deployment.uid(), &me.namespace);
-        let around = around.filter_map(|set| world.replica_sets.get(&set.namespace, &set.name));
+        let around = cache.around::<ReplicaSet>(deployment.uid(), &me.namespace);
+        let around = around.filter_map(|set| cache.replica_sets.get(&set.namespace, &set.name));
         let own = claim(me, &**deployment, &spec.selector, around, &mut decision);
         let family = Family::new(me, deployment, spec, own);
         if !deployment.is_leaving() {
-            step(world, &family, &mut decision);
+            step(cache, &family, &mut decision);
         }
         // What was changed comes back; the status is told when nothing is left to change.
         if decision.operations.is_empty() {
@@ -86,8 +86,8 @@ impl Rule for Deployments {
 }
 
 /// One step towards what is wanted.
-fn step(world: &World, family: &Family<'_>, decision: &mut Decision) {
-    let wait_for_pods = family.recreates() && sets::old_pods_remain(world, family);
+fn step(cache: &Cache, family: &Family<'_>, decision: &mut Decision) {
+    let wait_for_pods = family.recreates() && sets::old_pods_remain(cache, family);
     family.revise(decision);
     if !decision.operations.is_empty() {
         return;
@@ -95,9 +95,9 @@ fn step(world: &World, family: &Family<'_>, decision: &mut Decision) {
     if family.is_paused() || family.was_scaled() {
         scaling::follow_size(family, decision);
     } else if family.recreates() {
-        scaling::recreate(world, family, wait_for_pods, decision);
+        scaling::recreate(cache, family, wait_for_pods, decision);
     } else {
-        scaling::roll(world, family, decision);
+        scaling::roll(cache, family, decision);
     }
     if decision.operations.is_empty() {
         family.forget_history(decision);

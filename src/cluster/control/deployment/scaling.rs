@@ -11,17 +11,17 @@ use serde_json::json;
 use crate::control::deployment::sets::{Family, MAX, number};
 use crate::control::replica_set::{DESIRED, wanted};
 use crate::object::Facts;
-use crate::operation::{Decision, Deed};
+use crate::operation::{Decision, Action};
 use crate::reference::Ref;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// A rolling update: the new set grows as far as it may, then the old ones shrink as far as they may.
-pub(crate) fn roll(world: &World, family: &Family<'_>, decision: &mut Decision) {
+pub(crate) fn roll(cache: &Cache, family: &Family<'_>, decision: &mut Decision) {
     let (surge, _) = family.bounds();
     let all: i32 = family.all().map(|set| wanted(set)).sum();
     let room = (family.wanted() + surge - all).max(0);
     let Some(new) = family.new else {
-        family.create_new(world, room.min(family.wanted()), decision);
+        family.create_new(cache, room.min(family.wanted()), decision);
         return;
     };
     let size = wanted(new);
@@ -37,7 +37,7 @@ pub(crate) fn roll(world: &World, family: &Family<'_>, decision: &mut Decision) 
 
 /// Ends all old pods before the new set starts any.
 pub(crate) fn recreate(
-    world: &World,
+    cache: &Cache,
     family: &Family<'_>,
     wait_for_pods: bool,
     decision: &mut Decision,
@@ -50,7 +50,7 @@ pub(crate) fn recreate(
     }
     match family.new {
         Some(new) => resize(family, new, family.wanted(), decision),
-        None => family.create_new(world, family.wanted(), decision),
+        None => family.create_new(cache, family.wanted(), decision),
     }
 }
 
@@ -172,7 +172,7 @@ fn resize(family: &Family<'_>, set: &Arc<ReplicaSet>, size: i32, decision: &mut 
     if before == size {
         let patch = json!({ "metadata": { "annotations": told } });
         decision.push(
-            Deed::patch(target, &**set, patch),
+            Action::patch(target, &**set, patch),
             "deployment replica count changed",
         );
         return;
@@ -184,5 +184,5 @@ fn resize(family: &Family<'_>, set: &Arc<ReplicaSet>, size: i32, decision: &mut 
         set.name()
     );
     let cause = format!("scale from {before} to {size}, {} desired", family.wanted());
-    decision.push_noted(Deed::patch(target, &**set, patch), cause, family.note(text));
+    decision.push_noted(Action::patch(target, &**set, patch), cause, family.note(text));
 }

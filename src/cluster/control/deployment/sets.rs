@@ -14,9 +14,9 @@ use crate::control::{names, pods};
 use crate::labels::Labels;
 use crate::marks::is_own;
 use crate::object::Facts;
-use crate::operation::{Decision, Deed, Note};
+use crate::operation::{Decision, Action, EventSpec};
 use crate::reference::Ref;
-use crate::world::World;
+use crate::cache::Cache;
 
 pub(crate) const REVISION: &str = "deployment.kubernetes.io/revision";
 const HISTORY: &str = "deployment.kubernetes.io/revision-history";
@@ -136,19 +136,19 @@ impl<'w> Family<'w> {
             patch.insert("spec".to_owned(), json!({ "minReadySeconds": min_ready }));
         }
         if !patch.is_empty() {
-            decision.push(Deed::patch(target, &**new, patch.into()), "latest revision");
+            decision.push(Action::patch(target, &**new, patch.into()), "latest revision");
             return;
         }
         let revision = own.max(next).to_string();
         if self.deployment.annotations().get(REVISION) != Some(&revision) {
             let patch = json!({ "metadata": { "annotations": { REVISION: revision } } });
-            let deed = Deed::patch(self.me.clone(), self.deployment, patch);
-            decision.push(deed, format!("{} is the newest replica set", new.name()));
+            let action = Action::patch(self.me.clone(), self.deployment, patch);
+            decision.push(action, format!("{} is the newest replica set", new.name()));
         }
     }
 
     /// The replica set of the current template, of this size.
-    pub(crate) fn create_new(&self, world: &World, size: i32, decision: &mut Decision) {
+    pub(crate) fn create_new(&self, cache: &Cache, size: i32, decision: &mut Decision) {
         let collisions = self
             .deployment
             .status
@@ -156,17 +156,17 @@ impl<'w> Family<'w> {
             .and_then(|s| s.collision_count);
         let hash = names::hash_of(&self.spec.template, collisions).unwrap_or_default();
         let name = format!("{}-{hash}", names::cut(&self.me.name, 240));
-        if world.replica_sets.get(&self.me.namespace, &name).is_some() {
+        if cache.replica_sets.get(&self.me.namespace, &name).is_some() {
             let status = json!({ "collisionCount": collisions.unwrap_or(0) + 1 });
-            let deed = Deed::status(self.me.clone(), self.deployment, status);
-            decision.push(deed, format!("name collision with replica set {name}"));
+            let action = Action::status(self.me.clone(), self.deployment, status);
+            decision.push(action, format!("name collision with replica set {name}"));
             return;
         }
         let target = Ref::to::<ReplicaSet>(&self.me.namespace, &name);
         let object = self.set_object(&name, &hash, size);
         let note = self.note(format!("Scaled up replica set {name} from 0 to {size}"));
         let cause = "new template";
-        decision.push_noted(Deed::Create { target, object }, cause, note);
+        decision.push_noted(Action::Create { target, object }, cause, note);
     }
 
     fn set_object(&self, name: &str, hash: &str, size: i32) -> Value {
@@ -218,7 +218,7 @@ impl<'w> Family<'w> {
         for set in &spent[..surplus] {
             let target = Ref::to::<ReplicaSet>(set.namespace(), set.name());
             decision.push(
-                Deed::delete(target, &****set),
+                Action::delete(target, &****set),
                 format!("revision history limit is {limit}"),
             );
         }
@@ -234,8 +234,8 @@ impl<'w> Family<'w> {
     }
 
     /// An event of the deployment.
-    pub(crate) fn note(&self, message: String) -> Note {
-        Note {
+    pub(crate) fn note(&self, message: String) -> EventSpec {
+        EventSpec {
             about: self.me.clone(),
             uid: self.deployment.uid().to_owned(),
             warning: false,
@@ -260,12 +260,12 @@ impl<'w> Family<'w> {
 }
 
 /// Whether pods of old replica sets still run.
-pub(crate) fn old_pods_remain(world: &World, family: &Family<'_>) -> bool {
+pub(crate) fn old_pods_remain(cache: &Cache, family: &Family<'_>) -> bool {
     let pods = family
         .old
         .iter()
-        .flat_map(|set| world.dependents(set.uid()));
-    let mut pods = pods.filter_map(|target| world.pods.get(&target.namespace, &target.name));
+        .flat_map(|set| cache.dependents(set.uid()));
+    let mut pods = pods.filter_map(|target| cache.pods.get(&target.namespace, &target.name));
     pods.any(|pod: &Arc<Pod>| !pods::has_ended(pod))
 }
 

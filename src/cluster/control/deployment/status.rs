@@ -10,7 +10,7 @@ use crate::control::conditions::{Conditions, Says, difference};
 use crate::control::deployment::sets::Family;
 use crate::control::replica_set::wanted;
 use crate::object::{Facts, to_kube};
-use crate::operation::{Decision, Deed};
+use crate::operation::{Decision, Action};
 
 /// Writes the status when it differs.
 pub(crate) fn report(family: &Family<'_>, now: Time, decision: &mut Decision) {
@@ -31,8 +31,8 @@ pub(crate) fn report(family: &Family<'_>, now: Time, decision: &mut Decision) {
         "conditions": conditions.to_json(),
     });
     if let Some(status) = difference(old, wanted) {
-        let deed = Deed::status(family.me.clone(), family.deployment, status);
-        decision.push(deed, "replica sets changed");
+        let action = Action::status(family.me.clone(), family.deployment, status);
+        decision.push(action, "replica sets changed");
     }
 }
 

@@ -11,9 +11,9 @@ use crate::control::job::indexes::{self, failures_after, index};
 use crate::control::job::view::{TRACKING, View};
 use crate::control::pods;
 use crate::object::Facts;
-use crate::operation::{Decision, Deed};
+use crate::operation::{Decision, Action};
 use crate::reference::{Kind, Ref};
-use crate::world::World;
+use crate::cache::Cache;
 
 /// Pods counted in one transaction, at most.
 const MAX_COUNTED: usize = 100;
@@ -80,11 +80,11 @@ impl Tally<'_> {
 }
 
 /// Takes the finalizer away.
-pub(crate) fn let_go(pod: &Pod) -> Deed {
+pub(crate) fn let_go(pod: &Pod) -> Action {
     let finalizers = pod.meta().finalizers.iter().flatten();
     let rest: Vec<_> = finalizers.filter(|name| *name != TRACKING).collect();
     let target = Ref::to::<Pod>(pod.namespace(), pod.name());
-    Deed::patch(target, pod, json!({ "metadata": { "finalizers": rest } }))
+    Action::patch(target, pod, json!({ "metadata": { "finalizers": rest } }))
 }
 
 /// Deletes a pod that shall not count.
@@ -93,12 +93,12 @@ pub(crate) fn give_up(pod: &Pod, cause: &str, decision: &mut Decision) {
         decision.push(let_go(pod), cause);
     }
     let target = Ref::to::<Pod>(pod.namespace(), pod.name());
-    decision.push(Deed::delete(target, pod), cause);
+    decision.push(Action::delete(target, pod), cause);
 }
 
 /// Lets pods go whose job is no more.
-pub(crate) fn let_orphans_go(world: &World, me: &Ref, uid: Option<&str>, decision: &mut Decision) {
-    for pod in world.pods.inside(&me.namespace) {
+pub(crate) fn let_orphans_go(cache: &Cache, me: &Ref, uid: Option<&str>, decision: &mut Decision) {
+    for pod in cache.pods.inside(&me.namespace) {
         let orphan = pod.controller().is_some_and(|owner| {
             owner.kind == Kind::of::<Job>().name
                 && owner.name == me.name

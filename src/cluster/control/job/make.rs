@@ -12,15 +12,15 @@ use crate::control::job::indexes::{FAILURES, INDEX, index};
 use crate::control::job::view::{TRACKING, View};
 use crate::control::{names, pods};
 use crate::object::Facts;
-use crate::operation::{Decision, Deed};
+use crate::operation::{Decision, Action};
 use crate::reference::Ref;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// Pods made in one decision, at most.
 const BURST: usize = 500;
 
 /// Makes what is missing and deletes what is too much.
-pub(crate) fn adjust(world: &World, view: &View<'_>, tally: &Tally<'_>, decision: &mut Decision) {
+pub(crate) fn adjust(cache: &Cache, view: &View<'_>, tally: &Tally<'_>, decision: &mut Decision) {
     // Without its finalizer it would end uncounted.
     let (tracked, lost): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) = view
         .active
@@ -51,7 +51,7 @@ pub(crate) fn adjust(world: &World, view: &View<'_>, tally: &Tally<'_>, decision
         decision.look_again(next);
         return;
     }
-    create(world, view, tally, &tracked, missing, decision);
+    create(cache, view, tally, &tracked, missing, decision);
 }
 
 fn wanted(view: &View<'_>, tally: &Tally<'_>, active: usize) -> usize {
@@ -69,7 +69,7 @@ fn wanted(view: &View<'_>, tally: &Tally<'_>, active: usize) -> usize {
 }
 
 fn create(
-    world: &World,
+    cache: &Cache,
     view: &View<'_>,
     tally: &Tally<'_>,
     active: &[&Arc<Pod>],
@@ -77,7 +77,7 @@ fn create(
     decision: &mut Decision,
 ) {
     let namespace = &view.me.namespace;
-    let taken = |name: &str| world.pods.get(namespace, name).is_some();
+    let taken = |name: &str| cache.pods.get(namespace, name).is_some();
     let cause = format!("{missing} missing");
     if !view.is_indexed() {
         for name in names::free(&view.me.name, view.job.uid(), missing, taken) {
@@ -117,7 +117,7 @@ fn create(
 }
 
 /// A pod of the job; of an index, which has failed so often.
-fn pod(view: &View<'_>, name: &str, index: Option<(i32, i32)>) -> Deed {
+fn pod(view: &View<'_>, name: &str, index: Option<(i32, i32)>) -> Action {
     let target = Ref::to::<Pod>(&view.me.namespace, name);
     let owner = reference(view.me, view.job);
     let prefix = format!("{}-", view.me.name);
@@ -138,7 +138,7 @@ fn pod(view: &View<'_>, name: &str, index: Option<(i32, i32)>) -> Deed {
         }
         number(&mut object["spec"], &view.me.name, index);
     }
-    Deed::Create { target, object }
+    Action::Create { target, object }
 }
 
 /// Tells a pod of an indexed job which one it is: its host name and a variable.

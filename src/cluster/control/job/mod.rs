@@ -23,22 +23,22 @@ use serde_json::{Value, json};
 use crate::control::conditions::{Conditions, Says, difference};
 use crate::control::job::view::{TRACKING, View};
 use crate::control::replica_set::owners_of;
-use crate::control::{Rule, pods};
+use crate::control::{Controller, pods};
 use crate::object::{Facts, from_kube, to_kube};
-use crate::operation::{Decision, Deed, Dependents, Guard, Note, Operation};
+use crate::operation::{Decision, Action, Dependents, Guard, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// The rule.
 #[derive(Debug, Default)]
 pub struct Jobs;
 
-impl Rule for Jobs {
+impl Controller for Jobs {
     fn name(&self) -> &'static str {
         "job-controller"
     }
 
-    fn concerns(&self, _: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, _: &Cache, change: &Change) -> Vec<Ref> {
         let kind = Kind::of::<Job>();
         match change.target.kind {
             own if own == kind => vec![change.target.clone()],
@@ -47,21 +47,21 @@ impl Rule for Jobs {
         }
     }
 
-    fn decide(&self, world: &World, me: &Ref, now: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
         let mut decision = Decision::default();
-        let job = world.jobs.get(&me.namespace, &me.name);
+        let job = cache.jobs.get(&me.namespace, &me.name);
         let uid = job.map(|job| job.uid());
-        count::let_orphans_go(world, me, uid, &mut decision);
+        count::let_orphans_go(cache, me, uid, &mut decision);
         let Some((job, spec)) = job.and_then(|job| Some((job, job.spec.as_ref()?))) else {
             return decision;
         };
-        let view = View::new(world, me, job, spec, now);
+        let view = View::new(cache, me, job, spec, now);
         if job.is_leaving() {
             view.let_all_go(&mut decision);
         } else if view.is_finished() {
             view.clear_up(&mut decision);
         } else {
-            view.advance(world, &mut decision);
+            view.advance(cache, &mut decision);
         }
         decision
     }
@@ -77,7 +77,7 @@ struct End {
 
 impl View<'_> {
     /// Counts, and then makes or deletes pods, or ends.
-    fn advance(&self, world: &World, decision: &mut Decision) {
+    fn advance(&self, cache: &Cache, decision: &mut Decision) {
         let tally = count::Tally::of(self);
         if !self.uncounted.is_empty() {
             self.count(&tally, decision);
@@ -87,20 +87,20 @@ impl View<'_> {
             self.finish(&tally, &end, decision);
             return;
         }
-        make::adjust(world, self, &tally, decision);
+        make::adjust(cache, self, &tally, decision);
         self.report(&tally, None, decision);
     }
 
     /// Writes the count, and lets the counted pods go, at once.
     fn count(&self, tally: &count::Tally, decision: &mut Decision) {
         let status = self.status_of(tally, None);
-        let mut deeds = Vec::new();
+        let mut actions = Vec::new();
         if let Some(status) = difference(&self.status, status) {
-            deeds.push(Deed::status(self.me.clone(), self.job, status));
+            actions.push(Action::status(self.me.clone(), self.job, status));
         }
-        deeds.extend(tally.counted.iter().map(|pod| count::let_go(pod)));
+        actions.extend(tally.counted.iter().map(|pod| count::let_go(pod)));
         decision.operations.push(Operation {
-            deeds,
+            actions,
             cause: format!("{} pods finished", tally.counted.len()),
             note: None,
         });
@@ -175,14 +175,14 @@ impl View<'_> {
             decision.look_again(gone);
             return;
         }
-        let deed = Deed::Delete {
+        let action = Action::Delete {
             target: self.me.clone(),
             guard: Guard::unchanged(self.job),
             grace_s: None,
             dependents: Dependents::Foreground,
             gone: Vec::new(),
         };
-        decision.push(deed, "ttlSecondsAfterFinished expired");
+        decision.push(action, "ttlSecondsAfterFinished expired");
     }
 
     fn finished_at(&self) -> Time {
@@ -202,19 +202,19 @@ impl View<'_> {
 
     fn report(&self, tally: &count::Tally, end: Option<&End>, decision: &mut Decision) {
         if let Some(status) = difference(&self.status, self.status_of(tally, end)) {
-            let deed = Deed::status(self.me.clone(), self.job, status);
+            let action = Action::status(self.me.clone(), self.job, status);
             match end {
-                None => decision.push(deed, "pods changed"),
-                Some(end) => decision.push_noted(deed, end.reason, self.told(end)),
+                None => decision.push(action, "pods changed"),
+                Some(end) => decision.push_noted(action, end.reason, self.told(end)),
             }
         }
     }
 
     /// The event of an end.
-    fn told(&self, end: &End) -> Note {
+    fn told(&self, end: &End) -> EventSpec {
         match end.kind {
             "Complete" => self.note("Completed", "Job completed".to_owned()),
-            _ => Note {
+            _ => EventSpec {
                 warning: true,
                 ..self.note(end.reason, end.message.clone())
             },

@@ -11,9 +11,9 @@ use crate::control::conditions::Conditions;
 use crate::control::job::indexes::{failures_after, index as index_of};
 use crate::control::pods;
 use crate::object::Facts;
-use crate::operation::Note;
+use crate::operation::EventSpec;
 use crate::reference::Ref;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// What keeps a pod until it is counted.
 pub(crate) const TRACKING: &str = "batch.kubernetes.io/job-tracking";
@@ -40,14 +40,14 @@ pub(crate) struct View<'w> {
 
 impl<'w> View<'w> {
     pub(crate) fn new(
-        world: &'w World,
+        cache: &'w Cache,
         me: &'w Ref,
         job: &'w Job,
         spec: &'w JobSpec,
         now: Time,
     ) -> Self {
-        let own = world.dependents(job.uid());
-        let own = own.filter_map(|target| world.pods.get(&target.namespace, &target.name));
+        let own = cache.dependents(job.uid());
+        let own = own.filter_map(|target| cache.pods.get(&target.namespace, &target.name));
         let own: Vec<_> = own.filter(|pod| pod.is_governed_by(job.uid())).collect();
         Self {
             me,
@@ -78,8 +78,8 @@ impl<'w> View<'w> {
     }
 
     /// An event about the job.
-    pub(crate) fn note(&self, reason: &str, message: String) -> Note {
-        Note {
+    pub(crate) fn note(&self, reason: &str, message: String) -> EventSpec {
+        EventSpec {
             about: self.me.clone(),
             uid: self.job.uid().to_owned(),
             warning: false,

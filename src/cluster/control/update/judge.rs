@@ -11,7 +11,7 @@ use crate::control::replica_set::wanted;
 use crate::control::{daemon_set, deployment, pods};
 use crate::object::{Facts, from_kube};
 use crate::reference::{Kind, Ref};
-use crate::world::World;
+use crate::cache::Cache;
 
 /// What a container waits for when nothing is wrong.
 const FINE: [&str; 4] = [
@@ -44,23 +44,23 @@ pub(super) enum Verdict {
 }
 
 impl<'w> Course<'w> {
-    pub(super) fn of(world: &'w World, me: &Ref) -> Self {
+    pub(super) fn of(cache: &'w Cache, me: &Ref) -> Self {
         let course = match me.kind == Kind::of::<Deployment>() {
-            true => world
+            true => cache
                 .deployments
                 .get(&me.namespace, &me.name)
-                .map(|own| Self::of_deployment(world, own)),
-            false => world
+                .map(|own| Self::of_deployment(cache, own)),
+            false => cache
                 .daemon_sets
                 .get(&me.namespace, &me.name)
-                .map(|own| Self::of_daemon_set(world, own)),
+                .map(|own| Self::of_daemon_set(cache, own)),
         };
         course.unwrap_or_default()
     }
 
-    fn of_deployment(world: &'w World, own: &Deployment) -> Self {
-        let sets = world.dependents(own.uid());
-        let sets = sets.filter_map(|set| world.replica_sets.get(&set.namespace, &set.name));
+    fn of_deployment(cache: &'w Cache, own: &Deployment) -> Self {
+        let sets = cache.dependents(own.uid());
+        let sets = sets.filter_map(|set| cache.replica_sets.get(&set.namespace, &set.name));
         let (new, old): (Vec<&Arc<ReplicaSet>>, Vec<_>) =
             sets.partition(|set| deployment::is_newest(own, set));
         let replicas = own.spec.as_ref().and_then(|spec| spec.replicas);
@@ -69,16 +69,16 @@ impl<'w> Course<'w> {
             wanted: usize::try_from(replicas.unwrap_or(1)).unwrap_or(0),
             new: new
                 .iter()
-                .flat_map(|set| pods_of(world, set.uid()))
+                .flat_map(|set| pods_of(cache, set.uid()))
                 .collect(),
             old: usize::try_from(old).unwrap_or(0),
         }
     }
 
-    fn of_daemon_set(world: &'w World, own: &DaemonSet) -> Self {
+    fn of_daemon_set(cache: &'w Cache, own: &DaemonSet) -> Self {
         let hash = daemon_set::hash(own);
         let is_new = |pod: &&Arc<Pod>| pod.labels().get(daemon_set::HASH) == Some(&hash);
-        let (new, old): (Vec<_>, Vec<_>) = pods_of(world, own.uid()).partition(is_new);
+        let (new, old): (Vec<_>, Vec<_>) = pods_of(cache, own.uid()).partition(is_new);
         let status = own.status.as_ref();
         let wanted = status.map_or(0, |status| status.desired_number_scheduled);
         let seen = status.and_then(|status| status.observed_generation);
@@ -94,10 +94,10 @@ impl<'w> Course<'w> {
     }
 }
 
-fn pods_of<'w>(world: &'w World, uid: &str) -> impl Iterator<Item = &'w Arc<Pod>> + use<'w> {
-    let all: Vec<_> = world.dependents(uid).collect();
+fn pods_of<'w>(cache: &'w Cache, uid: &str) -> impl Iterator<Item = &'w Arc<Pod>> + use<'w> {
+    let all: Vec<_> = cache.dependents(uid).collect();
     let pods = all.into_iter();
-    pods.filter_map(|target| world.pods.get(&target.namespace, &target.name))
+    pods.filter_map(|target| cache.pods.get(&target.namespace, &target.name))
 }
 
 /// Judges an update.

@@ -18,31 +18,31 @@ use orc_host::swarm::{FailureAction, UpdatePolicy, UpdateState, UpdateStatus};
 use orc_kube::Object;
 use serde_json::{Value, json};
 
-use crate::control::Rule;
+use crate::control::Controller;
 use crate::control::replica_set::owners_of;
 use crate::control::update::judge::{Course, Verdict};
 use crate::id;
 use crate::marks::{APPLIED, PREVIOUS, UPDATE};
 use crate::object::Facts;
-use crate::operation::{Decision, Deed, Note, Operation};
+use crate::operation::{Decision, Action, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
 use crate::swarm::applied::{Applied, changes};
 use crate::swarm::lower::policy::usual;
 use crate::swarm::revise::change;
 use crate::swarm::turn::{Turn, mark, paced};
 use crate::swarm::view::{leads_to, update};
-use crate::world::{Change, World};
+use crate::cache::{Change, Cache};
 
 /// The rule.
 #[derive(Debug, Default)]
 pub struct Updates;
 
-impl Rule for Updates {
+impl Controller for Updates {
     fn name(&self) -> &'static str {
         "update-controller"
     }
 
-    fn concerns(&self, world: &World, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         let (deployment, set) = (Kind::of::<Deployment>(), Kind::of::<DaemonSet>());
         let found = match change.target.kind {
             own if own == deployment || own == set => vec![change.target.clone()],
@@ -50,7 +50,7 @@ impl Rule for Updates {
             own if own == Kind::of::<Pod>() => {
                 let sets = owners_of(change, Kind::of::<ReplicaSet>());
                 let above = sets.iter().filter_map(|set| {
-                    let owner = world.seen(set)?.controller()?.clone();
+                    let owner = cache.seen(set)?.controller()?.clone();
                     Some(Ref::to::<Deployment>(&set.namespace, &owner.name))
                 });
                 above.chain(owners_of(change, set)).collect()
@@ -58,15 +58,15 @@ impl Rule for Updates {
             _ => Vec::new(),
         };
         let updated = |target: &Ref| {
-            let seen = world.seen(target);
+            let seen = cache.seen(target);
             seen.is_some_and(|seen| seen.annotations().contains_key(UPDATE))
         };
         found.into_iter().filter(updated).collect()
     }
 
-    fn decide(&self, world: &World, me: &Ref, now: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
         let mut decision = Decision::default();
-        let Some(workload) = workload(world, me) else {
+        let Some(workload) = workload(cache, me) else {
             return decision;
         };
         let (Some(status), Some(applied)) = (update(&workload), Applied::of(&workload, APPLIED))
@@ -93,23 +93,23 @@ impl Rule for Updates {
             back,
             now,
         };
-        match judge::judge(&Course::of(world, me), &policy, now) {
+        match judge::judge(&Course::of(cache, me), &policy, now) {
             Verdict::Goes { again } => {
                 if let Some(again) = again {
                     decision.look_again(again);
                 }
             }
             Verdict::Done => affair.say(&affair.done(), false, &mut decision),
-            Verdict::Failed { task } => affair.fail(world, &id::of(&task), &mut decision),
+            Verdict::Failed { task } => affair.fail(cache, &id::of(&task), &mut decision),
         }
         decision
     }
 }
 
 /// A workload as the API has it.
-fn workload(world: &World, me: &Ref) -> Option<Object> {
-    let deployment = world.deployments.get(&me.namespace, &me.name);
-    let set = world.daemon_sets.get(&me.namespace, &me.name);
+fn workload(cache: &Cache, me: &Ref) -> Option<Object> {
+    let deployment = cache.deployments.get(&me.namespace, &me.name);
+    let set = cache.daemon_sets.get(&me.namespace, &me.name);
     let object = match me.kind == Kind::of::<Deployment>() {
         true => Object::from_typed(&**deployment?),
         false => Object::from_typed(&**set?),
@@ -154,15 +154,15 @@ impl Affair<'_> {
                 _ => wanted["spec"]["updateStrategy"] = json!({ "type": "OnDelete" }),
             }
         }
-        let deed = change(self.workload, &now, &wanted);
+        let action = change(self.workload, &now, &wanted);
         self.push(
-            deed.map(|deed| deed.into_iter().collect()),
+            action.map(|action| action.into_iter().collect()),
             status,
             decision,
         );
     }
 
-    fn fail(&self, world: &World, task: &str, decision: &mut Decision) {
+    fn fail(&self, cache: &Cache, task: &str, decision: &mut Decision) {
         let way = if self.back { "rollback" } else { "update" };
         let cause = format!("due to failure or early termination of task {task}");
         let previous = Applied::of(self.workload, PREVIOUS);
@@ -175,8 +175,8 @@ impl Affair<'_> {
                     completed: None,
                     message: format!("update rolled back {cause}"),
                 };
-                let deeds = self.go_back(world, previous, status.clone());
-                self.push(deeds, &status, decision);
+                let actions = self.go_back(cache, previous, status.clone());
+                self.push(actions, &status, decision);
             }
             _ => {
                 let state = match self.back {
@@ -194,7 +194,7 @@ impl Affair<'_> {
     }
 
     /// Makes the service what it was before.
-    fn go_back(&self, world: &World, previous: Applied, update: UpdateStatus) -> Result<Vec<Deed>> {
+    fn go_back(&self, cache: &Cache, previous: Applied, update: UpdateStatus) -> Result<Vec<Action>> {
         let way = self.applied.spec.rollback.clone().unwrap_or_else(usual);
         let to = Applied {
             turn: changes(self.workload),
@@ -207,15 +207,15 @@ impl Affair<'_> {
             previous: None,
             update: Some(update),
         };
-        let services = world.services.inside(&self.me.namespace);
+        let services = cache.services.inside(&self.me.namespace);
         let fronts = services.filter_map(|service| Object::from_typed(&**service).ok());
         let fronts: Vec<Object> = fronts.filter(|one| leads_to(one, self.workload)).collect();
-        turn.deeds(self.workload, &fronts)
+        turn.actions(self.workload, &fronts)
     }
 
-    fn push(&self, deeds: Result<Vec<Deed>>, status: &UpdateStatus, decision: &mut Decision) {
-        let deeds = match deeds {
-            Ok(deeds) if !deeds.is_empty() => deeds,
+    fn push(&self, actions: Result<Vec<Action>>, status: &UpdateStatus, decision: &mut Decision) {
+        let actions = match actions {
+            Ok(actions) if !actions.is_empty() => actions,
             Ok(_) => return,
             Err(error) => {
                 tracing::warn!(service = %self.me, %error, "failed to advance the service update");
@@ -227,9 +227,9 @@ impl Affair<'_> {
             UpdateState::Completed | UpdateState::RollbackCompleted
         );
         decision.operations.push(Operation {
-            deeds,
+            actions,
             cause: status.message.clone(),
-            note: Some(Note {
+            note: Some(EventSpec {
                 about: self.me.clone(),
                 uid: self.workload.uid().to_owned(),
                 warning,

@@ -13,7 +13,7 @@ use std::time::Duration;
 use orc_host::container::{ContainerSpec, NamespaceMode, NetworkMode};
 use orc_host::network::Protocol;
 use orc_host::swarm::{
-    Beside, Hooks, STACK, ServiceMode, ServicePort, ServiceSpec, TaskSpec, UpdatePolicy,
+    Sidecar, Hooks, STACK, ServiceMode, ServicePort, ServiceSpec, TaskSpec, UpdatePolicy,
 };
 use orc_kube::Object;
 use serde_json::Value;
@@ -68,7 +68,7 @@ pub(crate) fn task(pod: &Value, namespace: &str) -> TaskSpec {
         };
         let after = own.after.iter();
         let after = after.map(|(container, healthy)| (named(container), *healthy));
-        Some(Beside {
+        Some(Sidecar {
             name: own.service.clone()?,
             after: after.collect(),
             task,

@@ -2,9 +2,9 @@
 
 /// Sentences, each once.
 #[derive(Debug, Default)]
-pub(crate) struct Notes(Vec<String>);
+pub(crate) struct Warnings(Vec<String>);
 
-impl Notes {
+impl Warnings {
     /// Adds a sentence, unless it was said.
     pub(crate) fn say(&mut self, sentence: impl Into<String>) {
         let sentence = sentence.into();

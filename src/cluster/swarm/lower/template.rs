@@ -16,16 +16,16 @@ use crate::swarm::identity::Identity;
 use crate::swarm::known::Known;
 use crate::swarm::lower::container::{self, Left, put};
 use crate::swarm::lower::mounts::Mounts;
-use crate::swarm::lower::notes::Notes;
+use crate::swarm::lower::notes::EventQueue;
 use crate::swarm::lower::{place, ports};
-use crate::swarm::names::Place;
+use crate::swarm::names::NamespacedName;
 
 /// The template of a service's pods.
 pub(super) fn template(
     spec: &ServiceSpec,
     me: &Identity,
     known: &Known,
-    notes: &mut Notes,
+    notes: &mut EventQueue,
 ) -> Result<Value> {
     let task = &spec.task;
     if spec.mode.is_job() && !task.beside.is_empty() {
@@ -65,13 +65,13 @@ pub(super) fn template(
     for one in &task.beside {
         let mut left = asked(&one.task, &facts)?;
         container::share(&mut left);
-        let name = Place::of(&one.name, &spec.labels)?.name;
+        let name = NamespacedName::of(&one.name, &spec.labels)?.name;
         let part = Part::of(&name, &one.task, left, known, &mut volumes)?;
         containers.push(part.said.clone());
         let after = one.after.iter().map(|(service, healthy)| {
             let name = match *service == me.name {
                 true => me.container.clone(),
-                false => Place::of(service, &spec.labels)?.name,
+                false => NamespacedName::of(service, &spec.labels)?.name,
             };
             Ok((name, *healthy))
         });
@@ -185,7 +185,7 @@ pub(super) fn networks(spec: &ServiceSpec, known: &Known) -> Result<BTreeMap<Str
 }
 
 /// What is said of networks beside who is on them is left out.
-fn leave_places(left: &mut Left, known: &Known, notes: &mut Notes) -> Result<()> {
+fn leave_places(left: &mut Left, known: &Known, notes: &mut EventQueue) -> Result<()> {
     for place in std::mem::take(&mut left.networks) {
         let network = known.network(&place.network)?;
         let name = &network.name;

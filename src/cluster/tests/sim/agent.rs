@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::chaos::Chance;
 use crate::control::node::LEASES;
 use crate::object::{Facts, to_kube};
-use crate::world::World;
+use crate::cache::Cache;
 
 /// How often a node says that it is alive.
 const BEAT: Duration = Duration::from_secs(2);
@@ -96,7 +96,7 @@ impl Agent {
     pub(super) async fn tick(
         &mut self,
         objects: &LocalObjects,
-        world: &World,
+        cache: &Cache,
         chance: &mut Chance,
         now: Time,
     ) {
@@ -110,11 +110,11 @@ impl Agent {
             let target = Target::new(&LEASE, LEASES, &self.name);
             write(objects, &target, patch).await;
         }
-        let node = world.nodes.get("", &self.name);
+        let node = cache.nodes.get("", &self.name);
         if node.is_some_and(|node| !crate::control::conditions::is_node_ready(node)) {
             self.say_ready(objects, now).await;
         }
-        let pods: Vec<Arc<Pod>> = world.pods_on(&self.name).cloned().collect();
+        let pods: Vec<Arc<Pod>> = cache.pods_on(&self.name).cloned().collect();
         self.pods
             .retain(|uid, _| pods.iter().any(|pod| pod.uid() == uid));
         for pod in pods {

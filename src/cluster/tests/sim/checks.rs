@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::control::{bounds_of, is_active, is_ready};
 use crate::object::Facts;
 use crate::sched::Resources;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// What was at the last look.
 pub(super) struct Checks {
@@ -36,17 +36,17 @@ impl Checks {
     }
 
     /// What does not hold now.
-    pub(super) fn always(&mut self, world: &World) -> Option<String> {
-        self.sizes(world)
-            .or_else(|| self.replicas(world))
-            .or_else(|| self.bindings(world))
+    pub(super) fn always(&mut self, cache: &Cache) -> Option<String> {
+        self.sizes(cache)
+            .or_else(|| self.replicas(cache))
+            .or_else(|| self.bindings(cache))
     }
 
     /// Never more than the surge allows, and in a calm life never fewer at work than may be missing.
-    fn sizes(&mut self, world: &World) -> Option<String> {
-        for deployment in world.deployments.all() {
+    fn sizes(&mut self, cache: &Cache) -> Option<String> {
+        for deployment in cache.deployments.all() {
             let (wanted, surge, unavailable) = bounds_of(deployment);
-            let sets = sets(world, deployment);
+            let sets = sets(cache, deployment);
             let sum: i32 = sets.iter().map(|set| crate::control::wanted(set)).sum();
             let before = self
                 .wanted
@@ -58,7 +58,7 @@ impl Checks {
                     deployment.name()
                 ));
             }
-            let ready = pods(world, &sets)
+            let ready = pods(cache, &sets)
                 .filter(|pod| is_active(pod) && is_ready(pod))
                 .count();
             let ready = i32::try_from(ready).unwrap();
@@ -79,9 +79,9 @@ impl Checks {
 
     /// No set has more pods than it wants, except while it shrinks. It may have got one and have shrunk since the last
     /// look, and whoever would take it away again may be dead.
-    fn replicas(&mut self, world: &World) -> Option<String> {
-        for set in world.replica_sets.all() {
-            let active = own_pods(world, set).filter(|pod| is_active(pod)).count();
+    fn replicas(&mut self, cache: &Cache) -> Option<String> {
+        for set in cache.replica_sets.all() {
+            let active = own_pods(cache, set).filter(|pod| is_active(pod)).count();
             let active = i32::try_from(active).unwrap();
             let wanted = crate::control::wanted(set);
             let last = self.pods.insert(set.uid().to_owned(), (active, wanted));
@@ -94,10 +94,10 @@ impl Checks {
     }
 
     /// A pod stays on its node, and no node gives more than it has.
-    fn bindings(&mut self, world: &World) -> Option<String> {
-        for node in world.nodes.all() {
+    fn bindings(&mut self, cache: &Cache) -> Option<String> {
+        for node in cache.nodes.all() {
             let mut used = Resources::default();
-            for pod in world.pods_on(node.name()) {
+            for pod in cache.pods_on(node.name()) {
                 let spec = pod.spec.as_ref()?;
                 if is_active(pod) {
                     used.add(&Resources::of_pod(spec));
@@ -124,37 +124,37 @@ fn recreates(deployment: &Deployment) -> bool {
     strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate")
 }
 
-fn sets<'w>(world: &'w World, deployment: &'w Deployment) -> Vec<&'w ReplicaSet> {
-    let all = world.replica_sets.inside(deployment.namespace());
+fn sets<'w>(cache: &'w Cache, deployment: &'w Deployment) -> Vec<&'w ReplicaSet> {
+    let all = cache.replica_sets.inside(deployment.namespace());
     all.filter(|set| set.is_governed_by(deployment.uid()))
         .map(|set| &**set)
         .collect()
 }
 
-fn own_pods<'w>(world: &'w World, set: &ReplicaSet) -> impl Iterator<Item = &'w Pod> {
+fn own_pods<'w>(cache: &'w Cache, set: &ReplicaSet) -> impl Iterator<Item = &'w Pod> {
     let uid = set.uid().to_owned();
-    let all = world.dependents(&uid).cloned().collect::<Vec<_>>();
+    let all = cache.dependents(&uid).cloned().collect::<Vec<_>>();
     all.into_iter()
-        .filter_map(|target| world.pods.get(&target.namespace, &target.name))
+        .filter_map(|target| cache.pods.get(&target.namespace, &target.name))
         .map(|pod| &**pod)
         .filter(move |pod| pod.is_governed_by(&uid))
 }
 
-fn pods<'w>(world: &'w World, sets: &[&ReplicaSet]) -> impl Iterator<Item = &'w Pod> {
+fn pods<'w>(cache: &'w Cache, sets: &[&ReplicaSet]) -> impl Iterator<Item = &'w Pod> {
     sets.iter()
-        .flat_map(|set| own_pods(world, set).collect::<Vec<_>>())
+        .flat_map(|set| own_pods(cache, set).collect::<Vec<_>>())
         .collect::<Vec<_>>()
         .into_iter()
 }
 
 /// What is not as it should be when everything has come to rest.
-pub(super) fn rest(world: &World) -> String {
+pub(super) fn rest(cache: &Cache) -> String {
     let mut wrong = String::new();
-    for deployment in world.deployments.all() {
-        deployment_rests(world, deployment, &mut wrong);
+    for deployment in cache.deployments.all() {
+        deployment_rests(cache, deployment, &mut wrong);
     }
-    for set in world.daemon_sets.all().filter(|set| !set.is_leaving()) {
-        let pods = world.pods.inside(set.namespace());
+    for set in cache.daemon_sets.all().filter(|set| !set.is_leaving()) {
+        let pods = cache.pods.inside(set.namespace());
         let own =
             pods.filter(|pod| pod.is_governed_by(set.uid()) && is_active(pod) && is_ready(pod));
         let own: Vec<_> = own.collect();
@@ -162,7 +162,7 @@ pub(super) fn rest(world: &World) -> String {
             .iter()
             .filter_map(|pod| pod.spec.as_ref()?.node_name.clone())
             .collect();
-        let (count, all) = (own.len(), world.nodes.all().count());
+        let (count, all) = (own.len(), cache.nodes.all().count());
         if nodes.len() != all || count != all {
             let _ = writeln!(
                 wrong,
@@ -176,7 +176,7 @@ pub(super) fn rest(world: &World) -> String {
             let _ = writeln!(wrong, "{}: {status:?}", set.name());
         }
     }
-    for job in world.jobs.all() {
+    for job in cache.jobs.all() {
         let status = job.status.clone().unwrap_or_default();
         let is = |kind: &str| {
             let mut all = status.conditions.iter().flatten();
@@ -188,10 +188,10 @@ pub(super) fn rest(world: &World) -> String {
             let _ = writeln!(wrong, "{}: {status:?}", job.name());
         }
     }
-    for pod in world.pods.all() {
+    for pod in cache.pods.all() {
         let owned = pod
             .controller()
-            .is_none_or(|owner| world.of_uid(&owner.uid).is_some());
+            .is_none_or(|owner| cache.of_uid(&owner.uid).is_some());
         if !owned || pod.is_leaving() {
             let _ = writeln!(
                 wrong,
@@ -201,25 +201,25 @@ pub(super) fn rest(world: &World) -> String {
             );
         }
     }
-    for service in world.services.all() {
-        endpoints_rest(world, service.name(), &mut wrong);
+    for service in cache.services.all() {
+        endpoints_rest(cache, service.name(), &mut wrong);
     }
     wrong
 }
 
-fn deployment_rests(world: &World, deployment: &Deployment, wrong: &mut String) {
+fn deployment_rests(cache: &Cache, deployment: &Deployment, wrong: &mut String) {
     let name = deployment.name();
     if deployment.is_leaving() {
         let _ = writeln!(wrong, "{name}: still leaving");
         return;
     }
     let (wanted, ..) = bounds_of(deployment);
-    let sets = sets(world, deployment);
+    let sets = sets(cache, deployment);
     let spec = deployment.spec.clone().unwrap_or_default();
     let image = |spec: Option<&k8s_openapi::api::core::v1::PodSpec>| {
         spec.and_then(|spec| spec.containers.first()?.image.clone())
     };
-    let active: Vec<&Pod> = pods(world, &sets).filter(|pod| is_active(pod)).collect();
+    let active: Vec<&Pod> = pods(cache, &sets).filter(|pod| is_active(pod)).collect();
     let right = active.iter().filter(|pod| {
         is_ready(pod) && image(pod.spec.as_ref()) == image(spec.template.spec.as_ref())
     });
@@ -254,15 +254,15 @@ fn deployment_rests(world: &World, deployment: &Deployment, wrong: &mut String) 
     }
 }
 
-fn endpoints_rest(world: &World, name: &str, wrong: &mut String) {
-    let pods = world.pods.inside("default");
+fn endpoints_rest(cache: &Cache, name: &str, wrong: &mut String) {
+    let pods = cache.pods.inside("default");
     let ready = pods.filter(|pod| {
         pod.labels().get("app").is_some_and(|app| app == name) && is_active(pod) && is_ready(pod)
     });
     let expected: BTreeSet<String> = ready
         .filter_map(|pod| pod.status.as_ref()?.pod_ip.clone())
         .collect();
-    let slices = world.slices.inside("default").filter(|slice| {
+    let slices = cache.slices.inside("default").filter(|slice| {
         slice
             .labels()
             .get("kubernetes.io/service-name")

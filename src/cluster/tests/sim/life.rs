@@ -16,8 +16,8 @@ use super::chaos::{Chance, Chaos};
 use super::checks::Checks;
 use super::user;
 use crate::driver::{Driver, Settings, Turn};
-use crate::feed::{self, Feeds, News};
-use crate::world::World;
+use crate::feed::{self, Informers, CacheUpdate};
+use crate::cache::Cache;
 
 /// Nodes of a cluster.
 const NODES: u64 = 4;
@@ -38,9 +38,9 @@ pub(super) struct Life {
     chaos: Arc<Chaos>,
     driver: Option<Driver>,
     agents: Vec<Agent>,
-    feeds: Feeds,
+    informers: Informers,
     /// What there is, as someone sees it who only watches.
-    world: World,
+    cache: Cache,
     checks: Checks,
     calm: bool,
     /// Steps, pods run, controllers killed, writes failed.
@@ -69,11 +69,11 @@ impl Life {
             agent.join(&objects, clock.now()).await;
         }
         let chaos = Arc::new(Chaos::new(objects.clone(), seed, if calm { 0 } else { 5 }));
-        let mut world = World::new(feed::kinds());
-        let feeds = Feeds::open(&objects, feed::everything(), |kind, object| {
-            world.set(kind, &object).unwrap();
+        let mut cache = Cache::new(feed::kinds());
+        let informers = Informers::open(&objects, feed::everything(), |kind, object| {
+            cache.set(kind, &object).unwrap();
         });
-        let feeds = feeds.await.unwrap();
+        let informers = informers.await.unwrap();
         Self {
             seed,
             chance: Chance::new(seed),
@@ -82,8 +82,8 @@ impl Life {
             chaos,
             driver: None,
             agents,
-            feeds,
-            world,
+            informers,
+            cache,
             checks: Checks::new(calm),
             calm,
             told: [0; 4],
@@ -96,7 +96,7 @@ impl Life {
         user::begin(&self.objects, &mut self.chance).await;
         while self.clock.now() < end {
             if self.chance.percent(if self.calm { 2 } else { 12 }) {
-                user::act(&self.objects, &self.world, &mut self.chance, self.calm).await;
+                user::act(&self.objects, &self.cache, &mut self.chance, self.calm).await;
             }
             if !self.calm {
                 self.fault();
@@ -108,7 +108,7 @@ impl Life {
     /// Everything is mended; then everything must come to rest as it should be.
     pub(super) async fn end(&mut self) {
         self.chaos.die_after(-1);
-        user::let_rest(&self.objects, &self.world).await;
+        user::let_rest(&self.objects, &self.cache).await;
         for agent in &mut self.agents {
             (agent.alive, agent.connected, agent.calm) = (true, true, true);
         }
@@ -116,7 +116,7 @@ impl Life {
         let mut wrong = String::new();
         while self.clock.now() < end {
             self.step().await;
-            wrong = super::checks::rest(&self.world);
+            wrong = super::checks::rest(&self.cache);
             if wrong.is_empty() {
                 break;
             }
@@ -154,12 +154,12 @@ impl Life {
         let mut changed = self.look().await;
         for agent in &mut self.agents {
             agent
-                .tick(&self.objects, &self.world, &mut self.chance, now)
+                .tick(&self.objects, &self.cache, &mut self.chance, now)
                 .await;
         }
         self.drive().await;
         changed |= self.look().await;
-        if changed && let Some(wrong) = self.checks.always(&self.world) {
+        if changed && let Some(wrong) = self.checks.always(&self.cache) {
             panic!("seed {} at {now}: {wrong}", self.seed);
         }
     }
@@ -198,18 +198,18 @@ impl Life {
     async fn look(&mut self) -> bool {
         let mut changed = false;
         loop {
-            let news = self.feeds.ready(&self.objects).await.unwrap();
+            let news = self.informers.ready(&self.objects).await.unwrap();
             if news.is_empty() {
                 return changed;
             }
             changed = true;
             for item in news {
                 match item {
-                    News::Is(kind, object) => {
-                        self.world.set(kind, &object).unwrap();
+                    CacheUpdate::Is(kind, object) => {
+                        self.cache.set(kind, &object).unwrap();
                     }
-                    News::Gone { target, .. } => {
-                        self.world.remove(&target);
+                    CacheUpdate::Gone { target, .. } => {
+                        self.cache.remove(&target);
                     }
                 }
             }

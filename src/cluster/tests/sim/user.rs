@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::chaos::Chance;
 use crate::object::Facts;
-use crate::world::World;
+use crate::cache::Cache;
 
 /// Names that users give.
 const NAMES: [&str; 3] = ["web", "api", "db"];
@@ -28,7 +28,7 @@ pub(super) async fn begin(objects: &LocalObjects, chance: &mut Chance) {
 }
 
 /// One thing that a user does.
-pub(super) async fn act(objects: &LocalObjects, world: &World, chance: &mut Chance, calm: bool) {
+pub(super) async fn act(objects: &LocalObjects, cache: &Cache, chance: &mut Chance, calm: bool) {
     let name = NAMES[usize::try_from(chance.below(3)).unwrap()];
     let deployment = Target::new(&DEPLOYMENT, "default", name);
     let image = format!("web:{}", chance.below(4));
@@ -54,7 +54,7 @@ pub(super) async fn act(objects: &LocalObjects, world: &World, chance: &mut Chan
             .await;
         }
         45..55 => {
-            let pods: Vec<_> = world.pods.inside("default").collect();
+            let pods: Vec<_> = cache.pods.inside("default").collect();
             let at = usize::try_from(chance.below(pods.len().max(1) as u64)).unwrap();
             if let Some(pod) = pods.get(at) {
                 delete(objects, &Target::new(&POD, "default", pod.name()), None).await;
@@ -95,7 +95,7 @@ pub(super) async fn act(objects: &LocalObjects, world: &World, chance: &mut Chan
         }
         88..94 => make(objects, &SERVICE, service(name)).await,
         _ => {
-            let nodes: Vec<_> = world.nodes.all().collect();
+            let nodes: Vec<_> = cache.nodes.all().collect();
             let at = usize::try_from(chance.below(nodes.len().max(1) as u64)).unwrap();
             if let Some(node) = nodes.get(at) {
                 let patch = json!({ "spec": { "unschedulable": chance.percent(50) } });
@@ -106,12 +106,12 @@ pub(super) async fn act(objects: &LocalObjects, world: &World, chance: &mut Chan
 }
 
 /// Ends what would keep the cluster from coming to rest.
-pub(super) async fn let_rest(objects: &LocalObjects, world: &World) {
-    for deployment in world.deployments.inside("default") {
+pub(super) async fn let_rest(objects: &LocalObjects, cache: &Cache) {
+    for deployment in cache.deployments.inside("default") {
         let target = Target::new(&DEPLOYMENT, "default", deployment.name());
         change(objects, &target, json!({ "spec": { "paused": false } })).await;
     }
-    for node in world.nodes.all() {
+    for node in cache.nodes.all() {
         let target = Target::new(&NODE, "", node.name());
         change(
             objects,

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use orc_host::container::{ContainerSpec, Mount, NamespaceMode, NetworkMode};
 use orc_host::network::Protocol;
-use orc_host::swarm::{Beside, ServiceMode, ServicePort, ServiceSpec, TaskSpec};
+use orc_host::swarm::{Sidecar, ServiceMode, ServicePort, ServiceSpec, TaskSpec};
 use serde_json::Value;
 
 use super::town::service;
@@ -47,7 +47,7 @@ fn cases() -> Vec<(&'static str, ServiceSpec)> {
         options: Vec::new(),
     };
     together.task.container.mounts = vec![volume("/cache")];
-    together.task.beside = vec![Beside {
+    together.task.beside = vec![Sidecar {
         name: "vpn".into(),
         after: [("app".into(), true)].into(),
         task: TaskSpec {

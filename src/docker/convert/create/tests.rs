@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use orc_host::block_io::{BlockIo, DeviceRate, DeviceWeight};
 use orc_host::container::{
-    Content, FileSource, GivenFile, Mount, NamespaceMode, Resources, RestartPace, Submounts,
+    Content, FileSource, GivenFile, Mount, NamespaceMode, Resources, RestartTiming, Submounts,
     VolumesFrom,
 };
 use orc_host::image::Healthcheck;
@@ -112,7 +112,7 @@ fn everything() -> ContainerSpec {
         dns_options: vec!["ndots:2".into()],
         extra_hosts: vec![("six".into(), "fd00::1".into())],
         restart: RestartPolicy::OnFailure { max_retries: None },
-        restart_pace: RestartPace {
+        restart_pace: RestartTiming {
             delay: Some(Duration::from_millis(1500)),
             window: Some(Duration::from_secs(60)),
             max_attempts: Some(3),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use orc_base::Kind;
 use orc_host::container::{
-    ContainerSpec, LogConfig, NetworkMode, Resources, RestartPace, RestartPolicy, Ulimit,
+    ContainerSpec, LogConfig, NetworkMode, Resources, RestartPolicy, RestartTiming, Ulimit,
 };
 use orc_host::image::Healthcheck;
 use orc_host::network::{EndpointSpec, Protocol};
@@ -58,7 +58,7 @@ fn much() -> ServiceSpec {
         dns_options: words(&["a"]),
         extra_hosts: vec![pair("db", "1.2.3.4")],
         restart: RestartPolicy::OnFailure { max_retries: None },
-        restart_pace: RestartPace {
+        restart_pace: RestartTiming {
             delay: Some(Duration::from_secs(1)),
             window: Some(Duration::from_secs(9)),
             max_attempts: Some(3),
@@ -177,9 +177,9 @@ fn wishes_come_back() {
     wishes.push(container(ContainerSpec {
         entrypoint: Some(Vec::new()),
         restart: RestartPolicy::Always,
-        restart_pace: RestartPace {
+        restart_pace: RestartTiming {
             delay: Some(Duration::ZERO),
-            ..RestartPace::default()
+            ..RestartTiming::default()
         },
         network_mode: NetworkMode::Host,
         platform: Some("linux/amd64".into()),

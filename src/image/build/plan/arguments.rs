@@ -10,7 +10,7 @@ use orc_base::{Result, spelling};
 
 use crate::build::plan::findings::Findings;
 use crate::build::plan::options::PlanOptions;
-use crate::dockerfile::ast::{Dockerfile, Instruction, Kind, Place};
+use crate::dockerfile::ast::{Dockerfile, Instruction, Kind, Location};
 use crate::dockerfile::checks::Rule;
 use crate::dockerfile::environment::Environment;
 use crate::dockerfile::words::{Expanded, Words};
@@ -99,7 +99,7 @@ fn predefined(dockerfile: &Dockerfile, options: &PlanOptions) -> Environment {
 /// Expands a part of a `FROM`; a name that no `ARG` has is a finding.
 pub(crate) fn in_from(
     text: &str,
-    place: &Place,
+    place: &Location,
     dockerfile: &Dockerfile,
     globals: &Globals,
     findings: &mut Findings<'_>,
@@ -200,7 +200,7 @@ pub(crate) fn check_given<'i>(
                 .unwrap_or_default();
             let message =
                 format!("Build argument '{name}' is not used by any ARG instruction{hint}");
-            findings.add(&Place::default(), Rule::UnusedBuildArg, message);
+            findings.add(&Location::default(), Rule::UnusedBuildArg, message);
         }
     }
 }

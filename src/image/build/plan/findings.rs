@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
 
-use crate::dockerfile::ast::{Dockerfile, Place};
+use crate::dockerfile::ast::{Dockerfile, Location};
 use crate::dockerfile::checks::{Checks, Rule, Warning};
 
 /// How many findings of the plan are told, beside those of the text.
@@ -33,7 +33,7 @@ impl<'a> Findings<'a> {
     }
 
     /// Adds one, unless the file or the comments above the instruction turn it off.
-    pub(crate) fn add(&mut self, place: &Place, rule: Rule, message: impl Into<String>) {
+    pub(crate) fn add(&mut self, place: &Location, rule: Rule, message: impl Into<String>) {
         if self.is_full() {
             return;
         }

@@ -2,15 +2,15 @@
 
 use crate::build::plan::findings::Findings;
 use crate::config::ImageConfig;
-use crate::dockerfile::ast::{Command, Instruction, Kind, Place};
+use crate::dockerfile::ast::{Command, Instruction, Kind, Location};
 use crate::dockerfile::checks::Rule;
 
 /// The lines of what should be there once in a stage.
 #[derive(Default)]
 pub(crate) struct Review {
-    cmd: Option<Place>,
-    entrypoint: Option<Place>,
-    healthcheck: Option<Place>,
+    cmd: Option<Location>,
+    entrypoint: Option<Location>,
+    healthcheck: Option<Location>,
 }
 
 impl Review {

@@ -10,7 +10,7 @@ use crate::build::plan::stages::{Origin, from_root};
 use crate::build::plan::text;
 use crate::build::plan::walk::{State, Walk};
 use crate::dockerfile::apply;
-use crate::dockerfile::ast::{Command, Heredoc, Place, RawMount, Run, RunNetwork};
+use crate::dockerfile::ast::{Command, Heredoc, Location, RawMount, Run, RunNetwork};
 use crate::dockerfile::environment::Environment;
 use crate::dockerfile::expand::Expander;
 use crate::dockerfile::mount::{CacheSharing, MountKind, MountOptions};
@@ -26,7 +26,7 @@ pub(crate) fn plan(
     state: &mut State,
     run: &Run,
     mut expander: Expander<'_>,
-    place: &Place,
+    place: &Location,
     trigger: bool,
 ) -> Result<()> {
     let (command, files) = command(run)?;

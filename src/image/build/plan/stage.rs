@@ -7,7 +7,7 @@ use crate::build::plan::review::Review;
 use crate::build::plan::text::shown;
 use crate::build::plan::walk::{State, Walk};
 use crate::build::plan::{run, transfer};
-use crate::dockerfile::ast::{Argument, Instruction, Kind, Place};
+use crate::dockerfile::ast::{Argument, Instruction, Kind, Location};
 use crate::dockerfile::checks::Rule;
 use crate::dockerfile::environment::MAX_VARIABLES;
 use crate::dockerfile::expand::Expander;
@@ -75,7 +75,7 @@ impl Walk<'_, '_> {
     fn arguments(
         &mut self,
         state: &mut State,
-        place: &Place,
+        place: &Location,
         arguments: &[Argument],
         escape: char,
     ) -> Result<()> {
@@ -118,7 +118,7 @@ impl Walk<'_, '_> {
         index: usize,
         state: &mut State,
         path: &str,
-        place: &Place,
+        place: &Location,
         text: String,
     ) -> Result<()> {
         if !state.workdir_set && !path.starts_with('/') {
@@ -142,7 +142,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    fn ports(&mut self, place: &Place, words: &[String]) -> Result<()> {
+    fn ports(&mut self, place: &Location, words: &[String]) -> Result<()> {
         for word in words {
             for (rule, message) in ports::read(word)?.warnings {
                 self.findings.add(place, rule, message);

@@ -1,6 +1,6 @@
 //! An instruction as people see it: on one line, its keyword in capitals, variables expanded.
 
-use crate::dockerfile::ast::{Command, Place, Run};
+use crate::dockerfile::ast::{Command, Location, Run};
 use crate::dockerfile::environment::Environment;
 use crate::dockerfile::heredoc;
 use crate::dockerfile::words::{Quotes, Words};
@@ -8,7 +8,7 @@ use crate::dockerfile::words::{Quotes, Words};
 /// The text of an instruction; `trigger` when the base makes it done. What cannot be expanded, as it
 /// is no row of words for us but something for a shell, stays as it is written.
 pub(crate) fn shown(
-    place: &Place,
+    place: &Location,
     environment: &Environment,
     escape: char,
     trigger: bool,

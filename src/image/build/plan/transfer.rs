@@ -7,7 +7,7 @@ use crate::build::graph::{Copy, CopyFrom, InlineFile, Op, Source};
 use crate::build::plan::stages::{Origin, from_root, is_git, is_remote};
 use crate::build::plan::walk::{State, Walk};
 use crate::digest::Digest;
-use crate::dockerfile::ast::{Place, Transfer};
+use crate::dockerfile::ast::{Location, Transfer};
 use crate::dockerfile::checks::Rule;
 use crate::dockerfile::glob::Glob;
 use crate::dockerfile::ignore::Ignore;
@@ -20,7 +20,7 @@ pub(crate) fn plan(
     state: &mut State,
     transfer: &Transfer,
     add: bool,
-    place: &Place,
+    place: &Location,
     text: String,
 ) -> Result<()> {
     check(transfer, add)?;
@@ -103,7 +103,7 @@ fn tree(
     index: usize,
     transfer: &Transfer,
     add: bool,
-    place: &Place,
+    place: &Location,
 ) -> Result<Option<usize>> {
     let paths = transfer
         .sources
@@ -198,7 +198,7 @@ fn line(transfer: &Transfer, add: bool) -> String {
 }
 
 /// Tells of a source that the ignore file leaves out.
-fn ignored(walk: &mut Walk<'_, '_>, transfer: &Transfer, add: bool, place: &Place) {
+fn ignored(walk: &mut Walk<'_, '_>, transfer: &Transfer, add: bool, place: &Location) {
     let ignore = &walk.stages.options.ignore;
     // What is taken back again is too hard to tell from here.
     if ignore.is_empty() || ignore.takes_back() {

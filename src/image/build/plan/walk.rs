@@ -14,7 +14,7 @@ use crate::build::plan::stages::{Node, Origin, Stages};
 use crate::build::plan::steps::Steps;
 use crate::config::{ConfigFile, History};
 use crate::dockerfile::apply::Metadata;
-use crate::dockerfile::ast::{Argument, Place};
+use crate::dockerfile::ast::{Argument, Location};
 use crate::dockerfile::checks::Rule;
 use crate::dockerfile::environment::{Environment, MAX_VARIABLES};
 use crate::dockerfile::paths;
@@ -208,7 +208,7 @@ impl Walk<'_, '_> {
     }
 
     /// Tells of variables that had no value and that no `ARG` names.
-    pub(crate) fn undefined(&mut self, state: &State, place: &Place, unset: BTreeSet<String>) {
+    pub(crate) fn undefined(&mut self, state: &State, place: &Location, unset: BTreeSet<String>) {
         for name in unset {
             if self.findings.is_full() {
                 return;
@@ -231,7 +231,7 @@ impl Walk<'_, '_> {
         &mut self,
         index: usize,
         state: &mut State,
-        place: &Place,
+        place: &Location,
         text: String,
         history: usize,
         op: Op,
