@@ -27,7 +27,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::daemon::config::Config;
 use crate::daemon::socket::Socket;
 use crate::daemon::systemd::{ContainersUnit, RUNTIME_CGROUP};
-use crate::member::Member;
+use orc_node::Member;
 
 /// The exit code when another daemon holds the lock (`EX_TEMPFAIL` of sysexits.h).
 pub(crate) const LOCKED: u8 = 75;

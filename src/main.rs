@@ -14,7 +14,6 @@ mod daemon;
 #[cfg(test)]
 #[path = "../tests/fixtures/mod.rs"]
 mod fixtures;
-mod member;
 #[cfg(target_env = "gnu")]
 mod nss;
 mod storage;

@@ -10,16 +10,26 @@ use std::path::{Path, PathBuf};
 /// Every layer and the layers it may use, from the ground up.
 const LAYERS: &[(&str, &[&str])] = &[
     ("base", &[]),
+    ("linux", &["base"]),
     ("host", &["base"]),
-    ("image", &["base"]),
-    ("runtime", &["base"]),
-    ("net", &["base"]),
-    ("engine", &["base", "host", "image", "runtime", "net"]),
+    ("image", &["base", "linux"]),
+    ("runtime", &["base", "linux"]),
+    ("net", &["base", "linux"]),
+    (
+        "engine",
+        &["base", "linux", "host", "image", "runtime", "net"],
+    ),
     ("docker", &["base", "host"]),
     ("compose", &["base", "host"]),
     ("store", &["base"]),
     ("kube", &["base", "store"]),
     ("cluster", &["base", "host", "kube"]),
+    (
+        "node",
+        &[
+            "base", "host", "net", "engine", "docker", "store", "kube", "cluster",
+        ],
+    ),
 ];
 
 /// The crates of the tests, which a layer's `testing.rs` may use: only tests compile it.

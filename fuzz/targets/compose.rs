@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use libfuzzer_sys::fuzz_target;
 use orc_base::{Error, Result};
-use orc_compose::files::{Files, Found};
+use orc_compose::load::files::{Files, Found};
 use orc_compose::load::{LoadOptions, load_from};
-use orc_compose::render::{Format, render};
+use orc_compose::output::render::{Format, render};
 
 /// Where the project is.
 const HOME: &str = "/home/demo";

@@ -6,11 +6,11 @@ use libfuzzer_sys::fuzz_target;
 use orc_image::build::graph::Bases;
 use orc_image::build::plan::make::{plan, wanted};
 use orc_image::build::plan::options::PlanOptions;
-use orc_image::config::ConfigFile;
+use orc_image::oci::config::ConfigFile;
 use orc_image::dockerfile::ast::Dockerfile;
 use orc_image::dockerfile::environment::Environment;
 use orc_image::dockerfile::expand::Expander;
-use orc_image::platform::Platform;
+use orc_image::oci::platform::Platform;
 
 /// Triggers of bases may want more bases; these have none, so once more is enough.
 const ROUNDS: usize = 3;

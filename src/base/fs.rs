@@ -1,7 +1,7 @@
 //! Files of orc's own that must survive a crash whole.
 //!
 //! Paths here are ours; whatever an image, a container or a user names goes through
-//! [`crate::root::Root`].
+//! [`orc_linux::root::Root`].
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{Read, Write};

@@ -1,20 +1,26 @@
 //! `build`: what was typed as a build, its progress, and what becomes of the image.
 
+pub(crate) mod base_images;
+pub(crate) mod context;
+pub(crate) mod options;
+pub(crate) mod output;
+pub(crate) mod upload;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use futures_util::StreamExt;
 use orc_base::{Context, Error, Result, fs, units};
 use orc_host::Host;
+use orc_host::Images as _;
 use orc_host::container::Resources;
 use orc_host::image_build::{
     BuildEvent, BuildRequest, BuildSpec, ContextSource, DockerfileSource, MAX_SECRET, Secret,
     SshAgent,
 };
 
-use crate::cli::build_context::{Material, identified, material, open_directory};
-use crate::cli::build_flags::Build;
-use crate::cli::build_output;
+use crate::cli::build::context::{Material, identified, material, open_directory};
+use crate::cli::build::options::Build;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::build::{self as parse, Output, SecretFrom};
 use crate::cli::parse::mount::absolute;
@@ -66,7 +72,7 @@ impl Build {
             write(path, &metadata(&image, &tags))?;
         }
         for output in &outputs {
-            build_output::carry_out(&*host, output, &image, &tags, mode).await?;
+            output::carry_out(&*host, output, &image, &tags, mode).await?;
         }
         if outputs.iter().any(is_files) && !outputs.iter().any(is_image) && tags.is_empty() {
             // Only its files were wanted. Somebody may have named or used it meanwhile.

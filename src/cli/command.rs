@@ -8,21 +8,24 @@ use orc_host::swarm::SourceKind;
 
 use crate::cli::apply::command::Apply;
 use crate::cli::apply::delete::Delete;
+use crate::cli::build::options;
 use crate::cli::completion::{Completion, Man};
 use crate::cli::compose::command::{Compose, ShortDown, ShortPlan, ShortUp};
-use crate::cli::daemon::Daemon;
+use crate::cli::container::{
+    commit, cp, exec, lifecycle, logs, look, ps, run, start, stats, update,
+};
+use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::failure::Outcome;
+use crate::cli::image::{images, login, registry, transfer};
 use crate::cli::kube::command::Kube;
-use crate::cli::place::DaemonEndpoint;
 use crate::cli::service::command::Service;
 use crate::cli::session::Session;
-use crate::cli::sources::Sources;
 use crate::cli::stacks::command::Stack;
-use crate::cli::{
-    build_flags, commit, cp, doctor, exec, groups, help, images, inspect, lab, lifecycle, login,
-    logs, look, networks, nodes, ps, registry, run, start, stats, swarm, system, transfer, update,
-    usage, volumes, why,
-};
+use crate::cli::swarm::sources::Sources;
+use crate::cli::swarm::{self, nodes, why};
+use crate::cli::system::daemon::Daemon;
+use crate::cli::system::{self, doctor};
+use crate::cli::{groups, help, inspect, lab, networks, usage, volumes};
 use crate::ui::{error, out};
 
 /// A container engine with built-in Compose, Swarm and Kubernetes
@@ -107,7 +110,7 @@ enum Command {
     Container(groups::Containers),
 
     /// Build an image from a Dockerfile
-    Build(Box<build_flags::Build>),
+    Build(Box<options::Build>),
     /// List images
     Images(images::List),
     /// Pull an image from a registry

@@ -5,7 +5,7 @@ use std::path::Path;
 use orc_base::{Error, Kind, Result};
 use orc_docker::Client;
 
-use crate::cli::place::DaemonEndpoint;
+use crate::cli::endpoint::DaemonEndpoint;
 use crate::daemon::autostart;
 
 /// The daemon of `place`, started when none answers.

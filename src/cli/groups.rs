@@ -2,12 +2,15 @@
 
 use clap::Subcommand;
 
-use crate::cli::failure::Outcome;
-use crate::cli::session::Session;
-use crate::cli::{
-    build_flags, commit, cp, exec, images, inspect, lifecycle, logs, look, prune, ps, run, start,
-    stats, transfer, update,
+use crate::cli::build::options;
+use crate::cli::container::{
+    commit, cp, exec, lifecycle, logs, look, ps, run, start, stats, update,
 };
+use crate::cli::failure::Outcome;
+use crate::cli::image::{images, transfer};
+use crate::cli::inspect;
+use crate::cli::session::Session;
+use crate::cli::system::prune;
 
 /// Manage containers
 #[derive(Debug, Subcommand)]
@@ -103,7 +106,7 @@ impl Containers {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Images {
     /// Build an image from a Dockerfile
-    Build(Box<build_flags::Build>),
+    Build(Box<options::Build>),
     /// Show the history of an image
     History(images::History),
     /// Create an image from a root filesystem tar archive
@@ -154,7 +157,7 @@ impl Images {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Builder {
     /// Build an image from a Dockerfile
-    Build(Box<build_flags::Build>),
+    Build(Box<options::Build>),
     /// Remove build cache
     Prune(prune::Builds),
 }

@@ -6,13 +6,14 @@ use clap::{Args, ValueEnum};
 use orc_base::{Error, Result};
 use orc_host::network::Network;
 use orc_host::storage::UsageOf;
+use orc_host::{Containers as _, Images as _, Networks as _, System as _, Volumes as _};
 use orc_host::{Host, swarm};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::cli::failure::{Failure, OK, Outcome};
+use crate::cli::image::platform::PlatformFlag;
 use crate::cli::networks;
-use crate::cli::platform::PlatformFlag;
 use crate::cli::session::Session;
 use crate::ui::template::Node;
 use crate::ui::{error, escape, out, render, template, terminal};

@@ -12,8 +12,8 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::format_flags::FormatFlags;
 use crate::cli::inspect;
 use crate::cli::parse::{env, filter, network};
-use crate::cli::prune;
 use crate::cli::session::Session;
+use crate::cli::system::prune;
 use crate::ui::out;
 
 /// Manage networks

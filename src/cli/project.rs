@@ -7,14 +7,14 @@ use std::sync::Arc;
 use clap::Args;
 use orc_base::{Context, Error, Kind, Result};
 use orc_compose::converge;
+use orc_compose::load::remote::Remotes;
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
-use orc_compose::remote::Remotes;
 
 use crate::cli::compose::remote::consent;
 use crate::cli::compose::remote::fetcher::Fetcher;
 use crate::cli::compose::settings::Settings;
-use crate::cli::place::DaemonEndpoint;
+use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::session::Session;
 use crate::ui::color::Ansi;
 use crate::ui::progress::Mode;

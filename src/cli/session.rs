@@ -11,9 +11,10 @@ use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
 use tokio::sync::OnceCell;
 
-use crate::cli::place::DaemonEndpoint;
+use crate::cli::build::upload;
+use crate::cli::connect;
+use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::user_settings::UserSettings;
-use crate::cli::{build_transfer, connect};
 
 /// One run of the command line.
 pub(crate) struct Session {
@@ -58,7 +59,7 @@ impl Session {
             let client = connect::connect(&self.place).await?;
             let settings = UserSettings::new(&self.place.socket()?);
             let client = client.with_settings(Arc::new(settings));
-            Ok(Arc::new(client.with_build_hook(build_transfer::build)))
+            Ok(Arc::new(client.with_build_hook(upload::build)))
         });
         client.await.map(Arc::clone)
     }

@@ -1,5 +1,10 @@
 //! `swarm …`: this machine's part in a cluster.
 
+pub(crate) mod nodes;
+pub(crate) mod recovery;
+pub(crate) mod sources;
+pub(crate) mod why;
+
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -9,9 +14,8 @@ use orc_host::swarm::{
     address,
 };
 
+use crate::cli::container::run::read_file;
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::recovery;
-use crate::cli::run::read_file;
 use crate::cli::session::Session;
 use crate::ui::out;
 

@@ -1,13 +1,19 @@
 //! `version`, `info` and `system prune`.
 
+pub(crate) mod daemon;
+pub(crate) mod disk;
+pub(crate) mod doctor;
+pub(crate) mod install;
+pub(crate) mod prune;
+
 use clap::{Args, Subcommand};
 use orc_base::units;
 use orc_host::swarm::{LocalNode, LocalState};
 use serde_json::json;
 
+use crate::cli::connect;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::cli::{connect, disk, install, prune};
 use crate::ui::format::{Format, Row};
 use crate::ui::{escape, out};
 
@@ -27,7 +33,7 @@ pub(crate) enum System {
     /// Remove unused data
     Prune(prune::Everything),
     /// Stream events from the daemon
-    Events(crate::cli::look::Events),
+    Events(crate::cli::container::look::Events),
 }
 
 impl System {
@@ -56,7 +62,7 @@ pub(crate) struct Version {
 impl Version {
     /// Starts no daemon.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        use orc_host::Host;
+        use orc_host::System as _;
         let version = env!("CARGO_PKG_VERSION");
         let server = match connect::running(&session.place).await? {
             Some(client) => Some(client.info().await?),

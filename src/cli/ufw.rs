@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orc_compose::labels;
+use orc_compose::state::labels;
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::doctor::BlockedPort;
+use orc_host::{Containers as _, System as _};
 
 use crate::ui::out;
 

@@ -14,10 +14,10 @@ use orc_docker::client::Settings;
 use orc_host::image::Credentials;
 use orc_host::image_build::BuildSpec;
 use orc_host::proxy::Proxies;
-use orc_image::credentials_file::{ClientConfig, default_file};
-use orc_image::reference::Reference;
+use orc_image::credentials::config_file::{ClientConfig, default_file};
+use orc_image::oci::reference::Reference;
 
-use crate::cli::build_images;
+use crate::cli::build::base_images;
 use crate::ui::out;
 
 /// How many credential helpers run at once for a build.
@@ -45,8 +45,8 @@ impl Settings for UserSettings {
 
     async fn build_credentials(&self, spec: &BuildSpec) -> BTreeMap<String, Credentials> {
         let (named, from_dockerfile) = (
-            build_images::in_options(spec),
-            build_images::in_dockerfile(spec),
+            base_images::in_options(spec),
+            base_images::in_dockerfile(spec),
         );
         let images = named.iter().chain(from_dockerfile.iter().flatten());
         let mut registries: BTreeSet<_> = images.filter_map(|image| registry_of(image)).collect();

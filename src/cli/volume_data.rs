@@ -10,8 +10,8 @@ use orc_host::swarm::LocalState;
 use orc_host::swarm::volumes::{ClusterVolume, MoveEvent, VolumeState};
 
 use crate::cli::failure::{OK, Outcome};
+use crate::cli::image::transfer;
 use crate::cli::session::Session;
-use crate::cli::transfer;
 use crate::ui::{escape, out, terminal};
 
 /// Write a volume's contents to a tar archive

@@ -2,10 +2,11 @@
 
 use clap::{Args, Subcommand};
 use orc_base::{Error, Kind, Result};
-use orc_compose::labels::PROJECT;
+use orc_compose::state::labels::PROJECT;
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::volume::VolumeSpec;
+use orc_host::{Containers as _, Volumes as _};
 
 use crate::cli::describe;
 use crate::cli::each::each;
@@ -13,8 +14,8 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::format_flags::FormatFlags;
 use crate::cli::inspect;
 use crate::cli::parse::{env, filter};
-use crate::cli::prune;
 use crate::cli::session::Session;
+use crate::cli::system::prune;
 use crate::cli::volume_data;
 use crate::ui::format::{Column, Row};
 use crate::ui::out;

@@ -10,10 +10,10 @@ use std::fmt;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 
+use crate::cache::Cache;
 use crate::control::pods::{is_ready, phase};
 use crate::marks::{AFTER, SERVICE};
 use crate::object::Facts;
-use crate::cache::Cache;
 
 /// Compose's label of containers: `db:service_healthy:false`, joined by commas.
 const DEPENDS_ON: &str = "com.docker.compose.depends_on";
@@ -123,11 +123,11 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::feed;
+    use crate::informer;
     use crate::reference::Kind;
 
     fn cache(objects: &[(&str, Value)]) -> Cache {
-        let mut cache = Cache::new(feed::kinds());
+        let mut cache = Cache::new(informer::kinds());
         for (kind, object) in objects {
             let kind = match *kind {
                 "Job" => Kind::of::<Job>(),

@@ -7,16 +7,17 @@
 
 mod after;
 pub mod agent;
+pub mod cache;
 pub mod control;
 pub mod driver;
+mod events;
 pub mod extras;
-mod feed;
-pub mod figures;
 pub mod id;
+mod informer;
 mod labels;
 pub mod marks;
+pub mod metrics;
 pub mod network;
-mod notes;
 mod object;
 pub mod operation;
 pub mod reference;
@@ -24,7 +25,6 @@ pub mod sched;
 pub mod swarm;
 pub mod volume;
 pub mod why;
-pub mod cache;
 mod write;
 
 #[cfg(test)]

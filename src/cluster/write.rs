@@ -4,7 +4,7 @@ use orc_base::Result;
 use orc_kube::{DeleteOptions, Patch, Propagation, Scope, Subresource, Target, Write};
 use serde_json::{Value, json};
 
-use crate::feed::row_of;
+use crate::informer::row_of;
 use crate::operation::{Action, Dependents, Guard, Part};
 use crate::reference::Ref;
 

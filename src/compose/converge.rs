@@ -1,5 +1,12 @@
 //! Carries out a plan: as much at once as its graph allows. The only branch is success or failure.
 
+pub(crate) mod hook;
+pub(crate) mod log_tail;
+pub(crate) mod stop;
+pub(crate) mod undo;
+pub(crate) mod update_monitor;
+pub(crate) mod wait;
+
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -14,18 +21,16 @@ use orc_host::container::{ContainerSpec, RemoveOptions};
 use orc_host::image::Progress;
 use orc_host::image_build::{BuildEvent, BuildRequest};
 use orc_host::stop::StopOptions;
+use orc_host::{Containers as _, Images as _, Networks as _, Volumes as _};
 
-use crate::hook;
+use crate::converge::update_monitor::{UpdateMonitor, Verdict};
+use crate::converge::wait::Changes;
 use crate::image_build::ImageBuild;
-use crate::labels;
 use crate::model::provider::Provided;
 use crate::plan::{Action, Operation, Plan};
 use crate::provider::run::{self, Said};
 use crate::provider::{NoPrograms, Programs};
-use crate::stop;
-use crate::trials::{UpdateMonitor, Verdict};
-use crate::undo;
-use crate::wait::{self, Changes};
+use crate::state::labels;
 
 /// More steps are never under way at once.
 pub const MAX_AT_ONCE: usize = 64;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use orc_base::{Context, Kind, Result};
 use orc_host::image_build::{BuildSpec, ContextSource, DockerfileSource, MAX_SECRET, Secret};
 
-use crate::files::{self, Disk, Files};
+use crate::load::files::{self, Disk, Files};
 
 /// An image to build, and what is read just before.
 #[derive(Clone, Default, PartialEq)]

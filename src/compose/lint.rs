@@ -17,13 +17,13 @@ use std::path::PathBuf;
 use orc_base::Result;
 use serde_json::{Value as Json, json};
 
-use crate::files::{self, Disk, Files};
 use crate::lint::remark::{Remark, Report, Rule};
 use crate::lint::sources::{Recorded, Sources};
 use crate::lint::variables::Outside;
+use crate::load::files::{self, Disk, Files};
 use crate::load::{LoadOptions, load_from};
 use crate::model::Project;
-use crate::node::Node;
+use crate::yaml::node::Node;
 
 /// The key that says what is ignored.
 const SETTINGS: &str = "x-orc-lint";

@@ -1,29 +1,47 @@
 //! The way from files to a [`Project`]: which files, which variables, then stage by stage. What is
 //! wrong with them is told together.
 
+pub(crate) mod assemble;
+pub(crate) mod budget;
+pub(crate) mod canonical;
+pub(crate) mod context;
+pub(crate) mod copies;
+pub(crate) mod diagnostics;
+pub(crate) mod discover;
+pub(crate) mod dotenv;
+pub(crate) mod environment;
+pub(crate) mod extends;
+pub mod files;
+pub(crate) mod foreign;
+pub(crate) mod interpolate;
+pub(crate) mod merge;
+pub(crate) mod normalize;
+pub(crate) mod reader;
+pub mod remote;
+pub(crate) mod seccomp;
+pub(crate) mod select;
+pub(crate) mod support;
+pub(crate) mod typed;
+pub(crate) mod validate;
+pub(crate) mod values;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use orc_base::{Error, Result};
 
-use crate::assemble::{Model, assemble};
-use crate::discover::{self, Wanted};
-use crate::environment::{self, Around};
-use crate::files::{Disk, Files};
-use crate::foreign;
+use crate::load::assemble::{Model, assemble};
+use crate::load::discover::Wanted;
+use crate::load::environment::Around;
+use crate::load::files::{Disk, Files};
+use crate::load::normalize::normalize;
+use crate::load::reader::Reader;
+use crate::load::remote::Remotes;
+use crate::load::select::{Selection, select};
 use crate::lower;
 use crate::model::{Finding, Foreign, Project, Severity, Subject};
-use crate::node::{Map, Node, Span, Trail};
-use crate::normalize::normalize;
-use crate::reader::Reader;
-use crate::remote::Remotes;
-use crate::seccomp;
-use crate::select::{Selection, select};
-use crate::support;
-use crate::typed;
-use crate::validate;
-use crate::values;
+use crate::yaml::node::{Map, Node, Span, Trail};
 
 /// What somebody typed, and the process around it.
 #[derive(Debug, Clone, Default)]

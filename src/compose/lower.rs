@@ -21,13 +21,13 @@ use orc_host::image::Healthcheck;
 use orc_host::network::{AddressPool, NetworkSpec};
 use orc_host::volume::VolumeSpec;
 
-use crate::digest;
-use crate::labels;
 use crate::model::Project;
 use crate::model::resources::{Network, Volume};
 use crate::model::service::{DeployRestart, Service, Ulimit as Limit};
-use crate::notation;
 use crate::provider::given;
+use crate::spec::notation;
+use crate::state::digest;
+use crate::state::labels;
 
 /// What a container depends on beside its service.
 pub(crate) struct Circumstances<'a> {

@@ -19,7 +19,7 @@ use orc_base::{Error, Result, spelling};
 use crate::model::provider::{Model, Provided};
 use crate::model::resources::{FileSource, Network, Volume};
 use crate::model::service::{Condition, Service};
-use crate::node::Node;
+use crate::yaml::node::Node;
 
 /// A project: what the files say, for one machine.
 #[derive(Debug, Clone, Default)]

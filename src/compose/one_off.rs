@@ -4,13 +4,13 @@ use orc_base::{Error, Result};
 use orc_host::container::{ContainerSpec, Mount, RestartPolicy};
 use orc_host::network::PortBinding;
 
-use crate::labels;
 use crate::lower::{self, Circumstances};
 use crate::model::Project;
 use crate::model::service::Service;
-use crate::observe::Observed;
 use crate::plan::before::before_one_off;
 use crate::plan::{BuildPolicy, Plan, PullPolicy, Up};
+use crate::state::labels;
+use crate::state::observe::Observed;
 
 /// Options of `run`.
 #[derive(Debug, Clone, PartialEq, Default)]

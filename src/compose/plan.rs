@@ -40,9 +40,9 @@ use crate::image_build::{ImageBuild, Overrides};
 use crate::model::Project;
 use crate::model::provider::Model;
 use crate::model::service::Condition;
-use crate::observe::{Observed, remembered};
 use crate::provider::call::Call;
 use crate::provider::metadata::Verb;
+use crate::state::observe::{Observed, remembered};
 
 /// What somebody wants.
 #[derive(Debug, Clone, PartialEq)]

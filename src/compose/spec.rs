@@ -6,12 +6,14 @@
 
 pub(crate) mod build;
 pub(crate) mod deploy;
+pub(crate) mod notation;
 pub(crate) mod root;
 pub(crate) mod service;
+pub(crate) mod short;
 
 use orc_base::Result;
 
-use crate::node::{Node, Trail};
+use crate::yaml::node::{Node, Trail};
 
 /// A key of a mapping.
 pub(crate) struct Field {
@@ -103,7 +105,7 @@ impl Paths<'_> {
         if is_windows_absolute(&expanded) {
             return expanded;
         }
-        crate::files::join(base, &expanded)
+        crate::load::files::join(base, &expanded)
             .to_string_lossy()
             .into_owned()
     }

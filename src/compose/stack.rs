@@ -7,7 +7,6 @@
 //! A service of the project is a service of the cluster, `PROJECT_SERVICE`, made of the same
 //! `ContainerSpec` as on one machine. What runs it, and where, is the cluster's to know.
 
-pub mod company;
 pub mod contents;
 pub mod deploy;
 pub mod job;
@@ -18,3 +17,4 @@ pub mod plan;
 mod ports;
 mod service;
 pub mod settle;
+pub mod sidecars;

@@ -6,16 +6,20 @@
 //! and text are counted, those that aliases add too; duplicate keys are noted, and the first one
 //! counts until the project is refused.
 
+pub mod documents;
+pub(crate) mod node;
+pub(crate) mod source;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use granit_parser::{Event, Marker, Options, Parser, ScalarStyle, Tag};
 use orc_base::{Error, Kind, Result};
 
-use crate::budget::Budget;
-use crate::ledger::LoadContext;
-use crate::node::{Entry, Map, Mark, Node, Span, Trail, Value};
-use crate::source::Source;
+use crate::load::budget::Budget;
+use crate::load::context::LoadContext;
+use crate::yaml::node::{Entry, Map, Mark, Node, Span, Trail, Value};
+use crate::yaml::source::Source;
 
 /// How many documents a file may have.
 const MAX_DOCUMENTS: usize = 1_000;

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use orc_base::{Error, Result};
-use orc_net::address::Subnet;
+use orc_net::addressing::address::Subnet;
+use orc_net::addressing::pools::{BridgeAddress, Pool};
+use orc_net::dns::resolv::{Nameserver, check_word};
 use orc_net::model::check_mtu;
-use orc_net::pools::{BridgeAddress, Pool};
-use orc_net::resolv::{Nameserver, check_word};
 use serde::Deserialize;
 
 /// An entry of `default-address-pools`.

@@ -20,7 +20,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use orc_base::{Error, Result};
-use orc_host::Host;
+use orc_host::Files as _;
 use orc_host::archive::{CommitSpec, PathArchive, PathChange, PathStat, WriteOptions};
 use orc_host::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
@@ -206,7 +206,7 @@ fn path_stat(headers: &hyper::HeaderMap) -> Result<PathStat> {
 }
 
 #[async_trait]
-impl Host for Client {
+impl orc_host::System for Client {
     async fn info(&self) -> Result<Info> {
         info::from_wire(
             Ask::get(Address::new("/info"))
@@ -226,6 +226,100 @@ impl Host for Client {
         ))
     }
 
+    async fn disk_usage(&self, of: &UsageOf) -> Result<DiskUsage> {
+        let types = disk::types(of);
+        let address = types
+            .iter()
+            .fold(Address::new("/system/df").extended(), |address, kind| {
+                address.with("type", kind)
+            });
+        let address = of
+            .only
+            .iter()
+            .fold(address, |address, name| address.with("container", name));
+        let answer: wire::disk::DiskUsage = Ask::get(address).read(&self.connections).await?;
+        answer
+            .orc_usage
+            .ok_or_else(|| Error::internal("incomplete response from the daemon"))
+    }
+
+    async fn prune(&self, prune: &Prune) -> Result<Pruned> {
+        let (path, filters) = disk::of_prune(prune);
+        let ask = Ask::post(Address::new(path).filtered(&filters));
+        let connections = &self.connections;
+        Ok(match prune.what {
+            Prunable::Containers => {
+                let reply: wire::container::Pruned = ask.read(connections).await?;
+                Pruned {
+                    removed: reply.containers_deleted,
+                    bytes: reply.space_reclaimed,
+                    ..Pruned::default()
+                }
+            }
+            Prunable::Networks => {
+                let reply: wire::network::Pruned = ask.read(connections).await?;
+                Pruned {
+                    removed: reply.networks_deleted,
+                    ..Pruned::default()
+                }
+            }
+            Prunable::Volumes { .. } => {
+                let reply: wire::volume::Pruned = ask.read(connections).await?;
+                Pruned {
+                    removed: reply.volumes_deleted,
+                    bytes: reply.space_reclaimed,
+                    ..Pruned::default()
+                }
+            }
+            Prunable::Images { .. } => {
+                let reply: wire::image::Pruned = ask.read(connections).await?;
+                let images = reply.images_deleted.into_iter();
+                Pruned {
+                    images: images.map(image::removal_from_wire).collect(),
+                    bytes: reply.space_reclaimed,
+                    ..Pruned::default()
+                }
+            }
+        })
+    }
+
+    async fn prune_build_cache(&self, prune: &CachePrune) -> Result<Pruned> {
+        let keep = prune.keep_bytes.map(|bytes| bytes.to_string());
+        let address = Address::new("/build/prune")
+            .flag("all", prune.all)
+            .maybe("reserved-space", keep.as_deref())
+            .filtered(&disk::of_cache_prune(prune));
+        let reply: wire::disk::BuildsPruned = Ask::post(address).read(&self.connections).await?;
+        Ok(Pruned {
+            removed: reply.caches_deleted,
+            bytes: reply.space_reclaimed,
+            ..Pruned::default()
+        })
+    }
+
+    async fn diagnose(&self) -> Result<Vec<Check>> {
+        Ask::post(Address::new("/orc/v1/doctor"))
+            .read(&self.connections)
+            .await
+    }
+
+    async fn blocked_ports(&self) -> Result<Vec<BlockedPort>> {
+        Ask::get(Address::new("/orc/v1/blocked-ports"))
+            .read(&self.connections)
+            .await
+    }
+
+    async fn check_storage(&self, options: CheckOptions) -> Result<CheckReport> {
+        let address = Address::new("/orc/system/check")
+            .flag("quick", options.quick)
+            .flag("repair", options.repair);
+        let ask = self.settings.outbound(Ask::post(address))?;
+        ask.read(&self.connections).await
+    }
+}
+
+#[async_trait]
+impl orc_host::Containers for Client {
     async fn create_container(&self, name: Option<&str>, spec: &ContainerSpec) -> Result<Created> {
         let address = Address::new("/containers/create")
             .maybe("name", name)
@@ -368,7 +462,10 @@ impl Host for Client {
         let address = Address::of("/containers/{}/stats", name).extended();
         stats::from_wire(Ask::get(address).read(&self.connections).await?)
     }
+}
 
+#[async_trait]
+impl orc_host::Files for Client {
     async fn stat_path(&self, name: &str, path: &str) -> Result<PathStat> {
         let address = Address::of("/containers/{}/archive", name).with("path", path);
         let answer = Ask::head(address).answer(&self.connections).await;
@@ -440,7 +537,10 @@ impl Host for Client {
         let reply: wire::archive::CommitReply = Ask::post(address).read(&self.connections).await?;
         Ok(reply.id)
     }
+}
 
+#[async_trait]
+impl orc_host::Execs for Client {
     async fn create_exec(&self, name: &str, spec: &ExecSpec) -> Result<String> {
         let ask = Ask::post(Address::of("/containers/{}/exec", name)).json(&exec::body(spec))?;
         let reply: wire::exec::CreateReply = ask.read(&self.connections).await?;
@@ -473,7 +573,10 @@ impl Host for Client {
         let address = sized(Address::of("/exec/{}/resize", exec), size);
         Ask::post(address).done(&self.connections).await
     }
+}
 
+#[async_trait]
+impl orc_host::Images for Client {
     async fn pull_image(
         &self,
         reference: &str,
@@ -572,7 +675,10 @@ impl Host for Client {
             None => self.send_build(request).await,
         }
     }
+}
 
+#[async_trait]
+impl orc_host::Registries for Client {
     async fn log_in(&self, registry: &str, credentials: &Credentials) -> Result<Login> {
         let body = registry::login_to_wire(registry, credentials);
         let ask = Ask::post(Address::new("/auth")).json(&body)?;
@@ -642,7 +748,13 @@ impl Host for Client {
         let ask = Ask::post(Address::new("/orc/registry")).json(&body)?;
         ask.lines(&self.connections).await
     }
+}
 
+#[async_trait]
+impl orc_host::Sandboxes for Client {}
+
+#[async_trait]
+impl orc_host::Networks for Client {
     async fn create_network(&self, spec: &NetworkSpec) -> Result<String> {
         let ask = Ask::post(Address::new("/networks/create")).json(&network::body(spec))?;
         let reply: wire::network::CreateReply = ask.read(&self.connections).await?;
@@ -688,7 +800,10 @@ impl Host for Client {
             .done(&self.connections)
             .await
     }
+}
 
+#[async_trait]
+impl orc_host::Volumes for Client {
     async fn create_volume(&self, spec: &VolumeSpec) -> Result<Volume> {
         let address = Address::new("/volumes/create").extended();
         volume::from_wire(
@@ -713,97 +828,6 @@ impl Host for Client {
         let address = Address::new("/volumes").extended();
         let list: wire::volume::VolumeList = Ask::get(address).read(&self.connections).await?;
         list.volumes.iter().map(volume::from_wire).collect()
-    }
-
-    async fn disk_usage(&self, of: &UsageOf) -> Result<DiskUsage> {
-        let types = disk::types(of);
-        let address = types
-            .iter()
-            .fold(Address::new("/system/df").extended(), |address, kind| {
-                address.with("type", kind)
-            });
-        let address = of
-            .only
-            .iter()
-            .fold(address, |address, name| address.with("container", name));
-        let answer: wire::disk::DiskUsage = Ask::get(address).read(&self.connections).await?;
-        answer
-            .orc_usage
-            .ok_or_else(|| Error::internal("incomplete response from the daemon"))
-    }
-
-    async fn prune(&self, prune: &Prune) -> Result<Pruned> {
-        let (path, filters) = disk::of_prune(prune);
-        let ask = Ask::post(Address::new(path).filtered(&filters));
-        let connections = &self.connections;
-        Ok(match prune.what {
-            Prunable::Containers => {
-                let reply: wire::container::Pruned = ask.read(connections).await?;
-                Pruned {
-                    removed: reply.containers_deleted,
-                    bytes: reply.space_reclaimed,
-                    ..Pruned::default()
-                }
-            }
-            Prunable::Networks => {
-                let reply: wire::network::Pruned = ask.read(connections).await?;
-                Pruned {
-                    removed: reply.networks_deleted,
-                    ..Pruned::default()
-                }
-            }
-            Prunable::Volumes { .. } => {
-                let reply: wire::volume::Pruned = ask.read(connections).await?;
-                Pruned {
-                    removed: reply.volumes_deleted,
-                    bytes: reply.space_reclaimed,
-                    ..Pruned::default()
-                }
-            }
-            Prunable::Images { .. } => {
-                let reply: wire::image::Pruned = ask.read(connections).await?;
-                let images = reply.images_deleted.into_iter();
-                Pruned {
-                    images: images.map(image::removal_from_wire).collect(),
-                    bytes: reply.space_reclaimed,
-                    ..Pruned::default()
-                }
-            }
-        })
-    }
-
-    async fn prune_build_cache(&self, prune: &CachePrune) -> Result<Pruned> {
-        let keep = prune.keep_bytes.map(|bytes| bytes.to_string());
-        let address = Address::new("/build/prune")
-            .flag("all", prune.all)
-            .maybe("reserved-space", keep.as_deref())
-            .filtered(&disk::of_cache_prune(prune));
-        let reply: wire::disk::BuildsPruned = Ask::post(address).read(&self.connections).await?;
-        Ok(Pruned {
-            removed: reply.caches_deleted,
-            bytes: reply.space_reclaimed,
-            ..Pruned::default()
-        })
-    }
-
-    async fn diagnose(&self) -> Result<Vec<Check>> {
-        Ask::post(Address::new("/orc/v1/doctor"))
-            .read(&self.connections)
-            .await
-    }
-
-    async fn blocked_ports(&self) -> Result<Vec<BlockedPort>> {
-        Ask::get(Address::new("/orc/v1/blocked-ports"))
-            .read(&self.connections)
-            .await
-    }
-
-    async fn check_storage(&self, options: CheckOptions) -> Result<CheckReport> {
-        let address = Address::new("/orc/system/check")
-            .flag("quick", options.quick)
-            .flag("repair", options.repair);
-        let ask = self.settings.outbound(Ask::post(address))?;
-        ask.read(&self.connections).await
     }
 }
 

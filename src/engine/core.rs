@@ -19,18 +19,18 @@ use orc_net::Net;
 use orc_runtime::Runtime;
 use tokio::sync::mpsc;
 
-use crate::cell::Cell;
-use crate::events::Events;
-use crate::execs::Execs;
-use crate::networks::Networks;
-use crate::pulls::Pulls;
-use crate::registry::Registry;
-use crate::running_builds::RunningBuilds;
-use crate::sandboxes::Sandboxes;
-use crate::store::Store;
-use crate::tails::Tails;
-use crate::translate::Machine;
-use crate::volumes::Volumes;
+use crate::builder::running_builds::RunningBuilds;
+use crate::config::translate::Machine;
+use crate::container::cell::Cell;
+use crate::container::registry::Registry;
+use crate::image::pulls::Pulls;
+use crate::network::networks::Networks;
+use crate::sandbox::sandboxes::Sandboxes;
+use crate::state::store::Store;
+use crate::stdio::execs::Execs;
+use crate::stdio::tails::Tails;
+use crate::system::events::Events;
+use crate::volume::volumes::Volumes;
 
 /// The shared part of an engine.
 pub(crate) struct Core {
@@ -53,7 +53,7 @@ pub(crate) struct Core {
     /// Held while the first process of a sandbox is looked for, so that none has two.
     pub pauses: tokio::sync::Mutex<()>,
     /// The volumes that are arriving from other nodes, by ID.
-    pub replicas: Mutex<BTreeMap<String, std::sync::Weak<crate::replica::Replica>>>,
+    pub replicas: Mutex<BTreeMap<String, std::sync::Weak<crate::volume::replica::Replica>>>,
     /// The cluster that this machine is a node of, as far as its network is like that.
     pub cluster: tokio::sync::Mutex<Option<ClusterNetwork>>,
     /// All networks.

@@ -20,22 +20,22 @@ use orc_net::Net;
 use orc_runtime::Runtime;
 use tokio::sync::mpsc;
 
-use crate::cluster;
+use crate::builder::running_builds::RunningBuilds;
+use crate::container::registry::Registry;
+use crate::container::remove::remove;
+use crate::container::start::retry;
 use crate::core::{Core, ExitAction, blocking, whole};
-use crate::events::Events;
-use crate::execs::Execs;
-use crate::networks::Networks;
-use crate::pulls::Pulls;
-use crate::recover::recover;
-use crate::registry::Registry;
-use crate::remove::remove;
-use crate::running_builds::RunningBuilds;
-use crate::sandboxes::Sandboxes;
-use crate::start::retry;
-use crate::store::Store;
-use crate::system;
-use crate::tails::Tails;
-use crate::volumes::Volumes;
+use crate::image::pulls::Pulls;
+use crate::network::cluster;
+use crate::network::networks::Networks;
+use crate::sandbox::sandboxes::Sandboxes;
+use crate::state::recover::recover;
+use crate::state::store::Store;
+use crate::stdio::execs::Execs;
+use crate::stdio::tails::Tails;
+use crate::system::events::Events;
+use crate::system::info;
+use crate::volume::volumes::Volumes;
 
 /// How long interfaces that are going may take when the daemon ends; the next one goes on with them.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -107,14 +107,14 @@ impl Engine {
     /// they stop, their exit codes are recorded, and the next engine applies their restart policies.
     pub async fn shut_down(options: Options) -> Result<()> {
         let engine = Self::open_with(options, true).await?;
-        let stopped = crate::shutdown::stop_all(&engine.core).await;
+        let stopped = crate::container::shutdown::stop_all(&engine.core).await;
         engine.release().await;
         stopped
     }
 
     /// Waits for the operations that have begun on a Compose project's containers.
     pub async fn wait_for_project(&self, project: &str) {
-        crate::in_flight::wait(&self.core, project).await;
+        crate::system::in_flight::wait(&self.core, project).await;
     }
 
     async fn open_with(options: Options, closing: bool) -> Result<Arc<Self>> {
@@ -127,7 +127,7 @@ impl Engine {
             exe: options.exe.clone(),
         })
         .context(|| "start the launcher")?;
-        crate::formats::check(dirs)?;
+        crate::state::formats::check(dirs)?;
         if let Some(cgroup) = &options.shim_cgroup {
             runtime.place_shims(cgroup)?;
         }
@@ -155,14 +155,14 @@ impl Engine {
             replicas: Mutex::default(),
             cluster: Default::default(),
             execs: Execs::default(),
-            boot: system::boot_id(),
+            boot: info::boot_id(),
             starts_at_boot: options.starts_at_boot,
             creations: Default::default(),
             warned_projects: Mutex::default(),
             closing: closing.into(),
             socket: options.socket,
-            machine: system::machine(),
-            pulls: Pulls::open(&store.dirs().data().join(crate::pulls::FILE)),
+            machine: info::machine(),
+            pulls: Pulls::open(&store.dirs().data().join(crate::image::pulls::FILE)),
             cgroup_parent: options.cgroup_parent,
             log_defaults: options.log,
             clock: options.clock,

@@ -9,7 +9,9 @@ use fixtures::assert_round_trip;
 use orc_base::Time;
 use orc_host::cluster::ClusterNetwork;
 
-use crate::records::{ContainerRecord, NetworkRecord, SandboxRecord, StateRecord, VolumeRecord};
+use crate::state::records::{
+    ContainerRecord, NetworkRecord, SandboxRecord, StateRecord, VolumeRecord,
+};
 
 #[test]
 fn released_records_decode() {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::{Error, Id, Result};
-use orc_host::Host;
 use orc_host::archive::{CommitSpec, PathArchive, PathChange, PathStat, WriteOptions};
 use orc_host::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
@@ -28,13 +27,18 @@ use orc_host::unused::{Prune, Pruned};
 use orc_host::update::ContainerUpdate;
 use orc_host::volume::{Volume, VolumeContent, VolumeSpec};
 
-use crate::cell::Cell;
+use crate::builder::builds;
+use crate::config::{etc_files, limits};
+use crate::container::cell::Cell;
+use crate::container::{archive, commit, create, inspect, remove, start, stats, stop, top};
 use crate::core::{Core, blocking, whole};
 use crate::engine::Engine;
-use crate::{
-    archive, attach, builds, check, commit, create, enclose, files, images, joins, limits, logs,
-    present, registries, remove, run_exec, start, stats, stop, system, top, usage,
-};
+use crate::image::{images, registries};
+use crate::network::connect;
+use crate::sandbox::namespaces;
+use crate::state::check;
+use crate::stdio::{attach, logs, run_exec};
+use crate::system::{info, usage};
 
 impl Engine {
     /// Finds a container and carries an operation on it through.
@@ -49,16 +53,51 @@ impl Engine {
 }
 
 #[async_trait]
-impl Host for Engine {
+impl orc_host::System for Engine {
     async fn info(&self) -> Result<Info> {
         let core = self.core.clone();
-        blocking(move || Ok(system::info(&core))).await
+        blocking(move || Ok(info::info(&core))).await
     }
 
     async fn events(&self, filter: EventFilter) -> Result<Stream<Event>> {
         Ok(self.core.events.listen(filter))
     }
 
+    async fn disk_usage(&self, of: &UsageOf) -> Result<DiskUsage> {
+        usage::disk_usage(&self.core, of).await
+    }
+
+    async fn prune(&self, prune: &Prune) -> Result<Pruned> {
+        orc_host::prune::prune(self, prune).await
+    }
+
+    async fn prune_build_cache(&self, prune: &CachePrune) -> Result<Pruned> {
+        let (removed, bytes) = usage::prune_build_cache(&self.core, prune).await?;
+        Ok(Pruned {
+            removed,
+            bytes,
+            ..Pruned::default()
+        })
+    }
+
+    async fn diagnose(&self) -> Result<Vec<Check>> {
+        let core = self.core.clone();
+        whole(async move { crate::system::doctor::diagnose(&core).await }).await
+    }
+
+    async fn blocked_ports(&self) -> Result<Vec<BlockedPort>> {
+        crate::system::doctor::blocked_ports(&self.core).await
+    }
+
+    async fn check_storage(&self, options: CheckOptions) -> Result<CheckReport> {
+        let core = self.core.clone();
+        let check = async move { check::check(&core, options).await };
+        whole(Proxies::of_request().scope(check)).await
+    }
+}
+
+#[async_trait]
+impl orc_host::Containers for Engine {
     async fn create_container(&self, name: Option<&str>, spec: &ContainerSpec) -> Result<Created> {
         let (core, name, spec) = (self.core.clone(), name.map(str::to_owned), spec.clone());
         whole(async move { create::create(&core, name.as_deref(), spec).await }).await
@@ -135,11 +174,11 @@ impl Host for Engine {
 
     async fn inspect_container(&self, name: &str) -> Result<Container> {
         let cell = self.core.find(name)?;
-        Ok(present::container(&self.core, &cell))
+        Ok(inspect::container(&self.core, &cell))
     }
 
     async fn list_containers(&self, filter: &ContainerFilter) -> Result<Vec<Container>> {
-        Ok(present::list(&self.core, filter))
+        Ok(inspect::list(&self.core, filter))
     }
 
     async fn wait_container(&self, name: &str, until: WaitFor) -> Result<Exit> {
@@ -170,8 +209,8 @@ impl Host for Engine {
 
     async fn last_words(&self, name: &str) -> Result<String> {
         let cell = self.core.find(name)?;
-        let path = self.core.store.generated(cell.id(), files::LAST_WORDS);
-        blocking(move || files::last_words(&path)).await
+        let path = self.core.store.generated(cell.id(), etc_files::LAST_WORDS);
+        blocking(move || etc_files::last_words(&path)).await
     }
 
     async fn attach_container(&self, name: &str, from: Begin) -> Result<Attached> {
@@ -196,12 +235,15 @@ impl Host for Engine {
         let cell = self.core.find(name)?;
         cell.running()?;
         let group = self.core.runtime.cgroup(&self.core.cgroup_of(cell.id()))?;
-        let hosts_network = system::has_hosts_network(&self.core, &cell.record());
+        let hosts_network = info::has_hosts_network(&self.core, &cell.record());
         let pid = cell.phase().state().pid().filter(|_| !hosts_network);
         let now = self.core.now();
         blocking(move || stats::look(&group, pid, now)).await
     }
+}
 
+#[async_trait]
+impl orc_host::Files for Engine {
     async fn stat_path(&self, name: &str, path: &str) -> Result<PathStat> {
         let cell = self.core.find(name)?;
         archive::stat(&self.core, &cell, path).await
@@ -245,7 +287,10 @@ impl Host for Engine {
         })
         .await
     }
+}
 
+#[async_trait]
+impl orc_host::Execs for Engine {
     async fn create_exec(&self, name: &str, spec: &ExecSpec) -> Result<String> {
         let cell = self.core.find(name)?;
         run_exec::create(&self.core, &cell, spec)
@@ -263,7 +308,10 @@ impl Host for Engine {
     async fn resize_exec(&self, exec: &str, size: TerminalSize) -> Result<()> {
         self.core.execs.resize(exec, size)
     }
+}
 
+#[async_trait]
+impl orc_host::Images for Engine {
     async fn pull_image(
         &self,
         reference: &str,
@@ -309,6 +357,13 @@ impl Host for Engine {
         Ok(images::load(&self.core, tar))
     }
 
+    async fn build_image(&self, request: BuildRequest) -> Result<Stream<BuildEvent>> {
+        builds::build(&self.core, request)
+    }
+}
+
+#[async_trait]
+impl orc_host::Registries for Engine {
     async fn log_in(&self, registry: &str, credentials: &Credentials) -> Result<Login> {
         registries::log_in(&self.core, registry, credentials).await
     }
@@ -350,30 +405,35 @@ impl Host for Engine {
     async fn serve_registry(&self, spec: &ServeSpec) -> Result<Stream<ServeEvent>> {
         registries::serve(&self.core, spec).await
     }
+}
 
-    async fn build_image(&self, request: BuildRequest) -> Result<Stream<BuildEvent>> {
-        builds::build(&self.core, request)
-    }
-
+#[async_trait]
+impl orc_host::Sandboxes for Engine {
     async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<Sandbox> {
         let (core, spec) = (self.core.clone(), spec.clone());
-        whole(async move { enclose::create(&core, spec).await }).await
+        whole(async move { namespaces::create(&core, spec).await }).await
     }
 
     async fn remove_sandbox(&self, name: &str) -> Result<()> {
         let (core, name) = (self.core.clone(), name.to_owned());
-        whole(async move { enclose::remove(&core, &name).await }).await
+        whole(async move { namespaces::remove(&core, &name).await }).await
     }
 
     async fn list_sandboxes(&self) -> Result<Vec<Sandbox>> {
         let all = self.core.sandboxes.all();
-        Ok(all.iter().map(|record| enclose::present(record)).collect())
+        Ok(all
+            .iter()
+            .map(|record| namespaces::present(record))
+            .collect())
     }
 
     async fn connect_to_sandbox(&self, name: &str, port: u16) -> Result<Box<dyn Connection>> {
-        enclose::connect(&self.core, name, port).await
+        namespaces::connect(&self.core, name, port).await
     }
+}
 
+#[async_trait]
+impl orc_host::Networks for Engine {
     async fn create_network(&self, spec: &NetworkSpec) -> Result<String> {
         let (core, spec) = (self.core.clone(), spec.clone());
         whole(async move {
@@ -401,19 +461,19 @@ impl Host for Engine {
     }
 
     async fn inspect_network(&self, name: &str) -> Result<Network> {
-        let on = |id: &Id| joins::on_network(&self.core, id);
+        let on = |id: &Id| connect::on_network(&self.core, id);
         self.core.networks.inspect(name, on)
     }
 
     async fn list_networks(&self) -> Result<Vec<Network>> {
-        let on = |id: &Id| joins::on_network(&self.core, id);
+        let on = |id: &Id| connect::on_network(&self.core, id);
         Ok(self.core.networks.list(on))
     }
 
     async fn connect_network(&self, container: &str, endpoint: &EndpointSpec) -> Result<()> {
         let endpoint = endpoint.clone();
         self.on(container, |core, cell| async move {
-            joins::connect(&core, &cell, &endpoint).await
+            connect::connect(&core, &cell, &endpoint).await
         })
         .await
     }
@@ -422,7 +482,7 @@ impl Host for Engine {
         let network = network.to_owned();
         let result = self
             .on(container, |core, cell| async move {
-                joins::disconnect(&core, &cell, &network).await
+                connect::disconnect(&core, &cell, &network).await
             })
             .await;
         match result {
@@ -431,7 +491,10 @@ impl Host for Engine {
             other => other,
         }
     }
+}
 
+#[async_trait]
+impl orc_host::Volumes for Engine {
     async fn create_volume(&self, spec: &VolumeSpec) -> Result<Volume> {
         let (core, spec) = (self.core.clone(), spec.clone());
         blocking(move || {
@@ -469,38 +532,6 @@ impl Host for Engine {
     async fn write_volume(&self, name: &str, content: &VolumeContent) -> Result<()> {
         let (core, name, content) = (self.core.clone(), name.to_owned(), content.clone());
         blocking(move || core.volumes.write(&name, &content)).await
-    }
-
-    async fn disk_usage(&self, of: &UsageOf) -> Result<DiskUsage> {
-        usage::disk_usage(&self.core, of).await
-    }
-
-    async fn prune(&self, prune: &Prune) -> Result<Pruned> {
-        orc_host::prune::prune(self, prune).await
-    }
-
-    async fn prune_build_cache(&self, prune: &CachePrune) -> Result<Pruned> {
-        let (removed, bytes) = usage::prune_build_cache(&self.core, prune).await?;
-        Ok(Pruned {
-            removed,
-            bytes,
-            ..Pruned::default()
-        })
-    }
-
-    async fn diagnose(&self) -> Result<Vec<Check>> {
-        let core = self.core.clone();
-        whole(async move { crate::doctor::diagnose(&core).await }).await
-    }
-
-    async fn blocked_ports(&self) -> Result<Vec<BlockedPort>> {
-        crate::doctor::blocked_ports(&self.core).await
-    }
-
-    async fn check_storage(&self, options: CheckOptions) -> Result<CheckReport> {
-        let core = self.core.clone();
-        let check = async move { check::check(&core, options).await };
-        whole(Proxies::of_request().scope(check)).await
     }
 }
 

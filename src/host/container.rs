@@ -136,7 +136,7 @@ pub struct ContainerSpec {
     /// Where its output goes.
     pub log: LogConfig,
     /// Where its program finds a small file that it may write a last word to: absolute, in the container.
-    /// [`crate::Host::last_words`] has it.
+    /// [`crate::Containers::last_words`] has it.
     pub last_words: Option<String>,
 }
 
@@ -418,7 +418,7 @@ pub struct LogConfig {
     pub options: BTreeMap<String, String>,
 }
 
-/// What [`crate::Host::create_container`] made.
+/// What [`crate::Containers::create_container`] made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Created {
     /// The identifier, 64 hexadecimal digits.
@@ -758,7 +758,7 @@ pub struct RemoveOptions {
     pub volumes: bool,
 }
 
-/// What [`crate::Host::wait_container`] waits for.
+/// What [`crate::Containers::wait_container`] waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum WaitFor {
     /// That it does not run; at once when it does not.

@@ -2,7 +2,7 @@
 //!
 //! What goes is decided from one look at the machine; who uses something by the time it is to go
 //! keeps it, and so does who was faster with removing it. The same for every host: whoever has a way
-//! of its own ([`crate::Host::prune`]) leads here in the end.
+//! of its own ([`crate::System::prune`]) leads here in the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +15,7 @@ use crate::network::Network;
 use crate::storage::{DiskUsage, UsageOf};
 use crate::unused::{PREDEFINED_NETWORKS, Prunable, Prune, PruneFilter, Pruned};
 use crate::volume::Volume;
+use crate::{Containers as _, Images as _, Networks as _, System as _, Volumes as _};
 
 /// Removes what `prune` says.
 pub async fn prune<H: Host + ?Sized>(host: &H, prune: &Prune) -> Result<Pruned> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// What [`crate::Host::stop_container`] sends and how long it waits; `None` is the container's own.
+/// What [`crate::Containers::stop_container`] sends and how long it waits; `None` is the container's own.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StopOptions {
     /// What asks it to end: `TERM`, `SIGTERM` or `15`.

@@ -57,7 +57,7 @@ pub struct Access {
     pub mode: u32,
 }
 
-/// What [`crate::Host::write_volume`] puts into a volume.
+/// What [`crate::Volumes::write_volume`] puts into a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct VolumeContent {
     /// Whose the volume itself is; as it is when absent.

@@ -4,6 +4,10 @@
 //! `credentials_file`'s and `credential_helper`'s; which host may see a secret is decided in
 //! `registry/auth.rs` and `registry/hops.rs`.
 
+pub mod config_file;
+pub(crate) mod helper;
+pub(crate) mod helper_path;
+
 use std::fmt;
 
 use base64::Engine as _;

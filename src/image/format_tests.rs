@@ -7,7 +7,7 @@ use fixtures::assert_round_trip;
 
 #[test]
 fn released_records_decode() {
-    assert_round_trip::<crate::catalog::Catalog>("records/images.json");
-    assert_round_trip::<crate::cache::Records>("records/build-cache.json");
-    assert_round_trip::<crate::layers::Facts>("records/layer-facts.json");
+    assert_round_trip::<crate::store::catalog::Catalog>("records/images.json");
+    assert_round_trip::<crate::store::cache_records::Records>("records/build-cache.json");
+    assert_round_trip::<crate::store::layers::Facts>("records/layer-facts.json");
 }

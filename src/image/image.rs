@@ -2,9 +2,9 @@
 
 use orc_base::Time;
 
-use crate::config::{ConfigFile, History, ImageConfig};
-use crate::digest::Digest;
-use crate::reference::Reference;
+use crate::oci::config::{ConfigFile, History, ImageConfig};
+use crate::oci::digest::Digest;
+use crate::oci::reference::Reference;
 
 /// An image on this machine, whole: its layers are unpacked and its blobs are here.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -25,14 +25,12 @@ use crate::build::contexts::ContextArchive;
 use crate::build::fetch;
 use crate::build::request::{BuildOptions, Events};
 use crate::build::runner::StepRunner;
-use crate::cache::{CacheEntry, CachePrune, CachePruned};
-use crate::check::{self, CheckOptions, Report};
 use crate::credentials::Credentials;
-use crate::digest::Digest;
 use crate::image::{Image, Removal};
+use crate::oci::digest::Digest;
+use crate::oci::reference::Reference;
 use crate::pack::leftovers::Leftovers;
 use crate::progress::{Progress, ProgressEvent, Silent};
-use crate::reference::Reference;
 use crate::registry::config::{RegistryConfig, check_host};
 use crate::registry::http::Http;
 use crate::registry::proxy::Proxies;
@@ -40,15 +38,17 @@ use crate::registry::realms::Realms;
 use crate::registry::session::{Access, Session};
 use crate::serve::options::ServeOptions;
 use crate::serve::server::Server;
-use crate::snapshot::{self, Snapshot, Snapshots};
+use crate::store::cache_records::{CacheEntry, CachePrune, CachePruned};
+use crate::store::check::{self, CheckOptions, Report};
 use crate::store::footprint::Footprint;
+use crate::store::snapshot::{self, Snapshot, Snapshots};
+use crate::store::usage::Usage;
 use crate::store::{Ingest, Store};
 use crate::transfer::artifact::{self, Artifact, Found};
 use crate::transfer::documents::{self, Pulled};
 use crate::transfer::pull::{self, PullOptions};
 use crate::transfer::push::{self, Push, Pushed};
 use crate::unpack::limits::Limits;
-use crate::usage::Usage;
 
 /// The images below one directory. Clones share everything.
 #[derive(Clone)]

@@ -7,48 +7,21 @@
 
 pub mod archive;
 pub mod build;
-pub mod cache;
-pub mod cache_mount;
-mod catalog;
-pub mod check;
-mod compare;
-pub mod config;
-pub mod content;
-mod credential_helper;
-mod credential_program;
 pub mod credentials;
-pub mod credentials_file;
-pub mod digest;
 pub mod dockerfile;
 pub mod download;
-pub mod flight;
 #[cfg(test)]
 mod format_tests;
-mod go_json;
 pub mod image;
 pub mod images;
-pub mod init_files;
-pub mod layers;
-mod ledger;
-pub mod manifest;
+pub mod oci;
 pub mod pack;
-pub mod partial;
-pub mod platform;
 pub mod progress;
-mod rebuild;
-pub mod reference;
-mod refetch;
 pub mod registry;
-mod removal;
-mod reserve;
 pub mod serve;
-pub mod snapshot;
 pub mod store;
-pub(crate) mod tail;
 pub mod transfer;
 pub mod unpack;
-pub mod unpacker;
-pub mod usage;
 
 #[cfg(test)]
 mod testing;

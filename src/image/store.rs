@@ -15,6 +15,29 @@
 //! at any instant leaves the image there or absent, and garbage only until the next sweep. What an
 //! interrupted download left is kept for [`RESUME_WITHIN`].
 
+mod cache;
+pub mod cache_mount;
+pub mod cache_records;
+#[cfg(test)]
+mod cache_tests;
+pub(crate) mod catalog;
+pub(crate) mod catalog_file;
+pub mod check;
+pub(crate) mod compare;
+pub mod content;
+pub mod footprint;
+pub mod init_files;
+mod inspect;
+pub mod layers;
+pub mod partial;
+pub(crate) mod rebuild;
+pub(crate) mod removal;
+pub(crate) mod reserve;
+pub mod snapshot;
+#[cfg(test)]
+mod tests;
+pub mod usage;
+
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -28,17 +51,16 @@ use orc_base::clock::SystemClock;
 use orc_base::fs::Durability;
 use orc_base::{Clock, Context, Error, Kind, Result, fs};
 
-use crate::cache_mount::CacheMounts;
-use crate::catalog::{Addition, Catalog};
-use crate::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::content::Content;
-use crate::digest::Digest;
 use crate::image::{Image, Removal};
-use crate::layers::Layers;
-use crate::ledger::{self, CatalogFile};
-use crate::rebuild;
-use crate::reference::Reference;
-use crate::reserve::Reserve;
+use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use crate::oci::digest::Digest;
+use crate::oci::reference::Reference;
+use crate::store::cache_mount::CacheMounts;
+use crate::store::catalog::{Addition, Catalog};
+use crate::store::catalog_file::CatalogFile;
+use crate::store::content::Content;
+use crate::store::layers::Layers;
+use crate::store::reserve::Reserve;
 use crate::unpack::limits::Limits;
 
 /// How long an interrupted download is kept.
@@ -559,14 +581,14 @@ fn name(
 /// The catalog as it was, or as the copy or the blobs say it was.
 fn load(ledger: &CatalogFile, content: &Content, layers: &Layers) -> Result<Catalog> {
     let catalog = match ledger.read()? {
-        ledger::Found::Whole(catalog) => {
+        catalog_file::Found::Whole(catalog) => {
             if !catalog.ids().is_empty() && !ledger.copy_is(&catalog) {
                 ledger.write_copy(&catalog);
             }
             return Ok(catalog);
         }
-        ledger::Found::Copy(catalog) => catalog,
-        ledger::Found::Lost => rebuild::catalog(content, layers)?,
+        catalog_file::Found::Copy(catalog) => catalog,
+        catalog_file::Found::Lost => rebuild::catalog(content, layers)?,
     };
     ledger.set_aside()?;
     ledger.write(&catalog)?;
@@ -576,11 +598,3 @@ fn load(ledger: &CatalogFile, content: &Content, layers: &Layers) -> Result<Cata
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
-
-mod cache;
-#[cfg(test)]
-mod cache_tests;
-pub mod footprint;
-mod inspect;
-#[cfg(test)]
-mod tests;

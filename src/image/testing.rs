@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-pub(crate) use orc_hostile::tape::{TarWriter, checksum, gzip, tape, zstd};
+pub(crate) use orc_hostile::tape::{Tape, checksum, gzip, tape, zstd};
 
 /// Bytes compressed with xz.
 pub(crate) fn xz(bytes: &[u8]) -> Vec<u8> {

@@ -4,6 +4,9 @@
 //! Every method is safe to repeat, finds what is right and leaves it, and never touches what belongs
 //! to somebody else. Removal only begins here; [`Driver::settled`] tells when it is done.
 
+pub(crate) mod bridge;
+pub(crate) mod reaper;
+
 use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 

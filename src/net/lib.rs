@@ -20,40 +20,19 @@
 //! cuts     wires that are cut, for trying what becomes of it
 //! ```
 
-pub mod address;
-pub mod cuts;
-pub mod diagnose;
+pub mod addressing;
+pub mod cluster;
+pub mod doctor;
 pub mod firewall;
-pub mod interfaces;
+pub mod kernel;
 pub mod model;
-pub mod overlay;
-pub mod pools;
-pub mod probe;
-pub mod resolv;
-pub mod segments;
-pub mod services;
+mod ports;
 
-mod bridge;
-mod conntrack;
-mod dns;
+pub mod dns;
 mod driver;
-mod host_subnets;
-mod ipam;
 mod net;
-mod netlink;
-mod netns;
-mod nft;
-mod node_ports;
-mod port;
-mod port_owner;
-mod reaper;
 mod registry;
-mod relay;
-mod route;
-mod rules;
-mod ruleset;
 mod runner;
-mod watch;
 mod worker;
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use orc_base::{Error, Id, Name, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::address::{Address, Mac, Subnet, Subnet6};
+use crate::addressing::address::{Address, Mac, Subnet, Subnet6};
 
 /// The MTU of a network that sets none.
 pub const DEFAULT_MTU: u32 = 1500;
@@ -353,7 +353,7 @@ pub struct PublishedPort {
 }
 
 impl PublishedPort {
-    /// Whether the daemon may have to answer on it: where no rule leads ([`crate::relay`]).
+    /// Whether the daemon may have to answer on it: where no rule leads ([`crate::ports::relay`]).
     pub(crate) fn is_answered(&self) -> bool {
         self.host_ip.is_ipv6()
     }
@@ -420,7 +420,7 @@ pub struct Sandbox {
     #[serde(default)]
     pub forwards: bool,
     /// Places beside `ports` where the daemon answers itself and passes on what it hears:
-    /// `[::1]`, for what `localhost` means to a client. See [`crate::relay`].
+    /// `[::1]`, for what `localhost` means to a client. See [`crate::ports::relay`].
     #[serde(default)]
     pub relayed: Vec<PublishedPort>,
 }

@@ -17,26 +17,26 @@ use orc_base::{Context, Error, Id, Name, Result};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 
-use crate::bridge::Bridge;
-use crate::cuts::Cut;
+use crate::addressing::pools::{BridgeAddress, Pool};
+use crate::cluster::overlay::{self, Overlay};
+use crate::cluster::partition::Cut;
+use crate::cluster::segments::{self, Segment};
+use crate::cluster::services::{self, Service};
 use crate::dns::cluster::ClusterNames;
 use crate::dns::forward::Forwarder;
 use crate::dns::listeners::Listeners;
+use crate::dns::resolv::Resolver;
+use crate::driver::bridge::Bridge;
 use crate::firewall::host::HostAccess;
 use crate::firewall::reconcile::{Changes, HostFirewall};
 use crate::firewall::{self, forwarding};
+use crate::kernel::netns;
+use crate::kernel::watch::{Heard, Watch};
 use crate::model::{
     AttachRequest, Endpoint, EndpointSpec, Network, NetworkSpec, PublishedPort, Sandbox,
 };
-use crate::netns;
-use crate::overlay::{self, Overlay};
-use crate::pools::{BridgeAddress, Pool};
 use crate::registry::Registry;
-use crate::resolv::Resolver;
 use crate::runner::{Runner, Settings};
-use crate::segments::{self, Segment};
-use crate::services::{self, Service};
-use crate::watch::{Heard, Watch};
 use crate::worker::Worker;
 
 /// After rules were restored, so long nothing is: two programs that undo each other's work must not
@@ -97,7 +97,7 @@ impl Config {
         }
         Err(Error::invalid(format!(
             "invalid firewall table name `{}`: use up to 32 letters and digits",
-            crate::address::shown(name)
+            crate::addressing::address::shown(name)
         )))
     }
 }
@@ -444,7 +444,7 @@ async fn keep_rules(
         {
             Ok(Heard::Nothing) => continue,
             Ok(Heard::Touched) => {
-                tracing::warn!("orc's firewall rules were modified externally; restoring them")
+                tracing::warn!("orc's firewall rules were modified externally; restoring them");
             }
             Ok(Heard::Overrun) => {
                 tracing::debug!("missed firewall rule change notifications");

@@ -8,14 +8,14 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use orc_base::{Error, Id, Name, Result};
 
-use crate::address::{Address, Mac, Subnet, Subnet6, shown};
-use crate::bridge;
-use crate::ipam::{self, Taken, TakenBy, Used};
+use crate::addressing::address::{Address, Mac, Subnet, Subnet6, shown};
+use crate::addressing::ipam::{self, Taken, TakenBy, Used};
+use crate::addressing::pools::Pool;
+use crate::driver::bridge;
 use crate::model::{
     AttachRequest, DEFAULT_MTU, Endpoint, EndpointSpec, Ipv6Endpoint, Ipv6Spec, Network,
     NetworkSpec, Plan, PublishedPort, Sandbox, check_mtu,
 };
-use crate::pools::Pool;
 
 /// The smallest that IPv6 needs (RFC 8200, 5).
 const LEAST_MTU_OF_IPV6: u32 = 1280;

@@ -17,31 +17,31 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use orc_base::{Context, Error, Id, Kind, Name, Result};
 use tokio::sync::oneshot;
 
-use crate::conntrack;
-use crate::cuts::{self, Cut};
+use crate::addressing::host_subnets;
+use crate::addressing::ipam::{self, Taken, TakenBy};
+use crate::addressing::pools::{BridgeAddress, Pool};
+use crate::cluster::overlay::{self, Overlay};
+use crate::cluster::partition::{self, Cut};
+use crate::cluster::segments::{self, Own, Segment};
+use crate::cluster::services::{self, Service};
 use crate::dns::cluster::{Cluster, ClusterNames};
 use crate::dns::listeners::Listeners;
 use crate::dns::zone::Zone;
 use crate::driver::{Driver, EndpointTarget};
 use crate::firewall::host::HostAccess;
-use crate::host_subnets;
-use crate::ipam::{self, Taken, TakenBy};
+use crate::firewall::rules::{self, Model};
+use crate::firewall::ruleset::Ruleset;
+use crate::kernel::conntrack;
+use crate::kernel::netns;
+use crate::kernel::nft::Nft;
+use crate::kernel::route::Routes;
 use crate::model::{
     AttachRequest, Endpoint, EndpointSpec, Network, NetworkSpec, Protocol, PublishedPort, Sandbox,
 };
-use crate::netns;
-use crate::nft::Nft;
-use crate::node_ports::NodePorts;
-use crate::overlay::{self, Overlay};
-use crate::pools::{BridgeAddress, Pool};
-use crate::port::{self, Reach, Reservation};
+use crate::ports::node_ports::NodePorts;
+use crate::ports::port::{self, Reach, Reservation};
+use crate::ports::relay::Relays;
 use crate::registry::{Elsewhere, Registry};
-use crate::relay::Relays;
-use crate::route::Routes;
-use crate::rules::{self, Model};
-use crate::ruleset::Ruleset;
-use crate::segments::{self, Own, Segment};
-use crate::services::{self, Service};
 
 /// How this daemon differs from others.
 #[derive(Debug)]
@@ -762,8 +762,8 @@ impl Runner {
 
     /// Makes these the cuts between containers.
     pub(crate) fn set_cuts(&mut self, cuts: &BTreeSet<Cut>) -> Result<()> {
-        let table = cuts::table(&self.settings.table);
-        self.nft.replace(&table, &cuts::render(&table, cuts))
+        let table = partition::table(&self.settings.table);
+        self.nft.replace(&table, &partition::render(&table, cuts))
     }
 
     /// The rules for what is recorded.

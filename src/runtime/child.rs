@@ -8,8 +8,8 @@ use std::convert::Infallible;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
 use std::path::Path;
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result};
+use orc_linux::root::Root;
 use rustix::fs::{Mode, OFlags};
 
 use crate::cgroup::Cgroup;

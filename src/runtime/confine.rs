@@ -4,8 +4,8 @@
 //! there, a filter can be installed without `no_new_privs` while CAP_SYS_ADMIN is there, and the
 //! user comes last.
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result};
+use orc_linux::root::Root;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit, setrlimit};

@@ -18,11 +18,11 @@ pub mod process_state;
 pub mod rebind;
 pub mod sandbox;
 pub mod signal;
+mod spawn;
 pub mod spec;
 pub mod user;
 pub mod view;
 
-mod birth;
 mod check;
 mod child;
 mod confine;

@@ -5,8 +5,8 @@
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use orc_base::root::Root;
 use orc_base::{Error, Result};
+use orc_linux::root::Root;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags};
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags};
 use rustix::thread::ThreadNameSpaceType;

@@ -10,7 +10,6 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use orc_base::{Context, Error, Result};
 use rustix::thread::UnshareFlags;
 
-use crate::birth::{Born, Spawn};
 use crate::cgroup::{Cgroup, devices};
 use crate::child::Child;
 use crate::handshake::ParentMessage;
@@ -18,6 +17,7 @@ use crate::log::LogWriter;
 use crate::namespaces;
 use crate::rootfs::overlay::KeptMount;
 use crate::shim::watch::Watch;
+use crate::spawn::{Born, Spawn};
 use crate::spec::{ContainerSpec, ExecSpec};
 use crate::state::{Run, StateDir};
 use crate::stdio;

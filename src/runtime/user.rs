@@ -7,8 +7,8 @@
 
 use std::io::Read;
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Kind, Result};
+use orc_linux::root::Root;
 use rustix::fs::{FileType, Mode, OFlags};
 
 /// The most bytes of a passwd or group file.

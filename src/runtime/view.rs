@@ -18,8 +18,8 @@ use std::io::Read;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result};
+use orc_linux::root::Root;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxFlags};
 use rustix::mount::{MountPropagationFlags, UnmountFlags};
 use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};

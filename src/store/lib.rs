@@ -5,7 +5,6 @@
 //! Knows nothing of what the values say.
 
 mod disk;
-pub mod figures;
 mod frame;
 mod history;
 mod keys;
@@ -14,6 +13,7 @@ mod loopback;
 mod map;
 #[cfg(any(test, feature = "fake"))]
 mod memory;
+pub mod metrics;
 mod model;
 mod news;
 mod raft;

@@ -18,9 +18,9 @@ use orc_base::{Context as _, Error, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::disk::Disk;
-use crate::figures::SYNCS;
 use crate::frame::{self, Head};
 use crate::keys::Keys;
+use crate::metrics::SYNCS;
 
 /// Bytes after which the next frame begins a segment.
 const SEGMENT: u64 = 32 << 20;

@@ -16,7 +16,7 @@ use orc_hostile::model::Style;
 use orc_hostile::registry::Registry;
 use orc_hostile::tape::{gzip, tape, zstd};
 use orc_hostile::trap::Trap;
-use orc_image::digest::Digest;
+use orc_image::oci::digest::Digest;
 
 use crate::support::lab::Lab;
 
@@ -206,7 +206,7 @@ fn config(streams: &[Vec<u8>]) -> String {
         .collect();
     format!(
         r#"{{"os":"linux","architecture":"{}","rootfs":{{"type":"layers","diff_ids":[{}]}}}}"#,
-        orc_image::platform::Platform::host().architecture,
+        orc_image::oci::platform::Platform::host().architecture,
         diff_ids.join(",")
     )
 }

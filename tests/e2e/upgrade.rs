@@ -57,7 +57,9 @@ fn released_data_root_opens_whole() {
         "row\n"
     );
 
-    fixtures::assert_round_trip::<orc_compose::history::History>("records/compose-history.json");
+    fixtures::assert_round_trip::<orc_compose::state::history::History>(
+        "records/compose-history.json",
+    );
     assert_eq!(sh("orc compose -p shop history -q"), "2\n1\n");
     assert!(sh("orc compose -p shop history 1").contains("content: welcome"));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use orc_base::{Context, Error, Result, units};
-use orc_compose::render::document;
+use orc_compose::output::render::document;
 use orc_kube::kinds::NAMESPACE;
 use orc_kube::{Object, Reason, Status};
 use serde_json::json;

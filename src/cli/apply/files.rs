@@ -4,7 +4,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Result, fs};
-use orc_compose::documents::{self, Document};
+use orc_compose::yaml::documents::{self, Document};
 
 /// More of a file is not read.
 const MAX_BYTES: u64 = 16 << 20;

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Time, spelling};
-use orc_compose::documents::Document;
+use orc_compose::yaml::documents::Document;
 use orc_kube::kinds::{self, KINDS};
 use orc_kube::{Object, ObjectKind, Status, Target, examine};
 

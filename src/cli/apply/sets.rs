@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use orc_base::{Error, Result};
-use orc_image::digest::Digest;
+use orc_image::oci::digest::Digest;
 use orc_kube::kinds::{KINDS, SECRET};
 use orc_kube::{LabelSelector, Object, ObjectKind, Objects, Target};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use orc_base::clock::SystemClock;
 use orc_base::{Error, Time};
-use orc_compose::documents;
+use orc_compose::yaml::documents;
 use orc_kube::kinds::{CONFIG_MAP, DEPLOYMENT, NAMESPACE, SECRET};
 use orc_kube::{
     ListOptions, LocalObjects, Object, Objects, Patch, Scope, Settings, Target, WriteOptions,

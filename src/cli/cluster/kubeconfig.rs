@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use orc_base::{Context, Error, Kind, Result, fs};
-use orc_compose::documents;
+use orc_compose::yaml::documents;
 use serde_json::{Map, Value, json};
 
 /// More of a file is not read.

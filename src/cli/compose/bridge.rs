@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use orc_base::Error;
-use orc_compose::render::document;
+use orc_compose::output::render::document;
 use orc_compose::stack::contents::sources;
 
 use crate::cli::compose::{manifests, transform};

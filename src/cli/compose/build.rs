@@ -9,11 +9,11 @@ use orc_compose::image_build::Overrides;
 use orc_compose::plan::{Action, Build as Wanted, Goal};
 
 use crate::cli::compose::bake;
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::execute::Work;
 use crate::cli::failure::{OK, Outcome};
+use crate::cli::image::pull::follow;
 use crate::cli::parse::{build as parse, env};
 use crate::cli::project::ProjectFlags;
-use crate::cli::pull::follow;
 use crate::cli::session::Session;
 use crate::ui::out;
 use crate::ui::progress::Mode;

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use orc_base::{Context, Result};
-use orc_compose::explain::explain;
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
-use orc_compose::pins;
-use orc_compose::render::{self, render};
-use orc_compose::variables::variables;
+use orc_compose::output::explain::explain;
+use orc_compose::output::pins;
+use orc_compose::output::render::{self, render};
+use orc_compose::output::variables::variables;
 
 use crate::cli::compose::pin::pinned;
 use crate::cli::failure::{OK, Outcome};

@@ -4,19 +4,20 @@ use std::path::PathBuf;
 
 use clap::Args;
 use orc_base::{Error, Result};
-use orc_compose::labels;
+use orc_compose::state::labels;
+use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 
-use crate::cli::commit::{self, CommitFlags};
 use crate::cli::compose::exec::one;
 use crate::cli::compose::names;
-use crate::cli::cp::{self, CopyFlags};
+use crate::cli::container::commit::{self, CommitFlags};
+use crate::cli::container::cp::{self, CopyFlags};
+use crate::cli::container::target;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::copy::{self as word, End};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::target;
 use crate::ui::out;
 
 /// Copy files between a service container and the local filesystem

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use orc_compose::plan::{Down as Wanted, Goal, RemoveImages};
 
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::execute::Work;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;

@@ -7,14 +7,14 @@ use orc_host::container::Container;
 use orc_host::exec::ExecSpec;
 use orc_host::stream::Begin;
 
-use crate::cli::exec::{self, variables};
+use crate::cli::container::exec::{self, variables};
+use crate::cli::container::run;
+use crate::cli::container::start::{self, Attaching};
+use crate::cli::container::target;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::detach::DetachKeys;
 use crate::cli::project::ProjectFlags;
-use crate::cli::run;
 use crate::cli::session::Session;
-use crate::cli::start::{self, Attaching};
-use crate::cli::target;
 use crate::ui::terminal;
 
 /// Run a command in a running service container

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use orc_base::{Error, Kind, Result, Time};
-use orc_compose::labels;
+use orc_compose::state::labels;
 use orc_host::Host;
 use orc_host::container::{Container, State};
 use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::stream::{LogLine, LogOptions, Output, Stream};
+use orc_host::{Containers as _, System as _};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 

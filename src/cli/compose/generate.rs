@@ -2,8 +2,8 @@
 
 use clap::{Args, ValueEnum};
 use orc_base::Result;
-use orc_compose::generate::generate;
-use orc_compose::render::document;
+use orc_compose::output::generate::generate;
+use orc_compose::output::render::document;
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;

@@ -1,7 +1,7 @@
 //! `history`: what ran before.
 
 use clap::Args;
-use orc_compose::history::{History as Revisions, Revision};
+use orc_compose::state::history::{History as Revisions, Revision};
 use serde_json::{Value, json};
 
 use crate::cli::compose::revisions;
@@ -119,7 +119,7 @@ fn changes(revision: &Revision, earlier: Option<&Revision>) -> String {
 
 fn images(revision: &Revision) -> Value {
     let services = revision.services.iter();
-    let image = |ran: &orc_compose::history::Ran| json!({"Image": ran.image, "ImageID": ran.image_id, "Digests": ran.digests, "ConfigHash": ran.hash});
+    let image = |ran: &orc_compose::state::history::Ran| json!({"Image": ran.image, "ImageID": ran.image_id, "Digests": ran.digests, "ConfigHash": ran.hash});
     services
         .map(|(name, ran)| (name.clone(), image(ran)))
         .collect::<serde_json::Map<_, _>>()

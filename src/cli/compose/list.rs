@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use orc_base::{Error, Result, Time};
-use orc_compose::labels;
 use orc_compose::model::Project;
+use orc_compose::state::labels;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::image::Image;
 use orc_host::swarm::{Service, Task, TaskState};

@@ -4,23 +4,23 @@ use clap::Args;
 use futures_util::StreamExt;
 use futures_util::future::select_all;
 use orc_base::Error;
-use orc_compose::labels;
 use orc_compose::plan::{Down, Goal};
+use orc_compose::state::labels;
 use orc_host::container::{ContainerFilter, WaitFor};
 use orc_host::event::{EventFilter, Subject};
 use orc_host::network::Port;
 use serde_json::json;
 
-use crate::cli::compose::carry_out::Work;
 use crate::cli::compose::exec::one;
+use crate::cli::compose::execute::Work;
 use crate::cli::compose::names;
+use crate::cli::container::look;
+use crate::cli::container::stats::{self, StatsFlags};
+use crate::cli::container::target;
 use crate::cli::failure::{OK, Outcome, exit_code};
-use crate::cli::look;
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stats::{self, StatsFlags};
-use crate::cli::target;
 use crate::ui::{escape, out, prefix};
 
 /// Show the processes running in the project's containers

@@ -9,7 +9,7 @@ use std::io::Read;
 use std::path::Path;
 
 use orc_base::{Context, Error, Result};
-use orc_compose::render::document;
+use orc_compose::output::render::document;
 use serde_json::{Value, json};
 
 use crate::cli::manifests::bundle::Bundle;

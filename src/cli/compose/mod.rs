@@ -1,17 +1,17 @@
 //! `orc compose …`, and `orc up`, `orc down` and `orc plan`: one file a family of verbs.
 
+pub(crate) mod actions;
 pub(crate) mod alpha;
 pub(crate) mod bake;
 pub(crate) mod bridge;
 pub(crate) mod build;
-pub(crate) mod carry_out;
 pub(crate) mod command;
 pub(crate) mod config;
 pub(crate) mod copy;
-pub(crate) mod deeds;
 pub(crate) mod down;
 mod dry_run;
 pub(crate) mod exec;
+pub(crate) mod execute;
 pub(crate) mod follow;
 pub(crate) mod generate;
 pub(crate) mod graph;

@@ -1,6 +1,6 @@
 //! What the containers of a project are called on the screen: `web-1`, or the name they were given.
 
-use orc_compose::labels;
+use orc_compose::state::labels;
 use orc_host::container::Container;
 
 /// The service a container belongs to; empty when it belongs to none.

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use clap::Args;
 use orc_base::Result;
-use orc_compose::labels;
+use orc_compose::state::labels;
+use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter, State};
 
-use crate::cli::compose::deeds::{self, Action};
+use crate::cli::compose::actions::{self, Task};
 use crate::cli::compose::names;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
@@ -84,7 +85,7 @@ async fn on_all(
     }
     let deeds = containers.iter().map(|container| {
         let (host, id) = (Arc::clone(&host), container.id.clone());
-        Action {
+        Task {
             subject: format!("Container {}", container.name),
             words: verb.words,
             work: Box::pin(async move {
@@ -96,7 +97,7 @@ async fn on_all(
         }
     });
     let display = Progress::new(flags.progress, flags.ansi, verb.name);
-    let done = deeds::carry_out(&display, flags.at_once(), deeds.collect()).await;
+    let done = actions::carry_out(&display, flags.at_once(), deeds.collect()).await;
     done.into_iter().collect::<Result<()>>()?;
     Ok(OK)
 }

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use orc_base::{Error, Result};
 use orc_compose::model::Project;
-use orc_compose::pins::{self, ImageOf};
+use orc_compose::output::pins::{self, ImageOf};
 use orc_host::Host;
-use orc_image::reference::Reference;
+use orc_host::Registries as _;
+use orc_image::oci::reference::Reference;
 
 /// For every image of a project, that image with its digest in the words of docker compose:
 /// `docker.io/library/busybox:1@sha256:…`. Each is looked up once.

@@ -4,8 +4,8 @@
 
 use clap::{Args, ValueEnum};
 use orc_compose::model::Project;
-use orc_compose::observe::observe;
 use orc_compose::plan::{self, Up as Wanted};
+use orc_compose::state::observe::observe;
 use serde_json::json;
 
 use crate::cli::compose::programs;

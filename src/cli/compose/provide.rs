@@ -11,7 +11,7 @@ use orc_compose::plan::{Goal, Up};
 use orc_compose::provider::given::give;
 use orc_host::Host;
 
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::execute::Work;
 use crate::cli::failure::{Failure, OK, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;

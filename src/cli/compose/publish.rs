@@ -1,6 +1,6 @@
 //! `publish`: the project as an artefact on a registry, for `docker compose -f oci://…`.
 //!
-//! The images that the project builds go first; then the document, as `orc_compose::publish` makes
+//! The images that the project builds go first; then the document, as `orc_compose::output::publish` makes
 //! it. What its sender may not want to show is asked about before anything is sent.
 
 use std::collections::BTreeMap;
@@ -9,8 +9,9 @@ use std::sync::Arc;
 use clap::{Args, ValueEnum};
 use orc_base::{Error, Kind, Result};
 use orc_compose::load::LoadOptions;
-use orc_compose::publish::{Publication, publication};
+use orc_compose::output::publish::{Publication, publication};
 use orc_host::Host;
+use orc_host::Registries as _;
 use orc_host::registry::{Artifact, ArtifactLayer};
 
 use crate::cli::compose::pin::pinned;

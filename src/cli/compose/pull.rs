@@ -7,8 +7,8 @@ use orc_base::Result;
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Action, Goal, Plan};
 
-use crate::cli::compose::carry_out::Work;
-use crate::cli::compose::deeds::{self, Action};
+use crate::cli::compose::actions::{self, Task};
+use crate::cli::compose::execute::Work;
 use crate::cli::compose::up::Pull as When;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
@@ -104,14 +104,14 @@ async fn fetch_all(work: &Work<'_>, plan: &Plan) -> Vec<orc_base::Error> {
         let (host, told) = (Arc::clone(&work.host), subject.clone());
         let fetch = async move {
             let steps = host.pull_image(image, platform.as_deref(), None).await?;
-            deeds::follow(display, id, &told, steps).await
+            actions::follow(display, id, &told, steps).await
         };
-        Action {
+        Task {
             subject,
             words: ("Pulling", "Pulled"),
             work: Box::pin(fetch),
         }
     });
-    let done = deeds::carry_out(display, work.flags.at_once(), deeds.collect()).await;
+    let done = actions::carry_out(display, work.flags.at_once(), deeds.collect()).await;
     done.into_iter().filter_map(Result::err).collect()
 }

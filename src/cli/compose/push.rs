@@ -7,8 +7,9 @@ use clap::Args;
 use orc_base::Result;
 use orc_compose::model::Project;
 use orc_host::Host;
+use orc_host::Images as _;
 
-use crate::cli::compose::deeds::{self, Action};
+use crate::cli::compose::actions::{self, Task};
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
@@ -94,13 +95,13 @@ pub(crate) async fn push(
         let (host, told) = (Arc::clone(host), subject.clone());
         let work = async move {
             let steps = host.push_image(image, None).await?;
-            deeds::follow(display, id, &told, steps).await
+            actions::follow(display, id, &told, steps).await
         };
-        Action {
+        Task {
             subject,
             words: ("Pushing", "Pushed"),
             work: Box::pin(work),
         }
     });
-    deeds::carry_out(display, flags.at_once(), deeds.collect()).await
+    actions::carry_out(display, flags.at_once(), deeds.collect()).await
 }

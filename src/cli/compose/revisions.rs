@@ -1,9 +1,9 @@
 //! Reads and writes a project's revision history, which the daemon stores for all users.
 
 use orc_base::{Context, Result};
-use orc_compose::history::{History, Revision};
 use orc_compose::model::Project;
-use orc_compose::observe::observe;
+use orc_compose::state::history::{History, Revision};
+use orc_compose::state::observe::observe;
 use serde_json::Value;
 
 use crate::cli::session::Session;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use clap::Args;
 use orc_base::{Error, Result};
-use orc_compose::history::Revision;
 use orc_compose::model::Project;
-use orc_compose::observe::observe;
 use orc_compose::plan::{Goal, Up as Wanted};
+use orc_compose::state::history::Revision;
+use orc_compose::state::observe::observe;
 
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::execute::Work;
 use crate::cli::compose::provide::provided;
 use crate::cli::compose::revisions;
 use crate::cli::failure::{OK, Outcome};

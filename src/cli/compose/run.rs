@@ -11,19 +11,19 @@ use orc_compose::plan::Up;
 use orc_compose::stack::job::Job;
 use orc_host::container::Mount;
 
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::execute::Work;
 use crate::cli::compose::provide::provided;
 use crate::cli::compose::up::{Pull, build_policy};
-use crate::cli::exec::variables;
+use crate::cli::container::exec::variables;
+use crate::cli::container::flags;
+use crate::cli::container::run::{self as docker_run, Attach};
+use crate::cli::container::stdio::StdioOptions;
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::flags;
 use crate::cli::parse::detach::DetachKeys;
 use crate::cli::parse::{mount, port};
 use crate::cli::project::ProjectFlags;
-use crate::cli::run::{self as docker_run, Attach};
 use crate::cli::session::Session;
 use crate::cli::stacks;
-use crate::cli::stdio::StdioOptions;
 use crate::ui::{out, terminal};
 
 /// Run a one-off command in a new service container
@@ -182,7 +182,7 @@ impl Run {
         };
         let mut project = provided(session, &flags, project, &needed, "run").await?;
         if self.cluster {
-            stacks::bring::narrow(&mut project, named, &BTreeMap::new())?;
+            stacks::deployment::narrow(&mut project, named, &BTreeMap::new())?;
             let job = Job {
                 service: service.clone(),
                 slug: slug()?,

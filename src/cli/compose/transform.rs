@@ -12,22 +12,23 @@ use std::sync::Arc;
 
 use orc_base::{Context, Error, Result};
 use orc_compose::model::Project;
-use orc_compose::render::{Format, document, render};
+use orc_compose::output::render::{Format, document, render};
 use orc_compose::stack::contents::Contents;
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, Content, Mount, RemoveOptions, Submounts};
 use orc_host::image::Image;
+use orc_host::{Containers as _, Images as _};
 use serde_json::{Value, json};
 
 use crate::cli::compose::run::slug;
-use crate::cli::cp::CopyFlags;
+use crate::cli::container::cp::CopyFlags;
+use crate::cli::container::flags::Pull;
+use crate::cli::container::run::{self, Attach};
+use crate::cli::container::stdio::StdioOptions;
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::flags::Pull;
 use crate::cli::parse::copy::End;
 use crate::cli::parse::detach::DetachKeys;
-use crate::cli::run::{self, Attach};
 use crate::cli::session::Session;
-use crate::cli::stdio::StdioOptions;
 use crate::ui::out;
 
 /// What marks such an image: docker compose's label and its value.

@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use orc_base::{Error, Result, Time};
-use orc_compose::labels;
 use orc_compose::model::Project;
-use orc_compose::observe::Observed;
 use orc_compose::plan::{BuildPolicy, Goal, Kill, Plan, PullPolicy, Recreate, Stop, Up as Wanted};
 use orc_compose::stack::deploy::Options as DeployOptions;
 use orc_compose::stack::settle::Until;
+use orc_compose::state::labels;
+use orc_compose::state::observe::Observed;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::stream::LogOptions;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::cli::compose::carry_out::{ProjectLock, Work};
+use crate::cli::compose::execute::{ProjectLock, Work};
 use crate::cli::compose::follow::{Exited, Follower, Services};
 use crate::cli::compose::menu::{self, Key, Menu};
 use crate::cli::compose::names;
@@ -38,7 +38,7 @@ use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::cli::stacks;
-use crate::cli::stacks::bring::{Brought, DeployOptions};
+use crate::cli::stacks::deployment::{Brought, DeployRequest};
 use crate::cli::stacks::images::Resolve;
 use crate::cli::ufw;
 use crate::ui::color::Ansi;
@@ -425,12 +425,12 @@ impl Up {
         quiet_pull(&self.make, &mut flags);
         let wanted = self.make.wanted(&flags, &self.services)?;
         let mut project = provided(session, &flags, project, &wanted, "up").await?;
-        stacks::bring::narrow(&mut project, &wanted.services, &wanted.scale)?;
+        stacks::deployment::narrow(&mut project, &wanted.services, &wanted.scale)?;
         let until = match self.wait {
             true => Until::Steady,
             false => Until::Started,
         };
-        let wish = DeployOptions {
+        let wish = DeployRequest {
             resolve: match self.make.pull {
                 Some(Pull::Always) => Resolve::Always,
                 _ => Resolve::Never,
@@ -444,13 +444,13 @@ impl Up {
             },
             until: Some(until),
             limit: self.wait_timeout.map(Duration::from_secs),
-            ..DeployOptions::new("up", wanted.build)
+            ..DeployRequest::new("up", wanted.build)
         };
         if flags.dry_run {
-            stacks::bring::rehearse(session, &project, &wish).await?;
+            stacks::deployment::rehearse(session, &project, &wish).await?;
             return Ok(OK);
         }
-        let brought = stacks::bring::bring(session, &flags, &project, &wish).await?;
+        let brought = stacks::deployment::bring(session, &flags, &project, &wish).await?;
         if self.detach || self.wait {
             return Ok(OK);
         }

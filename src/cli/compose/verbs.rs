@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use orc_compose::plan::{self, Goal};
 
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::execute::Work;
 use crate::cli::compose::provide::provided;
 use crate::cli::compose::up::scales;
 use crate::cli::failure::{OK, Outcome};

@@ -8,7 +8,7 @@ use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, Goal, Up as Wanted};
 use orc_compose::stack::settle::Until;
 
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::execute::Work;
 use crate::cli::compose::provide::provided;
 use crate::cli::compose::watching::cluster::OnCluster;
 use crate::cli::compose::watching::machine::OnMachine;
@@ -17,7 +17,7 @@ use crate::cli::compose::watching::stage::Rebuilds;
 use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::bring::{DeployOptions, bring, narrow};
+use crate::cli::stacks::deployment::{DeployRequest, bring, narrow};
 use crate::ui::{escape, out};
 
 /// Start the project and watch its files for changes, as configured in `develop.watch`
@@ -96,9 +96,9 @@ impl Watch {
     }
 
     async fn on_cluster(&self, session: &Session, work: &Work<'_>, watch: Watched) -> Outcome {
-        let wish = DeployOptions {
+        let wish = DeployRequest {
             until: Some(Until::Started),
-            ..DeployOptions::new("up", BuildPolicy::Missing)
+            ..DeployRequest::new("up", BuildPolicy::Missing)
         };
         if !self.no_up {
             bring(session, work.flags, work.project, &wish).await?;

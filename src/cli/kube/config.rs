@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use orc_base::fs::{Durability, create_dir_all, write_atomic};
 use orc_base::{Context, Error, Kind, Result};
-use orc_compose::render::document;
+use orc_compose::output::render::document;
 use serde_json::Value;
 
 use crate::cli::cluster::kubeconfig;

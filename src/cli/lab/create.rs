@@ -5,13 +5,13 @@ use std::time::Instant;
 
 use clap::Args;
 use orc_base::{Context, Name, Result, fs};
-use orc_compose::documents;
+use orc_compose::yaml::documents;
 
 use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::lab::join::{self, Member};
 use crate::cli::lab::record::{Registries, Shelf};
 use crate::cli::lab::site::Site;
-use crate::cli::lab::wish::Topology;
+use crate::cli::lab::topology::Topology;
 use crate::cli::lab::{kind, target};
 use crate::cli::session::Session;
 use crate::ui::out;

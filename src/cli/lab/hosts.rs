@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use orc_base::Result;
-use orc_net::resolv::{Resolver, hosts_file};
+use orc_net::dns::resolv::{Resolver, hosts_file};
 
 use crate::cli::lab::record::{Node, Record};
 

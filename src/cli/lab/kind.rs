@@ -10,7 +10,7 @@ use orc_net::model::{PortRange, PortSpec, Protocol};
 use serde_json::{Map, Value};
 
 use crate::cli::lab::record::Role;
-use crate::cli::lab::wish::{Machine, Topology};
+use crate::cli::lab::topology::{Machine, Topology};
 
 const KIND: &str = "Cluster";
 const VERSION: &str = "kind.x-k8s.io/v1alpha4";

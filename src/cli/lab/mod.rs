@@ -25,8 +25,8 @@ mod record;
 mod remove;
 mod site;
 mod target;
+mod topology;
 mod wires;
-mod wish;
 
 use clap::{Args, Subcommand};
 use orc_base::Error;

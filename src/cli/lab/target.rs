@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
     use crate::cli::lab::record::Registries;
-    use crate::cli::lab::wish::Topology;
+    use crate::cli::lab::topology::Topology;
 
     #[test]
     fn words_name_machines() {

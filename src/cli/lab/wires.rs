@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Name, Result};
-use orc_net::address::Subnet;
-use orc_net::cuts::Cut;
+use orc_net::addressing::address::Subnet;
+use orc_net::addressing::pools::Pool;
+use orc_net::cluster::partition::Cut;
 use orc_net::model::{
     AttachRequest, EndpointSpec, Network, NetworkSpec, PortRange, PortSpec, PublishedPort, Sandbox,
 };
-use orc_net::pools::Pool;
 use orc_net::{Config, Net};
 
 use crate::cli::lab::record::{LabDirs, Node, Record};

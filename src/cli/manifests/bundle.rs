@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
-use orc_compose::labels;
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
-use orc_compose::render::{Format, render};
+use orc_compose::output::render::{Format, render};
 use orc_compose::stack::contents::Contents;
+use orc_compose::state::labels;
 use orc_host::container::Content;
 use serde_json::{Map, Value, json};
 

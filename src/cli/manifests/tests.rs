@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::model::Project;
-use orc_compose::render::document;
+use orc_compose::output::render::document;
 use orc_compose::stack::contents::sources;
 use serde_json::Value;
 

@@ -1,10 +1,10 @@
 //! What runs a service's pods: a Deployment, a DaemonSet (`mode: global`), or a Job, for services that
 //! are to end.
 
-use orc_compose::labels;
 use orc_compose::model::Project;
 use orc_compose::model::service::{Condition, Service};
 use orc_compose::model::update::UpdateConfig;
+use orc_compose::state::labels;
 use serde_json::{Map, Value, json};
 
 use crate::cli::manifests::mounts::{Mounts, Names};

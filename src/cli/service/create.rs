@@ -5,14 +5,14 @@ use orc_base::{Context, Error, Result, words};
 use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::swarm::{ServiceMode, ServiceSpec, TaskSpec};
 
+use crate::cli::container::run::read_file;
+use crate::cli::container::spec::Around;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::env;
-use crate::cli::run::read_file;
 use crate::cli::service::flags::ServiceFlags;
 use crate::cli::service::lists::{Lists, Removals, as_added};
 use crate::cli::service::{converge, edit, spec};
 use crate::cli::session::Session;
-use crate::cli::spec::Around;
 use crate::cli::stacks::volumes::EmptyVolumes;
 use crate::ui::out;
 

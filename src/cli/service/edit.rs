@@ -7,9 +7,9 @@ use orc_host::container::NetworkMode;
 use orc_host::network::{Network, Port};
 use orc_host::swarm::{ServicePort, ServiceSpec, SourceKind};
 
+use crate::cli::container::spec::Around;
 use crate::cli::parse::{env, limits, mount, network, port, service};
 use crate::cli::service::lists::{Lists, Removals};
-use crate::cli::spec::Around;
 
 /// Puts `item` in the place of the one that is the `same`, or at the end.
 fn put<T>(list: &mut Vec<T>, item: T, same: impl Fn(&T, &T) -> bool) {

@@ -6,9 +6,9 @@ use orc_base::Kind;
 use orc_host::stream::Output;
 use orc_host::swarm::{LogsOf, ServiceMode, Task, TaskLine};
 
+use crate::cli::container::log_flags::LogFlags;
 use crate::cli::describe::short_id;
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::log_flags::LogFlags;
 use crate::cli::service::show::Names;
 use crate::cli::session::Session;
 use crate::ui::out;

@@ -4,16 +4,16 @@ use std::path::PathBuf;
 
 use clap::Args;
 use orc_compose::load::{LoadOptions, load};
+use orc_compose::output::render::{Format, render};
 use orc_compose::plan::BuildPolicy;
-use orc_compose::render::{Format, render};
 use orc_compose::stack::deploy::Options;
 use orc_compose::stack::settle::Until;
 
 use crate::cli::failure::{OK, Outcome, or_interrupted};
+use crate::cli::image::registry_auth::RegistryAuth;
 use crate::cli::project::ProjectFlags;
-use crate::cli::registry_auth::RegistryAuth;
 use crate::cli::session::Session;
-use crate::cli::stacks::bring::{DeployOptions, bring};
+use crate::cli::stacks::deployment::{DeployRequest, bring};
 use crate::cli::stacks::images::Resolve;
 use crate::cli::stacks::volumes::EmptyVolumes;
 use crate::ui::out;
@@ -66,7 +66,7 @@ impl Deploy {
             flags.progress = Mode::Quiet;
         }
         let project = flags.load_to_make(session, &[], false).await?;
-        let wish = DeployOptions {
+        let wish = DeployRequest {
             verb: "deploy",
             build: BuildPolicy::Always,
             resolve: self.resolve_image,

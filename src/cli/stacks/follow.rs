@@ -6,7 +6,7 @@ use orc_base::Result;
 use orc_host::stream::{LogOptions, Output};
 use orc_host::swarm::LogsOf;
 
-use crate::cli::stacks::bring::Brought;
+use crate::cli::stacks::deployment::Brought;
 use crate::cli::stacks::inside::short_name;
 use crate::ui::out;
 use crate::ui::prefix::Prefixes;

@@ -9,11 +9,11 @@ use orc_host::stream::Begin;
 use orc_host::swarm::{Services, Task, TaskState};
 use tokio::time::Instant;
 
+use crate::cli::container::start::{Attaching, attach};
 use crate::cli::failure::{INTERRUPTED, OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::bring::{DeployOptions, bring};
-use crate::cli::start::{Attaching, attach};
+use crate::cli::stacks::deployment::{DeployRequest, bring};
 use crate::ui::out;
 
 /// Between two looks at the task.
@@ -30,7 +30,7 @@ pub(crate) async fn run(
     detach: bool,
 ) -> Outcome {
     let (name, remove) = (job.name(&project.name), job.options.remove);
-    let mut wish = DeployOptions::new("run", job.options.build);
+    let mut wish = DeployRequest::new("run", job.options.build);
     wish.job = Some(job);
     if flags.dry_run {
         out::line(&format!("create and start {name}"));

@@ -2,9 +2,9 @@
 //!
 //! `bring` is the way there for both: images, then what the project asks for, then waiting until it runs.
 
-pub(crate) mod bring;
 pub(crate) mod command;
 mod deploy;
+pub(crate) mod deployment;
 pub(crate) mod follow;
 pub(crate) mod images;
 pub(crate) mod inside;

@@ -15,7 +15,7 @@ use crate::agent::known::Wanted;
 use crate::agent::pods::Pods;
 use crate::agent::shared::Shared;
 use crate::agent::unit::DesiredPod;
-use crate::feed::{Informers, Followed, CacheUpdate};
+use crate::informer::{CacheUpdate, Followed, Informers};
 use crate::object::Facts;
 use crate::reference::{Kind, Ref};
 
@@ -69,7 +69,9 @@ impl Names {
 
     fn take(&mut self, shared: &Shared, pods: &Pods, news: CacheUpdate) {
         match news {
-            CacheUpdate::Is(kind, object) if kind == Kind::of::<Pod>() => self.pod(shared, pods, object),
+            CacheUpdate::Is(kind, object) if kind == Kind::of::<Pod>() => {
+                self.pod(shared, pods, object);
+            }
             CacheUpdate::Is(_, object) => match Service::deserialize(&object) {
                 Ok(service) => {
                     let (namespace, name) =
@@ -81,7 +83,9 @@ impl Names {
             CacheUpdate::Gone { target, .. } if target.kind == Kind::of::<Pod>() => {
                 self.gone(shared, pods, &target);
             }
-            CacheUpdate::Gone { target, .. } => shared.set_service(&target.namespace, &target.name, None),
+            CacheUpdate::Gone { target, .. } => {
+                shared.set_service(&target.namespace, &target.name, None);
+            }
         }
     }
 

@@ -12,9 +12,9 @@ use orc_host::image::Image;
 use orc_host::sandbox::Sandbox;
 
 use crate::agent::attempt::Attempt;
-use crate::agent::furnished::Projected;
 use crate::agent::probe::track::Probes;
-use crate::agent::unit::{Unit, DesiredPod};
+use crate::agent::projected::Projected;
+use crate::agent::unit::{DesiredPod, Unit};
 
 /// What the cluster wants of a pod.
 #[derive(Debug, Clone, Default)]

@@ -11,7 +11,7 @@ use orc_base::{Error, Time};
 use orc_host::container::Exit;
 
 use crate::agent::attempt::{Attempt, Life};
-use crate::agent::carry::outcome::{Failure, Outcome};
+use crate::agent::execute::outcome::{Failure, Outcome};
 use crate::agent::known::{Busy, Known, Lane, Wait};
 use crate::agent::life::operation::Operation;
 use crate::agent::marks::Mark;
@@ -50,7 +50,7 @@ impl Known {
             (Some(Outcome::Sandbox(made)), _) => {
                 made.map(|sandbox| self.sandbox = Some(sandbox)).err()
             }
-            (Some(Outcome::Furnished(done)), _) => {
+            (Some(Outcome::Projected(done)), _) => {
                 self.volumes = true;
                 done.map(|done| self.memory.furnished = Some(Arc::new(done)))
                     .err()

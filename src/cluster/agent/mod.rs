@@ -12,9 +12,8 @@
 //! pods go on as they were wanted last. `life` decides, `carry` does, `status` tells, `lower` translates.
 
 mod attempt;
-mod carry;
 mod cluster;
-mod furnished;
+mod execute;
 mod images;
 mod known;
 mod learn;
@@ -27,6 +26,7 @@ mod node;
 mod parts;
 mod pods;
 mod probe;
+mod projected;
 mod restart;
 mod run;
 mod shared;

@@ -68,7 +68,7 @@ impl Default for Settings {
 /// What an agent needs of others beside objects.
 #[async_trait]
 pub trait Peers: Send + Sync {
-    /// An image that a node has, as an archive for [`Host::load_images`].
+    /// An image that a node has, as an archive for [`orc_host::Images::load_images`].
     async fn image(&self, node: &str, name: &str) -> Result<Stream<Bytes>>;
 
     /// A token of a service account: what `POST …/serviceaccounts/ACCOUNT/token` answers to a

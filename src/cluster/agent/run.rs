@@ -12,7 +12,7 @@ use crate::agent::parts::Parts;
 use crate::agent::pods::Pods;
 use crate::agent::shared::Shared;
 use crate::agent::{cluster, machine, node};
-use crate::notes::EventQueue;
+use crate::events::EventQueue;
 use crate::operation::EventSpec;
 
 /// How long events wait for others: nobody decides by them, and many in one write are cheap.

@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use orc_base::figures::Held;
+use orc_base::metrics::Held;
 use orc_base::{Error, Result, Time};
 use orc_kube::kinds::POD;
 use orc_kube::{Object, Patch, Subresource, Target, WriteOptions};
 use serde_json::{Value, json};
 
 use crate::agent::attempt::Attempt;
-use crate::agent::carry::outcome::Outcome;
-use crate::agent::carry::run::{Job, carry};
-use crate::agent::carry::see::see;
+use crate::agent::execute::outcome::Outcome;
+use crate::agent::execute::run::{Job, carry};
+use crate::agent::execute::see::see;
 use crate::agent::known::{Known, Wanted};
 use crate::agent::life::decide::decide;
 use crate::agent::life::operation::{Operation, Step};
@@ -31,8 +31,8 @@ use crate::agent::shared::Shared;
 use crate::agent::status::{patch, phase};
 use crate::agent::tell;
 use crate::agent::unit::DesiredPod;
-use crate::feed::plain;
-use crate::figures;
+use crate::informer::plain;
+use crate::metrics;
 use crate::object::Facts;
 
 /// How long to wait when nothing has a time.
@@ -319,10 +319,10 @@ impl Worker {
     fn count(&mut self, old: &Value, new: &Value, now: Time) {
         let runs = new["phase"] == "Running";
         if runs && self.runs.is_none() {
-            self.runs = Some(figures::RUNNING.hold(String::new()));
+            self.runs = Some(metrics::RUNNING.hold(String::new()));
             // After a restart of the agent it runs since long ago.
             if old["phase"] != "Running" {
-                figures::STARTS.took("", now.since(self.since));
+                metrics::STARTS.took("", now.since(self.since));
             }
         }
         if !runs {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::labels;
 use crate::object::Facts;
-use crate::operation::{Decision, Action};
+use crate::operation::{Action, Decision};
 use crate::reference::Ref;
 
 /// The entry of `ownerReferences` of what `owner` governs.

@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Taint, Toleration};
 use orc_base::Time;
 use serde_json::{Value, json};
 
+use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::claim::{claim, reference};
 use crate::control::conditions::difference;
@@ -22,10 +23,9 @@ use crate::control::{names, pods};
 use crate::labels::Labels;
 use crate::marks::is_own;
 use crate::object::Facts;
-use crate::operation::{Decision, Action};
+use crate::operation::{Action, Decision};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::{meets_affinity, tolerated};
-use crate::cache::{Change, Cache};
 
 /// The label of pods that says of which template they are.
 pub(crate) const HASH: &str = "controller-revision-hash";

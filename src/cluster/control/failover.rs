@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 
+use crate::cache::Cache;
 use crate::control::{pods, slots};
 use crate::marks::{AT_MOST_ONE, DRAINED};
 use crate::object::Facts;
 use crate::sched::{Assignments, Demand, decide};
 use crate::volume::placement::demand;
-use crate::cache::Cache;
 
 pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
 pub(super) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";

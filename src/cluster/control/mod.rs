@@ -34,9 +34,9 @@ pub(crate) use replica_set::wanted;
 
 use orc_base::Time;
 
+use crate::cache::{Cache, Change};
 use crate::operation::Decision;
 use crate::reference::Ref;
-use crate::cache::{Change, Cache};
 
 /// One controller.
 pub trait Controller: Send + Sync {

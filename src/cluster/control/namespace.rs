@@ -4,12 +4,12 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
 use orc_base::Time;
 use serde_json::json;
 
+use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::conditions::{Conditions, Says, difference};
 use crate::object::Facts;
-use crate::operation::{Decision, Action, Guard, Part};
+use crate::operation::{Action, Decision, Guard, Part};
 use crate::reference::{Kind, Ref};
-use crate::cache::{Change, Cache};
 
 const FINALIZER: &str = "kubernetes";
 const ACCOUNT: &str = "default";

@@ -13,16 +13,16 @@ use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use orc_base::Time;
 use serde_json::{Value, json};
 
+use crate::cache::{Cache, Change};
 use crate::control::conditions::{
     Conditions, Says, is_node_ready as is_ready, of_node as condition,
 };
 use crate::control::failover::{NOT_READY, UNREACHABLE, movable};
 use crate::control::{Controller, pods};
 use crate::object::{Facts, from_kube, to_kube};
-use crate::operation::{Decision, Action, EventSpec};
+use crate::operation::{Action, Decision, EventSpec};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::tolerated;
-use crate::cache::{Change, Cache};
 
 /// How many heartbeats may be missed before a node is held for dead.
 pub const MISSED: u32 = 4;

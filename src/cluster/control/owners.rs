@@ -16,11 +16,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use orc_base::Time;
 use serde_json::json;
 
+use crate::cache::{Cache, Change, Seen};
 use crate::control::Controller;
 use crate::object::Facts;
-use crate::operation::{Decision, Action, Dependents, Guard};
+use crate::operation::{Action, Decision, Dependents, Guard};
 use crate::reference::Ref;
-use crate::cache::{Change, Seen, Cache};
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";

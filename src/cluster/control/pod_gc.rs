@@ -6,11 +6,11 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use orc_base::Time;
 
+use crate::cache::{Cache, Change};
 use crate::control::{Controller, pods};
 use crate::object::Facts;
-use crate::operation::{Decision, Action, Dependents, Guard};
+use crate::operation::{Action, Decision, Dependents, Guard};
 use crate::reference::{Kind, Ref};
-use crate::cache::{Change, Cache};
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 

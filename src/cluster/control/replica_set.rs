@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use orc_base::Time;
 use serde_json::json;
 
+use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::claim::{claim, reference};
 use crate::control::conditions::difference;
@@ -19,9 +20,8 @@ use crate::control::{failover, names, pods, slots};
 use crate::labels;
 use crate::marks::{MOVED_FROM, SLOT};
 use crate::object::Facts;
-use crate::operation::{Decision, Action, EventSpec};
+use crate::operation::{Action, Decision, EventSpec};
 use crate::reference::{Kind, Ref};
-use crate::cache::{Change, Cache};
 
 /// Of a set under a deployment: how many replicas all its sets have together.
 pub(crate) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";

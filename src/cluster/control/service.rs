@@ -13,12 +13,12 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::Time;
 use serde_json::{Value, json};
 
+use crate::cache::{Cache, Change};
 use crate::control::claim::reference;
 use crate::control::{Controller, names, pods};
 use crate::object::Facts;
-use crate::operation::{Decision, Action};
+use crate::operation::{Action, Decision};
 use crate::reference::{Kind, Ref};
-use crate::cache::{Change, Cache};
 
 const NAME: &str = "kubernetes.io/service-name";
 const MANAGED: &str = "endpointslice.kubernetes.io/managed-by";
@@ -212,7 +212,10 @@ fn slices(
         .filter(|(name, slice)| !wanted.contains_key(**name) && !slice.is_leaving());
     for (name, slice) in superfluous {
         let target = Ref::to::<EndpointSlice>(&me.namespace, name);
-        decision.push(Action::delete(target, &***slice), "slice is no longer needed");
+        decision.push(
+            Action::delete(target, &***slice),
+            "slice is no longer needed",
+        );
     }
 }
 

@@ -10,12 +10,12 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
 use orc_base::Time;
 use serde_json::json;
 
+use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::marks::{EMPTY, MADE};
 use crate::object::Facts;
-use crate::operation::{Decision, Action, Dependents, Guard};
+use crate::operation::{Action, Decision, Dependents, Guard};
 use crate::reference::{Kind, Ref};
-use crate::cache::{Change, Cache};
 
 /// How long an empty namespace stays.
 const STAY: Duration = Duration::from_secs(10);

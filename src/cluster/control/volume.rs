@@ -11,10 +11,11 @@ use orc_base::Time;
 use orc_host::swarm::volumes::VolumeState;
 use serde_json::json;
 
+use crate::cache::{Cache, Change};
 use crate::control::conditions::is_node_ready;
 use crate::control::{Controller, pods};
 use crate::object::Facts;
-use crate::operation::{Decision, Action};
+use crate::operation::{Action, Decision};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::meets_affinity;
 use crate::volume::inventory::{ANNOTATION, Inventory};
@@ -22,7 +23,6 @@ use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::record::{
     self, CLAIM_NAMESPACE, Move, NODE_UID, NodeStatus, PROJECT, Phase, REPORTED, Record, is_claimed,
 };
-use crate::cache::{Change, Cache};
 
 /// How long a node stays assigned to a volume that no task has created.
 const RESERVATION: Duration = Duration::from_secs(60);

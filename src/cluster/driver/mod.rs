@@ -7,7 +7,7 @@
 //! One loop: take in what the watches say, then one piece of work: a subject of a rule, or a batch of
 //! pods for the scheduler, or events to tell.
 
-mod carry;
+mod execute;
 pub(crate) mod placing;
 mod queue;
 mod timing;
@@ -16,11 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use orc_base::figures::labels;
+use orc_base::metrics::labels;
 use orc_base::{Clock, Result, Time};
 use orc_kube::Objects;
 use serde_json::Value;
 
+use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::daemon_set::DaemonSets;
 use crate::control::deployment::Deployments;
@@ -34,15 +35,14 @@ use crate::control::service::Services;
 use crate::control::stack::Stacks;
 use crate::control::update::Updates;
 use crate::control::volume::Volumes;
-use crate::driver::carry::Carrier;
+use crate::driver::execute::Carrier;
 use crate::driver::placing::Placing;
 use crate::driver::queue::Queue;
 use crate::driver::timing::backoff;
-use crate::feed::{self, Informers};
-use crate::figures;
-use crate::notes::EventQueue;
+use crate::events::EventQueue;
+use crate::informer::{self, Informers};
+use crate::metrics;
 use crate::reference::{Kind, Ref};
-use crate::cache::{Change, Cache};
 
 /// What a cluster can choose.
 #[derive(Debug, Clone, Default)]
@@ -88,9 +88,9 @@ impl Driver {
         clock: Arc<dyn Clock>,
         settings: Settings,
     ) -> Result<Self> {
-        let mut cache = Cache::new(feed::kinds());
+        let mut cache = Cache::new(informer::kinds());
         let mut changes = Vec::new();
-        let informers = Informers::open(&*objects, feed::everything(), |kind, object| {
+        let informers = Informers::open(&*objects, informer::everything(), |kind, object| {
             changes.extend(enter(&mut cache, kind, &object, clock.now()));
         });
         let mut driver = Self {
@@ -139,9 +139,9 @@ impl Driver {
         let now = self.clock.now();
         if let Some(((rule, subject), since)) = self.queue.pop(now) {
             let name = labels(&[("name", self.rules[rule].name())]);
-            figures::WAITS.took(&name, now.since(since));
+            metrics::WAITS.took(&name, now.since(since));
             self.decide(rule, &subject, now).await;
-            figures::WORKS.took(&name, self.clock.now().since(now));
+            metrics::WORKS.took(&name, self.clock.now().since(now));
             return Turn::Worked;
         }
         if self.place(now).await {
@@ -186,7 +186,7 @@ impl Driver {
             None => self.queue.succeeded(&key),
             Some(error) => {
                 let tries = self.queue.failed(&key);
-                figures::RETRIES.add(&labels(&[("name", name)]), 1.0);
+                metrics::RETRIES.add(&labels(&[("name", name)]), 1.0);
                 tracing::debug!(rule = name, %subject, %error, tries, "reconcile failed, will retry");
                 self.queue.hold(key, now.plus(backoff(tries)));
             }
@@ -208,7 +208,7 @@ impl Driver {
             ("error", failed),
             ("unschedulable", placed.tellings.len()),
         ] {
-            figures::ATTEMPTS.add(&labels(&[("result", result)]), count as f64);
+            metrics::ATTEMPTS.add(&labels(&[("result", result)]), count as f64);
         }
         self.placing.refuse(&bound.refused, now);
         let told = carrier.carry(placed.tellings).await;
@@ -222,10 +222,10 @@ impl Driver {
     }
 
     /// Takes in what a watch said; whether it was news.
-    fn learn(&mut self, news: feed::CacheUpdate) -> bool {
+    fn learn(&mut self, news: informer::CacheUpdate) -> bool {
         let change = match news {
-            feed::CacheUpdate::Is(kind, object) => self.take(kind, &object),
-            feed::CacheUpdate::Gone { target, uid } => {
+            informer::CacheUpdate::Is(kind, object) => self.take(kind, &object),
+            informer::CacheUpdate::Gone { target, uid } => {
                 let same = |seen: &Arc<crate::cache::Seen>| {
                     uid.is_empty() || seen.meta.uid.as_deref() == Some(uid.as_str())
                 };
@@ -241,10 +241,10 @@ impl Driver {
     }
 
     /// Takes in what was written just now.
-    fn settle(&mut self, written: carry::Settled) {
+    fn settle(&mut self, written: execute::Settled) {
         let change = match written {
-            carry::Settled::Is(kind, object) => self.take(kind, &object),
-            carry::Settled::Gone { target, version } => {
+            execute::Settled::Is(kind, object) => self.take(kind, &object),
+            execute::Settled::Gone { target, version } => {
                 self.informers.bury(&target, version);
                 self.cache
                     .seen(&target)
@@ -274,7 +274,7 @@ impl Driver {
             }
         }
         self.placing.follow(&self.cache, change, now);
-        figures::PENDING.set("", self.placing.waiting() as f64);
+        metrics::PENDING.set("", self.placing.waiting() as f64);
     }
 }
 

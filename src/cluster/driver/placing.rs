@@ -13,6 +13,7 @@ use orc_base::Time;
 use serde_json::json;
 
 use crate::after;
+use crate::cache::{Cache, Change};
 use crate::control::conditions::{Conditions, Says, difference};
 use crate::control::failover::running_predecessor;
 use crate::object::Facts;
@@ -20,7 +21,6 @@ use crate::operation::{Action, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
 use crate::sched::{Assignments, Demand, decide};
 use crate::volume::placement;
-use crate::cache::{Change, Cache};
 
 /// The scheduler's name.
 pub(crate) const NAME: &str = "default-scheduler";

@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::Node;
 use orc_base::Time;
 use serde_json::Value;
 
+use crate::cache::{Cache, Change};
 use crate::control::node::LEASES;
 use crate::reference::Kind;
-use crate::cache::{Change, Cache};
 
 /// How long to wait after so many failures in a row: 10 ms doubled each time, half a minute at most.
 pub(crate) fn backoff(failures: u32) -> Duration {

@@ -13,12 +13,12 @@ use orc_host::cluster::{ClusterNetwork, Subnet};
 use orc_kube::Objects;
 use orc_kube::kinds::{ENDPOINT_SLICE, NODE, SERVICE};
 
-use crate::feed::{self, Informers, Followed, CacheUpdate};
-use crate::notes::EventQueue;
+use crate::cache::Cache;
+use crate::events::EventQueue;
+use crate::informer::{self, CacheUpdate, Followed, Informers};
 use crate::object::Facts;
 use crate::operation::EventSpec;
 use crate::reference::Ref;
-use crate::cache::Cache;
 
 /// For whom a network is made.
 #[derive(Debug, Clone)]
@@ -45,7 +45,7 @@ impl Networks {
     pub async fn open(objects: Arc<dyn Objects>, place: NodeAddressing) -> Result<Self> {
         let followed = [&NODE, &SERVICE, &ENDPOINT_SLICE];
         let followed = followed.into_iter().map(Followed::all).collect();
-        let mut cache = Cache::new(feed::kinds());
+        let mut cache = Cache::new(informer::kinds());
         let informers = Informers::open(&*objects, followed, |kind, object| {
             learn(&mut cache, CacheUpdate::Is(kind, object));
         });

@@ -11,10 +11,10 @@ use orc_host::cluster::{
 use orc_host::network::Protocol;
 use orc_kube::membership::marks::ADDRESS;
 
+use crate::cache::Cache;
 use crate::marks::{ALIASES, INTERNAL, LOOPBACK, NETWORKS, SERVICE};
 use crate::network::NodeAddressing;
 use crate::object::Facts;
-use crate::cache::Cache;
 
 /// The label of a slice that says whose endpoints they are.
 const OF_SERVICE: &str = "kubernetes.io/service-name";

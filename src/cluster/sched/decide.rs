@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::sched::book::{Assignments, hash};
+use crate::sched::assignments::{Assignments, hash};
 use crate::sched::demand::Demand;
 use crate::sched::filter::Query;
 use crate::sched::resources::Resources;

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use k8s_openapi::api::core::v1::{NodeSelectorTerm, Taint, Toleration};
 
 use crate::labels::{Labels, holds};
-use crate::sched::book::{Assignments, Hot, NodeInfo, Topology};
+use crate::sched::assignments::{Assignments, Hot, NodeInfo, Topology};
 use crate::sched::demand::{Demand, HostPort, Peers, Spread};
 use crate::sched::refusal::Refusal;
 

@@ -4,7 +4,7 @@
 //! into it; [`why`] explains a refusal. Pure: no clock, no I/O, and the same book, pods and seed lead to
 //! the same places.
 
-mod book;
+mod assignments;
 mod decide;
 mod demand;
 mod filter;
@@ -15,8 +15,8 @@ mod resources;
 mod score;
 pub mod why;
 
-pub use book::Assignments;
-pub(crate) use book::hash;
+pub use assignments::Assignments;
+pub(crate) use assignments::hash;
 pub use decide::{Chosen, Placement, decide};
 pub use demand::Demand;
 pub use refusal::Refusal;

@@ -5,7 +5,7 @@
 //! and for peers (2), an even soft spread (2), no unwanted taint (3). Whole numbers only, so that every
 //! machine comes to the same order.
 
-use crate::sched::book::{Assignments, Topology};
+use crate::sched::assignments::{Assignments, Topology};
 use crate::sched::demand::Demand;
 use crate::sched::filter::{meets, tolerated};
 use crate::sched::peers::BySlot;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::sched::book::Assignments;
+use crate::sched::assignments::Assignments;
 use crate::sched::demand::Demand;
 use crate::sched::filter::Query;
 use crate::sched::refusal::Refusal;

@@ -4,7 +4,7 @@ use orc_base::{Error, Result};
 use orc_kube::{Object, kinds};
 use serde_json::Value;
 
-use crate::feed::kind_of;
+use crate::informer::kind_of;
 use crate::operation::{Action, Dependents, Guard, Part};
 use crate::reference::Ref;
 use crate::swarm::merge::{difference, merge};

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::Time;
-use orc_host::swarm::{Sidecar, ServiceMode, Task, TaskSpec, TaskState};
+use orc_host::swarm::{ServiceMode, Sidecar, Task, TaskSpec, TaskState};
 use orc_kube::Object;
 use serde_json::Value;
 

@@ -22,7 +22,7 @@ use std::path::Path;
 use orc_base::Time;
 
 use crate::control::Controller;
-use crate::tests::state::{NOW, reference, cache};
+use crate::tests::state::{NOW, cache, reference};
 
 /// What a rule decides about a subject, one line an operation.
 fn decide(rule: &dyn Controller, subject: &str, state: &str) -> String {

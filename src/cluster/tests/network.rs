@@ -3,7 +3,7 @@
 use orc_host::cluster::{ClusterNetwork, NameTarget, ServicePort};
 use orc_kube::membership::marks::ADDRESS;
 
-use super::state::{reference, cache};
+use super::state::{cache, reference};
 use crate::control::Controller as _;
 use crate::control::service::Services;
 use crate::network::{NodeAddressing, table};

@@ -1,6 +1,6 @@
 //! Decisions about replica sets.
 
-use super::{check, decide, reference, cache};
+use super::{cache, check, decide, reference};
 use crate::control::Controller;
 use crate::control::replica_set::ReplicaSets;
 use crate::operation::Action;

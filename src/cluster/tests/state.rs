@@ -17,9 +17,9 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use orc_base::Time;
 use serde_json::{Value, json};
 
+use crate::cache::Cache;
 use crate::object::to_kube;
 use crate::reference::{Kind, Ref};
-use crate::cache::Cache;
 
 /// When every test takes place.
 pub(super) const NOW: &str = "2026-01-01T00:10:00Z";

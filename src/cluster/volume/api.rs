@@ -12,13 +12,13 @@ use orc_host::swarm::volumes::{
 };
 use orc_kube::Objects;
 
+use crate::cache::Cache;
 use crate::control::pods;
 use crate::object::Facts;
 use crate::volume::mounts::{self, service};
 use crate::volume::record::{self, NodeStatus, PROJECT, Record};
 use crate::volume::remote::{Cluster, Connect, RECORDS, STOP_TIMEOUT, TASKS};
 use crate::volume::{moving, prepare};
-use crate::cache::Cache;
 
 /// The volumes of a cluster.
 pub struct Volumes {

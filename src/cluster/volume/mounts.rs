@@ -5,13 +5,13 @@ use orc_host::container::Mount;
 use orc_host::swarm::volumes::{PER_NODE, local_volume};
 use orc_host::swarm::{ServiceMode, ServiceSpec};
 
+use crate::cache::Cache;
 use crate::control::pods;
 use crate::extras::facts::{self, Facts as Answers};
 use crate::extras::{Extras, asks, fill};
 use crate::marks::{EXTRAS, SERVICE};
 use crate::object::Facts;
 use crate::volume::inventory::project;
-use crate::cache::Cache;
 
 const SLOT: &str = ".Task.Slot";
 /// The slots of a service whose volumes are checked before it is deployed.

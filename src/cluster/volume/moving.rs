@@ -22,6 +22,7 @@ use orc_host::volume::{Volume, VolumeSpec};
 use tokio::sync::mpsc;
 
 use crate::agent::marks::UID;
+use crate::cache::Cache;
 use crate::control::pods;
 use crate::id;
 use crate::object::Facts;
@@ -31,7 +32,6 @@ use crate::volume::inventory::is_outdated;
 use crate::volume::mounts::{self, Sharing, service};
 use crate::volume::record::{self, Move, NodeStatus, PROJECT, Phase, Record};
 use crate::volume::remote::{Cluster, RECORDS, REPORT_TIMEOUT, STOP_TIMEOUT, TASKS};
-use crate::cache::Cache;
 
 /// How long tasks stay stopped if the manager that moves their volume dies.
 const LEASE: Duration = Duration::from_secs(15);
@@ -110,7 +110,13 @@ struct Plan {
 }
 
 /// Checks that the move can work, and takes the lease.
-fn begin(cache: &Cache, volume: &str, to: &str, id: &str, now: Time) -> Result<(Vec<Action>, Plan)> {
+fn begin(
+    cache: &Cache,
+    volume: &str,
+    to: &str,
+    id: &str,
+    now: Time,
+) -> Result<(Vec<Action>, Plan)> {
     let target = cache
         .nodes
         .all()

@@ -8,6 +8,7 @@ use orc_host::swarm::ServiceSpec;
 use orc_host::swarm::volumes::{Prepare, Prepared, VolumeState};
 use orc_kube::membership::marks::MANAGER;
 
+use crate::cache::Cache;
 use crate::id;
 use crate::object::Facts;
 use crate::operation::Action;
@@ -17,7 +18,6 @@ use crate::volume::inventory::is_outdated;
 use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::placement::{obstacle, sources, unreachable};
 use crate::volume::record::{self, NodeStatus, PROJECT, Record};
-use crate::cache::Cache;
 
 const START_EMPTY: &str = "use `--allow-empty-volumes` to start the service without that data";
 

@@ -14,13 +14,13 @@ use orc_host::swarm::volumes::VolumeState;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::cache::Cache;
 use crate::control::conditions::is_node_ready;
 use crate::marks::DRAINED;
 use crate::object::Facts;
 use crate::operation::{Action, Dependents, Guard};
 use crate::reference::Ref;
 use crate::volume::inventory::Inventory;
-use crate::cache::Cache;
 
 /// The driver and the storage class. The volume handle is the volume's name.
 const DRIVER: &str = "volumes.orc.dev";

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use orc_base::{Clock, Error, Kind, Result, Time};
 use orc_host::Host;
+use orc_host::Volumes as _;
 use orc_host::volume::VolumeData;
 use orc_kube::kinds::{
     DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, POD, REPLICA_SET,
@@ -12,12 +13,12 @@ use orc_kube::kinds::{
 use orc_kube::{ObjectKind, Objects};
 use tokio::time::Instant;
 
-use crate::feed;
+use crate::cache::Cache;
+use crate::informer;
 use crate::operation::Action;
 use crate::swarm::commit::commit;
 use crate::volume::inventory::Inventory;
 use crate::volume::record::Record;
-use crate::cache::Cache;
 
 /// Records and nodes.
 pub(super) const RECORDS: &[&ObjectKind] = &[&NODE, &PERSISTENT_VOLUME];
@@ -58,7 +59,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) async fn read(&self, kinds: &[&'static ObjectKind]) -> Result<Cache> {
-        feed::read(&*self.objects, kinds).await
+        informer::read(&*self.objects, kinds).await
     }
 
     /// Plans writes and commits them in one transaction, again if another write came first.

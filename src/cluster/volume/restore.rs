@@ -6,7 +6,7 @@ use orc_kube::Objects;
 use serde_json::json;
 
 use crate::control::is_active;
-use crate::feed;
+use crate::informer;
 use crate::object::Facts;
 use crate::operation::{Action, Dependents, Guard};
 use crate::reference::Ref;
@@ -18,7 +18,7 @@ use crate::volume::{inventory, mounts};
 /// Makes a node's volumes count as lost until it reports them again, and unschedules the tasks that
 /// mount them. Must run before the node's agent starts, which would create the volumes empty.
 pub async fn distrust_node(objects: &dyn Objects, name: &str) -> Result<()> {
-    let cache = feed::read(objects, TASKS).await?;
+    let cache = informer::read(objects, TASKS).await?;
     let Some(node) = cache.nodes.get("", name) else {
         return Ok(());
     };

@@ -10,7 +10,7 @@ use orc_kube::kinds::{
 };
 use orc_kube::{ListOptions, ObjectKind, Objects, Scope};
 
-use crate::feed;
+use crate::informer;
 use crate::object::Facts;
 use crate::why::explain::{answer, without_pods};
 use crate::why::find::{Wanted, find, workload};
@@ -38,7 +38,7 @@ pub async fn ask(
     only: bool,
 ) -> Result<Vec<String>> {
     let wanted = Wanted::parse(name)?;
-    let cache = feed::read(objects, &READ).await?;
+    let cache = informer::read(objects, &READ).await?;
     let mut pods = find(&cache, &wanted, Some(namespace));
     if pods.is_empty() && !only {
         pods = find(&cache, &wanted, None);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{ContainerStatus, Event, Pod};
 
 use crate::after;
+use crate::cache::Cache;
 use crate::control::pods::{has_ended, is_ready, node, phase};
 use crate::driver::placing;
 use crate::object::Facts;
@@ -13,7 +14,6 @@ use crate::reference::Ref;
 use crate::sched::{Assignments, Demand, why};
 use crate::volume::placement::demand;
 use crate::why::trace::trace;
-use crate::cache::Cache;
 
 /// Warnings that are shown of one object, at most.
 const WARNINGS: usize = 3;

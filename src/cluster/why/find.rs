@@ -7,12 +7,12 @@ use orc_base::{Error, Result};
 use orc_kube::ObjectKind;
 use orc_kube::kinds::{KINDS, POD};
 
-use crate::feed::kind_of;
+use crate::cache::Cache;
 use crate::id;
+use crate::informer::kind_of;
 use crate::marks::{SERVICE, SLOT};
 use crate::object::Facts;
 use crate::reference::Ref;
-use crate::cache::Cache;
 
 /// Workloads above each other, at most: a deployment, its replica set, the pod.
 const OWNERS: usize = 4;

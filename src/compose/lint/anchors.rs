@@ -9,8 +9,8 @@ use std::sync::Arc;
 use granit_parser::{Event, Marker, Parser, StrInput};
 
 use crate::lint::remark::{Report, Rule};
-use crate::node::Span;
-use crate::source::Source;
+use crate::yaml::node::Span;
+use crate::yaml::source::Source;
 
 /// Says what there is to say about one file.
 pub(crate) fn check(report: &mut Report, name: &str, text: &str) {

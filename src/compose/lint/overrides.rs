@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::files::Files;
-use crate::ledger::LoadContext;
 use crate::lint::remark::{Report, Rule};
+use crate::load::context::LoadContext;
+use crate::load::files::Files;
+use crate::load::reader::Reader;
 use crate::model::Project;
-use crate::node::{Entry, Map, Node, Span};
-use crate::reader::Reader;
-use crate::render::json;
-use crate::source::Source;
+use crate::output::render::json;
 use crate::yaml;
+use crate::yaml::node::{Entry, Map, Node, Span};
+use crate::yaml::source::Source;
 
 /// Says which of `files` (names and texts) have a `version`.
 pub(crate) fn versions(report: &mut Report, files: &[(&str, &str)]) {

@@ -6,8 +6,8 @@ use crate::lint::remark::{Report, Rule};
 use crate::lint::sources::services;
 use crate::model::Project;
 use crate::model::service::Service;
-use crate::node::{Node, Span, Trail};
 use crate::spec::text_of;
+use crate::yaml::node::{Node, Span, Trail};
 
 /// Who has a port.
 struct Holder<'a> {

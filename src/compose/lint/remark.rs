@@ -4,7 +4,7 @@ use std::fmt;
 
 use orc_base::spelling;
 
-use crate::node::Span;
+use crate::yaml::node::Span;
 
 /// How many remarks are kept; a file with more has other problems.
 pub(crate) const MAX_REMARKS: usize = 10_000;

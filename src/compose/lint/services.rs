@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use crate::files::{Files, Found};
 use crate::lint::remark::{Report, Rule};
 use crate::lint::sources::services;
+use crate::load::files::{Files, Found};
 use crate::model::Project;
 use crate::model::service::{Condition, Service};
-use crate::node::{Node, Span, Trail};
 use crate::spec::text_of;
+use crate::yaml::node::{Node, Span, Trail};
 
 /// Words in names of services that do one thing and end.
 const JOBS: [&str; 9] = [

@@ -6,8 +6,8 @@ use std::sync::{Mutex, PoisonError};
 
 use orc_base::Result;
 
-use crate::files::{Files, Found};
-use crate::node::{Map, Node, Span, Value};
+use crate::load::files::{Files, Found};
+use crate::yaml::node::{Map, Node, Span, Value};
 
 /// Files that remember what was read from them.
 pub(crate) struct Recorded<'a> {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::budget::Budget;
-use crate::dotenv::{self, Grammar};
 use crate::lint::remark::{Report, Rule};
 use crate::lint::sources::{Sources, lines_of, services};
+use crate::load::budget::Budget;
+use crate::load::dotenv::{self, Grammar};
 use crate::model::Project;
-use crate::node::{Map, Node, Span, Trail};
-use crate::source::Source;
+use crate::yaml::node::{Map, Node, Span, Trail};
+use crate::yaml::source::Source;
 
 type Variables = BTreeMap<String, String>;
 

@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use orc_base::{Error, Result};
 use orc_host::image_build::{BuildSpec, ContextSource, DockerfileSource, Secret, SshAgent};
 
-use crate::files::join;
 use crate::image_build::{ImageBuild, Overrides};
-use crate::labels;
+use crate::load::files::join;
 use crate::lower::resources::positive;
 use crate::lower::ulimits_of;
 use crate::model::Project;
 use crate::model::service::{Build, Service};
-use crate::short::is_url;
+use crate::spec::short::is_url;
+use crate::state::labels;
 
 /// What to build for `service`, which has a `build` section.
 pub(crate) fn build(

@@ -11,7 +11,7 @@ use orc_host::network::{EndpointSpec, Link};
 use crate::lower::network_name;
 use crate::model::Project;
 use crate::model::service::{Service, ServiceNetwork};
-use crate::notation;
+use crate::spec::notation;
 
 /// The option of an endpoint that names the interface inside.
 pub(crate) const INTERFACE: &str = "com.docker.network.endpoint.ifname";

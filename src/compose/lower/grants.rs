@@ -11,10 +11,10 @@ use orc_host::container::{
     Content, FileSource as Source, GivenFile, MAX_GIVEN_CONTENT, MAX_GIVEN_FILE, Mount, Submounts,
 };
 
-use crate::digest;
 use crate::model::Project;
 use crate::model::resources::FileSource;
 use crate::model::service::{Grant, Service};
+use crate::state::digest;
 
 /// The permissions of a file when none are asked for, as docker compose's.
 const MODE: u32 = 0o444;

@@ -10,9 +10,9 @@ use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::exec::ExecSpec;
 use orc_host::image::Healthcheck;
 
-use crate::labels;
 use crate::model::Project;
 use crate::model::service::{Hook, PreStart, Service};
+use crate::state::labels;
 
 /// The process of a hook.
 pub(crate) fn process(project: &Project, hook: &Hook) -> ExecSpec {

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use orc_base::{Error, Result};
 use orc_host::container::{Mount, Submounts, VolumesFrom};
 
+use crate::load::support::looks_like_file;
 use crate::model::Project;
 use crate::model::service::{Service, ServiceVolume};
-use crate::notation;
-use crate::support::looks_like_file;
+use crate::spec::notation;
 
 /// All that is mounted, but secrets and configs.
 pub(crate) fn mounts(project: &Project, service: &Service) -> Result<Vec<Mount>> {

@@ -6,8 +6,8 @@ use orc_base::{Error, Result};
 use orc_host::network::{Port, PortBinding, Protocol};
 
 use crate::model::service::Service;
-use crate::notation;
-use crate::short::ports::range;
+use crate::spec::notation;
+use crate::spec::short::ports::range;
 
 /// What is reachable from outside.
 pub(crate) fn bindings(service: &Service) -> Result<Vec<PortBinding>> {

@@ -7,10 +7,10 @@ use orc_base::Result;
 
 use crate::model::Project;
 use crate::model::service::Service;
-use crate::observe::Observed;
 use crate::plan::planner::Planner;
 use crate::plan::refuse::{self, Refusals};
 use crate::plan::{Plan, Up};
+use crate::state::observe::Observed;
 
 /// Plans what has to be there before a one-off container of `service`: its networks, volumes, image,
 /// and what it depends on, unless `options.no_deps`. The second is the first container of each

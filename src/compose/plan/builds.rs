@@ -8,9 +8,9 @@ use crate::image_build::Overrides;
 use crate::lower::builds;
 use crate::model::Project;
 use crate::model::service::Service;
-use crate::observe::Observed;
 use crate::plan::refuse::{self, Refusals};
 use crate::plan::{Action, Build, Plan};
+use crate::state::observe::Observed;
 
 /// Images that are to be built, by their name, with the step that does it.
 pub(super) struct Builds<'a> {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use orc_host::container::{Container, ContainerSpec, Mount, MountKind, NetworkMode};
 
-use crate::labels;
-use crate::observe::Observed;
+use crate::state::labels;
+use crate::state::observe::Observed;
 
 /// Mounts the anonymous volumes of `old` by name in `spec`, where nothing else is mounted: those the
 /// service asks for without a name, and those the image asked for.

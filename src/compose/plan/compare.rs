@@ -2,13 +2,13 @@
 
 use orc_host::container::{Container, HealthStatus, MountKind, RestartPolicy, State};
 
-use crate::labels;
 use crate::lower;
 use crate::model::Project;
 use crate::model::service::Service;
-use crate::observe::{Observed, label};
 use crate::plan::Until;
 use crate::provider::given;
+use crate::state::labels;
+use crate::state::observe::{Observed, label};
 
 /// Why a container has to be replaced; `None` when it is as its service asks.
 pub(crate) fn divergence(

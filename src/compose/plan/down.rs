@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use orc_base::Result;
 use orc_host::container::{Container, Mount};
 
-use crate::labels;
 use crate::model::Project;
-use crate::observe::{Observed, label};
 use crate::plan::orphans::{orphans, warn_of};
 use crate::plan::removal::{Removal, backwards, remove_container};
 use crate::plan::{Action, Down, Plan, RemoveImages, graph, provide};
 use crate::provider::metadata::Verb;
+use crate::state::labels;
+use crate::state::observe::{Observed, label};
 
 /// Plans `down`.
 pub(super) fn plan(project: &Project, observed: &Observed, options: &Down) -> Result<Plan> {

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use orc_host::container::Container;
 
-use crate::observe::number;
 use crate::plan::compare::is_up;
+use crate::state::observe::number;
 
 /// Why one of two containers with the same replica number is removed.
 pub(super) const DUPLICATE: &str = "duplicate replica";

@@ -4,12 +4,12 @@
 
 use orc_host::container::Container;
 
-use crate::labels;
 use crate::lower::hooks::process;
 use crate::model::Project;
 use crate::model::service::{Hook, Service};
-use crate::observe::{is_one_off, label};
 use crate::plan::{Action, Plan, When};
+use crate::state::labels;
+use crate::state::observe::{is_one_off, label};
 
 /// Adds the hooks of a container that was started by the step `started`, one after the other. The
 /// answer is the last step.

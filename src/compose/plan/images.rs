@@ -7,10 +7,10 @@ use orc_base::{Error, Result};
 use crate::image_build::Overrides;
 use crate::model::Project;
 use crate::model::service::Service;
-use crate::notation::{self, PullWhen};
-use crate::observe::Observed;
 use crate::plan::builds::Builds;
 use crate::plan::{Action, BuildPolicy, Plan, Pull, PullPolicy, Up};
+use crate::spec::notation::{self, PullWhen};
+use crate::state::observe::Observed;
 
 /// Fetches images whose policy is `always` and that are there, for [`crate::plan::Goal::Refresh`].
 pub(super) fn refresh(project: &Project, observed: &Observed, options: &Up) -> Result<Plan> {

@@ -11,9 +11,9 @@ use orc_base::Result;
 use crate::lower::{self, Circumstances, hooks};
 use crate::model::Project;
 use crate::model::service::{PreStart, Service};
-use crate::observe::Observed;
 use crate::plan::removal::{Removal, remove_container};
 use crate::plan::{Action, Plan, Until};
+use crate::state::observe::Observed;
 
 /// What has been planned to run before services start.
 #[derive(Debug, Default)]

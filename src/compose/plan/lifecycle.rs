@@ -6,7 +6,6 @@ use orc_base::{Error, Result};
 use orc_host::container::Container;
 
 use crate::model::Project;
-use crate::observe::{Observed, number};
 use crate::plan::compare::{ends_for_good, has_completed, is_so_far, is_up, replicas};
 use crate::plan::hooks;
 use crate::plan::initial::{Before, Initial};
@@ -14,6 +13,7 @@ use crate::plan::orphans::{orphans, warn_of};
 use crate::plan::removal::{self, Removal, backwards, remove_container};
 use crate::plan::{Action, Kill, Plan, Remove, Restart, Start, Stop, Until, graph, provide};
 use crate::provider::metadata::Verb;
+use crate::state::observe::{Observed, number};
 
 /// Plans `start`.
 pub(super) fn start(project: &Project, observed: &Observed, options: &Start) -> Result<Plan> {
@@ -225,7 +225,7 @@ pub(super) fn kill(project: &Project, observed: &Observed, options: &Kill) -> Re
             name: container.name.clone(),
             signal: options.signal.clone(),
         };
-        let service = crate::observe::label(container, crate::labels::SERVICE);
+        let service = crate::state::observe::label(container, crate::state::labels::SERVICE);
         plan.add(service, action, "kill", Vec::new());
     }
     Ok(plan)

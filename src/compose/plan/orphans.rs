@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use orc_host::container::Container;
 
-use crate::labels;
 use crate::model::Project;
-use crate::observe::{Observed, is_one_off, label};
 use crate::plan::Plan;
 use crate::plan::compare::is_up;
+use crate::state::labels;
+use crate::state::observe::{Observed, is_one_off, label};
 
 /// The project's containers whose service the files do not know, and one-offs that have ended.
 pub(super) fn orphans<'o>(project: &Project, observed: &'o Observed) -> Vec<&'o Container> {

@@ -12,7 +12,6 @@ use crate::image_build::Overrides;
 use crate::lower::{self, Circumstances};
 use crate::model::Project;
 use crate::model::service::{Condition, Service};
-use crate::observe::{Observed, number};
 use crate::plan::builds::Builds;
 use crate::plan::carry::{carried, carry_over};
 use crate::plan::compare::{self, divergence, has_completed, is_so_far};
@@ -23,6 +22,7 @@ use crate::plan::resources::{self, Resources};
 use crate::plan::{
     Action, Plan, Recreate, Until, Up, fate, graph, hooks, images, provide, rolling,
 };
+use crate::state::observe::{Observed, number};
 
 /// `up` says nothing about builds beside the files.
 static NO_OVERRIDES: Overrides = Overrides {

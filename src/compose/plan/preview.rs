@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use orc_base::Result;
 
 use crate::model::Project;
-use crate::observe::Observed;
 use crate::plan::{Action, Operation, Plan, Up, images, up};
+use crate::state::observe::Observed;
 
 /// See [`crate::plan::preview`].
 pub(super) fn preview(project: &Project, observed: &Observed, options: &Up) -> Result<Plan> {

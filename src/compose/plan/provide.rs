@@ -12,12 +12,12 @@ use orc_base::{Error, Result};
 use crate::model::Project;
 use crate::model::provider::Provider;
 use crate::model::service::Service;
-use crate::observe::Observed;
 use crate::plan::planner::Planner;
 use crate::plan::{Action, Plan, Recreate, Up, graph};
 use crate::provider::call::{Program, call};
 use crate::provider::metadata::Verb;
 use crate::provider::{given, models};
+use crate::state::observe::Observed;
 
 /// Plans one round of [`crate::plan::Goal::Provide`]: what can run without variables of another one.
 /// Nothing is in it when all is known.

@@ -7,9 +7,9 @@ use orc_base::{Error, Result};
 
 use crate::model::service::Service;
 use crate::model::{Finding, Project, Severity, Subject};
-use crate::node::{Node, Trail};
 use crate::plan::Plan;
-use crate::short::ports::range;
+use crate::spec::short::ports::range;
+use crate::yaml::node::{Node, Trail};
 
 /// How many replicas one service may have.
 const MAX_REPLICAS: u64 = 1_000;

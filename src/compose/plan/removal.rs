@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use orc_host::container::Container;
 
-use crate::labels;
 use crate::model::Project;
-use crate::observe::label;
 use crate::plan::compare::is_up;
 use crate::plan::graph::dependents;
 use crate::plan::hooks::before_stop;
 use crate::plan::{Action, Plan};
+use crate::state::labels;
+use crate::state::observe::label;
 
 /// How containers are removed.
 #[derive(Debug, Clone, Copy)]

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use orc_base::{Error, Result};
 use orc_host::container::{Container, MountKind};
 
-use crate::labels;
 use crate::lower;
 use crate::model::Project;
 use crate::model::resources::{Network, Volume};
 use crate::model::service::Service;
-use crate::observe::{Observed, is_one_off, label};
 use crate::plan::carry::placeholder;
 use crate::plan::compare::name_beside;
 use crate::plan::removal::{Removal, remove_container, remove_stopped, stop};
 use crate::plan::{Action, Plan};
+use crate::state::labels;
+use crate::state::observe::{Observed, is_one_off, label};
 
 /// The steps after which networks and volumes are ready, by their key in the file.
 #[derive(Debug, Default)]

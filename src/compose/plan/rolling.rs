@@ -12,7 +12,7 @@ use crate::model::Project;
 use crate::model::service::{Healthcheck, Service};
 use crate::model::update::UpdateConfig;
 use crate::plan::OnFailure;
-use crate::short::ports::range;
+use crate::spec::short::ports::range;
 
 /// How long a replica has to stand when nothing checks its health: Swarm's number.
 const STEADY: Duration = Duration::from_secs(5);

@@ -11,13 +11,13 @@ use orc_host::container::Container;
 use crate::lower;
 use crate::model::Project;
 use crate::model::service::Service;
-use crate::observe::Observed;
 use crate::plan::compare::{self, is_up};
 use crate::plan::fate::{Fate, fates};
 use crate::plan::orphans::{orphans, warn_of};
 use crate::plan::planner::{Planner, replica};
 use crate::plan::resources::NETWORK_CHANGED;
 use crate::plan::{Action, Plan, Until, Up, hooks};
+use crate::state::observe::Observed;
 
 /// Plans `up` or `create`.
 pub(super) fn plan(project: &Project, observed: &Observed, options: &Up) -> Result<Plan> {

@@ -7,16 +7,16 @@
 use orc_base::Result;
 use orc_host::container::Container;
 
-use crate::labels;
 use crate::lower;
 use crate::model::service::Service;
-use crate::observe::label;
 use crate::plan::compare::{self, is_up};
 use crate::plan::fate::Fate;
 use crate::plan::planner::{Planner, replica};
 use crate::plan::removal::Removal;
 use crate::plan::rolling::{self, Course};
 use crate::plan::{Action, FailurePolicy};
+use crate::state::labels;
+use crate::state::observe::label;
 
 /// An update that is under way: replicas are replaced lot after lot.
 pub(super) struct Update {

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::digest;
 use crate::model::Project;
 use crate::model::provider::Provided;
 use crate::model::service::Service;
+use crate::state::digest;
 
 /// Adds what programs have given to what is known. The answer is what is to be said about it.
 pub fn give(project: &mut Project, given: Provided) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! The keys of `build`.
 
-use crate::short;
+use crate::spec::short;
 use crate::spec::{Bare, Field, Shape, itself, key};
 
 /// `build`.

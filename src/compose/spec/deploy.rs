@@ -1,6 +1,6 @@
 //! The keys of `deploy`. What only a cluster can do is said and ignored on one machine.
 
-use crate::short;
+use crate::spec::short;
 use crate::spec::{Bare, Field, Shape, key};
 
 /// `deploy`.

@@ -1,7 +1,7 @@
 //! The top level of a file, and what is declared there beside services.
 
-use crate::short;
 use crate::spec::service::SERVICE;
+use crate::spec::short;
 use crate::spec::{Bare, Field, Shape, key, text_of};
 
 /// A whole file.
@@ -94,6 +94,6 @@ static MODEL: Shape = Shape::Object(&[
 /// `true`, or the older `{name: …}`, which `short::external` moves away.
 const EXTERNAL: Shape = Shape::Any;
 
-fn subnet(node: &crate::node::Node) -> String {
+fn subnet(node: &crate::yaml::node::Node) -> String {
     text_of(node, "subnet")
 }

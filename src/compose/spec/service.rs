@@ -1,10 +1,10 @@
 //! The keys of a service.
 
-use crate::node::Node;
-use crate::short::{self, mounts, ports};
 use crate::spec::build::BUILD;
 use crate::spec::deploy::{DEPLOY, DEVICE_REQUESTS, NO_GPUS};
+use crate::spec::short::{self, mounts, ports};
 use crate::spec::{Bare, Field, Shape, itself, key, target, text_of};
+use crate::yaml::node::Node;
 
 /// A service.
 pub(crate) static SERVICE: Shape = Shape::Object(FIELDS);

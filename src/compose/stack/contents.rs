@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::Content;
 
-use crate::files::{self, Attributes};
+use crate::load::files::{self, Attributes};
 use crate::model::Project;
 use crate::model::resources::FileSource;
 

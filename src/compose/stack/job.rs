@@ -3,10 +3,10 @@
 use orc_base::{Error, Result};
 use orc_host::swarm::{Hooks, Service, ServiceMode, ServiceSpec};
 
-use crate::labels;
 use crate::model::Project;
 use crate::one_off::{RunOptions, apply};
 use crate::stack::model::Stack;
+use crate::state::labels;
 
 /// A command for which a task of its own is made.
 #[derive(Debug, Clone)]

@@ -10,10 +10,10 @@ use orc_host::swarm::{STACK, ServiceSpec, Sidecar, SourceKind, SourceSpec, TaskS
 
 use crate::model::resources::FileSource;
 use crate::model::{Project, Severity};
-use crate::stack::company;
 use crate::stack::contents::Contents;
 use crate::stack::model::{Stack, StackSource};
 use crate::stack::service::{Sources, service};
+use crate::stack::sidecars;
 
 /// The driver of networks that reach over nodes.
 const OVERLAY: &str = "overlay";
@@ -45,8 +45,8 @@ pub fn lower(project: &Project, given: Given<'_>) -> Result<Stack> {
     {
         let image = given.images.get(&one.name).map(String::as_str);
         let lowered = service(project, one, &sources, image, &mut stack);
-        match lowered.and_then(|spec| Ok((spec, company::awaited(project, one)?))) {
-            Ok((spec, awaited)) => match company::main(project, one) {
+        match lowered.and_then(|spec| Ok((spec, sidecars::awaited(project, one)?))) {
+            Ok((spec, awaited)) => match sidecars::main(project, one) {
                 main if main.name == one.name => stack.services.push(spec),
                 main => beside.push((own_name(project, &main.name), spec, awaited.inside)),
             },
@@ -54,7 +54,7 @@ pub fn lower(project: &Project, given: Given<'_>) -> Result<Stack> {
         }
     }
     Error::all(refusals)?;
-    company::check_order(project)?;
+    sidecars::check_order(project)?;
     for (main, spec, awaited) in beside {
         let main = stack.services.iter_mut().find(|one| one.name == main);
         let main = main.ok_or_else(|| {

@@ -6,7 +6,7 @@ use std::fmt;
 use orc_host::network::Network;
 use orc_host::swarm::{STACK, Service, ServiceSpec, Source, SourceKind};
 
-use crate::labels;
+use crate::state::labels;
 
 /// One change, and why.
 #[derive(Debug, Clone, PartialEq)]

@@ -15,15 +15,15 @@ use orc_host::swarm::{
     SourceKind, TaskSpec, UpdatePolicy,
 };
 
-use crate::labels;
 use crate::lower::{self, grants};
 use crate::model::Project;
 use crate::model::service::{DeployLimits, Hook, Service};
 use crate::model::update::UpdateConfig;
-use crate::stack::company;
 use crate::stack::contents::File;
 use crate::stack::model::Stack;
 use crate::stack::ports;
+use crate::stack::sidecars;
+use crate::state::labels;
 
 /// What secrets, configs and files are called in the cluster.
 #[derive(Debug, Default)]
@@ -151,8 +151,8 @@ fn hooks(project: &Project, service: &Service) -> Hooks {
 
 /// What a container shares with the machine, or with others of the same task.
 fn shares(project: &Project, service: &Service, container: &mut ContainerSpec) -> Result<()> {
-    let main = || format!("{}_{}", project.name, company::main(project, service).name);
-    let is_inside = |mode: &str| company::is_inside(project, service, mode);
+    let main = || format!("{}_{}", project.name, sidecars::main(project, service).name);
+    let is_inside = |mode: &str| sidecars::is_inside(project, service, mode);
     container.network_mode = match service.network_mode.as_deref() {
         Some("host") => NetworkMode::Host,
         Some("none") => NetworkMode::None,
@@ -231,7 +231,7 @@ fn restart(project: &Project, service: &Service) -> Result<RestartPolicy> {
 fn container_labels(project: &Project, service: &Service) -> Result<BTreeMap<String, String>> {
     let mut all = service.labels.clone();
     all.insert(STACK.to_owned(), project.name.clone());
-    let depends_on = company::awaited_by_tasks(project, service)?.into_iter();
+    let depends_on = sidecars::awaited_by_tasks(project, service)?.into_iter();
     let depends_on = depends_on.map(|(name, dependency)| {
         let condition = dependency.condition.as_str();
         format!("{name}:{condition}:{}", dependency.restart)

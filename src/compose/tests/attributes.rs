@@ -7,8 +7,8 @@ use orc_host::image::ImageConfig;
 use serde_json::{Value, json};
 
 use super::support::{load_with, look, machine, options, plan_of, project, up};
-use crate::notation::{PullWhen, pull_policy};
 use crate::plan::{Action, Goal, Plan, Pull, Up, plan};
+use crate::spec::notation::{PullWhen, pull_policy};
 
 /// The container that a service with this line becomes, as JSON.
 async fn spec(line: &str) -> Value {

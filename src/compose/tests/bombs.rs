@@ -6,7 +6,7 @@ mod files;
 use std::path::Path;
 
 use super::support::{HOME, load, options, refusal};
-use crate::files::Memory;
+use crate::load::files::Memory;
 use crate::load::load_from;
 
 #[test]

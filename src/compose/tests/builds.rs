@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use orc_host::Host;
+use orc_host::Images as _;
 use orc_host::image::ImageConfig;
 use orc_host::image_build::{ContextSource, DockerfileSource};
 

@@ -21,17 +21,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use orc_base::Result;
-use orc_host::Host;
 use orc_host::container::{HealthStatus, RemoveOptions};
 use orc_host::fake::FakeHost;
 use orc_host::image::ImageConfig;
+use orc_host::{Containers as _, Images as _, Networks as _};
 
 use super::support::{load_with, look, machine, options, reach, up};
 use crate::model::Project;
-use crate::observe::Observed;
 use crate::plan::{
     self, BuildPolicy, Down, Goal, PullPolicy, Recreate, RemoveImages, Restart, Start, Stop, Up,
 };
+use crate::state::observe::Observed;
 
 struct Case {
     head: String,

@@ -2,7 +2,7 @@
 
 use super::support::{load_with, options, project};
 use crate::load::LoadOptions;
-use crate::render::{Format, images, profiles, render};
+use crate::output::render::{Format, images, profiles, render};
 
 const TEXT: &str = "
 name: shop

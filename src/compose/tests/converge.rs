@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use orc_base::Kind;
-use orc_host::Host;
+use orc_host::Containers as _;
 use orc_host::container::{Content, FileSource, GivenFile, HealthStatus};
 use orc_host::image::ImageConfig;
 

@@ -1,6 +1,6 @@
 //! `down`: golden plans.
 
-use orc_host::Host;
+use orc_host::Containers as _;
 
 use super::support::{assert_plan, brought_up, look, machine, plan_of, reach};
 use crate::model::Project;

@@ -1,8 +1,8 @@
 //! Where values come from.
 
 use super::support::{load_with, options};
-use crate::explain::explain;
 use crate::load::LoadOptions;
+use crate::output::explain::explain;
 
 #[test]
 fn every_value_has_its_place_and_its_variables() {

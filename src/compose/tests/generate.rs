@@ -1,12 +1,12 @@
 //! The way back: containers that a project made become a file that makes the same ones.
 
-use orc_host::Host;
+use orc_host::Containers as _;
 use orc_host::container::ContainerFilter;
 use orc_host::image::ImageConfig;
 
 use super::support::{brought_up, machine, project};
-use crate::generate::generate;
-use crate::render::document;
+use crate::output::generate::generate;
+use crate::output::render::document;
 
 const TEXT: &str = "
 services:

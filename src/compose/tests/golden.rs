@@ -24,10 +24,10 @@ use std::path::{Path, PathBuf};
 use orc_base::words;
 
 use super::support::HOME;
-use crate::files::Memory;
+use crate::load::files::Memory;
+use crate::load::reader::Reader;
 use crate::load::{LoadOptions, load_from};
-use crate::reader::Reader;
-use crate::render::{Format, render};
+use crate::output::render::{Format, render};
 use crate::spec::root::ROOT;
 use crate::spec::{Shape, find};
 
@@ -333,14 +333,18 @@ fn mentioned(case: &Case, seen: &mut BTreeSet<String>) {
 }
 
 fn attributes(
-    node: &crate::node::Node,
+    node: &crate::yaml::node::Node,
     shape: &'static Shape,
     path: &str,
     seen: &mut BTreeSet<String>,
 ) {
     match shape {
         Shape::Object(fields) => {
-            for (key, entry) in node.map().into_iter().flat_map(crate::node::Map::iter) {
+            for (key, entry) in node
+                .map()
+                .into_iter()
+                .flat_map(crate::yaml::node::Map::iter)
+            {
                 if let Some(field) = find(fields, key) {
                     let path = below(path, key);
                     attributes(&entry.node, &field.shape, &path, seen);
@@ -349,7 +353,11 @@ fn attributes(
             }
         }
         Shape::Dict(shape) | Shape::Named(shape) => {
-            for (_, entry) in node.map().into_iter().flat_map(crate::node::Map::iter) {
+            for (_, entry) in node
+                .map()
+                .into_iter()
+                .flat_map(crate::yaml::node::Map::iter)
+            {
                 attributes(&entry.node, shape, &below(path, "*"), seen);
             }
         }

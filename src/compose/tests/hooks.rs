@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use orc_base::Kind;
-use orc_host::Host;
+use orc_host::Containers as _;
 use orc_host::container::ContainerFilter;
 
 use super::support::{

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::support::{HOME, options};
-use crate::files::Memory;
 use crate::lint::remark::{MAX_REMARKS, Remark, Rule};
 use crate::lint::{lint_from, to_json};
 use crate::load::LoadOptions;
+use crate::load::files::Memory;
 
 fn lint_with(files: &[(&str, &str)], options: &LoadOptions) -> Vec<Remark> {
     let files: BTreeMap<_, _> = files

@@ -31,7 +31,7 @@ fn the_name_comes_from_the_flag_the_variable_the_file_or_the_directory() {
     };
     assert_eq!(name(from_flag.clone()), "from-flag");
     assert_eq!(project("services: {}").name, "demo");
-    let nothing = crate::files::Memory::default();
+    let nothing = crate::load::files::Memory::default();
     assert_eq!(
         project_name_from(&from_flag, &nothing).unwrap(),
         "from-flag"
@@ -72,7 +72,7 @@ fn standard_input_is_a_file() {
         stdin: Some("services: {a: {image: x}}".into()),
         ..options()
     };
-    let loaded = crate::load::load_from(&stdin, &crate::files::Memory::default()).unwrap();
+    let loaded = crate::load::load_from(&stdin, &crate::load::files::Memory::default()).unwrap();
     assert_eq!(loaded.project.name, "demo");
 }
 

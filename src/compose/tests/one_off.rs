@@ -1,6 +1,6 @@
 //! `run`: one more container of a service.
 
-use orc_host::Host;
+use orc_host::Containers as _;
 use orc_host::container::{Mount, RestartPolicy};
 
 use super::support::{assert_plan, brought_up, look, machine, project};
@@ -113,7 +113,7 @@ async fn one_offs_are_no_replicas() {
 #[test]
 fn unknown_services_are_refused() {
     let project = project(TEXT);
-    let none = crate::observe::Observed::default();
+    let none = crate::state::observe::Observed::default();
     let error = one_off(&project, &none, "wbe", &RunOptions::default(), "0").unwrap_err();
     assert!(error.to_string().contains("did you mean `web`"), "{error}");
 }

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use futures_util::future::BoxFuture;
 use orc_base::{Error, Kind, Result};
-use orc_host::Host;
+use orc_host::Containers as _;
 use orc_host::container::ContainerFilter;
 use orc_host::fake::FakeHost;
 

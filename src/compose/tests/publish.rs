@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::support::{HOME, load_with, options};
-use crate::files::Memory;
 use crate::load::LoadOptions;
-use crate::pins::{self, ImageOf};
-use crate::publish::{Publication, publication_from};
-use crate::render::{Format, render};
-use crate::variables::variables;
+use crate::load::files::Memory;
+use crate::output::pins::{self, ImageOf};
+use crate::output::publish::{Publication, publication_from};
+use crate::output::render::{Format, render};
+use crate::output::variables::variables;
 
 fn publish(
     files: &[(&str, &str)],

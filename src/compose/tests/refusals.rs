@@ -78,7 +78,7 @@ fn files_that_are_wrong() {
 
 #[test]
 fn files_that_are_missing() {
-    let none = crate::load::load_from(&options(), &crate::files::Memory::default());
+    let none = crate::load::load_from(&options(), &crate::load::files::Memory::default());
     let error = none.unwrap_err();
     assert_eq!(error.kind(), orc_base::Kind::NotFound);
     assert!(

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use orc_base::{Error, Result};
 
 use super::support::{HOME, options};
-use crate::files::{Files, Found, Memory};
+use crate::load::files::{Files, Found, Memory};
+use crate::load::remote::{Address, Fetched, Remotes};
 use crate::load::{LoadOptions, Loaded, load_from};
-use crate::remote::{Address, Fetched, Remotes};
 
 /// Copies are `/cache/1`, `/cache/2` and so on, in the order of the list.
 #[derive(Debug, Default)]

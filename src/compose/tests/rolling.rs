@@ -1,6 +1,6 @@
 //! Updates lot after lot: golden plans, and what comes of replicas that fail.
 
-use orc_host::Host;
+use orc_host::Containers as _;
 use orc_host::container::HealthStatus;
 use orc_host::fake::FakeHost;
 
@@ -116,7 +116,7 @@ services:
 }
 
 /// A plan in which the random ids of containers are called `<id>`.
-fn named(plan: &Plan, observed: &crate::observe::Observed) -> String {
+fn named(plan: &Plan, observed: &crate::state::observe::Observed) -> String {
     let mut text = plan.to_string();
     for container in &observed.containers {
         text = text.replace(&container.id[..12], "<id>");
@@ -306,8 +306,9 @@ async fn going_on_warns_and_replaces_the_rest() {
     reach(&host, &broken, &up()).await.unwrap();
     let after = look(&host, &broken).await;
     let hash = &broken.services["web"].hash;
-    let label =
-        |one: &orc_host::container::Container| one.labels[crate::labels::CONFIG_HASH].clone();
+    let label = |one: &orc_host::container::Container| {
+        one.labels[crate::state::labels::CONFIG_HASH].clone()
+    };
     assert!(after.containers.iter().all(|one| label(one) == *hash));
 
     // Beside the old one, the old one stays.

@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 
 use super::support::{load_with, options};
 use crate::converge::{Observer, OperationEvent, Phase};
-use crate::render::document;
+use crate::output::render::document;
 use crate::stack::contents::{Contents, File};
 use crate::stack::deploy::{Options, deploy, remove};
 use crate::stack::lower::{Given, lower};

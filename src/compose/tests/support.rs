@@ -10,12 +10,12 @@ use orc_host::fake::FakeHost;
 use orc_host::image::ImageConfig;
 
 use crate::converge::{Quiet, converge};
-use crate::files::Memory;
+use crate::load::files::Memory;
 use crate::load::{LoadOptions, Loaded, load_from};
 use crate::model::Project;
-use crate::observe::{Observed, observe};
 use crate::plan::compare::final_name;
 use crate::plan::{Goal, Plan, Up, plan};
+use crate::state::observe::{Observed, observe};
 
 /// Where all projects of the tests are.
 pub(super) const HOME: &str = "/home/demo";

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use orc_host::Host;
 use orc_host::container::HealthStatus;
 use orc_host::image::ImageConfig;
+use orc_host::{Containers as _, Images as _, Networks as _, Volumes as _};
 
 use super::support::{
     HOME, assert_plan, brought_up, load_with, look, machine, options, plan_of, project, reach, up,
@@ -126,7 +126,7 @@ async fn a_new_image_replaces_containers() {
     let other = machine();
     other.add_image("busybox", ImageConfig::default());
     let mut observed = look(&host, &project).await;
-    observed = crate::observe::Observed::new(
+    observed = crate::state::observe::Observed::new(
         observed.containers,
         observed.networks.into_values().collect(),
         observed.volumes.into_values().collect(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use orc_host::Host;
+use orc_host::{Containers as _, Images as _, Volumes as _};
 
 use super::support::{assert_plan, brought_up, look, machine, plan_of, project, reach, up};
 use crate::plan::{Down, Goal, Up, changed_volumes};

@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use orc_host::Host;
+use orc_host::Containers as _;
 use orc_host::container::HealthStatus;
 use orc_host::fake::FakeHost;
 use orc_host::image::ImageConfig;

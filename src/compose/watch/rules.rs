@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use orc_base::{Error, Result};
 use orc_host::exec::ExecSpec;
 
-use crate::files::join;
+use crate::load::files::join;
 use crate::model::Project;
 use crate::model::develop::{WatchAction, WatchExec, WatchRule};
 use crate::model::service::{Service, ServiceVolume};
-use crate::short::is_url;
+use crate::spec::short::is_url;
 use crate::watch::rule::{Context, Rule};
 
 /// What is watched.

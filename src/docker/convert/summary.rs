@@ -93,7 +93,8 @@ pub(crate) fn status(found: &Container, now: Time) -> String {
 #[cfg(test)]
 mod tests {
     use orc_base::clock::FakeClock;
-    use orc_host::Host;
+    use orc_host::Containers as _;
+
     use orc_host::container::{ContainerFilter, ContainerSpec};
     use orc_host::fake::FakeHost;
     use orc_host::image::ImageConfig;

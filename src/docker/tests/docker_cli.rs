@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use orc_host::Host;
+use orc_host::Containers as _;
 use orc_host::container::{ContainerFilter, NetworkMode};
 
 use crate::tests::docker::{Docker, PATIENCE, done};

@@ -1,7 +1,7 @@
 //! Docker's own command line against a cluster in memory: `swarm`, `node`, `service`, `secret`, `config`
 //! and `stack`.
 
-use orc_host::Host;
+use orc_host::Networks as _;
 use orc_host::container::Content;
 use orc_host::swarm::{
     InitSpec, Membership, NodeState, ServiceMode, Services, SourceKind, TaskState,
@@ -498,9 +498,13 @@ async fn docker_sees_networks_of_both() {
     assert_eq!(list, "there overlay swarm\n");
     // What projects on this machine see is this machine's.
     let client = server.client().await;
-    let own = Host::list_networks(&client).await.unwrap();
+    let own = orc_host::Networks::list_networks(&client).await.unwrap();
     assert!(own.iter().all(|network| network.spec.name != "there"));
-    assert!(Host::inspect_network(&client, "there").await.is_err());
+    assert!(
+        orc_host::Networks::inspect_network(&client, "there")
+            .await
+            .is_err()
+    );
     let line = ["network", "create", "-d", "overlay"];
     let sealed = [&line[..], &["--opt", "encrypted", "sealed"]].concat();
     docker.refused(&sealed, 1, "encrypted").await;

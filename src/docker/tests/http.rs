@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use orc_host::Host;
+use orc_host::Containers as _;
 use orc_host::container::ContainerSpec;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;

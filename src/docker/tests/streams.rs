@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use orc_base::{Error, Kind};
-use orc_host::Host;
 use orc_host::container::ContainerSpec;
 use orc_host::event::EventFilter;
 use orc_host::image::{ImportSource, ImportTar};
 use orc_host::stream::{Begin, Bytes, LogOptions};
+use orc_host::{Containers as _, Images as _, System as _};
 use tokio::runtime::Handle;
 
 use crate::client::Client;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use orc_base::dirs::Dirs;
 use orc_engine::{Engine, Options};
-use orc_host::Host;
 use orc_host::container::{ContainerFilter, ContainerSpec, RemoveOptions};
 use orc_host::image::{ImportSource, ImportTar};
 use orc_host::stream::{Attached, Chunk, LogOptions, Output};
+use orc_host::{Containers as _, Execs as _, Images as _, Sandboxes as _};
 
 pub(crate) const IMAGE: &str = "example/busybox:1";
 /// The argument that makes this program a [`Bed::victim`].

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use orc_base::Kind;
-use orc_host::Host;
 use orc_host::container::{
     ContainerSpec, HealthStatus, Mount, RestartPolicy, RestartTiming, State, Submounts,
 };
 use orc_host::image::Healthcheck;
 use orc_host::stop::StopOptions;
 use orc_host::stream::Begin;
+use orc_host::{Containers as _, Images as _, Networks as _, Volumes as _};
 
 use crate::bed::{Bed, all, exec, log, remove, remove_all, run as start, run_to_end, shell};
 use crate::cluster::a_node_knows_the_services_of_its_cluster;

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use orc_base::Kind;
 use orc_engine::Engine;
-use orc_host::Host;
 use orc_host::container::{ContainerSpec, NetworkMode, State};
 use orc_host::network::{EndpointSpec, PortBinding};
 use orc_host::sandbox::{Sandbox, SandboxSpec};
 use orc_host::stop::StopOptions;
+use orc_host::{Containers as _, Sandboxes as _};
 use tokio::io::AsyncReadExt;
 
 use crate::bed::{Bed, exec, open_at, remove, remove_all, run, run_to_end, shell};

@@ -4,7 +4,6 @@ use async_trait::async_trait;
 use futures_util::StreamExt;
 use orc_base::{Error, Result};
 
-use crate::Host;
 use crate::archive::{CommitSpec, PathArchive, PathChange, PathStat, WriteOptions};
 use crate::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
@@ -27,9 +26,10 @@ use crate::system::Info;
 use crate::unused::{Prune, Pruned};
 use crate::update::ContainerUpdate;
 use crate::volume::{Volume, VolumeContent, VolumeSpec};
+use crate::{Containers as _, Execs as _, Images as _};
 
 #[async_trait]
-impl Host for FakeHost {
+impl crate::System for FakeHost {
     async fn info(&self) -> Result<Info> {
         let world = self.lock();
         let running = world
@@ -58,6 +58,25 @@ impl Host for FakeHost {
         streams::events(self, filter).await
     }
 
+    async fn disk_usage(&self, of: &UsageOf) -> Result<DiskUsage> {
+        volumes::usage(self, of).await
+    }
+
+    async fn prune(&self, prune: &Prune) -> Result<Pruned> {
+        crate::prune::prune(self, prune).await
+    }
+
+    async fn check_storage(&self, _options: CheckOptions) -> Result<CheckReport> {
+        let images = self.list_images().await?.len() as u64;
+        Ok(CheckReport {
+            images,
+            ..CheckReport::default()
+        })
+    }
+}
+
+#[async_trait]
+impl crate::Containers for FakeHost {
     async fn create_container(&self, name: Option<&str>, spec: &ContainerSpec) -> Result<Created> {
         containers::create(self, name, spec)
     }
@@ -148,7 +167,10 @@ impl Host for FakeHost {
     async fn stats(&self, name: &str) -> Result<Stats> {
         containers::stats(self, name)
     }
+}
 
+#[async_trait]
+impl crate::Files for FakeHost {
     async fn stat_path(&self, name: &str, path: &str) -> Result<PathStat> {
         let mut world = self.lock();
         let id = world.find(name)?;
@@ -202,7 +224,10 @@ impl Host for FakeHost {
     async fn commit_container(&self, name: &str, spec: &CommitSpec) -> Result<String> {
         containers::commit(self, name, spec)
     }
+}
 
+#[async_trait]
+impl crate::Execs for FakeHost {
     async fn create_exec(&self, name: &str, spec: &ExecSpec) -> Result<String> {
         streams::prepare(self, name, spec)
     }
@@ -222,7 +247,10 @@ impl Host for FakeHost {
     async fn resize_exec(&self, exec: &str, _size: TerminalSize) -> Result<()> {
         self.inspect_exec(exec).await.map(drop)
     }
+}
 
+#[async_trait]
+impl crate::Images for FakeHost {
     async fn pull_image(
         &self,
         reference: &str,
@@ -271,7 +299,13 @@ impl Host for FakeHost {
     async fn build_image(&self, request: BuildRequest) -> Result<Stream<BuildEvent>> {
         build::build(self, request).await
     }
+}
 
+#[async_trait]
+impl crate::Registries for FakeHost {}
+
+#[async_trait]
+impl crate::Sandboxes for FakeHost {
     async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<Sandbox> {
         sandboxes::create(self, spec)
     }
@@ -287,7 +321,10 @@ impl Host for FakeHost {
     async fn connect_to_sandbox(&self, name: &str, port: u16) -> Result<Box<dyn Connection>> {
         sandboxes::connect(self, name, port)
     }
+}
 
+#[async_trait]
+impl crate::Networks for FakeHost {
     async fn create_network(&self, spec: &NetworkSpec) -> Result<String> {
         networks::create(self, spec)
     }
@@ -311,7 +348,10 @@ impl Host for FakeHost {
     async fn disconnect_network(&self, network: &str, container: &str, _force: bool) -> Result<()> {
         networks::disconnect(self, network, container)
     }
+}
 
+#[async_trait]
+impl crate::Volumes for FakeHost {
     async fn create_volume(&self, spec: &VolumeSpec) -> Result<Volume> {
         volumes::create(self, spec)
     }
@@ -330,21 +370,5 @@ impl Host for FakeHost {
 
     async fn write_volume(&self, name: &str, content: &VolumeContent) -> Result<()> {
         volumes::write(self, name, content)
-    }
-
-    async fn disk_usage(&self, of: &UsageOf) -> Result<DiskUsage> {
-        volumes::usage(self, of).await
-    }
-
-    async fn prune(&self, prune: &Prune) -> Result<Pruned> {
-        crate::prune::prune(self, prune).await
-    }
-
-    async fn check_storage(&self, _options: CheckOptions) -> Result<CheckReport> {
-        let images = self.list_images().await?.len() as u64;
-        Ok(CheckReport {
-            images,
-            ..CheckReport::default()
-        })
     }
 }

@@ -130,9 +130,10 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::Host;
+
     use crate::container::ContainerSpec;
     use crate::image::ImageConfig;
+    use crate::{Containers as _, Sandboxes as _};
 
     fn machine() -> FakeHost {
         let host = FakeHost::new(Arc::new(SystemClock));

@@ -2,12 +2,12 @@
 
 use orc_base::{Error, Name, Result};
 
-use crate::Host;
 use crate::container::ContainerFilter;
 use crate::fake::FakeHost;
 use crate::image::Image;
 use crate::storage::{ContainerUsage, DiskUsage, ImageUsage, UsageOf, VolumeUsage};
 use crate::volume::{Volume, VolumeContent, VolumeSpec};
+use crate::{Containers as _, Images as _};
 
 pub(crate) fn create(host: &FakeHost, spec: &VolumeSpec) -> Result<Volume> {
     if !spec.name.is_empty() {

@@ -76,7 +76,7 @@ pub struct ClusterVolume {
     pub node: String,
     /// What it is to the cluster.
     pub state: VolumeState,
-    /// `ready`, `paused`, `drained`, `down` or `removed`.
+    /// `ready`, `paused`, `drained`, `down`, `removed` or `volume-missing`.
     pub node_status: String,
     /// The Compose project or stack that created it; empty if none did.
     pub project: String,

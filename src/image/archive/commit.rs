@@ -4,17 +4,17 @@ use std::path::Path;
 
 use orc_base::{Context, Error, Result, Time};
 
-use crate::config::{ConfigFile, History, ImageConfig, MAX_CONFIG_BYTES, MAX_LAYERS};
-use crate::digest::Digest;
 use crate::image::Image;
-use crate::manifest::{
+use crate::oci::config::{ConfigFile, History, ImageConfig, MAX_CONFIG_BYTES, MAX_LAYERS};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{
     DOCKER_LAYER_GZIP, Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest, OCI_CONFIG,
     OCI_LAYER_GZIP,
 };
+use crate::oci::reference::Reference;
 use crate::pack::blob::{self, LayerBlob};
 use crate::pack::layer::PackOptions;
 use crate::pack::leftovers::Leftovers;
-use crate::reference::Reference;
 use crate::store::{Commit, Ingest};
 use crate::unpack::compression::Compression;
 use crate::unpack::stream::Watch;

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result};
+use orc_linux::root::Root;
 
 use crate::archive::pipe;
 use crate::pack::tree;

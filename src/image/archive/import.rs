@@ -5,13 +5,13 @@ use std::io::Read;
 use orc_base::{Context, Result, Time};
 
 use crate::archive::intake;
-use crate::config::{ConfigFile, History, ImageConfig};
-use crate::digest::Digest;
 use crate::dockerfile::apply::apply_changes;
 use crate::image::Image;
-use crate::manifest::{Descriptor, Manifest, OCI_CONFIG};
-use crate::platform::Platform;
-use crate::reference::Reference;
+use crate::oci::config::{ConfigFile, History, ImageConfig};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{Descriptor, Manifest, OCI_CONFIG};
+use crate::oci::platform::Platform;
+use crate::oci::reference::Reference;
 use crate::store::{Commit, Ingest};
 
 /// What to make of the archive.

@@ -9,12 +9,12 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 
 use orc_base::{Context, Error, Result};
 
-use crate::content::Content;
-use crate::digest::Digest;
-use crate::manifest::Descriptor;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::Descriptor;
 use crate::pack::compress::compress;
-use crate::partial::Incoming;
 use crate::store::Ingest;
+use crate::store::content::Content;
+use crate::store::partial::Incoming;
 use crate::unpack::compression::{Compression, MAGIC_BYTES};
 use crate::unpack::stream::{self, Watch, read_full};
 

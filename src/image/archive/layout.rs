@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::digest::Digest;
-use crate::manifest::Descriptor;
-use crate::reference::Reference;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::Descriptor;
+use crate::oci::reference::Reference;
 
 pub(crate) const DOCKER_MANIFEST: &str = "manifest.json";
 pub(crate) const DOCKER_REPOSITORIES: &str = "repositories";

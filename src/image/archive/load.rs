@@ -14,17 +14,17 @@ use crate::archive::layout::{
     Annotated, DOCKER_MANIFEST, DOCKER_REPOSITORIES, DockerImage, OCI_INDEX, OCI_LAYOUT,
 };
 use crate::archive::pipe::Reports;
-use crate::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::content::Content;
-use crate::digest::Digest;
 use crate::image::Image;
-use crate::manifest::{
+use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{
     self, Descriptor, Document, MAX_DEPTH, MAX_DOCUMENT_BYTES, MAX_ENTRIES, Manifest, OCI_CONFIG,
     OCI_LAYER,
 };
-use crate::platform::{self, Platform};
+use crate::oci::platform::{self, Platform};
+use crate::oci::reference::Reference;
 use crate::progress::{Phase, ProgressEvent};
-use crate::reference::Reference;
+use crate::store::content::Content;
 use crate::store::{Commit, Ingest};
 use crate::unpack::compression::{Compression, MAGIC_BYTES};
 use crate::unpack::entry::EntryKind;

@@ -17,11 +17,11 @@ use crate::archive::layout::{
     OCI_LAYOUT_TEXT, Repositories, annotations, blob_path,
 };
 use crate::archive::pipe;
-use crate::content::Content;
-use crate::digest::{Digest, Hasher};
-use crate::manifest::{self, Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest};
-use crate::platform::Platform;
-use crate::reference::Reference;
+use crate::oci::digest::{Digest, Hasher};
+use crate::oci::manifest::{self, Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest};
+use crate::oci::platform::Platform;
+use crate::oci::reference::Reference;
+use crate::store::content::Content;
 use crate::store::{Ingest, Store};
 
 /// What goes into an archive.

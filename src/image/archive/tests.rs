@@ -12,11 +12,11 @@ use orc_base::{Kind, Result};
 
 use crate::archive::import::ImportOptions;
 use crate::archive::load::Loaded;
-use crate::digest::Digest;
 use crate::image::Image;
 use crate::images::Images;
+use crate::oci::digest::Digest;
+use crate::oci::reference::Reference;
 use crate::progress::{Phase, Progress, ProgressEvent, Silent};
-use crate::reference::Reference;
 use crate::registry::config::RegistryConfig;
 use crate::testing::{Tape, bzip2, gzip, tape, xz};
 use crate::unpack::entry::EntryKind;

@@ -10,8 +10,8 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result};
+use orc_linux::root::Root;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::archive::files::{Files, extract};
@@ -19,7 +19,7 @@ use crate::archive::pipe;
 use crate::pack::exact::pack;
 pub use crate::pack::manifest::Manifest;
 use crate::progress::Silent;
-use crate::removal;
+use crate::store::removal;
 use crate::unpack::limits::Limits;
 use crate::unpack::tree::Tree;
 

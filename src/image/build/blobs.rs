@@ -7,8 +7,8 @@ use tokio::task::JoinHandle;
 
 use orc_base::{Context, Error, Result, Time};
 
-use crate::digest::Digest;
-use crate::manifest::Descriptor;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::Descriptor;
 use crate::pack::blob;
 use crate::pack::layer::{PackOptions, RootLook};
 use crate::store::Ingest;

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::Semaphore;
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result, Time};
+use orc_linux::root::Root;
 
 use crate::build::blobs::{Blobs, Packing};
 use crate::build::contexts::{self, ContextArchive, Opened};
@@ -31,14 +31,14 @@ use crate::build::shared::Shared;
 use crate::build::sources;
 use crate::build::stop::{Stop, StopOnDrop};
 use crate::build::view::View;
-use crate::digest::Digest;
 use crate::dockerfile::ast::Dockerfile;
 use crate::dockerfile::ignore::{self, Ignore};
-use crate::flight::Flights;
 use crate::image::Image;
-use crate::platform::Platform;
+use crate::oci::digest::Digest;
+use crate::oci::platform::Platform;
 use crate::registry::http::Http;
 use crate::store::Store;
+use crate::transfer::flight::Flights;
 use crate::unpack::compression::Compression;
 
 /// What all builds of a store share.

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use rustix::fs::OFlags;
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Kind, Result};
+use orc_linux::root::Root;
 
 use crate::archive::pipe::{self, blocking};
 use crate::build::archive;

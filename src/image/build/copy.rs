@@ -22,8 +22,8 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
 use rustix::io::Errno;
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result};
+use orc_linux::root::Root;
 
 use crate::build::chmod::Chmod;
 use crate::build::entry::{Entry, Kind, Meta, Version};

@@ -18,8 +18,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rustix::fs::{Mode, OFlags};
 
-use orc_base::root::Root;
 use orc_base::{Error, Result};
+use orc_linux::root::Root;
 
 use crate::build::runner::{RunStep, StepMount, StepOutput, StepRunner};
 use crate::build::shared::lock;

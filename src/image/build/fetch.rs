@@ -20,7 +20,7 @@ use orc_base::{Context, Error, Kind, Result, Time};
 
 use crate::archive::pipe::blocking;
 use crate::build::times::set_time;
-use crate::digest::Digest;
+use crate::oci::digest::Digest;
 use crate::progress::{Phase, Progress, ProgressEvent};
 use crate::registry::http::Http;
 use crate::registry::tls::Tls;
@@ -196,7 +196,7 @@ async fn receive(mut response: Response, path: &Path, expected: Option<&Digest>)
         file.write_all(&chunk).await?;
     }
     file.flush().await?;
-    match (hasher.map(crate::digest::Hasher::finish), expected) {
+    match (hasher.map(crate::oci::digest::Hasher::finish), expected) {
         (Some(digest), Some(expected)) if digest != *expected => Err(Error::invalid(format!(
             "digest mismatch {digest}: {expected}"
         ))),

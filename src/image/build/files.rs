@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use crate::build::key::KeyHasher;
-use crate::digest::Digest;
-use crate::layers::Layers;
+use crate::oci::digest::Digest;
+use crate::store::layers::Layers;
 
 /// Unpacked layers on top of each other; none is an empty file system.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

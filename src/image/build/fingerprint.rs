@@ -20,7 +20,7 @@ use crate::build::entry::{Entry, Kind, Version};
 use crate::build::key::KeyHasher;
 use crate::build::stop::Stop;
 use crate::build::view::View;
-use crate::digest::{Digest, Hasher};
+use crate::oci::digest::{Digest, Hasher};
 use crate::pack::look;
 
 const CHUNK_BYTES: usize = 256 << 10;

@@ -17,13 +17,13 @@ use crate::build::layering::Made;
 use crate::build::remote_cache::{LABEL, Travelling, label};
 use crate::build::shared::Shared;
 use crate::build::step_copy::Tree;
-use crate::cache::{CacheRecord, CachedBlob};
-use crate::config::ConfigFile;
-use crate::digest::Digest;
 use crate::image::Image;
-use crate::manifest::{Descriptor, Manifest, OCI_CONFIG};
-use crate::reference::Reference;
+use crate::oci::config::ConfigFile;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{Descriptor, Manifest, OCI_CONFIG};
+use crate::oci::reference::Reference;
 use crate::store::Commit;
+use crate::store::cache_records::{CacheRecord, CachedBlob};
 
 /// Makes the image visible under all names. With `inline` it carries the records of its own steps.
 pub(crate) async fn finish(

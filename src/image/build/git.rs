@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use orc_base::root::Root;
 use orc_base::{Error, Kind, Result, fs};
+use orc_linux::root::Root;
 
 use crate::registry::proxy::Proxies;
 

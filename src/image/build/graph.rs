@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::{ConfigFile, ImageConfig};
-use crate::platform::Platform;
+use crate::oci::config::{ConfigFile, ImageConfig};
+use crate::oci::platform::Platform;
 
 /// The place of a step in [`Plan::steps`].
 pub type StepId = usize;

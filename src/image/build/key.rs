@@ -8,7 +8,7 @@ use std::path::Path;
 
 use std::os::unix::ffi::OsStrExt;
 
-use crate::digest::{Digest, Hasher};
+use crate::oci::digest::{Digest, Hasher};
 
 /// Raised when the same instruction would make something else than before.
 const VERSION: &str = "orc build 1";

@@ -20,11 +20,11 @@ use orc_base::{Clock, Context, Result, Time, fs};
 use crate::archive::pipe::blocking;
 use crate::build::files::Files;
 use crate::build::shared::Shared;
-use crate::cache::CacheRecord;
-use crate::digest::{Digest, Hasher};
-use crate::flight::Flight;
-use crate::manifest::Descriptor;
+use crate::oci::digest::{Digest, Hasher};
+use crate::oci::manifest::Descriptor;
 use crate::pack::layer::{PackOptions, RootLook, layer};
+use crate::store::cache_records::CacheRecord;
+use crate::transfer::flight::Flight;
 
 /// What a step has made.
 #[derive(Debug, Clone)]

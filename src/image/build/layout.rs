@@ -9,19 +9,19 @@ use std::path::Path;
 
 use rustix::fs::{FileType, Mode, OFlags};
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result, fs};
+use orc_linux::root::Root;
 
 use crate::archive::layout::{
     Annotated, Index, Named, OCI_INDEX, OCI_LAYOUT, OCI_LAYOUT_TEXT, REF_NAME, blob_path,
 };
-use crate::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::content::Content;
-use crate::digest::Digest;
-use crate::manifest::{
+use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{
     Descriptor, Document, MAX_DEPTH, MAX_DOCUMENT_BYTES, Manifest, OCI_INDEX as INDEX_TYPE,
 };
-use crate::platform::{self, Platform};
+use crate::oci::platform::{self, Platform};
+use crate::store::content::Content;
 
 /// A directory with images in it.
 #[derive(Debug)]

@@ -4,8 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result};
+use orc_linux::root::Root;
 
 use crate::archive::pipe::blocking;
 use crate::build::archive;

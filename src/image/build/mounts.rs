@@ -16,8 +16,8 @@ use rustix::mount::{
     fsopen,
 };
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result, fs};
+use orc_linux::root::Root;
 
 use crate::archive::pipe::blocking;
 use crate::build::copy::{Copier, Picked};
@@ -30,8 +30,8 @@ use crate::build::shared::{Shared, lock};
 use crate::build::stack::{Writable, stack};
 use crate::build::step_copy::Tree;
 use crate::build::view::View;
-use crate::cache_mount::{self, CacheMount};
-use crate::digest::Digest;
+use crate::oci::digest::Digest;
+use crate::store::cache_mount::{self, CacheMount};
 
 /// The most bytes of all secrets of a step.
 const SECRETS_BYTES: &str = "16777216";

@@ -7,8 +7,8 @@ use std::io::Read;
 
 use rustix::fs::{FileType, Mode, OFlags};
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Kind, Result};
+use orc_linux::root::Root;
 
 const MAX_FILE_BYTES: u64 = 16 << 20;
 const MAX_ID: u32 = i32::MAX as u32;

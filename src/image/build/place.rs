@@ -20,7 +20,7 @@ use rustix::mount::{MoveMountFlags, UnmountFlags, move_mount, unmount};
 
 use orc_base::{Context, Error, Result, fs, id};
 
-use crate::removal;
+use crate::store::removal;
 
 const GONE: &str = ".gone-";
 const MAX_MOUNTINFO: u64 = 64 << 20;

@@ -16,22 +16,22 @@ use orc_base::{Context, Error, Result, Time};
 
 use crate::archive::pipe::blocking;
 use crate::build::layout::{self, Layout};
-use crate::cache::{CacheRecord, CachedBlob};
-use crate::config::ConfigFile;
 use crate::credentials::Credentials;
-use crate::digest::Digest;
-use crate::manifest::{Descriptor, Manifest, OCI_CONFIG, OCI_MANIFEST};
-use crate::platform::Platform;
+use crate::oci::config::ConfigFile;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{Descriptor, Manifest, OCI_CONFIG, OCI_MANIFEST};
+use crate::oci::platform::Platform;
+use crate::oci::reference::Reference;
 use crate::progress::Silent;
-use crate::reference::Reference;
 use crate::registry::http::Http;
 use crate::registry::session::{Access, Session};
+use crate::store::cache_records::{CacheRecord, CachedBlob};
 use crate::store::{Ingest, Store};
 use crate::transfer::layer::Layer;
 use crate::transfer::push::{self, Push};
 use crate::transfer::relay::Line;
 use crate::transfer::resolve;
-use crate::unpacker;
+use crate::unpack::unpacker;
 
 /// The label with the records.
 pub(crate) const LABEL: &str = "orc.build.cache";

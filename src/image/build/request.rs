@@ -5,8 +5,8 @@ use std::fmt;
 use std::path::PathBuf;
 
 use crate::credentials::Credentials;
-use crate::platform::Platform;
-use crate::reference::Reference;
+use crate::oci::platform::Platform;
+use crate::oci::reference::Reference;
 
 /// A build. Empty values mean the default.
 #[derive(Debug, Clone, Default)]

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use orc_base::{Id, Result};
 
 use crate::build::graph::Network;
-use crate::snapshot::Snapshot;
+use crate::store::snapshot::Snapshot;
 
 /// Runs the program of one step.
 #[async_trait]

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Semaphore;
 
 use orc_base::Result;
-use orc_base::root::Root;
+use orc_linux::root::Root;
 
 use crate::build::blobs::{Blobs, Packing};
 use crate::build::files::Files;
@@ -20,12 +20,12 @@ use crate::build::runner::StepRunner;
 use crate::build::stack;
 use crate::build::stop::Stop;
 use crate::build::view::View;
-use crate::digest::Digest;
-use crate::flight::Flights;
-use crate::layers::Layers;
-use crate::platform::Platform;
+use crate::oci::digest::Digest;
+use crate::oci::platform::Platform;
 use crate::registry::http::Http;
+use crate::store::layers::Layers;
 use crate::store::{Ingest, Store};
+use crate::transfer::flight::Flights;
 
 /// One build.
 pub(crate) struct Shared {

@@ -22,15 +22,15 @@ use crate::build::request::{BuildEvent, BuildOptions, StepInfo, StepState};
 use crate::build::shared::Shared;
 use crate::build::step_copy::Tree;
 use crate::build::view::View;
-use crate::config::ConfigFile;
 use crate::dockerfile::ast::Dockerfile;
 use crate::dockerfile::ignore::Ignore;
-use crate::manifest::{Document, MAX_DOCUMENT_BYTES, Manifest};
-use crate::platform::Platform;
+use crate::oci::config::ConfigFile;
+use crate::oci::manifest::{Document, MAX_DOCUMENT_BYTES, Manifest};
+use crate::oci::platform::Platform;
+use crate::oci::reference::Reference;
 use crate::progress::{Phase, Progress, ProgressEvent};
-use crate::reference::Reference;
 use crate::transfer::pull::{self, PullOptions};
-use crate::unpacker;
+use crate::unpack::unpacker;
 
 /// What was found.
 pub(crate) struct Found {
@@ -237,7 +237,7 @@ fn here(shared: &Shared, reference: &Reference, platform: &Platform) -> Option<R
     };
     let config = store
         .content()
-        .read(&image.id, crate::config::MAX_CONFIG_BYTES)
+        .read(&image.id, crate::oci::config::MAX_CONFIG_BYTES)
         .and_then(|bytes| ConfigFile::parse(&bytes))
         .ok()?;
     Some(known(shared, &parts, config))
@@ -265,7 +265,7 @@ async fn layout(
     let (parts, config) = blocking(move || {
         let layout = Layout::open(&path)?;
         let (_, parts) = layout.manifest(&version, &platform)?;
-        crate::manifest::require_image(&parts)?;
+        crate::oci::manifest::require_image(&parts)?;
         let config = layout.config(&parts)?;
         if config.diff_ids.len() != parts.layers.len() {
             return Err(Error::invalid(

@@ -6,8 +6,8 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use orc_base::Result;
-pub(crate) use orc_base::overlay::Writable;
-use orc_base::root::Root;
+pub(crate) use orc_linux::overlay::Writable;
+use orc_linux::root::Root;
 use rustix::fs::{Mode, OFlags};
 use rustix::mount::MountAttrFlags;
 
@@ -25,7 +25,7 @@ pub(crate) fn stack(
     if lowers.len() < 2 {
         lowers.push(empty);
     }
-    orc_base::overlay::stack(&lowers, writable, MountAttrFlags::MOUNT_ATTR_NOSUID)
+    orc_linux::overlay::stack(&lowers, writable, MountAttrFlags::MOUNT_ATTR_NOSUID)
 }
 
 #[cfg(test)]

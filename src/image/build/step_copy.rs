@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use rustix::fs::OFlags;
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result};
+use orc_linux::root::Root;
 
 use crate::archive::pipe::blocking;
 use crate::build::archive;
@@ -27,8 +27,8 @@ use crate::build::shared::Shared;
 use crate::build::stack::{Writable, stack};
 use crate::build::target;
 use crate::build::view::{View, open_plain};
-use crate::digest::Digest;
 use crate::dockerfile::ignore::Ignore;
+use crate::oci::digest::Digest;
 
 /// Where the files of a tree are.
 #[derive(Debug, Clone)]

@@ -15,8 +15,8 @@ use crate::build::request::{BuildEvent, StepState};
 use crate::build::runner::RunStep;
 use crate::build::shared::Shared;
 use crate::build::step_copy::{Tree, begin};
-use crate::digest::Digest;
-use crate::snapshot::Snapshot;
+use crate::oci::digest::Digest;
+use crate::store::snapshot::Snapshot;
 
 /// A step that did not end well.
 #[derive(Debug)]

@@ -11,8 +11,8 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Kind, Result};
+use orc_linux::root::Root;
 
 use crate::build::owner::Ids;
 use crate::build::view::{open_plain, relative, what_is};

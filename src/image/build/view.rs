@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat};
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Kind as Why, Result};
+use orc_linux::root::Root;
 
 use crate::build::entry::{Entry, Kind, Meta};
 use crate::build::stop::Stop;

@@ -5,11 +5,11 @@
 
 use orc_base::{Error, Result, units};
 
-use crate::config::{Healthcheck, ImageConfig};
 use crate::dockerfile::ast::{Command, Kind, Pair};
 use crate::dockerfile::environment::{Environment, MAX_VARIABLES};
 use crate::dockerfile::expand::Expander;
 use crate::dockerfile::{parse, paths, ports};
+use crate::oci::config::{Healthcheck, ImageConfig};
 
 /// The shell of the shell forms when an image names none.
 pub const SHELL: [&str; 2] = ["/bin/sh", "-c"];

@@ -2,9 +2,9 @@
 //!
 //! Made by `parse`, read by the planner. Each instruction knows its lines, for messages.
 
-use crate::config::Healthcheck;
 use crate::dockerfile::checks::{Checks, Warning};
 use crate::dockerfile::source::Source;
+use crate::oci::config::Healthcheck;
 
 /// A whole Dockerfile.
 #[derive(Debug, Clone, PartialEq)]

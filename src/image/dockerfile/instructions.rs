@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use orc_base::{Result, spelling, units};
 
-use crate::config::Healthcheck;
 use crate::dockerfile::arguments::{Arguments, Json, Outcome};
 use crate::dockerfile::ast::{Argument, Command, Kind, Pair, RawMount, Run, RunNetwork, Transfer};
 use crate::dockerfile::environment::Environment;
@@ -18,6 +17,7 @@ use crate::dockerfile::lines::Statement;
 use crate::dockerfile::mount::{self, MountOptions};
 use crate::dockerfile::source::Diagnostic;
 use crate::dockerfile::words::Words;
+use crate::oci::config::Healthcheck;
 
 /// All instructions, by their names.
 pub(crate) const NAMES: [&str; 18] = [

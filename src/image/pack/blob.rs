@@ -8,12 +8,12 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use orc_base::{Context, Error, Result};
 
-use crate::content::Content;
-use crate::digest::{Digest, Hasher};
-use crate::manifest::Descriptor;
+use crate::oci::digest::{Digest, Hasher};
+use crate::oci::manifest::Descriptor;
 use crate::pack::compress::compress;
 use crate::pack::layer::{self, PackOptions, Packed};
 use crate::pack::leftovers::Leftovers;
+use crate::store::content::Content;
 use crate::unpack::compression::Compression;
 
 const CHUNK_BYTES: usize = 256 << 10;

@@ -14,7 +14,7 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use orc_base::Result;
-use orc_base::root::Root;
+use orc_linux::root::Root;
 
 use crate::pack::layer::{is_opaque, is_whiteout, open};
 use crate::pack::leftovers::{self, Leftovers};

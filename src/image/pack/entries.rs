@@ -17,7 +17,7 @@ use rustix::fs::{FileType, Stat};
 use orc_base::{Error, Result, Time};
 
 use crate::pack::look;
-use crate::pack::tape::{Header, Kind, TarWriter};
+use crate::pack::tar_writer::{Header, Kind, TarWriter};
 use crate::pack::walk::Met;
 use crate::unpack::sparse::{Map, Piece};
 

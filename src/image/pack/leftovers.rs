@@ -3,7 +3,7 @@
 //! A container gets its `/proc`, its `/etc/hosts` and the like mounted; where its image has no place
 //! for them, an empty file or directory is made. That is no change anyone made to the image: neither
 //! `diff` nor `commit` shows it, as long as nothing else has become of it. The same goes for
-//! the files of [`crate::init_files`].
+//! the files of [`crate::store::init_files`].
 
 use std::collections::BTreeSet;
 use std::ffi::{CStr, OsStr};
@@ -15,11 +15,11 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
 use orc_base::Result;
-use orc_base::root::Root;
+use orc_linux::root::Root;
 
-use crate::init_files::{DOCKERENV, MTAB, MTAB_TARGET};
 use crate::pack::look;
 use crate::pack::walk::Met;
+use crate::store::init_files::{DOCKERENV, MTAB, MTAB_TARGET};
 use crate::unpack::tree::OPAQUE_XATTR;
 
 /// The places that may have been made, and what was there before.

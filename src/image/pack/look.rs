@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 use orc_base::{Context, Error, Result, Time};
 
-use crate::pack::tape::{Header, Kind};
+use crate::pack::tar_writer::{Header, Kind};
 use crate::unpack::attributes::{is_kept, is_portable};
 use crate::unpack::entry::Device;
 use crate::unpack::limits::{MAX_SPARSE_PIECES, MAX_XATTRS};

@@ -17,7 +17,7 @@ pub mod layer;
 pub mod leftovers;
 pub(crate) mod look;
 pub mod manifest;
-mod tape;
+mod tar_writer;
 pub mod tree;
 pub(crate) mod walk;
 

@@ -13,14 +13,14 @@ use rustix::fs::XattrFlags;
 
 use orc_base::{Kind, Time};
 
-use crate::content::Content;
-use crate::digest::Digest;
-use crate::layers::Layers;
+use crate::oci::digest::Digest;
 use crate::pack::blob::blob;
 use crate::pack::changes::changes;
 use crate::pack::layer::{PackOptions, Packed, RootLook, layer, layer_without};
 use crate::pack::leftovers::Leftovers;
 use crate::pack::tree::{Named, one, several, tree};
+use crate::store::content::Content;
+use crate::store::layers::Layers;
 use crate::unpack::compression::Compression;
 use crate::unpack::stream::Watch;
 
@@ -335,7 +335,7 @@ fn changes_are_what_differs() {
         rm -r opaque; mkdir opaque; echo kept > opaque/kept; ln -sf b link; touch dev/null
         cd ..; umount merged"#,
     );
-    let below = || orc_base::root::Root::open(&top.join("low")).unwrap();
+    let below = || orc_linux::root::Root::open(&top.join("low")).unwrap();
     let places = ["/proc", "/sys", "/dev", "/etc/hosts", "/etc/resolv.conf"];
     let leftovers = Leftovers::new(below(), places);
     let told: Vec<String> = changes(&top.join("upper"), &leftovers)
@@ -376,7 +376,7 @@ fn changes_are_what_differs() {
     let bare = place.directory("bare");
     script(&bare, "mkdir etc; touch etc/hosts; mkdir upper-empty");
     std::fs::create_dir(top.join("nothing")).unwrap();
-    let nothing = orc_base::root::Root::open(&top.join("nothing")).unwrap();
+    let nothing = orc_linux::root::Root::open(&top.join("nothing")).unwrap();
     let told = changes(&bare, &Leftovers::new(nothing, places)).unwrap();
     assert_eq!(told.len(), 1);
     assert_eq!(told[0].path, Path::new("upper-empty"));

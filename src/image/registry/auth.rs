@@ -10,10 +10,10 @@ use reqwest::header::{HeaderValue, WWW_AUTHENTICATE};
 
 use orc_base::{Context, Error, Result};
 
-use crate::credential_helper as helper;
-use crate::credential_program::Program;
 use crate::credentials::Credentials;
-use crate::credentials_file;
+use crate::credentials::config_file;
+use crate::credentials::helper;
+use crate::credentials::helper_path::Program;
 use crate::registry::address::origin;
 use crate::registry::challenge::{self, Challenge};
 use crate::registry::config::RegistryConfig;
@@ -214,7 +214,7 @@ async fn look_up(config: &RegistryConfig, registry: &str) -> Result<Option<Crede
         .and_then(|host| host.helper.as_deref());
     match (helper, &config.credentials_file) {
         (Some(helper), _) => helper::get(&Program::At(helper.to_owned()), registry).await,
-        (None, Some(file)) => credentials_file::find(file, registry).await,
+        (None, Some(file)) => config_file::find(file, registry).await,
         (None, None) => Ok(None),
     }
     .context(|| format!("log in to registry {registry}"))

@@ -9,8 +9,8 @@ use tokio::time::{Instant, timeout};
 
 use orc_base::{Context, Error, Result};
 
-use crate::digest::Digest;
-use crate::manifest::Descriptor;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::Descriptor;
 use crate::registry::config::Limits;
 use crate::registry::http::{Answer, Ask};
 use crate::registry::refusal::Asked;

@@ -13,7 +13,7 @@ use reqwest::Url;
 
 use orc_base::{Error, Result};
 
-use crate::reference::{DEFAULT_REGISTRY, Reference};
+use crate::oci::reference::{DEFAULT_REGISTRY, Reference};
 use crate::registry::proxy::Proxies;
 
 /// Whom to trust, and how long to wait.

@@ -6,8 +6,8 @@ use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue};
 
 use orc_base::{Context, Error, Result};
 
-use crate::digest::Digest;
-use crate::manifest::{self, Descriptor, Document, MAX_DOCUMENT_BYTES};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{self, Descriptor, Document, MAX_DOCUMENT_BYTES};
 use crate::registry::http::{Ask, Payload};
 use crate::registry::refusal::Asked;
 use crate::registry::session::{Endpoint, Session};

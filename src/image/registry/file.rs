@@ -72,7 +72,7 @@ impl RegistryConfig {
     pub fn load(mut self, named: Option<&Path>, usual: &Path) -> Result<Self> {
         let path = named.unwrap_or(usual);
         let file = match fs::read_limited(path, MAX_FILE_BYTES) {
-            Ok(bytes) => parse(path, crate::credentials_file::without_bom(&bytes))?,
+            Ok(bytes) => parse(path, crate::credentials::config_file::without_bom(&bytes))?,
             Err(error) if named.is_none() && error.kind() == Kind::NotFound => File::default(),
             Err(error) => return Err(error.within("load the registry configuration")),
         };

@@ -9,7 +9,7 @@ use reqwest::Url;
 
 use orc_base::{Error, Result};
 
-use crate::reference::DEFAULT_REGISTRY;
+use crate::oci::reference::DEFAULT_REGISTRY;
 use crate::registry::address::{AddressScope, is_loopback, literal, origin, place_of};
 use crate::registry::config::{HostConfig, Mirror, RegistryConfig};
 

@@ -26,7 +26,7 @@ use tokio::sync::Mutex;
 use orc_base::{Error, Kind, Result, id};
 
 use crate::credentials::Credentials;
-use crate::reference::Reference;
+use crate::oci::reference::Reference;
 use crate::registry::address::origin;
 use crate::registry::auth::{Auth, Target};
 use crate::registry::config::{Mirror, RegistryConfig};

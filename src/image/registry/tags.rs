@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use orc_base::{Context, Error, Result};
 
-use crate::reference::Reference;
+use crate::oci::reference::Reference;
 use crate::registry::http::Ask;
 use crate::registry::refusal::Asked;
 use crate::registry::session::{Endpoint, Session};

@@ -16,7 +16,7 @@ use reqwest::{Method, StatusCode, Url};
 
 use orc_base::{Error, Kind, Result};
 
-use crate::digest::Digest;
+use crate::oci::digest::Digest;
 use crate::registry::http::{self, Answer, Ask, Payload};
 use crate::registry::refusal::Asked;
 use crate::registry::retry::{Failure, Hope, Tries};

@@ -6,14 +6,14 @@ use hyper::StatusCode;
 
 use orc_base::{Context, Kind};
 
-use crate::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::content::Content;
-use crate::digest::Digest;
-use crate::manifest::{self, Descriptor, Document, Manifest};
-use crate::reference::Reference;
+use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{self, Descriptor, Document, Manifest};
+use crate::oci::reference::Reference;
 use crate::serve::refusal::Refusal;
+use crate::store::content::Content;
 use crate::store::{Commit, Ingest};
-use crate::unpacker::unpack_blob;
+use crate::unpack::unpacker::unpack_blob;
 
 /// How many layers are unpacked at once.
 const PARALLEL: usize = 3;

@@ -9,10 +9,10 @@
 //! What it does not do: indexes of several platforms (the store keeps one image a name), and accounts;
 //! who may come is decided by loopback or by a client certificate.
 
+mod handler;
 pub mod options;
 pub mod server;
 
-mod desk;
 mod intake;
 mod lease;
 mod names;

@@ -14,7 +14,7 @@ use rustls::{RootCertStore, ServerConfig};
 
 use orc_base::{Context, Error, Result};
 
-use crate::digest::Digest;
+use crate::oci::digest::Digest;
 
 /// Says which container needs the image of an id, if one does.
 pub type InUse = Arc<dyn Fn(&Digest) -> Option<String> + Send + Sync>;

@@ -22,7 +22,7 @@ use tokio_rustls::TlsAcceptor;
 
 use orc_base::{Context, Result};
 
-use crate::serve::desk::Handler;
+use crate::serve::handler::Handler;
 use crate::serve::options::ServeOptions;
 use crate::store::Store;
 

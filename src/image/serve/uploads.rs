@@ -18,10 +18,10 @@ use tokio::time::{Instant, timeout};
 
 use orc_base::{Error, id};
 
-use crate::content::Content;
-use crate::digest::Digest;
-use crate::partial::Incoming;
+use crate::oci::digest::Digest;
 use crate::serve::refusal::Refusal;
+use crate::store::content::Content;
+use crate::store::partial::Incoming;
 
 /// How many uploads may be open at once.
 const MAX_UPLOADS: usize = 64;

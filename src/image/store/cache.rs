@@ -12,11 +12,13 @@ use orc_base::clock::SystemClock;
 use orc_base::fs::{self, Durability};
 use orc_base::{Clock, Context, Error, Kind, Result};
 
-use crate::cache::{CacheEntry, CacheKind, CachePrune, CachePruned, CacheRecord, Records, doomed};
-use crate::cache_mount::{CacheMount, Sharing};
-use crate::digest::Digest;
+use crate::oci::digest::Digest;
+use crate::store::cache_mount::{CacheMount, Sharing};
+use crate::store::cache_records::{
+    CacheEntry, CacheKind, CachePrune, CachePruned, CacheRecord, Records, doomed,
+};
+use crate::store::usage::Usage;
 use crate::store::{Ingest, Store, Sweep, lock};
-use crate::usage::Usage;
 
 const FILE: &str = "cache.json";
 const MAX_FILE_BYTES: u64 = 64 << 20;

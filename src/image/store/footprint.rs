@@ -7,10 +7,10 @@ use std::collections::{HashMap, HashSet};
 
 use orc_base::Result;
 
-use crate::cache::{CacheEntry, CacheKind};
-use crate::digest::Digest;
+use crate::oci::digest::Digest;
+use crate::store::cache_records::{CacheEntry, CacheKind};
+use crate::store::usage::Usage;
 use crate::store::{Store, lock};
-use crate::usage::Usage;
 
 /// The space that images and the build cache take.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use orc_base::{Result, Time, fs};
 
-use crate::catalog::{Parts, Role};
-use crate::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::digest::Digest;
-use crate::platform::Platform;
+use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use crate::oci::digest::Digest;
+use crate::oci::platform::Platform;
+use crate::store::catalog::{Parts, Role};
 use crate::store::{Ingest, RESUME_WITHIN, Store, Sweep, lock};
 
 impl Store {

@@ -1,8 +1,8 @@
 //! The store through its face: what is visible, what is kept and what is collected.
 
 use super::*;
-use crate::config::ImageConfig;
-use crate::manifest::{Descriptor, Manifest, OCI_CONFIG, OCI_LAYER_GZIP};
+use crate::oci::config::ImageConfig;
+use crate::oci::manifest::{Descriptor, Manifest, OCI_CONFIG, OCI_LAYER_GZIP};
 use crate::testing::{gzip, tape};
 use crate::unpack::stream::Watch;
 

@@ -10,12 +10,12 @@ use serde::Serialize;
 
 use orc_base::{Context, Error, Kind, Result};
 
-use crate::config::{ConfigFile, MAX_CONFIG_BYTES};
 use crate::credentials::Credentials;
-use crate::digest::Digest;
-use crate::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, OCI_MANIFEST};
-use crate::platform::Platform;
-use crate::reference::Reference;
+use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, OCI_MANIFEST};
+use crate::oci::platform::Platform;
+use crate::oci::reference::Reference;
 use crate::registry::http::Http;
 use crate::registry::session::{Access, Session};
 use crate::transfer::push::Pushed;

@@ -13,9 +13,9 @@ use serde::Deserialize;
 use orc_base::{Context, Error, Result};
 
 use crate::credentials::Credentials;
-use crate::digest::Digest;
-use crate::manifest::{Descriptor, Document};
-use crate::reference::Reference;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{Descriptor, Document};
+use crate::oci::reference::Reference;
 use crate::registry::documents::Fetched;
 use crate::registry::http::Http;
 use crate::registry::session::{Access, Session};

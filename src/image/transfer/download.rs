@@ -12,15 +12,15 @@ use tokio::sync::mpsc;
 
 use orc_base::{Error, Kind, Result};
 
-use crate::content::Content;
-use crate::digest::Digest;
-use crate::flight::Flight;
-use crate::manifest::Descriptor;
-use crate::partial::Partial;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::Descriptor;
 use crate::registry::retry::{Failure, Tries};
 use crate::registry::session::Session;
 use crate::store::Ingest;
-use crate::tail::Tail;
+use crate::store::content::Content;
+use crate::store::partial::Partial;
+use crate::transfer::flight::Flight;
+use crate::transfer::tail::Tail;
 
 /// How many chunks may wait for the disk; the HTTP library makes them up to 400 KiB large.
 const QUEUE: usize = 4;
@@ -63,8 +63,9 @@ impl Held {
     }
 
     /// Lets somebody read the blob from its start while it arrives.
-    pub(crate) fn follow(&mut self) -> Result<crate::tail::Follower> {
-        let (tail, follower) = crate::tail::follow(self.partial.reader()?, self.partial.offset());
+    pub(crate) fn follow(&mut self) -> Result<crate::transfer::tail::Follower> {
+        let (tail, follower) =
+            crate::transfer::tail::follow(self.partial.reader()?, self.partial.offset());
         self.tail = Some(tail);
         Ok(follower)
     }

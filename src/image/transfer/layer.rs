@@ -17,16 +17,16 @@ use tokio::sync::Semaphore;
 
 use orc_base::{Error, Kind, Result};
 
-use crate::digest::Digest;
-use crate::flight::Flight;
-use crate::layers::Staged;
-use crate::manifest::Descriptor;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::Descriptor;
 use crate::progress::Phase;
 use crate::registry::session::Session;
 use crate::store::Ingest;
+use crate::store::layers::Staged;
 use crate::transfer::download::{self, Held};
+use crate::transfer::flight::Flight;
 use crate::transfer::relay::Line;
-use crate::unpacker::{self, Unpacking, Work};
+use crate::unpack::unpacker::{self, Unpacking, Work};
 
 /// A layer to be brought here.
 pub(crate) struct Layer {

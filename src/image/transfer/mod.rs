@@ -8,11 +8,14 @@
 pub mod artifact;
 pub mod documents;
 pub(crate) mod download;
+pub mod flight;
 pub(crate) mod layer;
 pub mod pull;
 pub(crate) mod push;
+pub(crate) mod refetch;
 pub(crate) mod relay;
 pub(crate) mod resolve;
+pub(crate) mod tail;
 
 #[cfg(test)]
 mod tests;

@@ -19,12 +19,12 @@ use orc_base::failpoint::failpoint;
 use orc_base::{Context, Result};
 
 use crate::credentials::Credentials;
-use crate::digest::Digest;
 use crate::image::Image;
-use crate::manifest::Descriptor;
-use crate::platform::Platform;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::Descriptor;
+use crate::oci::platform::Platform;
+use crate::oci::reference::Reference;
 use crate::progress::{Phase, Progress, ProgressEvent};
-use crate::reference::Reference;
 use crate::registry::http::Http;
 use crate::registry::session::{Access, Session};
 use crate::store::{Commit, Ingest, Store};

@@ -15,15 +15,15 @@ use tokio::task::JoinSet;
 
 use orc_base::{Context, Error, Kind, Result};
 
-use crate::content::Content;
 use crate::credentials::Credentials;
-use crate::digest::Digest;
-use crate::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest};
+use crate::oci::reference::Reference;
 use crate::progress::{Phase, Progress, ProgressEvent};
-use crate::reference::Reference;
 use crate::registry::http::Http;
 use crate::registry::session::{Access, Session};
 use crate::registry::upload::Local;
+use crate::store::content::Content;
 use crate::transfer::relay::{self, Line};
 
 /// How often a count of sent bytes is looked at.

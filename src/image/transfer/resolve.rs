@@ -7,15 +7,15 @@ use bytes::Bytes;
 
 use orc_base::{Context, Error, Result};
 
-use crate::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::content::Content;
-use crate::digest::Digest;
-use crate::manifest::{self, Document, MAX_DEPTH, Manifest};
-use crate::platform::{self, Platform};
-use crate::reference::Reference;
+use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{self, Document, MAX_DEPTH, Manifest};
+use crate::oci::platform::{self, Platform};
+use crate::oci::reference::Reference;
 use crate::registry::documents::Fetched;
 use crate::registry::session::Session;
 use crate::store::Store;
+use crate::store::content::Content;
 
 /// What a name leads to.
 #[derive(Debug, Clone)]

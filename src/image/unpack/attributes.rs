@@ -147,7 +147,8 @@ pub(crate) fn set_xattr(file: BorrowedFd<'_>, name: &[u8], value: &[u8]) -> Resu
         // An ordinary user's `orc cp` cannot set file capabilities.
         Err(Errno::PERM | Errno::ACCESS) if !rustix::process::geteuid().is_root() => {}
         other => {
-            other.context(|| format!("set extended attribute `{shown}` ({} bytes)", value.len()))?
+            other
+                .context(|| format!("set extended attribute `{shown}` ({} bytes)", value.len()))?;
         }
     }
     Ok(())

@@ -20,6 +20,7 @@ pub mod sparse;
 pub mod stream;
 pub mod tar;
 pub mod tree;
+pub mod unpacker;
 pub(crate) mod window;
 
 #[cfg(test)]

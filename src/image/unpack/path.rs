@@ -2,7 +2,7 @@
 //!
 //! Pure. A name is bytes; what comes out is a relative path of plain components, so that no later step
 //! has to think of `..`, slashes or whiteout prefixes again. Links on the way are the business of
-//! `orc_base::root`.
+//! `orc_linux::root`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

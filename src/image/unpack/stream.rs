@@ -13,7 +13,7 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 
 use orc_base::{Error, Kind, Result};
 
-use crate::digest::{Digest, Hasher};
+use crate::oci::digest::{Digest, Hasher};
 use crate::unpack::compression::{Compression, MAGIC_BYTES};
 use crate::unpack::frames::Frames;
 use crate::unpack::limits::Limits;

@@ -1,7 +1,7 @@
 //! Writes the entries of an archive into a directory: of a layer into one of its own, or of plain
 //! files into a tree that is there and in use.
 //!
-//! Every path goes through `orc_base::root`; every file is made by name in the open directory that
+//! Every path goes through `orc_linux::root`; every file is made by name in the open directory that
 //! holds it, with flags that refuse to follow or reuse anything, and gets its attributes through its
 //! own descriptor or with calls that do not follow links. Later entries replace earlier ones, as in
 //! Docker; a directory keeps its contents when a directory replaces it. Whiteouts become what
@@ -19,11 +19,11 @@ use std::sync::atomic::AtomicU64;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Result, Time};
+use orc_linux::root::Root;
 
 use crate::pack::look;
-use crate::removal;
+use crate::store::removal;
 use crate::unpack::attributes;
 use crate::unpack::born::{Born, Needs};
 use crate::unpack::contents::{self, Data};

@@ -72,7 +72,7 @@ enum Question {
     Image {
         name: String,
     },
-    Metrics,
+    Figures,
     Daemon,
 }
 

@@ -6,7 +6,7 @@
 //! of the cluster: a node that was removed, or has another role now, learns it here.
 
 mod ask;
-mod porter;
+mod server;
 #[cfg(test)]
 mod tests;
 
@@ -25,7 +25,7 @@ use crate::status::Status;
 
 pub(crate) use ask::exchange;
 pub use ask::{ManagerClient, beginnings, extent, join, leave, renew, take_seat};
-pub use porter::{JoinServer, new_member};
+pub use server::{JoinServer, new_member};
 
 /// What such a connection speaks (ALPN).
 pub const PROTOCOL: &str = "orc-join/1";

@@ -9,7 +9,7 @@ use orc_store::{ClusterId, Options, RaftStore};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::{Manager, PROTOCOL, Place, Porter, Welcome};
+use super::{JoinServer, ListenAddress, Manager, PROTOCOL, Welcome};
 use crate::kinds::NODE;
 use crate::link::{self, Link, MemberAddress};
 use crate::local::{LocalObjects, Settings};
@@ -47,8 +47,8 @@ impl Machine {
         tls::client(shown, self.trust.clone(), open_gate(), &[], clock()).unwrap()
     }
 
-    fn door(&self) -> super::Door {
-        super::Door {
+    fn door(&self) -> super::ManagerClient {
+        super::ManagerClient {
             cluster: self.welcome.answer.cluster.clone(),
             tls: self.tls(),
             managers: self.welcome.managers.clone(),
@@ -79,7 +79,7 @@ async fn serve(machine: &Machine, listener: TcpListener, directory: &std::path::
         let (live, trust) = (machine.live.clone(), machine.trust.clone());
         Arc::new(tls::server(live, trust, gate, clients, &[protocol], clock()).unwrap())
     };
-    let porter = Porter {
+    let porter = JoinServer {
         members: members.clone(),
         store: store.clone(),
         objects: objects.clone(),
@@ -163,8 +163,8 @@ async fn found(directory: &std::path::Path) -> (Running, SocketAddr) {
     (running, address)
 }
 
-fn here(port: u16) -> Place {
-    Place {
+fn here(port: u16) -> ListenAddress {
+    ListenAddress {
         address: None,
         port,
     }
@@ -187,7 +187,7 @@ async fn machines_join_renew_and_leave() {
     let node = first.objects.get(&node, "").await.unwrap();
     assert_eq!(node.text(&["spec", "podCIDR"]), "10.244.1.0/24");
     let worker = Machine::new(welcome, &key);
-    let place = Place {
+    let place = ListenAddress {
         address: Some(IpAddr::from([10, 0, 0, 9])),
         port: 4001,
     };

@@ -13,7 +13,7 @@ use hyper::{Method, Request};
 use crate::auth::authenticator::{Credential, Token};
 use crate::auth::decision::Attributes;
 use crate::auth::user::User;
-use crate::figures::Asked;
+use crate::metrics::Asked;
 use crate::openapi::documents::{Documents, PROTOBUF, V2_PROTOBUF};
 use crate::pki::peer::Peer;
 use crate::selector::FieldSelector;

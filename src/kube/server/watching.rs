@@ -9,13 +9,13 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::Response;
 use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use orc_base::figures::Held;
 use orc_base::id::random_bytes;
+use orc_base::metrics::Held;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::figures;
 use crate::kind::ObjectKind;
+use crate::metrics;
 use crate::objects::{Scope, Watch};
 use crate::server::reply::Reply;
 use crate::server::state::{Call, State};
@@ -54,7 +54,7 @@ pub(super) async fn answer(
         recheck: Instant::now() + RECHECK,
         is_over: false,
         _permit: permit,
-        _counted: figures::watch(kind.plural),
+        _counted: metrics::watch(kind.plural),
     };
     let lines = futures_util::stream::unfold(following, |mut following| async move {
         let line = following.next().await?;

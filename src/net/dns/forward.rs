@@ -22,9 +22,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::dns::answer::Upstream;
-use crate::netns;
-use crate::resolv::{EMBEDDED, Nameserver, Resolver};
-use crate::rules::DNS_PORT;
+use crate::dns::resolv::{EMBEDDED, Nameserver, Resolver};
+use crate::firewall::rules::DNS_PORT;
+use crate::kernel::netns;
 
 /// How long a server has to respond: Docker's value, just under the C library's 5 s.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(4);

@@ -16,15 +16,17 @@ use tokio::sync::watch;
 
 use crate::dns::forward::Forwarder;
 use crate::dns::handler::{Handler, Owner};
+use crate::dns::resolv::EMBEDDED;
 use crate::dns::server::{Server, Sockets};
 use crate::dns::zone::Zone;
+use crate::firewall::rules::DNS_PORT;
+use crate::firewall::ruleset::{
+    Chain, Family, Field, HookKind, HookPoint, Ruleset, Statement, Table, Value,
+};
+use crate::kernel::netns;
+use crate::kernel::nft::Nft;
 use crate::model::{Network, Protocol, Sandbox};
-use crate::netns;
-use crate::nft::Nft;
 use crate::registry::Registry;
-use crate::resolv::EMBEDDED;
-use crate::rules::DNS_PORT;
-use crate::ruleset::{Chain, Family, Field, HookKind, HookPoint, Ruleset, Statement, Table, Value};
 
 /// The nftables table in each container's namespace.
 const TABLE: &str = "orc_dns";

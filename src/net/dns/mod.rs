@@ -8,5 +8,6 @@ pub(crate) mod cluster;
 pub(crate) mod forward;
 mod handler;
 pub(crate) mod listeners;
+pub mod resolv;
 mod server;
 pub(crate) mod zone;

@@ -15,7 +15,7 @@ use hickory_proto::op::Query;
 use hickory_proto::rr::{DNSClass, Name, RecordType};
 use orc_base::Id;
 
-use crate::address::{Subnet, Subnet6};
+use crate::addressing::address::{Subnet, Subnet6};
 use crate::dns::answer::{Answer, Upstream};
 use crate::dns::cluster::Cluster;
 use crate::model::{Network, Sandbox};
@@ -315,7 +315,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::address::Mac;
+    use crate::addressing::address::Mac;
     use crate::model::{Endpoint, Ipv6Endpoint, PeerAlias, Plan};
 
     /// Networks `front` (10.0.0.0/24), `back` (10.0.1.0/24) and the internal `inner` (10.0.2.0/24).

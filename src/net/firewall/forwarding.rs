@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 use orc_base::{Context, Result};
 
 use crate::firewall::policy::OWN_INTERFACES;
-use crate::firewall::settings::Settings;
-use crate::netns;
-use crate::nft::Nft;
-use crate::route::{Link, Routes};
-use crate::ruleset::{
+use crate::firewall::ruleset::{
     Chain, Family, Field, HookKind, HookPoint, Ruleset, Statement, Table, Verdict,
 };
+use crate::firewall::settings::Settings;
+use crate::kernel::netns;
+use crate::kernel::nft::Nft;
+use crate::kernel::route::{Link, Routes};
 
 /// The forwarding switch of one address family.
 #[derive(Debug, Clone, Copy)]

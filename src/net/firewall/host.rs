@@ -5,14 +5,14 @@ use std::path::Path;
 use orc_base::Result;
 use tokio::runtime::Handle;
 
+use crate::cluster::overlay::Overlay;
 use crate::firewall::forwarding::{Forwarding, IPV4, IPV6};
 use crate::firewall::policy::Wanted;
 use crate::firewall::reconcile::HostFirewall;
 use crate::firewall::settings::Settings;
+use crate::kernel::nft::Nft;
+use crate::kernel::route::Routes;
 use crate::model::Network;
-use crate::nft::Nft;
-use crate::overlay::Overlay;
-use crate::route::Routes;
 use crate::worker::Worker;
 
 /// IP forwarding and the host's firewall.

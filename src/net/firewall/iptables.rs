@@ -7,10 +7,10 @@ use orc_base::{Error, Result};
 
 use crate::firewall::listing::{Listing, Rule};
 use crate::firewall::policy::{HOOKS, Match, Wanted, comment};
+use crate::firewall::ruleset::{Family, HookPoint};
 use crate::firewall::settings::Mode;
 use crate::firewall::tool;
 use crate::firewall::ufw::Ufw;
-use crate::ruleset::{Family, HookPoint};
 
 /// One of the four `filter` tables that a host can have at once.
 #[derive(Debug, Clone, Copy)]

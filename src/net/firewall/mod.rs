@@ -16,6 +16,8 @@ mod listing;
 mod nftables;
 mod policy;
 pub(crate) mod reconcile;
+pub(crate) mod rules;
+pub(crate) mod ruleset;
 mod settings;
 mod tool;
 mod ufw;

@@ -9,9 +9,9 @@ use orc_base::{Context, Result};
 
 use crate::firewall::listing::JUMP_DEPTH;
 use crate::firewall::policy::{HOOKS, Match, Wanted, comment, is_orc_table};
-use crate::netlink::{CREATE, Message, Request, attribute, attributes, text};
-use crate::nft::{self, APPEND, NEW_RULE, Nft, SUBSYSTEM};
-use crate::ruleset::{Cidr, Family, Field, Frame, HookPoint, Statement, Verdict};
+use crate::firewall::ruleset::{Cidr, Family, Field, Frame, HookPoint, Statement, Verdict};
+use crate::kernel::netlink::{CREATE, Message, Request, attribute, attributes, text};
+use crate::kernel::nft::{self, APPEND, NEW_RULE, Nft, SUBSYSTEM};
 
 const GET_CHAIN: u16 = SUBSYSTEM | 4;
 const GET_RULE: u16 = SUBSYSTEM | 7;

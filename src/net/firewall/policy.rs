@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use crate::cluster::overlay::Overlay;
+use crate::firewall::ruleset::{Family, HookPoint};
 use crate::firewall::settings::{Mode, Settings};
 use crate::model::{Network, Protocol};
-use crate::overlay::Overlay;
-use crate::ruleset::{Family, HookPoint};
 
 /// Matches every interface that orc names itself, in iptables notation.
 pub(super) const OWN_INTERFACES: &str = "orc-+";

@@ -14,12 +14,12 @@ use crate::firewall::iptables::{Iptables, chain_name};
 use crate::firewall::listing::Listing;
 use crate::firewall::nftables::{self, Chain};
 use crate::firewall::policy::{HOOKS, Wanted, is_orc_table};
+use crate::firewall::ruleset::Family;
 use crate::firewall::settings::Mode;
 use crate::firewall::ufw::Ufw;
 use crate::firewall::{firewalld, tool};
+use crate::kernel::nft::Nft;
 use crate::model::PublishedPort;
-use crate::nft::Nft;
-use crate::ruleset::Family;
 use crate::worker::Worker;
 
 /// iptables-legacy sends no change notifications.

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use orc_base::{Error, Result};
 
-use crate::address::shown;
+use crate::addressing::address::shown;
 
 /// How orc treats the host's firewall.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -6,13 +6,13 @@ use std::os::fd::AsFd;
 use orc_base::{Id, Kind};
 
 use super::lab::{Lab, on_a_machine};
-use crate::address::Mac;
-use crate::bridge::{self, Bridge};
+use crate::addressing::address::Mac;
+use crate::driver::bridge::{self, Bridge};
 use crate::driver::fake::FakeDriver;
 use crate::driver::{Driver, EndpointTarget};
+use crate::kernel::netns;
+use crate::kernel::route::Routes;
 use crate::model::{Endpoint, Ipv6Endpoint, Network, Plan};
-use crate::netns;
-use crate::route::Routes;
 
 #[test]
 fn bridges_keep_the_contract() {

@@ -10,9 +10,9 @@ use hickory_proto::rr::{Record, RecordType};
 
 use super::lab::{Lab, NEIGHBOUR, inside_of, on_a_machine, tcp, udp};
 use super::names::{addresses, ask, ask_tcp};
+use crate::dns::resolv::EMBEDDED;
+use crate::kernel::route::{self, Routes};
 use crate::model::{Network, Sandbox};
-use crate::resolv::EMBEDDED;
-use crate::route::{self, Routes};
 
 /// The address that upstream servers give for every name.
 const EXTERNAL: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 7);

@@ -9,10 +9,10 @@ use orc_base::{Kind, Result};
 use super::lab::{
     Lab, MACHINE6, NEIGHBOUR6, ask, inside_of, is_silent, on_a_machine, tcp, udp, until,
 };
-use crate::address::Mac;
+use crate::addressing::address::Mac;
+use crate::kernel::netns;
+use crate::kernel::route::{self, Routes};
 use crate::model::{EndpointSpec, Ipv6Spec, Network, PortRange, PortSpec, Protocol, Sandbox};
-use crate::netns;
-use crate::route::{self, Routes};
 
 const LOOPBACK6: Ipv6Addr = Ipv6Addr::LOCALHOST;
 

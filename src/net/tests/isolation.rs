@@ -4,10 +4,10 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use super::lab::{MACHINE, NEIGHBOUR, inside_of, is_silent, on_a_machine, tcp, udp};
-use crate::cuts::Cut;
+use crate::cluster::partition::Cut;
+use crate::kernel::netns;
+use crate::kernel::route::{self, Routes};
 use crate::model::Sandbox;
-use crate::netns;
-use crate::route::{self, Routes};
 
 #[test]
 fn networks_are_apart() {

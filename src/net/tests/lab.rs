@@ -10,9 +10,11 @@ use orc_base::{Id, Result};
 use tokio::io::AsyncWriteExt;
 use tokio::runtime::Runtime;
 
+use crate::kernel::netns;
+use crate::kernel::route::{self, Routes};
 use crate::model::{AttachRequest, EndpointSpec, Network, NetworkSpec, PortSpec, Sandbox};
-use crate::route::{self, Routes};
-use crate::{Config, Net, netns, port};
+use crate::ports::port;
+use crate::{Config, Net};
 
 /// How long what should arrive may take on a machine that is busy with other tests.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -8,10 +8,10 @@ use std::time::Duration;
 use orc_base::{Id, Kind, Name};
 
 use super::lab::{Lab, ask, inside_of, is_silent, on_a_machine, tcp, udp, until};
+use crate::firewall::ruleset::Ruleset;
+use crate::kernel::nft::Nft;
+use crate::kernel::route::{self, Routes};
 use crate::model::{EndpointSpec, NetworkSpec, PortRange, PortSpec, Protocol, Sandbox};
-use crate::nft::Nft;
-use crate::route::{self, Routes};
-use crate::ruleset::Ruleset;
 
 fn udp_port(host: u16) -> Vec<PortSpec> {
     vec![PortSpec {
@@ -77,7 +77,8 @@ fn nothing_is_left_when_all_is_removed() {
 /// Whether the rules are in the kernel: a rule for nothing can only be set without them.
 fn has_table() -> bool {
     let mut nft = Nft::open().unwrap();
-    nft.has_table(crate::ruleset::Family::Ip, "orc").unwrap()
+    nft.has_table(crate::firewall::ruleset::Family::Ip, "orc")
+        .unwrap()
 }
 
 #[test]
@@ -172,7 +173,7 @@ fn a_restart_makes_what_is_missing() {
             .unwrap()
             .replace("orc", &Ruleset::default())
             .unwrap();
-        crate::netns::remove(&gone.namespace).unwrap();
+        crate::kernel::netns::remove(&gone.namespace).unwrap();
         lab.run(lab.net.restore(networks, sandboxes)).unwrap();
         let address = web.endpoints[0].address;
         assert!(tcp(&peer.namespace, address, 80).starts_with("web"));

@@ -12,8 +12,8 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use orc_base::Id;
 
 use super::lab::{Lab, inside_of, on_a_machine};
+use crate::dns::resolv::EMBEDDED;
 use crate::model::{EndpointSpec, Ipv6Spec, Protocol};
-use crate::resolv::EMBEDDED;
 use crate::{ClusterNames, PortName, ServiceName};
 
 /// How long an answer may take on a machine that is busy with other tests.

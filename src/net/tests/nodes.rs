@@ -8,12 +8,13 @@ use std::path::Path;
 use super::lab::{
     Lab, MACHINE, NEIGHBOUR, ask, inside_of, is_silent, on_a_machine, tcp, udp, until,
 };
+use crate::cluster::overlay::{OVERHEAD, Overlay, Peer};
+use crate::cluster::segments::Segment;
+use crate::cluster::services;
+use crate::cluster::services::Service;
+use crate::kernel::route::{self, Routes};
+use crate::kernel::{netns, nft};
 use crate::model::{Network, Protocol, Sandbox};
-use crate::overlay::{OVERHEAD, Overlay, Peer};
-use crate::route::{self, Routes};
-use crate::segments::Segment;
-use crate::services::Service;
-use crate::{netns, nft, services};
 
 const CLUSTER_IP: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 7);
 
@@ -101,7 +102,10 @@ fn endpoints_take_turns_and_go_at_once() {
         assert!(
             !nft::Nft::open()
                 .unwrap()
-                .has_table(crate::ruleset::Family::Ip, &services::table("orc"))
+                .has_table(
+                    crate::firewall::ruleset::Family::Ip,
+                    &services::table("orc")
+                )
                 .unwrap()
         );
     });

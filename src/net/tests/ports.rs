@@ -128,10 +128,10 @@ fn the_wire_reaches_nothing_else() {
         // The neighbour routes everything by this machine and, a thing only an enemy does, sends
         // 127.0.0.0/8 out too.
         inside_of(&neighbour, || {
-            crate::netns::sysctl("net/ipv4/conf/all/route_localnet", "1")?;
-            let mut routes = crate::route::Routes::open()?;
+            crate::kernel::netns::sysctl("net/ipv4/conf/all/route_localnet", "1")?;
+            let mut routes = crate::kernel::route::Routes::open()?;
             let lo = routes.existing("lo")?.index;
-            routes.apply(vec![crate::route::delete_address(lo, LOOPBACK, 8)])
+            routes.apply(vec![crate::kernel::route::delete_address(lo, LOOPBACK, 8)])
         })
         .unwrap();
         let inside = web.endpoints[0].address;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Kind, Result};
+use orc_linux::root::Root;
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 use rustix::mount::{
     FsOpenFlags, MountAttrFlags, MountPropagationFlags, OpenTreeFlags, UnmountFlags,

@@ -7,9 +7,9 @@ use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use orc_base::overlay::{Writable, stack};
-use orc_base::root::Root;
 use orc_base::{Context, Result};
+use orc_linux::overlay::{Writable, stack};
+use orc_linux::root::Root;
 use rustix::fs::CWD;
 use rustix::mount::{MountAttrFlags, MoveMountFlags, move_mount};
 

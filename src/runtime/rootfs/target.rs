@@ -7,8 +7,8 @@
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
-use orc_base::root::Root;
 use orc_base::{Context, Error, Kind, Result};
+use orc_linux::root::Root;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 

@@ -3,7 +3,7 @@
 use std::os::fd::AsFd;
 use std::os::unix::fs::symlink;
 
-use orc_base::root::Root;
+use orc_linux::root::Root;
 use orc_runtime::spec::{Mount, Propagation, Submounts};
 use orc_runtime::view::View;
 use rustix::fs::{Mode, OFlags};

@@ -14,15 +14,15 @@ use bytes::Bytes;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::RaftError;
-use orc_base::figures::labels;
+use orc_base::metrics::labels;
 use orc_base::task::Tasks;
 use orc_base::{Error, Kind, Result};
 use tokio::time::Instant;
 
 use crate::Store;
 use crate::disk::{Directory, Disk};
-use crate::figures;
 use crate::keys::Keys;
+use crate::metrics;
 use crate::model::{Found, Key, Listing, Range, Read, Revision, Transaction, Verdict};
 use crate::raft::calls::{Calls, unexpected};
 use crate::raft::lead::{Proposed, Raft, propose, read_index, stopped};
@@ -359,13 +359,13 @@ impl RaftStore {
 
     /// Brings the figures of this member up to date.
     pub fn count(&self) {
-        figures::note(&self.status());
+        metrics::note(&self.status());
     }
 
     async fn propose(&self, proposal: &Proposal) -> Result<Outcome> {
         let outcome = self.put(proposal).await;
         let word = if outcome.is_ok() { "decided" } else { "failed" };
-        figures::PROPOSALS.add(&labels(&[("result", word)]), 1.0);
+        metrics::PROPOSALS.add(&labels(&[("result", word)]), 1.0);
         outcome
     }
 

@@ -13,11 +13,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Result};
-use orc_compose::remote::Fetched;
+use orc_compose::load::remote::Fetched;
 use orc_host::Host;
+use orc_host::Registries as _;
 use orc_host::registry::Artifact;
-use orc_image::digest::Digest;
-use orc_image::reference::Reference;
+use orc_image::oci::digest::Digest;
+use orc_image::oci::reference::Reference;
 
 use crate::cli::compose::remote::cache::Cache;
 

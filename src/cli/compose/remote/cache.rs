@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use orc_base::id::random_bytes;
 use orc_base::{Context, Error, Result, fs, id};
 
-use crate::cli::place::DaemonEndpoint;
+use crate::cli::endpoint::DaemonEndpoint;
 
 /// The directory of all copies.
 #[derive(Debug, Clone)]

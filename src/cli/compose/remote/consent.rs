@@ -8,15 +8,15 @@
 use orc_base::fs::{Durability, write_atomic};
 use orc_base::{Error, Result};
 use orc_compose::model::{Foreign, Project};
-use orc_image::digest::Digest;
+use orc_image::oci::digest::Digest;
 
 use crate::cli::compose::remote::cache::Cache;
-use crate::cli::place::WorkDir;
+use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::prompt;
 use crate::ui::{escape, out, terminal};
 
 /// Comes back when the project may be made. `yes` is the answer beforehand.
-pub(crate) async fn ask(place: &WorkDir, project: &Project, yes: bool) -> Result<()> {
+pub(crate) async fn ask(place: &DaemonEndpoint, project: &Project, yes: bool) -> Result<()> {
     let foreign = &project.foreign;
     if foreign.sources.is_empty() {
         return Ok(());
@@ -49,7 +49,7 @@ pub(crate) async fn ask(place: &WorkDir, project: &Project, yes: bool) -> Result
 
 /// Refuses a project from elsewhere that names programs of this machine, unless somebody has agreed: who
 /// looks at such a project runs them.
-pub(crate) fn refuse_programs(place: &WorkDir, project: &Project) -> Result<()> {
+pub(crate) fn refuse_programs(place: &DaemonEndpoint, project: &Project) -> Result<()> {
     let foreign = &project.foreign;
     if foreign.programs.is_empty() {
         return Ok(());

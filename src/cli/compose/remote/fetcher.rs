@@ -4,15 +4,15 @@
 //! its own, and whoever loads waits. Nothing else is under way then, so an interruption ends the process.
 
 use orc_base::{Context, Error, Result};
-use orc_compose::remote::{Address, Fetched, Remotes};
+use orc_compose::load::remote::{Address, Fetched, Remotes};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::compose::remote::cache::Cache;
 use crate::cli::compose::remote::{artifact, git};
 use crate::cli::compose::settings::Settings;
 use crate::cli::connect;
+use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::failure::INTERRUPTED;
-use crate::cli::place::DaemonEndpoint;
 use crate::ui::out;
 
 /// Docker compose's switches; both are on.

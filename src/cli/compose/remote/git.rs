@@ -10,8 +10,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use orc_base::{Context, Error, Kind, Result, units};
-use orc_compose::files::COMPOSE_FILES;
-use orc_compose::remote::{Address, Fetched, Repository};
+use orc_compose::load::files::COMPOSE_FILES;
+use orc_compose::load::remote::{Address, Fetched, Repository};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 

@@ -13,11 +13,11 @@ use orc_host::stop::StopOptions;
 use orc_host::stream::Stream;
 use orc_host::swarm::{Membership, TaskState};
 
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::execute::Work;
 use crate::cli::compose::watching::stage::{Rebuilds, Replica, Stage, with_followers};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::bring::{DeployOptions, bring};
+use crate::cli::stacks::deployment::{DeployRequest, bring};
 use crate::cli::stacks::{images, inside};
 
 /// Between two looks for new tasks.
@@ -28,7 +28,7 @@ pub(crate) struct OnCluster<'a> {
     session: &'a Session,
     project: &'a Project,
     flags: ProjectFlags,
-    wish: DeployOptions,
+    wish: DeployRequest,
     prune: bool,
 }
 
@@ -37,7 +37,7 @@ impl<'a> OnCluster<'a> {
     pub(crate) fn new(
         session: &'a Session,
         work: &Work<'a>,
-        wish: &DeployOptions,
+        wish: &DeployRequest,
         rebuilds: Rebuilds,
     ) -> Self {
         Self {
@@ -45,9 +45,9 @@ impl<'a> OnCluster<'a> {
             project: work.project,
             flags: rebuilds.flags(work.flags),
             // Nothing is waited for: the next change may be what mends an update that is stuck.
-            wish: DeployOptions {
+            wish: DeployRequest {
                 resolve: wish.resolve,
-                ..DeployOptions::new(wish.verb, BuildPolicy::Never)
+                ..DeployRequest::new(wish.verb, BuildPolicy::Never)
             },
             prune: rebuilds.prune,
         }

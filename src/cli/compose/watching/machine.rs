@@ -5,18 +5,19 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt};
 use orc_base::{Kind, Result};
-use orc_compose::labels;
 use orc_compose::model::Project;
-use orc_compose::observe::observe;
 use orc_compose::plan::{
     self, Build, BuildPolicy, Goal, PullPolicy, Recreate, Restart, Up as Wanted,
 };
+use orc_compose::state::labels;
+use orc_compose::state::observe::observe;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter, State};
 use orc_host::event::{EventFilter, Subject};
 use orc_host::stream::Stream;
+use orc_host::{Containers as _, Images as _, System as _};
 
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::execute::Work;
 use crate::cli::compose::names;
 use crate::cli::compose::watching::stage::{Rebuilds, Replica, Stage, with_followers};
 use crate::cli::project::ProjectFlags;

@@ -14,11 +14,12 @@ use orc_compose::model::Project;
 use orc_compose::watch::decide::{Action, Change, Now, Operation, Sync, decide, renew};
 use orc_compose::watch::rule::Rule;
 use orc_compose::watch::rules::rules;
+use orc_host::Execs as _;
 use orc_host::Host;
 use orc_host::exec::ExecSpec;
 use orc_host::stream::Output;
 
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::execute::Work;
 use crate::cli::compose::watching::notify::{Heard, Listener, listen};
 use crate::cli::compose::watching::patterns::remark;
 use crate::cli::compose::watching::send::send;

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use orc_base::{Error, Kind, Result};
 use orc_compose::watch::decide::Sync;
+use orc_host::Files as _;
 use orc_host::Host;
 use orc_host::archive::WriteOptions;
 use orc_host::stream::{Bytes, Stream};

@@ -5,7 +5,7 @@ use std::pin::Pin;
 
 use orc_base::{Error, Result};
 
-use crate::cli::compose::carry_out::Work;
+use crate::cli::compose::execute::Work;
 use crate::cli::compose::watching::machine::OnMachine;
 use crate::cli::compose::watching::runner::{Runner, Watch, say};
 

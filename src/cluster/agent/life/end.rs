@@ -7,7 +7,7 @@ use orc_base::Time;
 use crate::agent::attempt::Attempt;
 use crate::agent::known::{Busy, Known, Lane};
 use crate::agent::life::operation::{Decision, Operation};
-use crate::agent::unit::{Role, DesiredPod};
+use crate::agent::unit::{DesiredPod, Role};
 use crate::object::Facts;
 
 /// How long the containers of a pod may take that is gone from the cluster: someone did not want to wait.

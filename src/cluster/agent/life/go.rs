@@ -12,7 +12,7 @@ use crate::agent::life::outcome::{self, deadline};
 use crate::agent::lower::volumes;
 use crate::agent::probe::track::Purpose;
 use crate::agent::restart::Next;
-use crate::agent::unit::{Role, Unit, DesiredPod, seconds_of};
+use crate::agent::unit::{DesiredPod, Role, Unit, seconds_of};
 
 /// Attempts at a unit that are kept: the last one, and the one before for its log.
 const KEPT: usize = 2;
@@ -183,7 +183,13 @@ pub(crate) fn has_started(known: &Known, unit: &Unit, attempt: &Attempt) -> bool
 }
 
 /// Starts a container when it is its time. Whether those after it may begin.
-fn begin(known: &Known, wish: &DesiredPod, unit: &Unit, now: Time, decision: &mut Decision) -> bool {
+fn begin(
+    known: &Known,
+    wish: &DesiredPod,
+    unit: &Unit,
+    now: Time,
+    decision: &mut Decision,
+) -> bool {
     let name = unit.name().to_owned();
     let place = Lane::Unit(name.clone());
     if let Some(busy) = known.memory.busy.get(&place) {

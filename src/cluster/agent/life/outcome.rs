@@ -6,7 +6,7 @@ use orc_base::Time;
 
 use crate::agent::known::Known;
 use crate::agent::restart::{self, Next};
-use crate::agent::unit::{Role, Unit, DesiredPod, seconds_of};
+use crate::agent::unit::{DesiredPod, Role, Unit, seconds_of};
 
 /// Whether a pod goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use crate::agent::lower::given::Given;
 use crate::agent::lower::volumes::{self, Mounts};
 use crate::agent::lower::{resources, security};
 use crate::agent::marks::Mark;
-use crate::agent::unit::{Unit, DesiredPod};
+use crate::agent::unit::{DesiredPod, Unit};
 use crate::extras::facts;
 
 /// Where a container is put.

@@ -9,10 +9,10 @@ use orc_base::{Error, Result};
 use orc_host::container::Content;
 use orc_host::volume::{Access, VolumeFile};
 
-use crate::agent::furnished::TokenRequest;
 use crate::agent::lower::fields;
 use crate::agent::lower::given::{Given, Sort};
 use crate::agent::lower::volumes::{group, mounts_of};
+use crate::agent::projected::TokenRequest;
 use crate::agent::unit::DesiredPod;
 
 /// The config map in every namespace by which programs know the API.

@@ -9,7 +9,7 @@ use orc_kube::names;
 use crate::agent::lower::expand::expand;
 use crate::agent::lower::fields;
 use crate::agent::lower::given::{Data, Given, Sort};
-use crate::agent::unit::{Unit, DesiredPod};
+use crate::agent::unit::{DesiredPod, Unit};
 
 /// Variables by name.
 pub(crate) type Variables = BTreeMap<String, String>;
@@ -98,7 +98,12 @@ fn take(data: Option<&Data>, prefix: &str, variables: &mut Variables) {
 }
 
 /// A value from elsewhere; nothing when it may be missing and is.
-fn found(wish: &DesiredPod, unit: &Unit, variable: &EnvVar, given: &Given) -> Result<Option<String>> {
+fn found(
+    wish: &DesiredPod,
+    unit: &Unit,
+    variable: &EnvVar,
+    given: &Given,
+) -> Result<Option<String>> {
     let Some(from) = &variable.value_from else {
         return Ok(Some(String::new()));
     };

@@ -7,7 +7,7 @@ use orc_base::{Context, Result};
 use orc_host::container::Resources;
 use orc_kube::Quantity;
 
-use crate::agent::unit::{Unit, DesiredPod};
+use crate::agent::unit::{DesiredPod, Unit};
 
 /// The limits of a container. What asks for processors weighs as much against others; what says nothing
 /// weighs as any container of the machine. What is not kept is told in `warnings`.

@@ -7,7 +7,7 @@ use orc_base::{Error, Result};
 use orc_host::container::ContainerSpec;
 use orc_host::image::ImageConfig;
 
-use crate::agent::unit::{Unit, DesiredPod};
+use crate::agent::unit::{DesiredPod, Unit};
 use crate::object::Facts;
 
 /// Puts the security context into a container. What is left out is told in `warnings`.

@@ -14,7 +14,7 @@ use orc_kube::Quantity;
 use crate::agent::lower::env::Variables;
 use crate::agent::lower::expand::expand;
 use crate::agent::marks;
-use crate::agent::unit::{Unit, DesiredPod};
+use crate::agent::unit::{DesiredPod, Unit};
 use crate::object::Facts;
 
 /// Options of a volume's driver.

@@ -19,7 +19,7 @@ pub(crate) async fn renew(shared: Arc<Shared>) {
         match tokio::time::timeout(period, renew_once(&shared)).await {
             Ok(Ok(())) => {}
             Ok(Err(status)) => {
-                tracing::debug!(why = status.message(), "failed to renew the node lease")
+                tracing::debug!(why = status.message(), "failed to renew the node lease");
             }
             Err(_) => tracing::debug!("failed to renew the node lease: timed out"),
         }

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use crate::agent::node::status::{self, Seen};
 use crate::agent::shared::Shared;
-use crate::feed::{Informers, Followed, CacheUpdate, plain, version_of};
+use crate::informer::{CacheUpdate, Followed, Informers, plain, version_of};
 use crate::reference::Kind;
 use crate::volume::inventory::{self, Inventory};
 

@@ -12,7 +12,7 @@ use crate::agent::attempt::Attempt;
 use crate::agent::known::Known;
 use crate::agent::life::go::has_started;
 use crate::agent::status::containers::is_ready;
-use crate::agent::unit::{Role, Unit, DesiredPod};
+use crate::agent::unit::{DesiredPod, Role, Unit};
 
 /// What a condition says.
 struct Says {

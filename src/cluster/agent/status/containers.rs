@@ -8,7 +8,7 @@ use crate::agent::attempt::{Attempt, Life};
 use crate::agent::known::{Busy, Known, Lane, Wait};
 use crate::agent::life::outcome;
 use crate::agent::restart::Next;
-use crate::agent::unit::{Role, Unit, DesiredPod};
+use crate::agent::unit::{DesiredPod, Role, Unit};
 use crate::object::Facts;
 
 /// What a container's state is, beside its attempts.

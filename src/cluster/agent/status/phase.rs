@@ -10,10 +10,16 @@ use crate::agent::attempt::{Attempt, Life};
 use crate::agent::known::Known;
 use crate::agent::life::outcome::{Outcome, outcome};
 use crate::agent::status::{conditions, containers};
-use crate::agent::unit::{Role, DesiredPod};
+use crate::agent::unit::{DesiredPod, Role};
 
 /// The status of a pod on the node with this address, whose agent has known it `since` then.
-pub(crate) fn status(known: &Known, wish: &DesiredPod, node: IpAddr, since: Time, now: Time) -> Value {
+pub(crate) fn status(
+    known: &Known,
+    wish: &DesiredPod,
+    node: IpAddr,
+    since: Time,
+    now: Time,
+) -> Value {
     let phase = phase(known, wish, now);
     let started = wish.started().unwrap_or(since);
     let mut status = json!({

@@ -11,6 +11,7 @@ mod status;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use orc_base::Time;
 
+use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::claim::claim;
 use crate::control::deployment::sets::Family;
@@ -19,7 +20,6 @@ use crate::labels;
 use crate::object::Facts;
 use crate::operation::Decision;
 use crate::reference::{Kind, Ref};
-use crate::cache::{Change, Cache};
 
 /// The rule.
 #[derive(Debug, Default)]

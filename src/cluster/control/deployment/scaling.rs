@@ -8,12 +8,12 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use serde_json::json;
 
+use crate::cache::Cache;
 use crate::control::deployment::sets::{Family, MAX, number};
 use crate::control::replica_set::{DESIRED, wanted};
 use crate::object::Facts;
-use crate::operation::{Decision, Action};
+use crate::operation::{Action, Decision};
 use crate::reference::Ref;
-use crate::cache::Cache;
 
 /// A rolling update: the new set grows as far as it may, then the old ones shrink as far as they may.
 pub(crate) fn roll(cache: &Cache, family: &Family<'_>, decision: &mut Decision) {
@@ -184,5 +184,9 @@ fn resize(family: &Family<'_>, set: &Arc<ReplicaSet>, size: i32, decision: &mut 
         set.name()
     );
     let cause = format!("scale from {before} to {size}, {} desired", family.wanted());
-    decision.push_noted(Action::patch(target, &**set, patch), cause, family.note(text));
+    decision.push_noted(
+        Action::patch(target, &**set, patch),
+        cause,
+        family.note(text),
+    );
 }

@@ -7,6 +7,7 @@ use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use serde_json::{Map, Value, json};
 
+use crate::cache::Cache;
 use crate::control::claim::reference;
 use crate::control::replica_set::{DESIRED, wanted};
 use crate::control::rollout::bounds;
@@ -14,9 +15,8 @@ use crate::control::{names, pods};
 use crate::labels::Labels;
 use crate::marks::is_own;
 use crate::object::Facts;
-use crate::operation::{Decision, Action, EventSpec};
+use crate::operation::{Action, Decision, EventSpec};
 use crate::reference::Ref;
-use crate::cache::Cache;
 
 pub(crate) const REVISION: &str = "deployment.kubernetes.io/revision";
 const HISTORY: &str = "deployment.kubernetes.io/revision-history";
@@ -136,7 +136,10 @@ impl<'w> Family<'w> {
             patch.insert("spec".to_owned(), json!({ "minReadySeconds": min_ready }));
         }
         if !patch.is_empty() {
-            decision.push(Action::patch(target, &**new, patch.into()), "latest revision");
+            decision.push(
+                Action::patch(target, &**new, patch.into()),
+                "latest revision",
+            );
             return;
         }
         let revision = own.max(next).to_string();

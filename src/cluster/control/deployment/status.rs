@@ -10,7 +10,7 @@ use crate::control::conditions::{Conditions, Says, difference};
 use crate::control::deployment::sets::Family;
 use crate::control::replica_set::wanted;
 use crate::object::{Facts, to_kube};
-use crate::operation::{Decision, Action};
+use crate::operation::{Action, Decision};
 
 /// Writes the status when it differs.
 pub(crate) fn report(family: &Family<'_>, now: Time, decision: &mut Decision) {

@@ -7,13 +7,13 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
+use crate::cache::Cache;
 use crate::control::job::indexes::{self, failures_after, index};
 use crate::control::job::view::{TRACKING, View};
 use crate::control::pods;
 use crate::object::Facts;
-use crate::operation::{Decision, Action};
+use crate::operation::{Action, Decision};
 use crate::reference::{Kind, Ref};
-use crate::cache::Cache;
 
 /// Pods counted in one transaction, at most.
 const MAX_COUNTED: usize = 100;

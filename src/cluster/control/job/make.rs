@@ -6,15 +6,15 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
+use crate::cache::Cache;
 use crate::control::claim::reference;
 use crate::control::job::count::{self, Tally};
 use crate::control::job::indexes::{FAILURES, INDEX, index};
 use crate::control::job::view::{TRACKING, View};
 use crate::control::{names, pods};
 use crate::object::Facts;
-use crate::operation::{Decision, Action};
+use crate::operation::{Action, Decision};
 use crate::reference::Ref;
-use crate::cache::Cache;
 
 /// Pods made in one decision, at most.
 const BURST: usize = 500;

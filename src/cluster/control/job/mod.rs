@@ -20,14 +20,14 @@ use k8s_openapi::api::core::v1::Pod;
 use orc_base::Time;
 use serde_json::{Value, json};
 
+use crate::cache::{Cache, Change};
 use crate::control::conditions::{Conditions, Says, difference};
 use crate::control::job::view::{TRACKING, View};
 use crate::control::replica_set::owners_of;
 use crate::control::{Controller, pods};
 use crate::object::{Facts, from_kube, to_kube};
-use crate::operation::{Decision, Action, Dependents, Guard, EventSpec, Operation};
+use crate::operation::{Action, Decision, Dependents, EventSpec, Guard, Operation};
 use crate::reference::{Kind, Ref};
-use crate::cache::{Change, Cache};
 
 /// The rule.
 #[derive(Debug, Default)]

@@ -7,13 +7,13 @@ use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::Time;
 
+use crate::cache::Cache;
 use crate::control::conditions::Conditions;
 use crate::control::job::indexes::{failures_after, index as index_of};
 use crate::control::pods;
 use crate::object::Facts;
 use crate::operation::EventSpec;
 use crate::reference::Ref;
-use crate::cache::Cache;
 
 /// What keeps a pod until it is counted.
 pub(crate) const TRACKING: &str = "batch.kubernetes.io/job-tracking";

@@ -7,11 +7,11 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use orc_base::Time;
 use orc_host::swarm::UpdatePolicy;
 
+use crate::cache::Cache;
 use crate::control::replica_set::wanted;
 use crate::control::{daemon_set, deployment, pods};
 use crate::object::{Facts, from_kube};
 use crate::reference::{Kind, Ref};
-use crate::cache::Cache;
 
 /// What a container waits for when nothing is wrong.
 const FINE: [&str; 4] = [

@@ -18,20 +18,20 @@ use orc_host::swarm::{FailureAction, UpdatePolicy, UpdateState, UpdateStatus};
 use orc_kube::Object;
 use serde_json::{Value, json};
 
+use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::replica_set::owners_of;
 use crate::control::update::judge::{Course, Verdict};
 use crate::id;
 use crate::marks::{APPLIED, PREVIOUS, UPDATE};
 use crate::object::Facts;
-use crate::operation::{Decision, Action, EventSpec, Operation};
+use crate::operation::{Action, Decision, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
 use crate::swarm::applied::{Applied, changes};
 use crate::swarm::lower::policy::usual;
 use crate::swarm::revise::change;
 use crate::swarm::turn::{Turn, mark, paced};
 use crate::swarm::view::{leads_to, update};
-use crate::cache::{Change, Cache};
 
 /// The rule.
 #[derive(Debug, Default)]
@@ -194,7 +194,12 @@ impl Affair<'_> {
     }
 
     /// Makes the service what it was before.
-    fn go_back(&self, cache: &Cache, previous: Applied, update: UpdateStatus) -> Result<Vec<Action>> {
+    fn go_back(
+        &self,
+        cache: &Cache,
+        previous: Applied,
+        update: UpdateStatus,
+    ) -> Result<Vec<Action>> {
         let way = self.applied.spec.rollback.clone().unwrap_or_else(usual);
         let to = Applied {
             turn: changes(self.workload),

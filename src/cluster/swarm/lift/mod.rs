@@ -13,7 +13,7 @@ use std::time::Duration;
 use orc_host::container::{ContainerSpec, NamespaceMode, NetworkMode};
 use orc_host::network::Protocol;
 use orc_host::swarm::{
-    Sidecar, Hooks, STACK, ServiceMode, ServicePort, ServiceSpec, TaskSpec, UpdatePolicy,
+    Hooks, STACK, ServiceMode, ServicePort, ServiceSpec, Sidecar, TaskSpec, UpdatePolicy,
 };
 use orc_kube::Object;
 use serde_json::Value;

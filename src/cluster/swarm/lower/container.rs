@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use crate::extras::facts::Facts;
 use crate::extras::{asks, fill};
-use crate::swarm::lower::notes::EventQueue;
+use crate::swarm::lower::notes::Warnings;
 
 /// What is left to say of a container.
 pub(super) type Left = ContainerSpec;
@@ -210,7 +210,7 @@ pub(super) fn seconds(time: Duration) -> u64 {
 }
 
 /// What the pod says beside its container.
-pub(super) fn pod(left: &mut Left, notes: &mut EventQueue) -> Map<String, Value> {
+pub(super) fn pod(left: &mut Left, notes: &mut Warnings) -> Map<String, Value> {
     let mut all = Map::new();
     // Docker gives programs neither an account of the cluster nor variables for each service.
     all.insert("automountServiceAccountToken".into(), false.into());

@@ -28,7 +28,7 @@ use serde_json::{Map, Value, json};
 use crate::marks::{ALIASES, ID, INTERNAL, ITERATION, LOOPBACK, NETWORKS, SERVICE};
 use crate::swarm::identity::Identity;
 use crate::swarm::known::Known;
-use crate::swarm::lower::notes::EventQueue;
+use crate::swarm::lower::notes::Warnings;
 
 /// As many as there can be of anything.
 const MOST: u64 = i32::MAX as u64;
@@ -44,7 +44,7 @@ pub(crate) struct Lowered {
 
 /// Makes objects of a service. `Invalid`, `Unsupported` or `NotFound` when that cannot be.
 pub(crate) fn lower(spec: &ServiceSpec, me: &Identity, known: &Known) -> Result<Lowered> {
-    let mut notes = EventQueue::default();
+    let mut notes = Warnings::default();
     let template = template::template(spec, me, known, &mut notes)?;
     let mut objects = vec![workload(spec, me, &template)];
     objects.extend(services(spec, me, known, &mut notes)?);
@@ -142,7 +142,7 @@ fn services(
     spec: &ServiceSpec,
     me: &Identity,
     known: &Known,
-    notes: &mut EventQueue,
+    notes: &mut Warnings,
 ) -> Result<Vec<Object>> {
     let service = |name: &str, said: Value| {
         let mut object = object(spec, me, ("v1", "Service"), name);
@@ -175,7 +175,7 @@ fn services(
 }
 
 /// Further names of the tasks.
-fn aliases(spec: &ServiceSpec, notes: &mut EventQueue) -> BTreeSet<String> {
+fn aliases(spec: &ServiceSpec, notes: &mut Warnings) -> BTreeSet<String> {
     let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let places = &spec.task.container.networks;
     let mut all = BTreeSet::new();

@@ -10,7 +10,7 @@ use orc_host::network::Protocol;
 use orc_host::swarm::{ServicePort, ServiceSpec};
 use serde_json::{Value, json};
 
-use crate::swarm::lower::notes::EventQueue;
+use crate::swarm::lower::notes::Warnings;
 
 /// The longest name of a Service, and what that of published ports ends in.
 const LONGEST: usize = 63;
@@ -28,7 +28,7 @@ fn upper(protocol: Protocol) -> String {
 }
 
 /// `ports` of the container: the node's own ports lead straight to it.
-pub(super) fn of_container(spec: &ServiceSpec, notes: &mut EventQueue) -> Vec<Value> {
+pub(super) fn of_container(spec: &ServiceSpec, notes: &mut Warnings) -> Vec<Value> {
     let mut seen = BTreeSet::new();
     let mut all = Vec::new();
     for port in &spec.ports {

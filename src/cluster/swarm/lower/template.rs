@@ -16,7 +16,7 @@ use crate::swarm::identity::Identity;
 use crate::swarm::known::Known;
 use crate::swarm::lower::container::{self, Left, put};
 use crate::swarm::lower::mounts::Mounts;
-use crate::swarm::lower::notes::EventQueue;
+use crate::swarm::lower::notes::Warnings;
 use crate::swarm::lower::{place, ports};
 use crate::swarm::names::NamespacedName;
 
@@ -25,7 +25,7 @@ pub(super) fn template(
     spec: &ServiceSpec,
     me: &Identity,
     known: &Known,
-    notes: &mut EventQueue,
+    notes: &mut Warnings,
 ) -> Result<Value> {
     let task = &spec.task;
     if spec.mode.is_job() && !task.beside.is_empty() {
@@ -185,7 +185,7 @@ pub(super) fn networks(spec: &ServiceSpec, known: &Known) -> Result<BTreeMap<Str
 }
 
 /// What is said of networks beside who is on them is left out.
-fn leave_places(left: &mut Left, known: &Known, notes: &mut EventQueue) -> Result<()> {
+fn leave_places(left: &mut Left, known: &Known, notes: &mut Warnings) -> Result<()> {
     for place in std::mem::take(&mut left.networks) {
         let network = known.network(&place.network)?;
         let name = &network.name;

@@ -8,12 +8,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use orc_base::{Clock, Error, Result, Time};
-use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::fake::FakeHost;
 use orc_host::image::ImageConfig;
 use orc_host::network::NetworkSpec;
 use orc_host::stream::{Bytes, Stream};
+use orc_host::{Containers as _, Networks as _, Sandboxes as _, System as _};
 use orc_kube::kinds::{CORE_EVENT, NAMESPACE, NODE, POD};
 use orc_kube::{
     DeleteOptions, ListOptions, LocalObjects, Object, ObjectKind, Objects, Patch, Scope,

@@ -228,7 +228,9 @@ async fn pods_of_another_time_are_cleared_away() {
     bench
         .until_calls(|calls| calls.contains(&"remove sandbox one".to_owned()))
         .await;
-    let left = orc_host::Host::list_sandboxes(&bench.host).await.unwrap();
+    let left = orc_host::Sandboxes::list_sandboxes(&bench.host)
+        .await
+        .unwrap();
     assert_eq!(left.len(), 1);
 }
 
@@ -306,7 +308,7 @@ async fn settings_come_from_the_cluster() {
     let secret = json!({ "metadata": { "name": "late" }, "stringData": { "k": "s3cret" } });
     bench.create(&SECRET, "default", secret).await;
     let pod = bench.until("one", |pod| holds(pod, "Ready")).await;
-    let made = orc_host::Host::inspect_container(&bench.host, &bench.container("one")).await;
+    let made = orc_host::Containers::inspect_container(&bench.host, &bench.container("one")).await;
     let env = made.unwrap().env;
     for wanted in ["BOTH=one-fast", "KEY=s3cret", "DB_SERVICE_PORT=5432"] {
         assert!(env.iter().any(|one| one == wanted), "{wanted} in {env:?}");

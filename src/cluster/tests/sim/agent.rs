@@ -13,9 +13,9 @@ use orc_kube::{
 use serde_json::{Value, json};
 
 use super::chaos::Chance;
+use crate::cache::Cache;
 use crate::control::node::LEASES;
 use crate::object::{Facts, to_kube};
-use crate::cache::Cache;
 
 /// How often a node says that it is alive.
 const BEAT: Duration = Duration::from_secs(2);

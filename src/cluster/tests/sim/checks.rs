@@ -6,10 +6,10 @@ use std::fmt::Write as _;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 
+use crate::cache::Cache;
 use crate::control::{bounds_of, is_active, is_ready};
 use crate::object::Facts;
 use crate::sched::Resources;
-use crate::cache::Cache;
 
 /// What was at the last look.
 pub(super) struct Checks {

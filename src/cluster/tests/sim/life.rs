@@ -15,9 +15,9 @@ use super::agent::Agent;
 use super::chaos::{Chance, Chaos};
 use super::checks::Checks;
 use super::user;
-use crate::driver::{Driver, Settings, Turn};
-use crate::feed::{self, Informers, CacheUpdate};
 use crate::cache::Cache;
+use crate::driver::{Driver, Settings, Turn};
+use crate::informer::{self, CacheUpdate, Informers};
 
 /// Nodes of a cluster.
 const NODES: u64 = 4;
@@ -69,8 +69,8 @@ impl Life {
             agent.join(&objects, clock.now()).await;
         }
         let chaos = Arc::new(Chaos::new(objects.clone(), seed, if calm { 0 } else { 5 }));
-        let mut cache = Cache::new(feed::kinds());
-        let informers = Informers::open(&objects, feed::everything(), |kind, object| {
+        let mut cache = Cache::new(informer::kinds());
+        let informers = Informers::open(&objects, informer::everything(), |kind, object| {
             cache.set(kind, &object).unwrap();
         });
         let informers = informers.await.unwrap();

@@ -8,8 +8,8 @@ use orc_kube::{
 use serde_json::{Value, json};
 
 use super::chaos::Chance;
-use crate::object::Facts;
 use crate::cache::Cache;
+use crate::object::Facts;
 
 /// Names that users give.
 const NAMES: [&str; 3] = ["web", "api", "db"];

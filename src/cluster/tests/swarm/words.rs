@@ -6,7 +6,7 @@ use std::path::Path;
 
 use orc_host::container::{ContainerSpec, Mount, NamespaceMode, NetworkMode};
 use orc_host::network::Protocol;
-use orc_host::swarm::{Sidecar, ServiceMode, ServicePort, ServiceSpec, TaskSpec};
+use orc_host::swarm::{ServiceMode, ServicePort, ServiceSpec, Sidecar, TaskSpec};
 use serde_json::Value;
 
 use super::town::service;

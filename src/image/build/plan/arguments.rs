@@ -14,8 +14,8 @@ use crate::dockerfile::ast::{Dockerfile, Instruction, Kind, Location};
 use crate::dockerfile::checks::Rule;
 use crate::dockerfile::environment::Environment;
 use crate::dockerfile::words::{Expanded, Words};
-use crate::platform::Platform;
-use crate::reference::Reference;
+use crate::oci::platform::Platform;
+use crate::oci::reference::Reference;
 
 /// Variables that a program of `RUN` sees when they are given, whether an `ARG` names them or not.
 const PROXIES: [&str; 5] = [

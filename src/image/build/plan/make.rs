@@ -11,8 +11,8 @@ use crate::build::plan::options::PlanOptions;
 use crate::build::plan::stages::{Need, Origin, Stages};
 use crate::build::plan::steps::Steps;
 use crate::build::plan::walk::{State, Walk};
-use crate::config::ConfigFile;
 use crate::dockerfile::ast::Dockerfile;
+use crate::oci::config::ConfigFile;
 
 /// What is needed from outside for the target.
 ///

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::build::graph::Network;
 use crate::dockerfile::ignore::Ignore;
-use crate::platform::Platform;
+use crate::oci::platform::Platform;
 
 /// What the plan depends on beside the Dockerfile.
 #[derive(Debug, Clone)]

@@ -1,9 +1,9 @@
 //! The checks that need to know the stage so far, beside those that come with an instruction's work.
 
 use crate::build::plan::findings::Findings;
-use crate::config::ImageConfig;
 use crate::dockerfile::ast::{Command, Instruction, Kind, Location};
 use crate::dockerfile::checks::Rule;
+use crate::oci::config::ImageConfig;
 
 /// The lines of what should be there once in a stage.
 #[derive(Default)]

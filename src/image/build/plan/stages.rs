@@ -16,8 +16,8 @@ use crate::dockerfile::checks::Rule;
 use crate::dockerfile::mount;
 use crate::dockerfile::parse;
 use crate::dockerfile::paths;
-use crate::platform::Platform;
-use crate::reference::Reference;
+use crate::oci::platform::Platform;
+use crate::oci::reference::Reference;
 
 /// For how many images it is looked what else could have been meant.
 const MAX_HINTS: usize = 50;

@@ -6,12 +6,12 @@ use crate::build::chmod::Chmod;
 use crate::build::graph::{Copy, CopyFrom, InlineFile, Op, Source};
 use crate::build::plan::stages::{Origin, from_root, is_git, is_remote};
 use crate::build::plan::walk::{State, Walk};
-use crate::digest::Digest;
 use crate::dockerfile::ast::{Location, Transfer};
 use crate::dockerfile::checks::Rule;
 use crate::dockerfile::glob::Glob;
 use crate::dockerfile::ignore::Ignore;
 use crate::dockerfile::paths;
+use crate::oci::digest::Digest;
 
 /// Adds the step of a `COPY` or an `ADD`, whose variables are expanded, and its line of the history.
 pub(crate) fn plan(

@@ -12,13 +12,13 @@ use crate::build::plan::arguments::Globals;
 use crate::build::plan::findings::Findings;
 use crate::build::plan::stages::{Node, Origin, Stages};
 use crate::build::plan::steps::Steps;
-use crate::config::{ConfigFile, History};
 use crate::dockerfile::apply::Metadata;
 use crate::dockerfile::ast::{Argument, Location};
 use crate::dockerfile::checks::Rule;
 use crate::dockerfile::environment::{Environment, MAX_VARIABLES};
 use crate::dockerfile::paths;
-use crate::platform::Platform;
+use crate::oci::config::{ConfigFile, History};
+use crate::oci::platform::Platform;
 
 /// `PATH` of an image that has none.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

@@ -103,7 +103,7 @@ async fn a_registry_carries_results() {
         .await
         .unwrap();
     let name = format!("{registry}/app/image:1");
-    let tag = crate::reference::Reference::parse(&name).unwrap();
+    let tag = crate::oci::reference::Reference::parse(&name).unwrap();
     let mut options = bed.options(DOCKERFILE);
     options.tags = vec![tag.clone()];
     options.cache_to = vec![

@@ -62,7 +62,7 @@ async fn what_does_not_count_changes_nothing() {
     assert!(redone(&bed, bed.options(DOCKERFILE)).await.is_empty());
     let mut options = bed.options(DOCKERFILE);
     options.labels.insert("a".into(), "b".into());
-    options.tags = vec![crate::reference::Reference::parse("x:1").unwrap()];
+    options.tags = vec![crate::oci::reference::Reference::parse("x:1").unwrap()];
     assert!(redone(&bed, options).await.is_empty());
     let mut options = bed.options(DOCKERFILE);
     options.args.insert("HTTP_PROXY".into(), "http://p".into());

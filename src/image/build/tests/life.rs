@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::support::{bed, open};
 use crate::build::request::ContextSource;
-use crate::config::ConfigFile;
-use crate::reference::Reference;
+use crate::oci::config::ConfigFile;
+use crate::oci::reference::Reference;
 use crate::testing::tape;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,9 +117,9 @@ async fn the_same_sources_give_the_same_digests_in_different_places() {
 /// An archive as `save` writes it, always the same.
 fn base_archive(out: &mut Vec<u8>, layer: &[u8]) {
     let config = ConfigFile {
-        architecture: crate::platform::Platform::host().architecture,
+        architecture: crate::oci::platform::Platform::host().architecture,
         os: "linux".into(),
-        diff_ids: vec![crate::digest::Digest::of(layer)],
+        diff_ids: vec![crate::oci::digest::Digest::of(layer)],
         ..ConfigFile::default()
     };
     let manifest = r#"[{"Config":"config.json","RepoTags":["base:1"],"Layers":["layer.tar"]}]"#;

@@ -9,7 +9,7 @@ use rustix::fs::{Mode, OFlags};
 
 use orc_base::Result;
 use orc_base::fs::Durability;
-use orc_base::root::Root;
+use orc_linux::root::Root;
 
 use crate::archive::import::ImportOptions;
 use crate::build::fake::FakeRunner;
@@ -20,7 +20,7 @@ use crate::build::shared::lock;
 use crate::build::stack::stack;
 use crate::image::Image;
 use crate::images::Images;
-use crate::reference::Reference;
+use crate::oci::reference::Reference;
 use crate::registry::config::RegistryConfig;
 use crate::testing::{Tape, tape};
 

@@ -3,9 +3,9 @@
 use orc_base::Kind;
 use serde_json::{Value, json};
 
-use crate::digest::Digest;
-use crate::manifest::{DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
-use crate::platform::Platform;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
+use crate::oci::platform::Platform;
 use crate::progress::{Phase, Silent};
 use crate::testing::tape;
 use crate::transfer::pull::PullOptions;

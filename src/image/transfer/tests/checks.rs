@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::check::{CheckOptions, Finding, Outcome, Part, Report, User, check};
-use crate::manifest::OCI_MANIFEST;
+use crate::oci::manifest::OCI_MANIFEST;
+use crate::store::check::{CheckOptions, Finding, Outcome, Part, Report, User, check};
 use crate::testing::{tape, zstd};
 use crate::unpack::compression::Compression;
 

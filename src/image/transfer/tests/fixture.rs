@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::digest::Digest;
-use crate::manifest::{DOCKER_LAYER_GZIP, OCI_CONFIG, OCI_INDEX, OCI_LAYER_GZIP, OCI_MANIFEST};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{
+    DOCKER_LAYER_GZIP, OCI_CONFIG, OCI_INDEX, OCI_LAYER_GZIP, OCI_MANIFEST,
+};
 use crate::testing::{gzip, tape};
 use crate::transfer::tests::scripted::{Reply, Request};
 
@@ -56,7 +58,7 @@ impl Fixture {
         let layers: Vec<(Digest, usize)> = archives.iter().map(|tar| keep(gzip(tar))).collect();
         let config = json!({
             "os": "linux",
-            "architecture": crate::platform::Platform::host().architecture,
+            "architecture": crate::oci::platform::Platform::host().architecture,
             "config": {"Cmd": ["/file-0"]},
             "rootfs": {"type": "layers", "diff_ids": diff_ids},
         });
@@ -168,8 +170,8 @@ pub(super) fn unknown(code: &str, message: &str) -> Reply {
 
 /// The Docker spelling of a manifest.
 pub(super) fn docker_style(manifest: &mut Value) {
-    manifest["mediaType"] = json!(crate::manifest::DOCKER_MANIFEST);
-    manifest["config"]["mediaType"] = json!(crate::manifest::DOCKER_CONFIG);
+    manifest["mediaType"] = json!(crate::oci::manifest::DOCKER_MANIFEST);
+    manifest["config"]["mediaType"] = json!(crate::oci::manifest::DOCKER_CONFIG);
     for layer in manifest["layers"].as_array_mut().unwrap() {
         layer["mediaType"] = json!(DOCKER_LAYER_GZIP);
     }

@@ -4,7 +4,7 @@ use orc_base::{Error, Kind, Result};
 
 use crate::credentials::Credentials;
 use crate::image::Image;
-use crate::reference::Reference;
+use crate::oci::reference::Reference;
 use crate::registry::config::{HostConfig, Mirror, RegistryConfig};
 use crate::registry::session::{Access, Session};
 use crate::transfer::tests::fixture::Fixture;
@@ -181,7 +181,9 @@ async fn what_a_mirror_makes_up_is_not_taken() {
     let mirror = Server::start(move |request, _| {
         let bytes = lie.manifests["latest"].1.clone();
         match request.path.contains("/manifests/") {
-            true => Reply::new(200, bytes).header("Content-Type", crate::manifest::OCI_MANIFEST),
+            true => {
+                Reply::new(200, bytes).header("Content-Type", crate::oci::manifest::OCI_MANIFEST)
+            }
             false => Reply::new(200, "{}"),
         }
     })

@@ -13,9 +13,9 @@ use orc_base::Kind;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::digest::Digest;
-use crate::manifest::{DOCKER_MANIFEST, OCI_INDEX};
-use crate::platform::Platform;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{DOCKER_MANIFEST, OCI_INDEX};
+use crate::oci::platform::Platform;
 use crate::progress::Silent;
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::Fixture;

@@ -29,11 +29,11 @@ use orc_base::fs::Durability;
 use orc_base::{Error, Result};
 
 use crate::credentials::Credentials;
-use crate::digest::Digest;
 use crate::image::Image;
-use crate::platform::Platform;
+use crate::oci::digest::Digest;
+use crate::oci::platform::Platform;
+use crate::oci::reference::Reference;
 use crate::progress::{Phase, Progress, ProgressEvent, Silent};
-use crate::reference::Reference;
 use crate::registry::config::{Limits, RegistryConfig};
 use crate::registry::http::Http;
 use crate::registry::realms::Realms;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use orc_base::Kind;
 
-use crate::platform::Platform;
+use crate::oci::platform::Platform;
 use crate::registry::config::Mirror;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::logins::{BASIC, ann, registry, token};

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use orc_base::{Kind, Result};
 
 use crate::credentials::Credentials;
-use crate::digest::Digest;
 use crate::image::Image;
-use crate::reference::Reference;
+use crate::oci::digest::Digest;
+use crate::oci::reference::Reference;
 use crate::transfer::push::Pushed;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::scripted::{Reply, Request, Server, Then};
@@ -113,7 +113,7 @@ async fn everything_arrives_and_the_manifest_last() {
     assert!(last.is("PUT", "/v2/test/app/manifests/new"));
     assert_eq!(
         last.header("content-type"),
-        Some(crate::manifest::OCI_MANIFEST)
+        Some(crate::oci::manifest::OCI_MANIFEST)
     );
 }
 
@@ -470,8 +470,8 @@ async fn only_tags_are_pushed_and_only_whole_images() {
         .content()
         .read(&image.manifest, 1 << 20)
         .unwrap();
-    let manifest = crate::manifest::Document::parse(&manifest, &[]).unwrap();
-    let crate::manifest::Document::Manifest(manifest) = manifest else {
+    let manifest = crate::oci::manifest::Document::parse(&manifest, &[]).unwrap();
+    let crate::oci::manifest::Document::Manifest(manifest) = manifest else {
         panic!("not a manifest");
     };
     bench

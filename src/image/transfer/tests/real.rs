@@ -10,8 +10,8 @@ use std::time::Duration;
 use orc_base::Kind;
 
 use crate::credentials::Credentials;
+use crate::oci::reference::Reference;
 use crate::progress::Silent;
-use crate::reference::Reference;
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::{Bench, assert_error, spoiled};

@@ -9,11 +9,11 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::digest::Digest;
 use crate::image::Image;
-use crate::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
+use crate::oci::reference::Reference;
 use crate::progress::Silent;
-use crate::reference::Reference;
 use crate::serve::options::ServeOptions;
 use crate::serve::server::Server;
 use crate::transfer::pull::PullOptions;
@@ -427,7 +427,7 @@ async fn bad_pushes_leave_nothing() {
         (b"<html>", "text/html", (400, "MANIFEST_INVALID")),
         (
             br#"{"schemaVersion":2,"manifests":[]}"#,
-            crate::manifest::OCI_INDEX,
+            crate::oci::manifest::OCI_INDEX,
             (400, "UNSUPPORTED"),
         ),
         (

@@ -9,8 +9,8 @@ use std::time::Duration;
 use orc_base::Kind;
 use serde_json::{Value, json};
 
-use crate::digest::Digest;
-use crate::manifest::OCI_MANIFEST;
+use crate::oci::digest::Digest;
+use crate::oci::manifest::OCI_MANIFEST;
 use crate::progress::{Phase, Silent};
 use crate::testing::{gzip, tape};
 use crate::transfer::pull::PullOptions;

@@ -7,8 +7,8 @@ use super::scripted::Server;
 use super::*;
 use crate::archive::load::load;
 use crate::archive::save::Saving;
-use crate::cache::{CachePrune, CacheRecord};
-use crate::check::{CheckOptions, check};
+use crate::store::cache_records::{CachePrune, CacheRecord};
+use crate::store::check::{CheckOptions, check};
 use crate::testing::tape;
 
 /// A small generator: the same seed gives the same wishes, if not the same order of deeds.

@@ -3,8 +3,8 @@
 
 use orc_base::Result;
 
-use crate::config::MAX_CONFIG_BYTES;
-use crate::digest::Digest;
+use crate::oci::config::MAX_CONFIG_BYTES;
+use crate::oci::digest::Digest;
 use crate::testing::tape;
 use crate::unpack::tests::readers::{Machine, load_docker_as, pull_as};
 
@@ -16,7 +16,7 @@ enum Wanted {
 }
 
 fn configs(diff_id: &Digest) -> Vec<(String, Wanted)> {
-    let architecture = crate::platform::Platform::host().architecture;
+    let architecture = crate::oci::platform::Platform::host().architecture;
     let rootfs = format!(r#""rootfs":{{"type":"layers","diff_ids":["{diff_id}"]}}"#);
     let with =
         |more: &str| format!(r#"{{"os":"linux","architecture":"{architecture}",{rootfs}{more}}}"#);

@@ -9,25 +9,25 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use orc_base::fs::Durability;
-use orc_base::root::Root;
 use orc_base::{Error, Id, Result};
 use orc_hostile::model::Style;
 use orc_hostile::registry::Registry;
 use orc_hostile::trap::Trap;
+use orc_linux::root::Root;
 
 use crate::archive::files::{self, Files};
 use crate::archive::import::ImportOptions;
 use crate::build::archive;
 use crate::build::stop::Stop;
-use crate::digest::Digest;
 use crate::image::Image;
 use crate::images::Images;
-use crate::layers::Layers;
-use crate::manifest::{OCI_CONFIG, OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
+use crate::oci::digest::Digest;
+use crate::oci::manifest::{OCI_CONFIG, OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
+use crate::oci::reference::Reference;
 use crate::progress::Silent;
-use crate::reference::Reference;
 use crate::registry::config::RegistryConfig;
-use crate::removal;
+use crate::store::layers::Layers;
+use crate::store::removal;
 use crate::testing::tape;
 use crate::transfer::pull::PullOptions;
 use crate::unpack::compression::Compression;
@@ -245,7 +245,7 @@ fn config(streams: &[Vec<u8>]) -> Vec<u8> {
     let diff_ids: Vec<_> = streams.iter().map(|stream| diff_id(stream)).collect();
     let config = json!({
         "os": "linux",
-        "architecture": crate::platform::Platform::host().architecture,
+        "architecture": crate::oci::platform::Platform::host().architecture,
         "rootfs": {"type": "layers", "diff_ids": diff_ids},
     });
     config.to_string().into_bytes()

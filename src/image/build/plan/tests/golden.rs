@@ -7,10 +7,10 @@ use orc_base::Result;
 use crate::build::graph::{Bases, Network, Plan, Source};
 use crate::build::plan::make;
 use crate::build::plan::options::PlanOptions;
-use crate::config::{ConfigFile, History};
 use crate::dockerfile::ast::Dockerfile;
 use crate::dockerfile::ignore::Ignore;
-use crate::platform::Platform;
+use crate::oci::config::{ConfigFile, History};
+use crate::oci::platform::Platform;
 
 /// Where the golden files are.
 pub(super) fn directory(name: &str) -> PathBuf {

@@ -1,0 +1,145 @@
+//! `commit`, `diff` and `export`: what a container has become.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use orc_base::{Error, Result};
+use orc_host::Files as _;
+use orc_host::Host;
+use orc_host::archive::{ChangeKind, CommitSpec};
+
+use crate::cli::failure::{OK, Outcome};
+use crate::cli::image::transfer::save;
+use crate::cli::session::Session;
+use crate::ui::{escape, out, terminal};
+
+/// Create an image from a container's changes
+#[derive(Debug, Args)]
+pub(crate) struct Commit {
+    #[command(flatten)]
+    flags: CommitFlags,
+    /// Container name or ID
+    #[arg(value_name = "CONTAINER")]
+    container: String,
+    /// Name and optional tag of the new image
+    #[arg(value_name = "NAME[:TAG]")]
+    name: Option<String>,
+}
+
+/// How an image is made of a container.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct CommitFlags {
+    /// Author of the image
+    #[arg(short, long)]
+    author: Option<String>,
+    /// Apply a Dockerfile instruction to the image: 'CMD ["sh"]', 'ENV A=b'
+    #[arg(short, long, value_name = "INSTRUCTION")]
+    change: Vec<String>,
+    /// Commit message for the image history
+    #[arg(short, long)]
+    message: Option<String>,
+    /// Pause the container during the commit
+    #[arg(
+        short,
+        long,
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "true",
+        default_missing_value = "true",
+        action = clap::ArgAction::Set
+    )]
+    pause: bool,
+    /// Do not pause the container during the commit
+    #[arg(long, conflicts_with = "pause")]
+    no_pause: bool,
+}
+
+impl CommitFlags {
+    /// Makes the image and prints its id.
+    pub(crate) async fn commit(
+        self,
+        host: &dyn Host,
+        container: &str,
+        name: Option<String>,
+    ) -> Outcome {
+        let spec = CommitSpec {
+            reference: name,
+            author: self.author.unwrap_or_default(),
+            message: self.message.unwrap_or_default(),
+            changes: self.change,
+            pause: self.pause && !self.no_pause,
+        };
+        out::line(&host.commit_container(container, &spec).await?);
+        Ok(OK)
+    }
+}
+
+impl Commit {
+    /// Prints the image's id.
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let host = session.host().await?;
+        let flags = self.flags;
+        flags.commit(&*host, &self.container, self.name).await
+    }
+}
+
+/// Show changes to a container's filesystem
+#[derive(Debug, Args)]
+pub(crate) struct Diff {
+    /// Container name or ID
+    #[arg(value_name = "CONTAINER")]
+    container: String,
+}
+
+impl Diff {
+    /// One line for each path: A for added, C for changed, D for deleted.
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let host = session.host().await?;
+        for change in host.container_changes(&self.container).await? {
+            let letter = match change.kind {
+                ChangeKind::Added => 'A',
+                ChangeKind::Modified => 'C',
+                ChangeKind::Deleted => 'D',
+            };
+            out::line(&format!("{letter} {}", escape::line(&change.path)));
+        }
+        Ok(OK)
+    }
+}
+
+/// Export a container's filesystem as a tar archive
+#[derive(Debug, Args)]
+pub(crate) struct Export {
+    /// Write to this file instead of standard output
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Container name or ID
+    #[arg(value_name = "CONTAINER")]
+    container: String,
+}
+
+impl Export {
+    /// A file is there whole or not at all.
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        check(self.output.as_deref())?;
+        let host = session.host().await?;
+        export(&*host, &self.container, self.output.as_deref()).await
+    }
+}
+
+/// Nobody reads an archive on a terminal.
+pub(crate) fn check(output: Option<&Path>) -> Result<()> {
+    match output.is_none() && terminal::stdout_is_terminal() {
+        true => Err(Error::invalid(
+            "cowardly refusing to save to a terminal: use `-o FILE`, or redirect the output",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Writes the files of a container to `output`, or to standard output.
+pub(crate) async fn export(host: &dyn Host, container: &str, output: Option<&Path>) -> Outcome {
+    save(host.export_container(container).await?, output).await?;
+    Ok(OK)
+}

@@ -1,0 +1,174 @@
+//! `swarm backup` and `swarm recover`: a cluster that is saved, and one that begins again.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use futures_util::{StreamExt as _, stream};
+use orc_base::{Context as _, Error, Kind, Result};
+use orc_host::stream::{Bytes, Stream};
+use orc_host::swarm::{InitSpec, Membership, Survivors, address};
+use tokio::io::AsyncReadExt as _;
+
+use crate::cli::container::run::read_file;
+use crate::cli::failure::{OK, Outcome};
+use crate::cli::prompt;
+use crate::cli::session::Session;
+use crate::ui::out;
+
+/// Bytes that are read at once.
+const PIECE: usize = 256 << 10;
+
+/// Back up the cluster state
+///
+/// The backup contains workloads, secrets, certificates and membership, but no images or volumes.
+/// It is encrypted and cannot be read without the key: store the two separately.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    orc swarm backup cluster.backup                        store the key in cluster.backup.key\n  \
+    orc swarm backup --key-file /root/key cluster.backup   use one key for all backups")]
+pub(crate) struct Backup {
+    /// Encryption key file; created if missing [default: FILE.key]
+    #[arg(long, value_name = "PATH")]
+    key_file: Option<PathBuf>,
+    /// Backup file to write
+    file: PathBuf,
+}
+
+impl Backup {
+    /// Prints where the key is.
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let key_file = key_file(self.key_file, &self.file);
+        let key = match read_file(&key_file.display().to_string()) {
+            Err(error) if error.kind() == Kind::NotFound => {
+                let key = orc_store::new_backup_key();
+                writeln!(create(&key_file)?, "{key}").context(|| written(&key_file))?;
+                key
+            }
+            other => other?,
+        };
+        let membership = session.membership().await?;
+        let mut backup = membership.back_up(key.trim()).await?;
+        // What is there is replaced by a whole backup only.
+        let partial = self.file.with_extension("partial");
+        let mut file = create(&partial)?;
+        while let Some(piece) = backup.next().await {
+            file.write_all(&piece?).context(|| written(&partial))?;
+        }
+        file.sync_all().context(|| written(&partial))?;
+        std::fs::rename(&partial, &self.file).context(|| written(&self.file))?;
+        out::line(&format!(
+            "Cluster state saved to {}, encrypted with the key in {}. Store the two separately.",
+            self.file.display(),
+            key_file.display()
+        ));
+        Ok(OK)
+    }
+}
+
+fn key_file(named: Option<PathBuf>, backup: &Path) -> PathBuf {
+    named.unwrap_or_else(|| {
+        let mut beside = backup.as_os_str().to_owned();
+        beside.push(".key");
+        beside.into()
+    })
+}
+
+fn written(path: &Path) -> String {
+    format!("write {}", path.display())
+}
+
+/// A file for its owner alone.
+fn create(path: &Path) -> Result<File> {
+    let mut options = File::options();
+    options.create(true).write(true).truncate(true).mode(0o600);
+    options.open(path).context(|| written(path))
+}
+
+/// Recover a cluster that has lost quorum
+///
+/// Shows the state of each manager and, after confirmation, makes this node the only manager. Tasks and
+/// workers are kept. Other managers rejoin as workers; use `orc node promote` to make them managers again.
+///
+/// With --from, restores a backup on a node that is not in a cluster and makes it the only manager.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    orc swarm recover                         show the managers' state and ask to recover\n  \
+    orc swarm recover --from cluster.backup   restore on a new host, using cluster.backup.key")]
+pub(crate) struct Recover {
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    force: bool,
+    /// Restore from a file created by `orc swarm backup`
+    #[arg(long, value_name = "FILE")]
+    from: Option<PathBuf>,
+    /// Encryption key file of the backup [default: FILE.key]
+    #[arg(long, value_name = "PATH", requires = "from")]
+    key_file: Option<PathBuf>,
+    /// Address advertised to other nodes, as for `orc swarm init`
+    #[arg(long, value_name = "ADDRESS", requires = "from")]
+    advertise_addr: Option<String>,
+    /// Node name [default: the hostname]
+    #[arg(long, value_name = "NAME", requires = "from")]
+    name: Option<String>,
+}
+
+impl Recover {
+    /// Says what was left, and that the cluster goes on.
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let membership = session.membership().await?;
+        if let Some(file) = &self.from {
+            restore(&*membership, &self, file).await?;
+            out::line("Cluster restored. This node is its only manager.");
+            return Ok(OK);
+        }
+        let found = membership.recover(false).await?;
+        show(&found);
+        let question = "This will make this node the only manager of the cluster.";
+        if !self.force && !prompt::ask(question.to_owned()).await? {
+            return Ok(OK);
+        }
+        membership.recover(true).await?;
+        out::line("Cluster recovered. This node is its only manager.");
+        Ok(OK)
+    }
+}
+
+fn show(found: &Survivors) {
+    for (node, has) in &found.managers {
+        match has {
+            Some((term, change)) => out::note(&format!("{node}: log index {change}, term {term}")),
+            None => out::note(&format!("{node}: not responding")),
+        }
+    }
+    out::note(&found.outlook);
+}
+
+async fn restore(membership: &dyn Membership, flags: &Recover, file: &Path) -> Result<()> {
+    let key = read_file(&key_file(flags.key_file.clone(), file).display().to_string())?;
+    let advertised = flags.advertise_addr.as_deref();
+    let advertise: Option<SocketAddr> = advertised.and_then(address);
+    let spec = InitSpec {
+        name: flags.name.clone(),
+        advertise,
+        interface: advertised
+            .filter(|_| advertise.is_none())
+            .map(str::to_owned),
+        ..InitSpec::default()
+    };
+    let opened = tokio::fs::File::open(file).await;
+    let opened = opened.context(|| format!("read {}", file.display()))?;
+    membership.restore(&spec, key.trim(), pieces(opened)).await
+}
+
+fn pieces(file: tokio::fs::File) -> Stream<Bytes> {
+    Box::pin(stream::try_unfold(file, |mut file| async move {
+        let mut piece = Vec::with_capacity(PIECE);
+        let read = (&mut file).take(PIECE as u64).read_to_end(&mut piece).await;
+        let length = read.map_err(Error::from)?;
+        Ok((length > 0).then(|| (piece.into(), file)))
+    }))
+}

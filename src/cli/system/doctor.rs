@@ -1,0 +1,106 @@
+//! `orc doctor`. The daemon runs the checks, so they need no privileges here and see what it sees.
+
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+
+use clap::Args;
+use orc_base::{Error, Kind, Result};
+use orc_host::doctor::{Check, Status};
+use orc_host::swarm::{LocalState, PORT};
+use orc_net::cluster::overlay;
+
+use crate::cli::failure::{Failure, OK, Outcome};
+use crate::cli::session::Session;
+use crate::cli::ufw;
+use crate::ui::{escape, out};
+
+/// Check that this host can run containers, and print the fix if not
+#[derive(Debug, Args)]
+pub(crate) struct Doctor {}
+
+impl Doctor {
+    /// Exits with 1 when containers would fail.
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let checks = match ask_daemon(session).await {
+            Ok(checks) => checks,
+            Err(error) => without_daemon(session, error)?,
+        };
+        for Check {
+            name,
+            status,
+            detail,
+        } in &checks
+        {
+            let mark = match status {
+                Status::Ok => "ok",
+                Status::Warning => "warn",
+                Status::Failed => "FAIL",
+            };
+            let colon = if detail.is_empty() { "" } else { ": " };
+            out::line(&escape::line(&format!("{mark:8}{name}{colon}{detail}")));
+        }
+        if checks.iter().any(|check| check.status == Status::Failed) {
+            return Err(Failure::silent(1));
+        }
+        Ok(OK)
+    }
+}
+
+async fn ask_daemon(session: &Session) -> Result<Vec<Check>> {
+    let host = session.host().await?;
+    let mut checks = match host.diagnose().await {
+        Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => {
+            let error =
+                Error::unsupported("too old to run the checks: run `sudo orc daemon restart`");
+            return Ok(vec![Check::new("daemon", Status::Warning, Err(error))]);
+        }
+        checks => checks?,
+    };
+    checks.extend(
+        ufw::advice(&host.blocked_ports().await?).map(|detail| Check {
+            name: "published ports".into(),
+            status: Status::Warning,
+            detail,
+        }),
+    );
+    let state = session.membership().await?.state().await?;
+    checks.extend(crate::cli::swarm::lost_address(&state).map(|detail| Check {
+        name: "cluster address".into(),
+        status: Status::Warning,
+        detail,
+    }));
+    if state == LocalState::Inactive {
+        checks.extend(cluster_ports());
+    }
+    Ok(checks)
+}
+
+/// The machine's checks may show why the daemon does not start.
+fn without_daemon(session: &Session, error: Error) -> Result<Vec<Check>> {
+    let mut checks = vec![Check::new("daemon", Status::Failed, Err(error))];
+    if rustix::process::geteuid().is_root() {
+        checks.extend(orc_engine::check_machine(
+            session.place.dirs()?.data(),
+            session.now(),
+        ));
+    }
+    Ok(checks)
+}
+
+fn cluster_ports() -> [Check; 2] {
+    let any = Ipv4Addr::UNSPECIFIED;
+    let tcp = TcpListener::bind((any, PORT)).map(drop);
+    let udp = UdpSocket::bind((any, overlay::PORT)).map(drop);
+    [("tcp", PORT, tcp), ("udp", overlay::PORT, udp)].map(|(protocol, port, bound)| {
+        let result = bound.map(|()| String::new()).map_err(|error| {
+            Error::conflict(format!(
+                "{}: `sudo ss -lpn sport = :{port}` shows the process",
+                Error::from(error)
+            ))
+        });
+        Check::new(
+            format!("cluster port {port}/{protocol}"),
+            Status::Warning,
+            result,
+        )
+    })
+}

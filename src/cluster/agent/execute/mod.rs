@@ -1,0 +1,12 @@
+//! Carries operations out. Decides nothing but whether a step failed, and in which words.
+
+mod given;
+mod hooks;
+pub(crate) mod make;
+pub(crate) mod outcome;
+pub(crate) mod projection;
+pub(crate) mod remove;
+pub(crate) mod run;
+pub(crate) mod see;
+pub(crate) mod stop;
+mod withdraw;

@@ -1,0 +1,63 @@
+//! What came of an operation.
+
+use std::sync::Arc;
+
+use orc_base::{Error, Result, Time};
+use orc_host::image::Image;
+use orc_host::sandbox::Sandbox;
+
+use crate::agent::attempt::Attempt;
+use crate::agent::projected::Projected;
+
+/// A step that failed, in the cluster's words.
+#[derive(Debug, Clone)]
+pub(crate) struct Failure {
+    /// In one word: `CreateContainerConfigError`.
+    pub(crate) reason: &'static str,
+    /// What failed, and why.
+    pub(crate) error: Error,
+}
+
+impl Failure {
+    /// Makes a failure of an error.
+    pub(crate) fn because(reason: &'static str) -> impl FnOnce(Error) -> Self {
+        move |error| Self { reason, error }
+    }
+}
+
+/// What came of an operation.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    /// There is a sandbox.
+    Sandbox(Result<Sandbox, Failure>),
+    /// The image is here.
+    Image(Result<Arc<Image>, Failure>),
+    /// The volumes have what they should.
+    Projected(Result<Projected, Failure>),
+    /// A container was made and, if nothing is wrong, runs.
+    Started {
+        /// It, as soon as there is one.
+        attempt: Option<Attempt>,
+        /// Whether all of its start went well.
+        result: Result<(), Failure>,
+    },
+    /// A program ended, or did not.
+    Stopped(Result<()>),
+    /// An attempt is gone.
+    Removed(Result<()>),
+    /// What a look at a container showed.
+    Probed {
+        /// Whether it is well.
+        well: Result<()>,
+        /// When the look began.
+        asked: Time,
+    },
+    /// Nothing of the pod is on the machine.
+    Cleared(Result<()>),
+    /// The sandbox is gone, and what ended in it stays.
+    Released(Result<()>),
+    /// The object was deleted; whether it is gone.
+    Deleted(Result<bool>),
+    /// A bug stopped it half-way; the log has it.
+    Broken,
+}

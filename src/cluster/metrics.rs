@@ -1,0 +1,44 @@
+//! What controllers, scheduler and agent count, under the names that Kubernetes' own have for it.
+
+use orc_base::metrics::{Metric, Number, Times};
+
+/// All of them.
+pub static FIGURES: &[&dyn Metric] = &[
+    &ATTEMPTS, &PENDING, &WAITS, &WORKS, &RETRIES, &RUNNING, &STARTS,
+];
+
+/// Pods that the scheduler decided about, by `result`.
+pub(crate) static ATTEMPTS: Number = Number::counter(
+    "scheduler_schedule_attempts_total",
+    "Number of scheduling attempts, by result: scheduled, unschedulable or error. Only the leader schedules.",
+);
+/// Pods without a node.
+pub(crate) static PENDING: Number = Number::gauge(
+    "scheduler_pending_pods",
+    "Number of pods waiting to be scheduled, reported by the leader.",
+);
+/// From when something is due until it is looked at, by controller.
+pub(crate) static WAITS: Times = Times::new(
+    "workqueue_queue_duration_seconds",
+    "Time in seconds that an item waits in the work queue, by controller name.",
+);
+/// A controller's work on one object.
+pub(crate) static WORKS: Times = Times::new(
+    "workqueue_work_duration_seconds",
+    "Time in seconds to process a work queue item, including writes, by controller name.",
+);
+/// What failed and is tried again.
+pub(crate) static RETRIES: Number = Number::counter(
+    "workqueue_retries_total",
+    "Number of work queue retries, by controller name.",
+);
+/// Pods of this node that run.
+pub(crate) static RUNNING: Number = Number::gauge(
+    "kubelet_running_pods",
+    "Number of pods running on this node.",
+);
+/// From the first word of a pod until it runs.
+pub(crate) static STARTS: Times = Times::new(
+    "kubelet_pod_start_duration_seconds",
+    "Time in seconds from when the node agent first sees a pod until the pod is running, including image pulls.",
+);

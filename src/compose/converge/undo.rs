@@ -1,0 +1,83 @@
+//! What follows a failed step.
+//!
+//! As in Docker Compose, what was created stays, so that `start` or the next `up` can continue. Only
+//! replacements are all or nothing: one that has stopped the old container is completed, and one that
+//! has not is removed.
+
+use orc_base::Kind;
+use orc_host::Host;
+use orc_host::container::RemoveOptions;
+use orc_host::{Containers as _, Networks as _};
+
+use crate::plan::compare::final_name;
+use crate::plan::{Action, Operation, Plan, When};
+
+/// Whether a step that stops or removes the container has succeeded.
+fn was_stopped(plan: &Plan, done: &[bool], container: &str) -> bool {
+    plan.operations().iter().any(|step| match &step.action {
+        Action::StopContainer { name, .. } | Action::RemoveContainer { name, .. } => {
+            done[step.id] && name == container
+        }
+        _ => false,
+    })
+}
+
+/// Whether a step still runs after another has failed, because it brings a stopped service back.
+pub(crate) fn must_finish(plan: &Plan, done: &[bool], step: &Operation) -> bool {
+    match &step.action {
+        Action::CreateContainer { name, .. }
+        | Action::RemoveContainer { name, .. }
+        | Action::RenameContainer { name, .. }
+        | Action::StartContainer { name }
+        | Action::RunHook {
+            container: name,
+            when: When::PostStart,
+            ..
+        } => was_stopped(plan, done, final_name(name)),
+        _ => false,
+    }
+}
+
+/// The steps that created replacements for containers which were then left untouched.
+pub(crate) fn unused_replacements<'p>(plan: &'p Plan, done: &[bool]) -> Vec<&'p Operation> {
+    let steps = || plan.operations().iter();
+    let unused: Vec<&String> = steps()
+        .filter_map(|step| match &step.action {
+            Action::RenameContainer { name, new_name } if !done[step.id] => {
+                (!was_stopped(plan, done, new_name)).then_some(name)
+            }
+            _ => None,
+        })
+        .collect();
+    steps()
+        .filter(|step| match &step.action {
+            Action::CreateContainer { name, .. } => done[step.id] && unused.contains(&name),
+            _ => false,
+        })
+        .collect()
+}
+
+/// Removes an unused replacement and the anonymous volumes that were created for it. Those that it
+/// took over are mounted by name, and stay.
+pub(crate) async fn remove(host: &dyn Host, container: &str) -> bool {
+    let options = RemoveOptions {
+        force: true,
+        volumes: true,
+    };
+    let removed = host.remove_container(container, options).await;
+    removed
+        .inspect_err(|error| tracing::warn!(%error, container, "failed to remove an unused replacement container"))
+        .is_ok()
+}
+
+/// Brings back networks that were removed and not recreated, so that their containers can start.
+pub(crate) async fn restore_networks(plan: &Plan, host: &dyn Host) {
+    for spec in &plan.replaced_networks {
+        let found = host.inspect_network(&spec.name).await;
+        if found.is_err_and(|error| error.kind() == Kind::NotFound)
+            && let Err(error) = host.create_network(spec).await
+        {
+            tracing::warn!(%error, network = spec.name, "failed to restore a network");
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! YAML files that are no Compose files, such as those of Kubernetes: JSON values that know where they
+//! stand.
+//!
+//! Read as Compose files are: bounded, with anchors expanded, and all mistakes told at once. What the
+//! values mean is their reader's to know; a mistake that it finds is shown by [`Document::mistake`].
+
+use std::sync::Arc;
+
+use orc_base::{Error, Result};
+use serde_json::Value as Json;
+
+use crate::load::context::LoadContext;
+use crate::output::render;
+use crate::yaml;
+use crate::yaml::node::{Node, Span, Trail, Value};
+use crate::yaml::source::Source;
+
+/// One document of a file, or a part of one.
+#[derive(Debug, Clone)]
+pub struct Document(Node);
+
+/// The documents of a file that people know as `name`; empty ones are left out.
+pub fn read(name: &str, text: &str) -> Result<Vec<Document>> {
+    let source = Arc::new(Source::new(name, text));
+    let mut ledger = LoadContext::default();
+    let documents = yaml::parse(&source, &mut ledger);
+    let documents = documents.map_err(|error| std::mem::take(&mut ledger.mistakes).with(error))?;
+    ledger.mistakes.refuse()?;
+    let there = documents.into_iter().filter(|node| !node.is_null());
+    Ok(there.map(Document).collect())
+}
+
+impl Document {
+    /// The value.
+    pub fn json(&self) -> Json {
+        render::json(&self.0)
+    }
+
+    /// The items of the list at a key, each by itself; `None` when no list is there.
+    pub fn items(&self, key: &str) -> Option<Vec<Self>> {
+        let items = self.0.get(key)?.list()?;
+        Some(items.iter().cloned().map(Self).collect())
+    }
+
+    /// Where it begins: `deploy.yaml:12`.
+    pub fn place(&self) -> String {
+        let span = &self.0.span;
+        format!("{}:{}", span.file_name().unwrap_or_default(), span.line)
+    }
+
+    /// Says what is wrong with a field, `spec.containers[0].image`, and shows its line. Of a field that is
+    /// not there the nearest one above it is shown.
+    pub fn mistake(&self, field: &str, why: &str) -> Error {
+        let span = nearest(&self.0, &self.0.span, field);
+        match field {
+            "" => Trail::ROOT.error(span, why),
+            field => Trail::ROOT.error(span, format!("{field}: {why}")),
+        }
+    }
+}
+
+/// Where the field stands, or the last one on the way to it that is there. Keys may have dots.
+fn nearest<'n>(node: &'n Node, here: &'n Span, field: &str) -> &'n Span {
+    let field = field.trim_start_matches('.');
+    let found = match &node.value {
+        Value::Map(map) => map
+            .iter()
+            .filter_map(|(key, entry)| Some((key, entry, below(key, field)?)))
+            .max_by_key(|(key, ..)| key.len())
+            .map(|(_, entry, rest)| (&entry.node, &entry.key, rest)),
+        Value::List(items) => item(items, field).map(|(item, rest)| (item, &item.span, rest)),
+        _ => None,
+    };
+    match found {
+        Some((node, span, rest)) => nearest(node, span, rest),
+        None => here,
+    }
+}
+
+/// What follows a key that the field begins with, as `key…` or `[key]…`.
+fn below<'f>(key: &str, field: &'f str) -> Option<&'f str> {
+    if let Some(rest) = field.strip_prefix('[') {
+        return rest.strip_prefix(key)?.strip_prefix(']');
+    }
+    let rest = field.strip_prefix(key)?;
+    (rest.is_empty() || rest.starts_with(['.', '['])).then_some(rest)
+}
+
+/// The item that the field begins with, as `[0]…` or `[name="web"]…`.
+fn item<'n, 'f>(items: &'n [Node], field: &'f str) -> Option<(&'n Node, &'f str)> {
+    let (which, rest) = field.strip_prefix('[')?.split_once(']')?;
+    if let Ok(index) = which.parse::<usize>() {
+        return Some((items.get(index)?, rest));
+    }
+    let wanted: Vec<(&str, &str)> = which
+        .split(',')
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(key, value)| (key, value.trim_matches('"')))
+        .collect();
+    let is_wanted = |item: &&Node| {
+        let has = |(key, value): &(&str, &str)| {
+            let found = item.get(key).and_then(Node::scalar);
+            // A key may have been left to its default.
+            found.is_none_or(|found| found == *value)
+        };
+        !wanted.is_empty() && wanted.iter().all(has)
+    };
+    Some((items.iter().find(is_wanted)?, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const POD: &str = "# A pod.\n---\nkind: Pod\nmetadata:\n  labels: {app.kubernetes.io/name: a}\nspec:\n  containers:\n    - name: one\n      image: x\n    - name: two\n      ports: [{containerPort: 80}]\n---\n---\nkind: List\nitems:\n  - kind: A\n  - kind: B\n";
+
+    #[test]
+    fn documents_know_where_they_stand() {
+        let all = read("pod.yaml", POD).unwrap();
+        assert_eq!(all.len(), 2);
+        assert_eq!(all[0].place(), "pod.yaml:3");
+        assert_eq!(all[0].json()["spec"]["containers"][1]["name"], "two");
+        assert!(all[0].items("kind").is_none() && all[0].items("items").is_none());
+        let items = all[1].items("items").unwrap();
+        assert_eq!(items[1].place(), "pod.yaml:17");
+        assert_eq!(items[1].json()["kind"], "B");
+    }
+
+    #[test]
+    fn fields_are_found_by_their_paths() {
+        let all = read("pod.yaml", POD).unwrap();
+        for (field, place) in [
+            ("", "pod.yaml:3:1: no"),
+            ("spec.containers[0].image", "pod.yaml:9:7"),
+            (".spec.containers[name=\"two\"].image", "pod.yaml:10:7"),
+            (
+                "spec.containers[1].ports[0].containerPort",
+                "pod.yaml:11:16",
+            ),
+            (
+                "spec.containers[name=\"two\"].ports[containerPort=80,protocol=\"TCP\"]",
+                "pod.yaml:11:15",
+            ),
+            ("metadata.labels.app.kubernetes.io/name", "pod.yaml:5:12"),
+            ("metadata.labels[app.kubernetes.io/name]", "pod.yaml:5:12"),
+            ("metadata.name", "pod.yaml:4:1"),
+            ("spec.containers[7]", "pod.yaml:7:3"),
+        ] {
+            let text = all[0].mistake(field, "no").to_string();
+            assert!(text.starts_with(place), "{field}: {text}");
+        }
+        let text = all[0].mistake("spec.containers[0].image", "is bad");
+        assert_eq!(
+            text.to_string(),
+            "pod.yaml:9:7: spec.containers[0].image: is bad\n   9 |       image: x\n     |       ^^^^^"
+        );
+    }
+
+    #[test]
+    fn mistakes_of_a_file_are_told_together() {
+        let error = read("x.yaml", "a: 1\na: 2\nb: 1\nb: 2\n").unwrap_err();
+        let text = error.to_string();
+        assert!(
+            text.contains("x.yaml:2:1") && text.contains("x.yaml:4:1"),
+            "{text}"
+        );
+        assert!(read("x.yaml", "a: [").is_err());
+        assert!(read("x.yaml", "").unwrap().is_empty());
+    }
+}

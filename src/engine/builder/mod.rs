@@ -1,0 +1,7 @@
+//! Builds, and the containers that run their steps.
+
+pub(crate) mod builds;
+pub(crate) mod running_builds;
+pub(crate) mod ssh_agents;
+pub(crate) mod steps;
+pub(crate) mod stubs;

@@ -1,0 +1,95 @@
+//! The engine's API socket inside containers.
+//!
+//! A bind mount of Docker's socket path reaches orc unless another engine listens there. orc creates
+//! nothing at that path on the host, so Docker can still be installed later.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use orc_host::container::Mount;
+use rustix::io::Errno;
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
+
+use crate::container::cell::{Cell, Run};
+use crate::core::{Core, blocking};
+
+/// Where Docker's clients look for the engine.
+pub(crate) const DOCKER_SOCKET: &str = "/var/run/docker.sock";
+
+/// The host path to mount for a bind source.
+pub(crate) fn resolve<'a>(source: &'a Path, own: &'a Path) -> &'a Path {
+    if is_docker_path(source) && !is_listening(source) {
+        own
+    } else {
+        source
+    }
+}
+
+/// A warning for each mount that leads to another engine.
+pub(crate) fn warnings(mounts: &[Mount], own: &Path) -> Vec<String> {
+    binds(mounts)
+        .filter(|(source, ..)| is_docker_path(source) && !same_file(resolve(source, own), own))
+        .map(|(source, target, _)| {
+            format!(
+                "{} belongs to another container engine, so this container will not see orc's containers; to reach orc, mount {}:{target}",
+                source.display(),
+                own.display()
+            )
+        })
+        .collect()
+}
+
+/// Gives an adopted container the current socket in place of the previous daemon's.
+pub(crate) async fn refresh(core: &Core, cell: &Cell, run: &Arc<Run>) {
+    let (record, own) = (cell.record(), core.socket.as_path());
+    let implicit = record
+        .spec
+        .api_socket
+        .then_some((own, DOCKER_SOCKET, false));
+    let mounts: Vec<_> = binds(&record.mounts).chain(implicit).collect();
+    for (source, target, readonly) in mounts {
+        if !same_file(resolve(source, own), own) {
+            continue;
+        }
+        let (run, own, path) = (run.clone(), own.to_owned(), target.to_owned());
+        let rebind =
+            move || orc_runtime::rebind::socket(&run.monitor, &own, path.as_ref(), readonly);
+        if let Err(error) = blocking(rebind).await {
+            tracing::warn!(container = %record.name, %error, "cannot refresh the API socket at {target:?}");
+        }
+    }
+}
+
+/// Source, target and read-only flag of each bind mount.
+fn binds(mounts: &[Mount]) -> impl Iterator<Item = (&Path, &str, bool)> {
+    mounts.iter().filter_map(|mount| match mount {
+        Mount::Bind {
+            source,
+            target,
+            read_only,
+            ..
+        } => Some((source.as_path(), target.as_str(), *read_only)),
+        _ => None,
+    })
+}
+
+fn is_docker_path(path: &Path) -> bool {
+    path == Path::new(DOCKER_SOCKET) || path == Path::new("/run/docker.sock")
+}
+
+/// False for a missing file, a directory, and the socket that a stopped engine left behind.
+fn is_listening(path: &Path) -> bool {
+    let connect = || {
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let socket =
+            rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+        rustix::net::connect(socket, &SocketAddrUnix::new(path)?)
+    };
+    !matches!(connect(), Err(Errno::NOENT | Errno::CONNREFUSED))
+}
+
+fn same_file(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+    identity(one).is_some_and(|one| Some(one) == identity(other))
+}

@@ -1,0 +1,329 @@
+//! The files that are generated for each container or sandbox and mounted into it: `/etc/hosts`,
+//! `/etc/hostname` and `/etc/resolv.conf`.
+//!
+//! They are written in place, never replaced: a running container has them mounted by their inode.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use orc_base::{Context, Result};
+use orc_host::container::{ContainerSpec, NetworkMode};
+use orc_host::sandbox::SandboxSpec;
+use orc_net::Config;
+use orc_net::dns::resolv::{EMBEDDED, Resolver, hosts_file, resolv_conf};
+use orc_net::model::Sandbox;
+
+use crate::network::networks::DEFAULT;
+use crate::state::records::Attachment;
+
+/// The most bytes of a file of the machine that is handed on.
+const MAX_HOST_FILE: u64 = 1 << 20;
+
+/// The files by name in the container's directory, and where they are mounted.
+pub(crate) const FILES: [(&str, &str); 3] = [
+    ("hosts", "/etc/hosts"),
+    ("hostname", "/etc/hostname"),
+    ("resolv.conf", "/etc/resolv.conf"),
+];
+
+/// The file of a container that its program may write a last word to.
+pub(crate) const LAST_WORDS: &str = "last-words";
+/// The most bytes of it that are read.
+const MAX_WORDS: u64 = 4 << 10;
+
+/// Makes an empty file for the last word of a program, whoever runs it.
+pub(crate) fn listen(path: &PathBuf) -> Result<()> {
+    put(path, b"")?;
+    let everybody = std::fs::Permissions::from_mode(0o666);
+    std::fs::set_permissions(path, everybody).context(|| format!("chmod {}", path.display()))
+}
+
+/// The end of what a program wrote there; empty when there is no file.
+pub(crate) fn last_words(path: &Path) -> Result<String> {
+    let mut file = match std::fs::File::open(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(String::new()),
+        other => other?,
+    };
+    let length = file.metadata()?.len();
+    file.seek(SeekFrom::Start(length.saturating_sub(MAX_WORDS)))?;
+    let mut words = Vec::new();
+    file.take(MAX_WORDS).read_to_end(&mut words)?;
+    Ok(String::from_utf8_lossy(&words).into_owned())
+}
+
+/// What the contents depend on.
+pub(crate) struct Subject<'a> {
+    hostname: &'a str,
+    domain: Option<&'a str>,
+    host_network: bool,
+    extra_hosts: &'a [(String, String)],
+    dns: &'a [String],
+    dns_search: &'a [String],
+    dns_options: &'a [String],
+    /// Its places on networks.
+    sandbox: Option<&'a Sandbox>,
+    sysctls: &'a BTreeMap<String, String>,
+    /// Whether it is on a network other than the default bridge.
+    user_network: bool,
+    config: &'a Config,
+}
+
+impl<'a> Subject<'a> {
+    /// A container with a network of its own, or the machine's.
+    pub(crate) fn container(
+        spec: &'a ContainerSpec,
+        places: &[Attachment],
+        hostname: &'a str,
+        sandbox: Option<&'a Sandbox>,
+        config: &'a Config,
+    ) -> Self {
+        Self {
+            hostname,
+            domain: spec.domainname.as_deref(),
+            host_network: spec.network_mode == NetworkMode::Host,
+            extra_hosts: &spec.extra_hosts,
+            dns: &spec.dns,
+            dns_search: &spec.dns_search,
+            dns_options: &spec.dns_options,
+            sandbox,
+            sysctls: &spec.sysctls,
+            user_network: places.iter().any(|place| place.network_name != DEFAULT),
+            config,
+        }
+    }
+
+    /// A sandbox.
+    pub(crate) fn sandbox(
+        spec: &'a SandboxSpec,
+        hostname: &'a str,
+        sandbox: Option<&'a Sandbox>,
+        config: &'a Config,
+    ) -> Self {
+        Self {
+            hostname,
+            domain: Some(spec.domain.as_str()).filter(|domain| !domain.is_empty()),
+            host_network: spec.host_network,
+            extra_hosts: &spec.extra_hosts,
+            dns: &spec.dns,
+            dns_search: &spec.dns_search,
+            dns_options: &spec.dns_options,
+            sandbox,
+            sysctls: &spec.sysctls,
+            // A pod's DNS policy decides its options.
+            user_network: false,
+            config,
+        }
+    }
+}
+
+/// Writes all three into `directory`.
+pub(crate) fn write(directory: &Path, subject: &Subject<'_>) -> Result<()> {
+    for ((name, _), text) in FILES.iter().zip([
+        hosts(subject)?,
+        format!("{}\n", subject.hostname),
+        resolver(subject)?,
+    ]) {
+        put(&directory.join(name), text.as_bytes())?;
+    }
+    Ok(())
+}
+
+fn put(path: &PathBuf, bytes: &[u8]) -> Result<()> {
+    let write = || -> std::io::Result<()> {
+        std::fs::OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o644)
+            .open(path)?
+            .write_all(bytes)
+    };
+    write().context(|| format!("write {}", path.display()))
+}
+
+fn hosts(subject: &Subject<'_>) -> Result<String> {
+    let gateway = subject
+        .sandbox
+        .and_then(|sandbox| sandbox.primary().or(sandbox.endpoints.first()))
+        .map_or(Ipv4Addr::LOCALHOST, |endpoint| endpoint.resolver);
+    let extra: Vec<(String, IpAddr)> = subject
+        .extra_hosts
+        .iter()
+        .map(|(name, address)| {
+            let address = address.parse().unwrap_or(IpAddr::V4(gateway));
+            (name.clone(), address)
+        })
+        .collect();
+    if subject.host_network {
+        return Ok(machines_hosts(&extra));
+    }
+    let addresses: Vec<IpAddr> = subject
+        .sandbox
+        .iter()
+        .flat_map(|sandbox| &sandbox.endpoints)
+        .flat_map(|endpoint| {
+            let ipv6 = endpoint.ipv6.map(|place| IpAddr::V6(place.address));
+            [IpAddr::V4(endpoint.address)].into_iter().chain(ipv6)
+        })
+        .collect();
+    let name = match subject.domain {
+        Some(domain) => format!("{}.{domain}", subject.hostname),
+        None => subject.hostname.to_owned(),
+    };
+    hosts_file(&name, &addresses, &extra, has_ipv6(subject.sysctls))
+}
+
+/// Whether the container's loopback will have `::1`. The sysctl of `lo` is applied after `all`.
+fn has_ipv6(sysctls: &BTreeMap<String, String>) -> bool {
+    let setting = |link| sysctls.get(&format!("net.ipv6.conf.{link}.disable_ipv6"));
+    let disabled = setting("lo").or_else(|| setting("all"));
+    disabled.is_none_or(|value| value.trim() == "0") && Path::new("/proc/sys/net/ipv6").exists()
+}
+
+/// With the machine's network, the machine's names.
+fn machines_hosts(extra: &[(String, IpAddr)]) -> String {
+    let own = orc_base::fs::read_limited(Path::new("/etc/hosts"), MAX_HOST_FILE)
+        .unwrap_or_else(|_| b"127.0.0.1\tlocalhost\n".to_vec());
+    let mut text = String::from_utf8_lossy(&own).into_owned();
+    if !text.ends_with('\n') {
+        text.push('\n');
+    }
+    for (name, address) in extra {
+        text.push_str(&format!("{address}\t{name}\n"));
+    }
+    text
+}
+
+fn resolver(subject: &Subject<'_>) -> Result<String> {
+    let servers = subject
+        .dns
+        .iter()
+        .filter_map(|server| server.parse::<IpAddr>().ok());
+    let mut overrides = subject.config.dns.clone();
+    overrides.override_with(&Resolver {
+        nameservers: servers.map(Into::into).collect(),
+        search: subject.dns_search.to_vec(),
+        options: subject.dns_options.to_vec(),
+    });
+    if subject.sandbox.is_some() {
+        overrides.nameservers = vec![IpAddr::V4(EMBEDDED).into()];
+    }
+    let host_file = &subject.config.resolv_conf;
+    if overrides == Resolver::default() {
+        let own = orc_base::fs::read_limited(host_file, MAX_HOST_FILE);
+        return Ok(String::from_utf8_lossy(&own.unwrap_or_default()).into_owned());
+    }
+    let mut resolver = Resolver::read(host_file)?;
+    resolver.override_with(&overrides);
+    // With `ndots:0` a container's name takes one query, but musl ignores the search list. Docker
+    // sets it on user-defined networks only.
+    let has_ndots = resolver
+        .options
+        .iter()
+        .any(|option| option.starts_with("ndots:"));
+    if subject.user_network && !has_ndots {
+        resolver.options.push("ndots:0".into());
+    }
+    resolv_conf(&resolver)
+}
+
+#[cfg(test)]
+mod tests {
+    use orc_base::Id;
+    use orc_net::model::{Endpoint, Ipv6Endpoint};
+
+    use super::*;
+
+    #[test]
+    fn says_who_and_where_the_container_is() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut machine = Config::new("/ns");
+        machine.resolv_conf = dir.path().join("machine");
+        std::fs::write(
+            &machine.resolv_conf,
+            "nameserver 192.0.2.1\nsearch example\n",
+        )
+        .unwrap();
+        let id = Id::random();
+        let sandbox = Sandbox {
+            container: id.clone(),
+            name: "web".parse().unwrap(),
+            namespace: "/ns".into(),
+            endpoints: vec![Endpoint {
+                network: id,
+                interface: "eth0".into(),
+                veth: "v".into(),
+                address: "10.0.0.2".parse().unwrap(),
+                prefix: 24,
+                gateway: Some("10.0.0.1".parse().unwrap()),
+                resolver: "10.0.0.1".parse().unwrap(),
+                mac: "02:42:0a:00:00:02".parse().unwrap(),
+                names: Vec::new(),
+                ipv6: Some(Ipv6Endpoint {
+                    address: "fd00::2".parse().unwrap(),
+                    prefix: 64,
+                    gateway: None,
+                }),
+                link_local: Vec::new(),
+                links: Vec::new(),
+            }],
+            ports: Vec::new(),
+            dns: Vec::new(),
+            forwards: false,
+            relayed: Vec::new(),
+        };
+        let spec = ContainerSpec {
+            domainname: Some("lan".into()),
+            extra_hosts: vec![
+                ("db".into(), "10.9.9.9".into()),
+                ("machine".into(), "host-gateway".into()),
+            ],
+            ..ContainerSpec::default()
+        };
+        let subject = Subject::container(&spec, &[], "web", Some(&sandbox), &machine);
+        write(dir.path(), &subject).unwrap();
+        let read = |name| std::fs::read_to_string(dir.path().join(name)).unwrap();
+        let hosts = read("hosts");
+        for line in [
+            "10.0.0.2\tweb.lan web\n",
+            "fd00::2\tweb.lan web\n",
+            "10.9.9.9\tdb\n",
+            "10.0.0.1\tmachine\n",
+        ] {
+            assert!(hosts.contains(line), "{hosts}");
+        }
+        assert_eq!(read("hostname"), "web\n");
+        let resolv = read("resolv.conf");
+        assert!(
+            resolv.starts_with("nameserver 127.0.0.11\nsearch example\n"),
+            "{resolv}"
+        );
+
+        let plain = ContainerSpec::default();
+        let alone = Subject::container(&plain, &[], "web", None, &machine);
+        write(dir.path(), &alone).unwrap();
+        assert_eq!(
+            read("resolv.conf"),
+            "nameserver 192.0.2.1\nsearch example\n"
+        );
+
+        let pod = SandboxSpec {
+            domain: "web.shop.svc.cluster.local".into(),
+            dns_search: vec!["shop.svc.cluster.local".into(), "cluster.local".into()],
+            dns_options: vec!["ndots:5".into()],
+            ..SandboxSpec::default()
+        };
+        let pod = Subject::sandbox(&pod, "web-0", Some(&sandbox), &machine);
+        write(dir.path(), &pod).unwrap();
+        let hosts = read("hosts");
+        let own = "10.0.0.2\tweb-0.web.shop.svc.cluster.local web-0\n";
+        assert!(hosts.contains(own), "{hosts}");
+        assert_eq!(
+            read("resolv.conf"),
+            "nameserver 127.0.0.11\nsearch shop.svc.cluster.local cluster.local\noptions ndots:5\n"
+        );
+    }
+}

@@ -1,0 +1,140 @@
+//! Limits of a container on this machine: what of them is not kept, and changes while it runs.
+//!
+//! A change is on disk after the kernel has taken it and before anyone is told; a limit that the
+//! kernel refuses puts the old ones back.
+
+use std::sync::Arc;
+
+use orc_base::{Context, Error, Result};
+use orc_host::container::{ContainerSpec, Resources};
+use orc_host::update::ContainerUpdate;
+
+use crate::config::devices;
+use crate::config::translate;
+use crate::config::validate::validate;
+use crate::container::cell::Cell;
+use crate::core::{Core, below_parent, blocking};
+
+/// What this machine does not keep of what is asked for, one sentence each.
+pub(crate) fn warnings(core: &Core, spec: &ContainerSpec) -> Result<Vec<String>> {
+    let resources = &spec.resources;
+    check_online("CPUs", "cpu", resources.cpuset_cpus.as_deref())?;
+    check_online("memory nodes", "node", resources.cpuset_mems.as_deref())?;
+    let mut warnings = Vec::new();
+    if let Some(parent) = spec
+        .cgroup_parent
+        .as_deref()
+        .filter(|path| is_elsewhere(core, path))
+    {
+        warnings.push(format!(
+            "cgroup parent {parent} is treated as relative to orc's cgroup: the container is placed in {}/{}",
+            core.cgroup_parent,
+            below_parent(&core.cgroup_parent, parent)
+        ));
+    }
+    if !asks_for_rare_limits(&spec.resources) {
+        return Ok(warnings);
+    }
+    let wanted = translate::resources(
+        &spec.resources,
+        devices::block_io(&spec.resources.block_io)?,
+    );
+    let group = core
+        .runtime
+        .cgroup(&format!("{}/limits", core.cgroup_parent))?;
+    warnings.extend(group.unkept(&wanted)?);
+    Ok(warnings)
+}
+
+/// Refuses a cpuset that the kernel would refuse at the start, in Docker's words.
+fn check_online(what: &str, device: &str, wanted: Option<&str>) -> Result<()> {
+    let Some(wanted) = wanted.filter(|list| !list.is_empty()) else {
+        return Ok(());
+    };
+    // A kernel without NUMA has no such file, and one node.
+    let online = std::fs::read_to_string(format!("/sys/devices/system/{device}/online"));
+    let online = online.as_deref().map_or("0", str::trim);
+    let range = |text: &str| -> Option<(u32, u32)> {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        Some((first.parse().ok()?, last.parse().ok()?))
+    };
+    let is_online = |(first, last)| {
+        let mut ranges = online.split(',').filter_map(range);
+        ranges.any(|(low, high)| low <= first && first <= last && last <= high)
+    };
+    if wanted
+        .split_terminator(',')
+        .all(|text| range(text).is_some_and(is_online))
+    {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "Requested {what} are not available - requested {wanted}, available: {online}"
+    )))
+}
+
+fn is_elsewhere(core: &Core, path: &str) -> bool {
+    path.starts_with('/') && !path.starts_with(&core.cgroup_parent)
+}
+
+/// Limits that not every kernel has.
+fn asks_for_rare_limits(resources: &Resources) -> bool {
+    resources.memory_reservation_bytes.is_some()
+        || resources.memory_swappiness.is_some()
+        || resources.oom_kill_disable == Some(true)
+        || resources.cpu_realtime_period_us.is_some()
+        || resources.cpu_realtime_runtime_us.is_some()
+        || resources.block_io != Default::default()
+}
+
+/// Changes limits and the restart policy. The answer is what is not done, one sentence each.
+pub(crate) async fn update(
+    core: &Arc<Core>,
+    cell: &Arc<Cell>,
+    update: &ContainerUpdate,
+) -> Result<Vec<String>> {
+    let _turn = cell.turn.lock().await;
+    let mut record = (*cell.record()).clone();
+    let within = || format!("update container {}", cell.record().name);
+    let spec = update.over(&record.spec);
+    validate(&spec).context(within)?;
+    let mut warnings = warnings(core, &spec).context(within)?;
+    let old = std::mem::replace(&mut record.spec, spec);
+    if cell.run().is_some() && record.spec.resources != old.resources {
+        warnings.extend(
+            change(core, cell, &old.resources, &record.spec.resources)
+                .await
+                .context(within)?,
+        );
+    }
+    warnings.dedup();
+    let (inner, saved) = (core.clone(), record.clone());
+    blocking(move || inner.store.save_container(&saved))
+        .await
+        .context(within)?;
+    cell.set_record(record);
+    core.say(cell, "update", &[]);
+    Ok(warnings)
+}
+
+/// Writes limits into the group of a running container: all, or the old ones again.
+async fn change(
+    core: &Arc<Core>,
+    cell: &Arc<Cell>,
+    old: &Resources,
+    new: &Resources,
+) -> Result<Vec<String>> {
+    let group = core.runtime.cgroup(&core.cgroup_of(cell.id()))?;
+    let in_kernel = |resources: &Resources| -> Result<_> {
+        let block_io = devices::block_io(&resources.block_io)?;
+        Ok(translate::resources(resources, block_io))
+    };
+    let (old, new) = (in_kernel(old)?, in_kernel(new)?);
+    blocking(move || {
+        group.update(&new).inspect_err(|_| {
+            // The refusal is what matters.
+            let _ = group.update(&old);
+        })
+    })
+    .await
+}

@@ -1,0 +1,12 @@
+//! From a container's spec to what the runtime runs: defaults, validation, mounts, devices and limits.
+
+pub(crate) mod api_socket;
+pub(crate) mod devices;
+pub(crate) mod effective;
+pub(crate) mod etc_files;
+pub(crate) mod limits;
+pub(crate) mod mounts;
+pub(crate) mod option_strings;
+pub(crate) mod secret_files;
+pub(crate) mod translate;
+pub(crate) mod validate;

@@ -1,0 +1,37 @@
+//! Keeps restart policies right across a power cut.
+//!
+//! `state.json` changes too often to be synced. For a container with a restart policy, a marker file
+//! beside it is synced instead, which also commits the last rename of `state.json`. If that file is
+//! then found truncated, the marker says whether the container was meant to run. The syncs run on
+//! blocking threads, so the file system commits those of concurrent containers together.
+
+use std::sync::Arc;
+
+use orc_base::{Id, Kind, Result};
+use orc_host::container::RestartPolicy;
+
+use crate::container::cell::Cell;
+use crate::core::{Core, blocking};
+use crate::state::store::Store;
+
+/// Records that the container is meant to run.
+pub(crate) async fn set(core: &Arc<Core>, cell: &Cell) -> Result<()> {
+    update(core, cell, Store::mark_started).await
+}
+
+/// Records that the container was stopped or has finished.
+pub(crate) async fn clear(core: &Arc<Core>, cell: &Cell) -> Result<()> {
+    match update(core, cell, Store::unmark_started).await {
+        // It was removed meanwhile.
+        Err(error) if error.kind() == Kind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+async fn update(core: &Arc<Core>, cell: &Cell, write: fn(&Store, &Id) -> Result<()>) -> Result<()> {
+    if cell.record().spec.restart == RestartPolicy::No {
+        return Ok(());
+    }
+    let (core, id) = (core.clone(), cell.id().clone());
+    blocking(move || write(&core.store, &id)).await
+}

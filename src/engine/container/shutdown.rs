@@ -1,0 +1,40 @@
+//! Containers and the host's shutdown and boot.
+
+use std::sync::{Arc, PoisonError};
+
+use futures_util::future::join_all;
+use orc_base::{Error, Result};
+use orc_host::container::{ContainerSpec, RestartPolicy};
+
+use crate::container::stop;
+use crate::core::Core;
+use crate::sandbox::namespaces;
+use crate::system::in_flight;
+
+/// Stops all containers in parallel, each with its own signal and grace period. Unlike a manual stop,
+/// this leaves their restart policies in force.
+pub(crate) async fn stop_all(core: &Arc<Core>) -> Result<()> {
+    let cells = core.containers.all();
+    let mut results = join_all(cells.iter().map(|cell| stop::for_shutdown(core, cell))).await;
+    for sandbox in core.sandboxes.all() {
+        results.push(namespaces::discard(core, &sandbox.id).await);
+    }
+    // Without its overlay, a cluster node's firewall rules are released like any other host's.
+    results.push(core.net.set_overlay(None).await);
+    Error::all(results.into_iter().filter_map(Result::err))
+}
+
+/// Warns once per Compose project if nothing will apply its restart policies at boot.
+pub(crate) fn boot_warning(core: &Core, spec: &ContainerSpec) -> Option<String> {
+    let project = in_flight::project_of(spec)?;
+    if core.starts_at_boot || spec.restart == RestartPolicy::No {
+        return None;
+    }
+    let mut warned = core
+        .warned_projects
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
+    warned.insert(project.clone()).then(|| {
+        "restart policies will not survive a reboot, because the daemon does not start at boot: run `sudo orc system install`".into()
+    })
+}

@@ -1,0 +1,7 @@
+//! Images and registries, on top of `orc_image`.
+
+pub(crate) mod images;
+pub(crate) mod layers;
+pub(crate) mod proxies;
+pub(crate) mod pulls;
+pub(crate) mod registries;

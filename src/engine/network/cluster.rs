@@ -1,0 +1,253 @@
+//! Makes the network of this machine that of a node of a cluster.
+//!
+//! What is in force is kept in memory, so that only what changed is made anew; and in the run root, so that
+//! a daemon that starts while no manager answers goes on as the one before it did. The network of the
+//! node's pods is an ordinary network of this machine, but that nobody else removes it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use orc_base::{Context, Error, Kind, Result};
+use orc_host::cluster::{self, ClusterNetwork, NameTarget, POD_NETWORK};
+use orc_host::event::Subject;
+use orc_host::network::{AddressPool, NetworkSpec, Protocol};
+use orc_net::cluster::overlay::{OVERHEAD, Overlay, PORT, Peer};
+use orc_net::cluster::segments::Segment;
+use orc_net::cluster::services::Service;
+use orc_net::{ClusterNames, HostName, PortName, ServiceName, model};
+
+use crate::core::{Core, blocking};
+use crate::network::networks::OF_CLUSTER;
+
+/// The number of the overlay: of the nodes of one cluster, all have the same.
+const VNI: u32 = 4096;
+/// What says how large packets may be.
+const MTU: &str = "com.docker.network.driver.mtu";
+
+/// Goes on with what the last daemon was told. What cannot be done now is done when somebody says it
+/// again.
+pub(crate) async fn restore(core: &Arc<Core>) {
+    let restore = async {
+        match core.store.load_cluster()? {
+            Some(network) => set(core, Some(network)).await,
+            None => Ok(Vec::new()),
+        }
+    };
+    match restore.await {
+        Ok(refusals) => refusals
+            .iter()
+            .for_each(|refusal| tracing::warn!("{refusal}")),
+        Err(error) => tracing::warn!("{}", error.within("restore the cluster network")),
+    }
+}
+
+/// Makes this the cluster that the machine is a node of, or none. Returns why some services do not answer on a
+/// port of this machine.
+pub(crate) async fn set(core: &Arc<Core>, wanted: Option<ClusterNetwork>) -> Result<Vec<Error>> {
+    let mut now = core.cluster.lock().await;
+    // Until all is done, nothing is known to be so.
+    let before = now.take();
+    let Some(wanted) = wanted else {
+        core.store.forget_cluster()?;
+        let left = leave(core).await;
+        left.context(|| "leave the cluster network")?;
+        return Ok(Vec::new());
+    };
+    let joined = join(core, before.as_ref(), &wanted).await;
+    let refusals = joined.context(|| "join the cluster network")?;
+    let (inner, kept) = (core.clone(), wanted.clone());
+    let saved = blocking(move || inner.store.save_cluster(&kept)).await;
+    if let Err(error) = saved {
+        tracing::warn!("{}", error.within("save the cluster network configuration"));
+    }
+    *now = Some(wanted);
+    Ok(refusals)
+}
+
+/// Makes the rules follow the sandboxes that there are now. Whether there is a cluster to make them of.
+pub(crate) async fn confine(core: &Core) -> Result<bool> {
+    let now = core.cluster.lock().await;
+    if let Some(network) = &*now {
+        core.net.set_segments(segments(core, network)).await?;
+    }
+    Ok(now.is_some())
+}
+
+/// Makes what differs.
+async fn join(
+    core: &Arc<Core>,
+    before: Option<&ClusterNetwork>,
+    wanted: &ClusterNetwork,
+) -> Result<Vec<Error>> {
+    let ways = |network: &ClusterNetwork| (network.pods, network.own, network.peers.clone());
+    if before.is_none_or(|before| ways(before) != ways(wanted)) {
+        let mtu = core.net.mtu_of(wanted.own.address).await?;
+        let mtu = mtu.saturating_sub(OVERHEAD);
+        provide(core, wanted.own.pods, mtu).await?;
+        core.net.set_overlay(Some(overlay(wanted, mtu)?)).await?;
+    }
+    core.net.set_segments(segments(core, wanted)).await?;
+    let services = wanted.services.iter().map(service);
+    let refusals = core.net.set_services(services.collect()).await?;
+    let names = |network: &ClusterNetwork| (network.domain.clone(), network.names.clone());
+    if before.is_none_or(|before| names(before) != names(wanted)) {
+        let names = ClusterNames {
+            domain: wanted.domain.clone(),
+            services: wanted.names.iter().map(name).collect(),
+        };
+        core.net.set_cluster_names(Some(names)).await?;
+    }
+    Ok(refusals)
+}
+
+/// Sees to it that there is a network for this node's pods.
+async fn provide(core: &Arc<Core>, pods: cluster::Subnet, mtu: u32) -> Result<()> {
+    match core.networks.find(POD_NETWORK) {
+        Ok(found) if !found.spec.labels.contains_key(OF_CLUSTER) => {
+            return Err(Error::conflict(format!(
+                "network {POD_NETWORK} already exists and is not managed by the cluster: remove it"
+            )));
+        }
+        Ok(found) if found.network.subnet.to_string() == pods.to_string() => return Ok(()),
+        Ok(_) => remove(core).await?,
+        Err(error) if error.kind() != Kind::NotFound => return Err(error),
+        Err(_) => {}
+    }
+    // The way to the node that had these addresses before would be in the way.
+    core.net.set_overlay(None).await?;
+    let spec = NetworkSpec {
+        name: POD_NETWORK.into(),
+        labels: [(OF_CLUSTER.to_owned(), "pods".to_owned())].into(),
+        options: [(MTU.to_owned(), mtu.to_string())].into(),
+        ipam: vec![AddressPool {
+            subnet: Some(pods.to_string()),
+            ..AddressPool::default()
+        }],
+        ..NetworkSpec::default()
+    };
+    let made = core.networks.create(&core.net, &spec, core.now()).await?;
+    say(core, "create", made.network.id.as_str());
+    Ok(())
+}
+
+async fn remove(core: &Arc<Core>) -> Result<()> {
+    match core
+        .networks
+        .remove_of_cluster(&core.net, POD_NETWORK)
+        .await
+    {
+        Ok(removed) => say(core, "destroy", removed.network.id.as_str()),
+        Err(error) if error.kind() == Kind::NotFound => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+fn say(core: &Core, action: &str, id: &str) {
+    let more = [("name", POD_NETWORK), ("type", "bridge")];
+    core.say_of(Subject::Network, action, id, &more);
+}
+
+/// Takes all of it away, as far as that goes.
+async fn leave(core: &Arc<Core>) -> Result<()> {
+    let results = [
+        core.net.set_services(Vec::new()).await.map(drop),
+        core.net.set_segments(Vec::new()).await,
+        core.net.set_cluster_names(None).await,
+        core.net.set_overlay(None).await,
+        remove(core).await,
+    ];
+    Error::all(results.into_iter().filter_map(Result::err))
+}
+
+fn overlay(network: &ClusterNetwork, mtu: u32) -> Result<Overlay> {
+    let subnet = |subnet: cluster::Subnet| subnet.to_string().parse();
+    let peer = |peer: &cluster::Member| {
+        Ok(Peer {
+            address: peer.address,
+            pods: subnet(peer.pods)?,
+        })
+    };
+    Ok(Overlay {
+        vni: VNI,
+        port: PORT,
+        address: network.own.address,
+        mtu,
+        cluster: subnet(network.pods)?,
+        own: subnet(network.own.pods)?,
+        peers: network.peers.iter().map(peer).collect::<Result<_>>()?,
+    })
+}
+
+/// Who is on which segment: the sandboxes of this machine as they say themselves, others as the cluster has heard.
+fn segments(core: &Core, network: &ClusterNetwork) -> Vec<Segment> {
+    let mut sandboxes = core.sandboxes.all();
+    // The address of one that is being removed may be another's already.
+    sandboxes.retain(|one| core.sandboxes.get(&one.id).is_some());
+    let mut own = BTreeMap::new();
+    for sandbox in sandboxes.iter().filter(|one| !one.spec.segments.is_empty()) {
+        let endpoints = sandbox.network.iter().flat_map(|one| &one.endpoints);
+        own.extend(endpoints.map(|endpoint| (endpoint.address, &sandbox.spec.segments)));
+    }
+    let heard = network.segments.iter().flat_map(|segment| {
+        let others = segment.pods.iter().filter(|pod| !own.contains_key(*pod));
+        others.map(|pod| (&segment.name, segment.internal, *pod))
+    });
+    let said = own.iter().flat_map(|(pod, segments)| {
+        segments
+            .iter()
+            .map(|(name, internal)| (name, *internal, *pod))
+    });
+    let mut all: BTreeMap<&String, Segment> = BTreeMap::new();
+    for (name, internal, pod) in heard.chain(said) {
+        let segment = all.entry(name).or_default();
+        segment.internal |= internal;
+        segment.pods.insert(pod);
+    }
+    all.into_values().collect()
+}
+
+fn service(port: &cluster::ServicePort) -> Service {
+    Service {
+        addresses: port.addresses.clone(),
+        port: port.port,
+        protocol: protocol(port.protocol),
+        node_port: port.node_port,
+        loopback: port.loopback,
+        endpoints: port.endpoints.clone(),
+        remembers_clients: port.remembers_clients,
+    }
+}
+
+fn name(service: &cluster::ServiceName) -> ServiceName {
+    let ports = service.ports.iter().map(|port| PortName {
+        name: port.name.clone(),
+        protocol: protocol(port.protocol),
+        port: port.port,
+    });
+    let hosts = service.hosts.iter().map(|host| HostName {
+        name: host.name.clone(),
+        address: host.address.into(),
+    });
+    ServiceName {
+        name: service.name.clone(),
+        namespace: service.namespace.clone(),
+        addresses: match &service.target {
+            NameTarget::Addresses(all) => all.iter().copied().map(Into::into).collect(),
+            NameTarget::Hosts | NameTarget::Name(_) => Vec::new(),
+        },
+        alias_of: match &service.target {
+            NameTarget::Name(name) => Some(name.clone()),
+            NameTarget::Hosts | NameTarget::Addresses(_) => None,
+        },
+        ports: ports.collect(),
+        hosts: hosts.collect(),
+    }
+}
+
+fn protocol(protocol: Protocol) -> model::Protocol {
+    match protocol {
+        Protocol::Tcp => model::Protocol::Tcp,
+        Protocol::Udp => model::Protocol::Udp,
+    }
+}

@@ -1,0 +1,57 @@
+//! What the daemon's settings ask of the default network. Pure.
+
+use orc_host::network::{AddressPool, NetworkSpec};
+use orc_net::Config;
+use orc_net::addressing::pools::BridgeAddress;
+use orc_net::model::{DEFAULT_MTU, Network};
+
+/// The spec of the default network, given the `current` one if it exists.
+pub(crate) fn spec(name: &str, config: &Config, current: Option<&Network>) -> NetworkSpec {
+    let pool = wanted_address(config, current).map(|address| AddressPool {
+        subnet: Some(address.subnet.to_string()),
+        gateway: Some(address.gateway.into()),
+        ..AddressPool::default()
+    });
+    NetworkSpec {
+        name: name.into(),
+        ipam: pool.into_iter().collect(),
+        options: [(
+            "com.docker.network.driver.mtu".into(),
+            mtu(config).to_string(),
+        )]
+        .into(),
+        ..NetworkSpec::default()
+    }
+}
+
+/// A warning if `current` differs from the settings.
+pub(crate) fn outdated(config: &Config, current: &Network) -> Option<String> {
+    let matches = wanted_address(config, Some(current)) == Some(address(current))
+        && current.mtu == mtu(config);
+    (!matches).then(|| {
+        format!(
+            "the default bridge still has subnet {} and MTU {}: to apply `bip`, `mtu` and \
+             `default-address-pools`, stop its containers, make sure that the new subnet is free, \
+             and run `orc daemon restart`",
+            current.subnet, current.mtu
+        )
+    })
+}
+
+/// `bip`, or else the current address as long as a pool contains it.
+fn wanted_address(config: &Config, current: Option<&Network>) -> Option<BridgeAddress> {
+    let pooled =
+        current.filter(|network| config.pools.iter().any(|pool| pool.covers(network.subnet)));
+    config.bridge_address.or(pooled.map(address))
+}
+
+fn address(network: &Network) -> BridgeAddress {
+    BridgeAddress {
+        gateway: network.gateway,
+        subnet: network.subnet,
+    }
+}
+
+fn mtu(config: &Config) -> u32 {
+    config.bridge_mtu.unwrap_or(DEFAULT_MTU)
+}

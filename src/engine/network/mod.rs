@@ -1,0 +1,7 @@
+//! Networks, and the endpoints of containers on them.
+
+pub(crate) mod cluster;
+pub(crate) mod connect;
+pub(crate) mod default_bridge;
+pub(crate) mod endpoints;
+pub(crate) mod networks;

@@ -1,0 +1,5 @@
+//! Sandboxes: the namespaces that the containers of a pod share.
+
+pub(crate) mod namespaces;
+pub(crate) mod pause;
+pub(crate) mod sandboxes;

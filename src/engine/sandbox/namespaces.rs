@@ -1,0 +1,270 @@
+//! Makes sandboxes and removes them, and tells what their containers join.
+//!
+//! A sandbox is of one boot and has all it is in the run root. Its directory is made before anything
+//! else and removed after everything else, its record is written last and removed first, and whatever
+//! it has on the machine has a name that follows from its id: who finds a directory without a record
+//! undoes it all.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use orc_base::{Context, Error, Id, Name, Result, fs};
+use orc_host::sandbox::{Connection, Sandbox, SandboxSpec};
+use orc_net::model::{self, AttachRequest};
+use orc_runtime::sandbox::{Sandbox as Shared, SandboxSpec as SharedSpec};
+use orc_runtime::spec::Namespace;
+use tokio::net::TcpStream;
+
+use crate::config::etc_files::{self, Subject};
+use crate::config::translate::{SHM_BYTES, with_defaults};
+use crate::config::validate;
+use crate::container::actions::leave_networks;
+use crate::core::{Core, blocking};
+use crate::network::{cluster, endpoints};
+use crate::sandbox::pause;
+use crate::state::records::{FORMAT, SandboxRecord};
+use crate::system::info;
+
+/// Makes a sandbox for someone.
+pub(crate) async fn create(core: &Arc<Core>, spec: SandboxSpec) -> Result<Sandbox> {
+    let name: Name = spec.name.parse()?;
+    validate::sandbox(&spec)?;
+    let id = Id::random();
+    let reservation = core.sandboxes.reserve(&name, &id)?;
+    let places = match spec.host_network {
+        true => Vec::new(),
+        false => endpoints::joined(&spec.networks, |network| core.networks.find(network))?,
+    };
+    let record = SandboxRecord {
+        format: FORMAT,
+        boot: core.boot.clone(),
+        created: core.now(),
+        hostname: match (spec.hostname.as_str(), spec.host_network) {
+            ("", true) => info::machine_name(),
+            ("", false) => id.short().into(),
+            (given, _) => given.into(),
+        },
+        network: None,
+        places,
+        spec,
+        name,
+        id,
+    };
+    let id = record.id.clone();
+    match make(core, record).await {
+        Ok(made) => {
+            reservation.keep();
+            Ok(made)
+        }
+        Err(error) => {
+            if let Err(error) = discard(core, &id).await {
+                tracing::warn!(
+                    "{}",
+                    error.within("clean up after a failed sandbox creation")
+                );
+            }
+            Err(error.within(format!("create sandbox {}", reservation.name())))
+        }
+    }
+}
+
+async fn make(core: &Arc<Core>, mut record: SandboxRecord) -> Result<Sandbox> {
+    fs::create_dir_all(&shared_dir(core, &record.id), 0o700)?;
+    let namespace = match record.spec.host_network {
+        true => None,
+        false => Some(core.net.create_namespace(&record.id).await?),
+    };
+    let shared = share(core, &record, namespace.clone());
+    let attached = attach(core, &record, namespace);
+    let (shared, attached) = tokio::join!(shared, attached);
+    record.network = attached?;
+    shared?;
+    let (spec, network) = (&record.spec, record.network.as_ref());
+    let subject = Subject::sandbox(spec, &record.hostname, network, core.net.config());
+    etc_files::write(&core.store.sandbox_dir(&record.id), &subject)?;
+    core.store.save_sandbox(&record)?;
+    admit(core, record).await
+}
+
+/// Makes a sandbox known, and puts it on its segments.
+async fn admit(core: &Core, record: SandboxRecord) -> Result<Sandbox> {
+    let (id, made) = (record.id.clone(), present(&record));
+    core.sandboxes.insert(record);
+    let error = match cluster::confine(core).await {
+        Ok(is_node) if is_node || made.spec.segments.is_empty() => return Ok(made),
+        Ok(_) => Error::unavailable("the cluster network is not ready on this node yet"),
+        Err(error) => error,
+    };
+    core.sandboxes.remove(&id);
+    core.store.forget_sandbox(&id)?;
+    Err(error)
+}
+
+/// Makes what its containers share besides the network.
+async fn share(core: &Core, record: &SandboxRecord, network: Option<PathBuf>) -> Result<()> {
+    let shared = shared(core, &record.id);
+    let spec = SharedSpec {
+        hostname: record.hostname.clone(),
+        shm_bytes: record
+            .spec
+            .shm_bytes
+            .filter(|bytes| *bytes > 0)
+            .unwrap_or(SHM_BYTES),
+        sysctls: with_defaults(network.is_some(), &record.spec.sysctls),
+        network,
+    };
+    blocking(move || shared.create(&spec)).await
+}
+
+/// Puts it on its networks, if it has any.
+async fn attach(
+    core: &Core,
+    record: &SandboxRecord,
+    namespace: Option<PathBuf>,
+) -> Result<Option<model::Sandbox>> {
+    let Some(namespace) = namespace.filter(|_| !record.places.is_empty()) else {
+        return Ok(None);
+    };
+    let places = endpoints::by_priority(&record.places).into_iter();
+    let servers = record.spec.dns.iter();
+    let request = AttachRequest {
+        container: record.id.clone(),
+        name: record.name.clone(),
+        namespace,
+        endpoints: places
+            .map(|place| endpoints::known_as(place, place.spec.aliases.clone()))
+            .collect::<Result<_>>()?,
+        ports: record
+            .spec
+            .ports
+            .iter()
+            .map(endpoints::port)
+            .collect::<Result<_>>()?,
+        dns: servers.filter_map(|server| server.parse().ok()).collect(),
+        // What its containers may do is not known yet.
+        forwards: false,
+    };
+    core.net.attach(request).await.map(Some)
+}
+
+/// Removes a sandbox for someone; fine when there is none.
+pub(crate) async fn remove(core: &Arc<Core>, typed: &str) -> Result<()> {
+    let record = match core.sandboxes.find(typed) {
+        Err(error) if error.kind() == orc_base::Kind::NotFound => return Ok(()),
+        other => other?,
+    };
+    let id = &record.id;
+    core.sandboxes.doom(id, || user(core, id))?;
+    let remove = async {
+        core.store.forget_sandbox(id)?;
+        discard(core, id).await
+    };
+    let removed = remove.await;
+    removed.context(|| format!("remove sandbox {}", record.name))?;
+    core.sandboxes.remove(id);
+    cluster::confine(core).await.map(drop)
+}
+
+/// The name of a container of a sandbox that runs.
+fn user(core: &Core, id: &Id) -> Option<Name> {
+    let running = core.containers.all().into_iter();
+    let running = running.filter(|cell| cell.run().is_some());
+    let mut records = running.map(|cell| cell.record());
+    let user = records.find(|record| record.sandbox.as_ref() == Some(id))?;
+    Some(user.name.clone())
+}
+
+/// Removes all that a sandbox has on this machine. Does all it can, on whatever is there.
+pub(crate) async fn discard(core: &Arc<Core>, id: &Id) -> Result<()> {
+    let first = pause::end(core, id).await;
+    let shared = shared(core, id);
+    let shared = blocking(move || shared.remove());
+    let (network, shared) = tokio::join!(leave_networks(core, id), shared);
+    let results = network.into_iter().chain([shared, first]);
+    Error::all(results.filter_map(Result::err))?;
+    // Last: as long as it is there, the next daemon knows that something may be left.
+    fs::remove_dir_all(&core.store.sandbox_dir(id))
+}
+
+/// Takes over the sandboxes of an earlier daemon. Returns the ids of what is left of others: half made
+/// or removed, or of an earlier boot.
+pub(crate) fn adopt_all(core: &Core) -> Result<Vec<Id>> {
+    let (whole, mut left) = core.store.sandboxes()?;
+    for record in whole {
+        let network = core.net.namespace_path(&record.id);
+        let there = record.boot == core.boot
+            && shared(core, &record.id).exists()
+            && (record.spec.host_network || network.exists());
+        match there {
+            true => core.sandboxes.insert(record),
+            false => {
+                tracing::info!(sandbox = %record.name, "removing stale sandbox from a previous boot");
+                core.store.forget_sandbox(&record.id)?;
+                left.push(record.id);
+            }
+        }
+    }
+    Ok(left)
+}
+
+/// A sandbox as people see it.
+pub(crate) fn present(record: &SandboxRecord) -> Sandbox {
+    Sandbox {
+        id: record.id.to_string(),
+        spec: record.spec.clone(),
+        hostname: record.hostname.clone(),
+        created: record.created,
+        endpoints: endpoints::sandbox_endpoints(record),
+        published: endpoints::published(record.network.as_ref()),
+    }
+}
+
+/// Connects to a port inside a sandbox.
+pub(crate) async fn connect(core: &Core, typed: &str, port: u16) -> Result<Box<dyn Connection>> {
+    let record = core.sandboxes.find(typed)?;
+    let connected = match record.spec.host_network {
+        true => TcpStream::connect(("127.0.0.1", port))
+            .await
+            .context(|| format!("connect to port {port}")),
+        false => core.net.connect_inside(&record.id, port).await,
+    };
+    let connection = connected.context(|| format!("sandbox {}", record.name))?;
+    Ok(Box::new(connection))
+}
+
+/// What the containers of a sandbox join.
+pub(crate) struct Joined {
+    pub net: Namespace,
+    pub ipc: Namespace,
+    pub uts: Namespace,
+    pub pid: Namespace,
+}
+
+/// The namespaces of a sandbox. `Conflict` when it went with the last run of the machine.
+pub(crate) async fn joined(core: &Core, id: &Id) -> Result<Joined> {
+    let record = core.sandboxes.get(id).ok_or_else(|| {
+        Error::conflict("the container's sandbox no longer exists: remove the container and recreate it in a new sandbox")
+    })?;
+    let shared = shared(core, id);
+    Ok(Joined {
+        net: match record.spec.host_network {
+            true => Namespace::Host,
+            false => Namespace::Path(core.net.namespace_path(id)),
+        },
+        ipc: Namespace::Path(shared.ipc()),
+        uts: Namespace::Path(shared.uts()),
+        pid: match record.spec.shares_processes {
+            true => pause::namespace(core, id, &shared.scratch()).await?,
+            false => Namespace::New,
+        },
+    })
+}
+
+/// What its containers share besides the network.
+pub(crate) fn shared(core: &Core, id: &Id) -> Shared {
+    Shared::at(shared_dir(core, id))
+}
+
+fn shared_dir(core: &Core, id: &Id) -> PathBuf {
+    core.store.sandbox_dir(id).join("shared")
+}

@@ -1,0 +1,109 @@
+//! The first process of a sandbox whose containers see each other's: a PID namespace ends with its first process, so
+//! that is none of theirs (pid_namespaces(7)).
+//!
+//! It is a container without a record, an image or a program, under the id of its sandbox. Nothing of it is kept in
+//! memory: it is looked for when it is needed, and started when it is not there, or not any more.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use orc_base::{Context, Error, Id, Result, fs};
+use orc_runtime::capability::Set;
+use orc_runtime::spec::{
+    self, ContainerSpec, Namespace, Namespaces, ProcessSpec, Resources, Rootfs, Stdio,
+};
+use orc_runtime::{Adopted, signal};
+
+use crate::config::translate::SHM_BYTES;
+use crate::core::{Core, blocking};
+
+/// The user of Kubernetes' `pause`, whom no image has.
+const USER: &str = "65535:65535";
+/// Below that of every container of a pod, which would all end with it. The kubelet's.
+const OOM_SCORE: i32 = -998;
+
+/// The PID namespace of a sandbox. `scratch` is where its first process may have an empty root.
+pub(crate) async fn namespace(core: &Core, id: &Id, scratch: &Path) -> Result<Namespace> {
+    let _turn = core.pauses.lock().await;
+    if core.sandboxes.get(id).is_none() {
+        return Err(Error::conflict("the container's sandbox is being removed"));
+    }
+    let directory = core.store.dirs().run_container(id);
+    fs::create_dir_all(&directory, 0o700)?;
+    let monitor = match core.runtime.adopt(&directory).await? {
+        Adopted::Running(monitor) => monitor,
+        Adopted::Exited(_) | Adopted::Lost => {
+            clear(core, id).await?;
+            let started = core.runtime.start(&prepare(core, id, scratch)?).await;
+            started.context(|| "start the sandbox's pause process")?
+        }
+    };
+    Ok(Namespace::Path(monitor.namespace_path("pid")))
+}
+
+/// Ends it and removes what it had; fine when there never was one.
+pub(crate) async fn end(core: &Core, id: &Id) -> Result<()> {
+    let turn = core.pauses.lock().await;
+    let directory = core.store.dirs().run_container(id);
+    if !directory.exists() {
+        return Ok(());
+    }
+    // Nobody starts another: the sandbox is doomed.
+    drop(turn);
+    if let Adopted::Running(monitor) = core.runtime.adopt(&directory).await? {
+        // It may have ended in this moment.
+        let _ = monitor.signal(signal::KILL);
+        monitor.wait().await;
+    }
+    clear(core, id).await
+}
+
+async fn clear(core: &Core, id: &Id) -> Result<()> {
+    let cgroup = core.runtime.cgroup(&core.cgroup_of(id))?;
+    blocking(move || cgroup.remove()).await?;
+    fs::remove_dir_all(&core.store.dirs().run_container(id))
+}
+
+/// Makes its directories, and says how it runs: without any right.
+fn prepare(core: &Core, id: &Id, scratch: &Path) -> Result<ContainerSpec> {
+    fs::remove_dir_all(scratch)?;
+    let [lower, upper, work] = ["lower", "upper", "work"].map(|name| scratch.join(name));
+    let state_dir = core.store.dirs().run_container(id);
+    for directory in [&lower, &upper, &work, &state_dir] {
+        fs::create_dir_all(directory, 0o700)?;
+    }
+    Ok(ContainerSpec {
+        id: id.clone(),
+        hostname: "pause".into(),
+        domainname: None,
+        rootfs: Rootfs {
+            lowers: vec![lower],
+            upper,
+            work,
+            readonly: true,
+            volatile: true,
+        },
+        mounts: Vec::new(),
+        namespaces: Namespaces::default(),
+        process: ProcessSpec {
+            user: USER.into(),
+            capabilities: Set::EMPTY,
+            no_new_privs: true,
+            ..ProcessSpec::new(None::<String>)
+        },
+        resources: Resources::default(),
+        cgroup: core.cgroup_of(id),
+        devices: Vec::new(),
+        device_rules: Vec::new(),
+        sysctls: BTreeMap::new(),
+        masked_paths: spec::default_masked_paths(),
+        readonly_paths: spec::default_readonly_paths(),
+        privileged: false,
+        init: true,
+        oom_score_adj: Some(OOM_SCORE),
+        shm_bytes: SHM_BYTES,
+        stdio: Stdio::default(),
+        log: None,
+        state_dir,
+    })
+}

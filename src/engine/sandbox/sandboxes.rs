@@ -1,0 +1,253 @@
+//! All sandboxes by id and name, and whether one may be removed.
+//!
+//! Names are unique, also while a sandbox is being made or removed. A container that is being made in
+//! a sandbox holds a [`JoinGuard`] until everybody can see it: whoever removes the sandbox sees one or the
+//! other.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use orc_base::{Error, Id, Name, Result};
+use orc_net::model;
+
+use crate::container::names;
+use crate::state::records::SandboxRecord;
+
+/// The sandboxes of one engine.
+#[derive(Default)]
+pub(crate) struct Sandboxes(Mutex<Entries>);
+
+#[derive(Default)]
+struct Entries {
+    names: BTreeMap<Name, Id>,
+    sandboxes: BTreeMap<Id, Entry>,
+}
+
+struct Entry {
+    record: Arc<SandboxRecord>,
+    /// How many containers are being made in it.
+    seats: usize,
+    /// Its removal has begun.
+    doomed: bool,
+}
+
+/// A name that is kept for a sandbox being made; dropping it frees the name.
+pub(crate) struct Reservation<'a> {
+    sandboxes: &'a Sandboxes,
+    name: Name,
+    kept: bool,
+}
+
+/// The right to make a container in a sandbox.
+pub(crate) struct JoinGuard<'a> {
+    sandboxes: &'a Sandboxes,
+    /// The sandbox.
+    pub record: Arc<SandboxRecord>,
+}
+
+impl Sandboxes {
+    /// Keeps `name` for the sandbox `id`.
+    pub(crate) fn reserve(&self, name: &Name, id: &Id) -> Result<Reservation<'_>> {
+        let mut entries = self.lock();
+        if entries.names.contains_key(name) {
+            return Err(Error::conflict(format!("sandbox {name} already exists")));
+        }
+        entries.names.insert(name.clone(), id.clone());
+        drop(entries);
+        Ok(Reservation {
+            sandboxes: self,
+            name: name.clone(),
+            kept: false,
+        })
+    }
+
+    /// Adds a sandbox that is whole; its name was reserved or is on disk.
+    pub(crate) fn insert(&self, record: SandboxRecord) {
+        let (mut entries, id) = (self.lock(), record.id.clone());
+        entries.names.insert(record.name.clone(), id.clone());
+        let entry = Entry {
+            record: Arc::new(record),
+            seats: 0,
+            doomed: false,
+        };
+        entries.sandboxes.insert(id, entry);
+    }
+
+    /// Forgets a sandbox and frees its name.
+    pub(crate) fn remove(&self, id: &Id) {
+        let mut entries = self.lock();
+        entries.sandboxes.remove(id);
+        entries.names.retain(|_, other| other != id);
+    }
+
+    /// The sandbox with this id, unless it is being removed.
+    pub(crate) fn get(&self, id: &Id) -> Option<Arc<SandboxRecord>> {
+        let entries = self.lock();
+        let entry = entries.sandboxes.get(id).filter(|entry| !entry.doomed);
+        entry.map(|entry| entry.record.clone())
+    }
+
+    /// What someone calls a sandbox: full id, name, or the beginning of the id.
+    pub(crate) fn find(&self, typed: &str) -> Result<Arc<SandboxRecord>> {
+        let entries = self.lock();
+        let id = entries.find(typed)?;
+        Ok(entries.sandboxes[&id].record.clone())
+    }
+
+    /// All sandboxes, in order of name.
+    pub(crate) fn all(&self) -> Vec<Arc<SandboxRecord>> {
+        let entries = self.lock();
+        let ids = entries.names.values();
+        ids.filter_map(|id| Some(entries.sandboxes.get(id)?.record.clone()))
+            .collect()
+    }
+
+    /// What the network layer is to restore.
+    pub(crate) fn models(&self) -> Vec<model::Sandbox> {
+        let entries = self.lock();
+        let records = entries.sandboxes.values().map(|entry| &entry.record);
+        records
+            .filter_map(|record| record.network.clone())
+            .collect()
+    }
+
+    /// Takes a seat in a sandbox for a container.
+    pub(crate) fn enter(&self, typed: &str) -> Result<JoinGuard<'_>> {
+        let mut entries = self.lock();
+        let id = entries.find(typed)?;
+        let entry = entries.sandboxes.get_mut(&id).expect("it was found");
+        if entry.doomed {
+            return Err(Error::conflict(format!(
+                "sandbox {} is being removed",
+                entry.record.name
+            )));
+        }
+        entry.seats += 1;
+        Ok(JoinGuard {
+            sandboxes: self,
+            record: entry.record.clone(),
+        })
+    }
+
+    /// Begins the removal of a sandbox: nobody enters any more. `user` names a container of it, which
+    /// is in the way.
+    pub(crate) fn doom(&self, id: &Id, user: impl FnOnce() -> Option<Name>) -> Result<()> {
+        let mut entries = self.lock();
+        let Some(entry) = entries.sandboxes.get_mut(id) else {
+            return Ok(());
+        };
+        let name = &entry.record.name;
+        if entry.seats > 0 {
+            return Err(Error::conflict(format!(
+                "a container is being created in sandbox {name}"
+            )));
+        }
+        if let Some(user) = user() {
+            return Err(Error::conflict(format!(
+                "sandbox {name} is in use by container {user}: remove the container first"
+            )));
+        }
+        entry.doomed = true;
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Entries> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Entries {
+    fn find(&self, typed: &str) -> Result<Id> {
+        let records = self.sandboxes.values().map(|entry| &entry.record);
+        let named = records.map(|record| (&record.id, &record.name));
+        names::resolve_as("sandbox", typed, named).cloned()
+    }
+}
+
+impl Reservation<'_> {
+    /// The name.
+    pub(crate) fn name(&self) -> &Name {
+        &self.name
+    }
+
+    /// The sandbox exists now and has the name.
+    pub(crate) fn keep(mut self) {
+        self.kept = true;
+    }
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        if !self.kept {
+            self.sandboxes.lock().names.remove(&self.name);
+        }
+    }
+}
+
+impl Drop for JoinGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(entry) = self.sandboxes.lock().sandboxes.get_mut(&self.record.id) {
+            entry.seats -= 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orc_base::{Kind, Time};
+    use orc_host::sandbox::SandboxSpec;
+
+    use super::*;
+    use crate::state::records::FORMAT;
+
+    fn record(name: &str) -> SandboxRecord {
+        SandboxRecord {
+            format: FORMAT,
+            boot: String::new(),
+            id: Id::random(),
+            name: name.parse().unwrap(),
+            created: Time::EPOCH,
+            spec: SandboxSpec::default(),
+            hostname: name.into(),
+            places: Vec::new(),
+            network: None,
+        }
+    }
+
+    fn kind<T>(result: Result<T>) -> Kind {
+        result.map(drop).unwrap_err().kind()
+    }
+
+    #[test]
+    fn nobody_enters_what_is_going_and_nothing_goes_that_is_used() {
+        let sandboxes = Sandboxes::default();
+        let pod = record("pod");
+        let id = pod.id.clone();
+        sandboxes.insert(pod);
+        let seat = sandboxes.enter("pod").unwrap();
+        assert_eq!(kind(sandboxes.doom(&id, || None)), Kind::Conflict);
+        drop(seat);
+        let user = || Some("web".parse().unwrap());
+        let error = sandboxes.doom(&id, user).unwrap_err();
+        assert!(error.to_string().contains("web"), "{error}");
+        sandboxes.doom(&id, || None).unwrap();
+        assert_eq!(kind(sandboxes.enter("pod")), Kind::Conflict);
+        let name = "pod".parse().unwrap();
+        let taken = sandboxes.reserve(&name, &Id::random());
+        assert_eq!(kind(taken), Kind::Conflict);
+        sandboxes.remove(&id);
+        assert_eq!(kind(sandboxes.enter("pod")), Kind::NotFound);
+        sandboxes.doom(&id, || None).unwrap();
+    }
+
+    #[test]
+    fn a_name_is_free_again_when_its_sandbox_was_not_made() {
+        let sandboxes = Sandboxes::default();
+        let (name, id) = ("pod".parse().unwrap(), Id::random());
+        drop(sandboxes.reserve(&name, &id).unwrap());
+        let reservation = sandboxes.reserve(&name, &id).unwrap();
+        assert!(sandboxes.all().is_empty(), "it does not exist yet");
+        reservation.keep();
+        assert_eq!(kind(sandboxes.reserve(&name, &id)), Kind::Conflict);
+    }
+}

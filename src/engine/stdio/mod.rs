@@ -1,0 +1,10 @@
+//! Logs, attach and exec.
+
+pub(crate) mod attach;
+pub(crate) mod execs;
+pub(crate) mod lines;
+pub(crate) mod log_config;
+pub(crate) mod logs;
+pub(crate) mod pipes;
+pub(crate) mod run_exec;
+pub(crate) mod tails;

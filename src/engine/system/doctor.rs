@@ -1,0 +1,176 @@
+//! The checks behind `orc doctor`. They try an operation where they can, because kernel modules load
+//! on demand and lists such as `/proc/filesystems` say nothing before that.
+
+use std::path::Path;
+
+use orc_base::{Error, Result, Time, units};
+use orc_host::doctor::{BlockedPort, Check, Status};
+use orc_host::network::Protocol;
+use orc_net::doctor::probe::{Need, Trial, probe};
+use rustix::mount::{FsOpenFlags, fsopen};
+
+use crate::core::{Core, blocking};
+
+/// The oldest supported kernel.
+const KERNEL: (u32, u32) = (5, 15);
+const LOW_DISK_BYTES: u64 = 2 << 30;
+/// A correct clock shows no earlier day than 1 December 2026.
+const EARLIEST_S: i64 = 1_796_083_200;
+
+/// The checks that need root but no daemon.
+pub fn check_machine(data_root: &Path, now: Time) -> Vec<Check> {
+    let mut checks = vec![
+        Check::new("kernel", Status::Warning, kernel()),
+        Check::new("overlayfs", Status::Failed, overlayfs(data_root)),
+        Check::new("cgroup controllers", Status::Warning, cgroups()),
+        Check::new("clock", Status::Warning, clock(now)),
+        disk_space(data_root),
+    ];
+    match probe() {
+        Ok(trials) => checks.extend(trials.into_iter().map(kernel_feature)),
+        Err(error) => checks.push(Check::new("network namespaces", Status::Failed, Err(error))),
+    }
+    checks
+}
+
+pub(crate) async fn diagnose(core: &Core) -> Result<Vec<Check>> {
+    let (data_root, now) = (core.store.dirs().data().to_owned(), core.now());
+    let mut checks = blocking(move || Ok(check_machine(&data_root, now))).await?;
+    let network = core.net.diagnose().await?;
+    checks.push(Check::new(
+        "host firewall",
+        Status::Warning,
+        network.firewall,
+    ));
+    checks.extend(
+        network
+            .traffic
+            .into_iter()
+            .map(|(name, result)| Check::new(name, Status::Failed, result)),
+    );
+    Ok(checks)
+}
+
+pub(crate) async fn blocked_ports(core: &Core) -> Result<Vec<BlockedPort>> {
+    let ports = core.net.blocked_ports().await?.into_iter();
+    let ports = ports.map(|(container, port)| BlockedPort {
+        container: container.map(|id| id.to_string()),
+        port: port.host_port,
+        protocol: match port.protocol {
+            orc_net::model::Protocol::Tcp => Protocol::Tcp,
+            orc_net::model::Protocol::Udp => Protocol::Udp,
+        },
+    });
+    Ok(ports.collect())
+}
+
+fn kernel() -> Result<String> {
+    let release = rustix::system::uname()
+        .release()
+        .to_string_lossy()
+        .into_owned();
+    let mut numbers = release
+        .split(|c: char| !c.is_ascii_digit())
+        .map(|text| text.parse().unwrap_or(0));
+    if (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) >= KERNEL {
+        return Ok(release);
+    }
+    let (major, minor) = KERNEL;
+    Err(Error::unsupported(format!(
+        "{release} is untested: upgrade to {major}.{minor} or later"
+    )))
+}
+
+fn overlayfs(data_root: &Path) -> Result<String> {
+    fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC).map_err(|errno| {
+        Error::unsupported(format!(
+            "{}: run `sudo modprobe overlay`",
+            Error::from(errno)
+        ))
+    })?;
+    // Magic numbers of statfs(2), of file systems that cannot be an upper layer.
+    let unusable = match rustix::fs::statfs(data_root).map(|stat| stat.f_type) {
+        Ok(0x794c_7630) => "overlayfs",
+        Ok(0x6969) => "NFS",
+        _ => return Ok(String::new()),
+    };
+    Err(Error::unsupported(format!(
+        "{} is on {unusable}, which cannot store container layers: set `--data-root` to a directory on a local disk",
+        data_root.display()
+    )))
+}
+
+fn cgroups() -> Result<String> {
+    let read = std::fs::read_to_string;
+    // Recent kernels list only cgroup v1 controllers in /proc/cgroups.
+    let enabled = read("/sys/fs/cgroup/cgroup.controllers").or_else(|_| {
+        read("/proc/cgroups")
+            .map(|all| Vec::from_iter(all.lines().filter(|line| line.ends_with('1'))).join(" "))
+    })?;
+    let mut missing = vec!["cpu", "memory", "pids"];
+    missing.retain(|name| !enabled.split_whitespace().any(|word| word == *name));
+    if missing.is_empty() {
+        return Ok(String::new());
+    }
+    Err(Error::unsupported(format!(
+        "{} not enabled: boot with cgroup_enable={}",
+        missing.join(", "),
+        missing.join(" cgroup_enable=")
+    )))
+}
+
+fn clock(now: Time) -> Result<String> {
+    if now.nanos() / 1_000_000_000 >= EARLIEST_S {
+        return Ok(now.to_string());
+    }
+    Err(Error::invalid(format!(
+        "{now} is in the past, so TLS certificates are rejected: run `sudo timedatectl set-ntp true`"
+    )))
+}
+
+fn disk_space(data_root: &Path) -> Check {
+    let stat = data_root
+        .ancestors()
+        .find_map(|path| rustix::fs::statvfs(path).ok());
+    // The daemon is root, and may use the reserved blocks.
+    let free = stat.map_or(0, |stat| stat.f_bfree.saturating_mul(stat.f_frsize));
+    let detail = format!(
+        "{} free in {}",
+        units::format_bytes_binary(free),
+        data_root.display()
+    );
+    let result = if free >= LOW_DISK_BYTES {
+        Ok(detail)
+    } else {
+        Err(Error::exhausted(format!(
+            "{detail}: run `orc system prune`"
+        )))
+    };
+    Check::new(
+        "disk space",
+        if free == 0 {
+            Status::Failed
+        } else {
+            Status::Warning
+        },
+        result,
+    )
+}
+
+fn kernel_feature(
+    Trial {
+        what,
+        module,
+        need,
+        result,
+    }: Trial,
+) -> Check {
+    let status = if need == Need::Everybody {
+        Status::Failed
+    } else {
+        Status::Warning
+    };
+    let result = result
+        .map_err(|error| Error::unsupported(format!("{error}: run `sudo modprobe {module}`")));
+    Check::new(what, status, result.map(|()| String::new()))
+}

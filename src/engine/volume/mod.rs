@@ -1,0 +1,8 @@
+//! Volumes and their data.
+
+pub(crate) mod backing;
+pub(crate) mod copy;
+pub(crate) mod projection;
+pub(crate) mod replica;
+pub(crate) mod volume_data;
+pub(crate) mod volumes;

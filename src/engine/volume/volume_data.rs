@@ -1,0 +1,187 @@
+//! [`VolumeData`] of the engine: backups, and replicas for moving a volume between nodes.
+//!
+//! Incoming data is written to a directory without a record beside the volumes. So it is installed by
+//! one rename, and the next daemon removes it after a crash.
+
+use std::fs::File;
+use std::path::Path;
+use std::sync::{Arc, PoisonError, Weak};
+
+use async_trait::async_trait;
+use futures_util::TryStreamExt;
+use orc_base::failpoint::failpoint;
+use orc_base::{Context, Error, Id, Name, Result, fs};
+use orc_host::container::Mount;
+use orc_host::stream::{Bytes, Stream, lease};
+use orc_host::volume::{Volume, VolumeData, VolumeSpec};
+use orc_image::archive::volume::{self, Changes, Manifest};
+use tokio::io::AsyncRead;
+use tokio_util::io::StreamReader;
+
+use crate::core::{Core, blocking};
+use crate::engine::Engine;
+use crate::host::say_volume;
+use crate::tar_stream::tar_stream;
+use crate::volume::replica::Replica;
+
+impl Engine {
+    fn replica(&self, id: &str) -> Result<Arc<Replica>> {
+        let replicas = self.core.replicas.lock();
+        let replicas = replicas.unwrap_or_else(PoisonError::into_inner);
+        let found = replicas.get(id).and_then(Weak::upgrade);
+        found.ok_or_else(|| Error::not_found("the partial copy no longer exists"))
+    }
+
+    async fn install(
+        &self,
+        replica: Arc<Replica>,
+        spec: VolumeSpec,
+        replace: impl FnOnce(&Core, &Volume) -> Result<()> + Send + 'static,
+    ) -> Result<()> {
+        let core = self.core.clone();
+        blocking(move || {
+            let replace = |volume: &Volume| replace(&core, volume);
+            if core
+                .volumes
+                .install(&replica.directory, &spec, core.now(), replace)?
+            {
+                say_volume(&core, "create", &spec.name);
+            }
+            Ok(())
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl VolumeData for Engine {
+    async fn export_volume(&self, name: &str) -> Result<Stream<Bytes>> {
+        let (core, name) = (self.core.clone(), name.to_owned());
+        let (mounted, directory) = blocking(move || {
+            let mounted = Mounted(core, Id::random());
+            mounted.0.volumes.bring_up(&name, &mounted.1)?;
+            let directory = File::open(mounted.0.volumes.source(&name)?)?;
+            Ok((mounted, directory))
+        })
+        .await?;
+        Ok(tar_stream(|out| async move {
+            let exported = volume::export(directory, out).await;
+            drop(mounted);
+            logged(exported)
+        }))
+    }
+
+    async fn import_volume(&self, name: &str, tar: Stream<Bytes>, replace: bool) -> Result<()> {
+        let spec = VolumeSpec {
+            name: name.parse::<Name>()?.to_string(),
+            ..VolumeSpec::default()
+        };
+        if let Ok(volume) = self.core.volumes.get(name) {
+            check_import(&self.core, &volume, replace)?;
+        }
+        let replica = Replica::create(&self.core.store.dirs().volumes())?;
+        volume::import(
+            replica.data(),
+            self.core.images.unpack_limits(),
+            reader(tar),
+        )
+        .await?;
+        failpoint("import", "unpacked");
+        let check = move |core: &Core, volume: &Volume| check_import(core, volume, replace);
+        self.install(replica, spec, check).await
+    }
+
+    async fn create_replica(&self) -> Result<Stream<String>> {
+        let (id, directory) = (Id::random().to_string(), self.core.store.dirs().volumes());
+        let replica = Replica::create(&directory)?;
+        let replicas = self.core.replicas.lock();
+        let mut replicas = replicas.unwrap_or_else(PoisonError::into_inner);
+        replicas.retain(|_, replica| replica.strong_count() > 0);
+        replicas.insert(id.clone(), Arc::downgrade(&replica));
+        Ok(lease(id, replica))
+    }
+
+    async fn replica_manifest(&self, replica: &str) -> Result<Stream<Bytes>> {
+        let manifest = self.replica(replica)?.manifest.lock().await.clone();
+        Ok(tar_stream(|out| volume::send_manifest(manifest, out)))
+    }
+
+    async fn volume_changes(&self, name: &str, manifest: Stream<Bytes>) -> Result<Stream<Bytes>> {
+        let directory = File::open(self.core.volumes.source(name)?)?;
+        let changes = Changes::find(directory, reader(manifest)).await;
+        let changes = changes.context(|| format!("read volume {name}"))?;
+        failpoint("replica", "compared");
+        Ok(tar_stream(|out| async { logged(changes.send(out).await) }))
+    }
+
+    async fn update_replica(
+        &self,
+        replica: &str,
+        changes: Stream<Bytes>,
+        verify: bool,
+    ) -> Result<()> {
+        let replica = self.replica(replica)?;
+        let mut manifest = replica.manifest.lock().await;
+        // After a failure nothing is known about the directory.
+        let before: Manifest = std::mem::take(&mut manifest);
+        *manifest = volume::apply(replica.data(), before, reader(changes), verify).await?;
+        failpoint("replica", "applied");
+        // So that the last sync, for which the service is stopped, has little to do.
+        let directory = File::open(&replica.directory)?;
+        blocking(move || Ok(rustix::fs::syncfs(directory)?)).await
+    }
+
+    async fn commit_replica(&self, replica: &str, spec: &VolumeSpec) -> Result<()> {
+        let refuse = |_: &Core, volume: &Volume| {
+            Err(Error::conflict(format!(
+                "volume {} already exists",
+                volume.name
+            )))
+        };
+        self.install(self.replica(replica)?, spec.clone(), refuse)
+            .await
+    }
+}
+
+/// Keeps a volume's own file system, such as NFS, mounted while it is read.
+struct Mounted(Arc<Core>, Id);
+
+impl Drop for Mounted {
+    fn drop(&mut self) {
+        let _ = logged(self.0.volumes.let_go(&self.1));
+    }
+}
+
+/// A response that has begun cannot carry an error, so the client sees only a broken connection.
+fn logged(result: Result<()>) -> Result<()> {
+    result.inspect_err(|error| tracing::warn!(%error, "cannot send a volume"))
+}
+
+fn reader(bytes: Stream<Bytes>) -> impl AsyncRead + Unpin {
+    StreamReader::new(bytes.map_err(std::io::Error::other))
+}
+
+fn check_import(core: &Core, volume: &Volume, replace: bool) -> Result<()> {
+    let name = &volume.name;
+    if !volume.options.is_empty() {
+        return Err(Error::unsupported(format!(
+            "volume {name} has driver options, so its data is stored outside orc: extract the archive there with tar"
+        )));
+    }
+    let mounts = |mount: &Mount| matches!(mount, Mount::Volume { name: used, .. } if used == name);
+    let mut containers = core.containers.all().into_iter();
+    let user = containers
+        .find(|cell| !cell.phase().is_at_rest() && cell.record().mounts.iter().any(mounts));
+    if let Some(user) = user {
+        return Err(Error::conflict(format!(
+            "volume {name} is in use by running container {}: stop it first",
+            user.record().name
+        )));
+    }
+    if !replace && !fs::list(Path::new(&volume.mountpoint))?.is_empty() {
+        return Err(Error::conflict(format!(
+            "volume {name} is not empty: use --force to replace its contents"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! [`Registries`], a part of [`crate::Host`].
+
+use async_trait::async_trait;
+use orc_base::{Error, Result};
+
+use crate::image::Credentials;
+use crate::registry::{Artifact, Found, Login, PulledArtifact, ServeEvent, ServeSpec};
+use crate::stream::Stream;
+
+/// Registry operations that leave the local images unchanged.
+#[async_trait]
+pub trait Registries: Send + Sync {
+    /// Asks a registry whether it knows the account. `Denied` when it does not.
+    async fn log_in(&self, registry: &str, credentials: &Credentials) -> Result<Login> {
+        let _ = (registry, credentials);
+        Err(Error::unsupported(
+            "this host does not support registry access",
+        ))
+    }
+
+    /// The tags of a repository on its registry.
+    async fn list_tags(
+        &self,
+        repository: &str,
+        credentials: Option<Credentials>,
+    ) -> Result<Vec<String>> {
+        let _ = (repository, credentials);
+        Err(Error::unsupported(
+            "this host does not support registry access",
+        ))
+    }
+
+    /// What a name leads to on its registry; nothing is fetched.
+    async fn look_up_image(
+        &self,
+        reference: &str,
+        credentials: Option<Credentials>,
+    ) -> Result<Found> {
+        let _ = (reference, credentials);
+        Err(Error::unsupported(
+            "this host does not support registry access",
+        ))
+    }
+
+    /// Sends an artefact to a registry and returns the digest of its manifest.
+    async fn push_artifact(
+        &self,
+        reference: &str,
+        artifact: &Artifact,
+        credentials: Option<Credentials>,
+    ) -> Result<String> {
+        let _ = (reference, artifact, credentials);
+        Err(Error::unsupported(
+            "this host does not support registry access",
+        ))
+    }
+
+    /// Fetches an artefact, all of it, from a registry; of an index, the one of that media type.
+    async fn pull_artifact(
+        &self,
+        reference: &str,
+        media_type: &str,
+        credentials: Option<Credentials>,
+    ) -> Result<PulledArtifact> {
+        let _ = (reference, media_type, credentials);
+        Err(Error::unsupported(
+            "this host does not support registry access",
+        ))
+    }
+
+    /// Serves the images of this machine to others, until the stream is dropped.
+    async fn serve_registry(&self, spec: &ServeSpec) -> Result<Stream<ServeEvent>> {
+        let _ = spec;
+        Err(Error::unsupported(
+            "this host does not support serving a registry",
+        ))
+    }
+}

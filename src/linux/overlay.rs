@@ -1,0 +1,365 @@
+//! Directories stacked by overlayfs, as a mount that is attached nowhere.
+//!
+//! Whoever wants it in the tree attaches it; otherwise it is reached through its descriptor only and
+//! goes with it, so that a crash leaves nothing. What is written must be whole in the upper directory,
+//! which may become a layer, so everything that would put marks of overlayfs in place of contents is
+//! off (Documentation/filesystems/overlayfs.rst: `index`, `metacopy`, `redirect_dir`).
+//!
+//! Layers are given one a call, `lowerdir+`, since Linux 6.7. Older kernels take them in one value of
+//! 255 bytes, in which they are named by the numbers of their descriptors. Longer lists go through
+//! mount(2), which accepts a page of options.
+
+use std::ffi::CString;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use rustix::fs::{CWD, Mode, OFlags};
+use rustix::io::Errno;
+use rustix::mount::{
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MountPropagationFlags, OpenTreeFlags,
+    UnmountFlags, fsconfig_create, fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen,
+};
+use rustix::thread::{UnshareFlags, unshare_unsafe};
+
+use orc_base::{Context, Error, Result};
+
+/// The longest value that fsconfig(2) takes.
+const MAX_VALUE: usize = 255;
+/// The longest option string of mount(2), which silently truncates at the page size.
+const MAX_OPTIONS: usize = 4095;
+/// Features that would leave references to lower layers in the upper directory.
+const DISABLED: [&str; 3] = ["index", "metacopy", "redirect_dir"];
+/// What overlayfs takes for itself in a path.
+const SPECIAL: &[char] = &[',', ':', '\\'];
+
+/// Where changes go.
+#[derive(Debug, Clone, Copy)]
+pub struct Writable<'a> {
+    /// The directory of the changes.
+    pub upper: &'a Path,
+    /// An empty directory beside it, for overlayfs itself.
+    pub work: &'a Path,
+    /// Makes `fsync` do nothing. Otherwise it works, and unmounting syncs the whole file system.
+    pub volatile: bool,
+}
+
+/// Stacks `lowers`, topmost first, below `writable`; without it nothing can be written and there
+/// must be two layers, as one alone is its own merged view. Device nodes have no meaning in the mount;
+/// `attributes` say what else.
+pub fn stack(
+    lowers: &[impl AsRef<Path>],
+    writable: Option<Writable<'_>>,
+    attributes: MountAttrFlags,
+) -> Result<OwnedFd> {
+    let layers = Layers {
+        lowers: lowers.iter().map(open).collect::<Result<_>>()?,
+        changes: writable
+            .map(|writable| Ok::<_, Error>([open(writable.upper)?, open(writable.work)?]))
+            .transpose()?,
+        volatile: writable.is_some_and(|writable| writable.volatile),
+        attributes: attributes | MountAttrFlags::MOUNT_ATTR_NODEV,
+    };
+    match layers.one_by_one() {
+        Err(Failed::Unknown) => layers.at_once(),
+        Err(Failed::Layers(error)) => Err(error),
+        Ok(mount) => Ok(mount),
+    }
+}
+
+/// An open directory and its path.
+struct Layer {
+    path: PathBuf,
+    fd: OwnedFd,
+}
+
+fn open(path: impl AsRef<Path>) -> Result<Layer> {
+    let path = path.as_ref().to_owned();
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let fd = rustix::fs::open(&path, flags, Mode::empty())
+        .context(|| format!("open layer {}", path.display()))?;
+    Ok(Layer { path, fd })
+}
+
+impl Layer {
+    /// The path itself, which people can read in mountinfo, when overlayfs can read it, too.
+    fn name(&self) -> PathBuf {
+        let readable = |path: &str| path.len() <= MAX_VALUE && !path.contains(SPECIAL);
+        match self.path.to_str().is_some_and(readable) {
+            true => self.path.clone(),
+            false => format!("/proc/thread-self/fd/{}", self.fd.as_raw_fd()).into(),
+        }
+    }
+
+    /// Its name in the directory of this thread's descriptors.
+    fn number(&self) -> PathBuf {
+        self.fd.as_raw_fd().to_string().into()
+    }
+}
+
+struct Layers {
+    lowers: Vec<Layer>,
+    /// The upper and the work directory.
+    changes: Option<[Layer; 2]>,
+    volatile: bool,
+    attributes: MountAttrFlags,
+}
+
+enum Failed {
+    /// The kernel does not know `lowerdir+`.
+    Unknown,
+    Layers(Error),
+}
+
+impl From<Error> for Failed {
+    fn from(error: Error) -> Self {
+        Self::Layers(error)
+    }
+}
+
+impl Layers {
+    fn one_by_one(&self) -> Result<OwnedFd, Failed> {
+        if !options_are_checked()? {
+            return Err(Failed::Unknown);
+        }
+        let overlay = context()?;
+        for (index, lower) in self.lowers.iter().enumerate() {
+            match fsconfig_set_string(&overlay, "lowerdir+", lower.name()) {
+                Err(Errno::INVAL) if index == 0 => return Err(Failed::Unknown),
+                other => other.context(|| format!("add layer {}", lower.path.display()))?,
+            }
+        }
+        Ok(self.finish(&overlay, Layer::name)?)
+    }
+
+    /// The value of `lowerdir`, relative to the directory of descriptors.
+    fn lowerdir(&self) -> String {
+        let numbers = self
+            .lowers
+            .iter()
+            .map(|lower| lower.fd.as_raw_fd().to_string());
+        numbers.collect::<Vec<_>>().join(":")
+    }
+
+    fn at_once(self) -> Result<OwnedFd> {
+        let names = self.lowerdir();
+        if names.len() > MAX_VALUE {
+            return self.legacy_mount();
+        }
+        in_thread(UnshareFlags::FS, || {
+            enter_descriptors()?;
+            let overlay = context()?;
+            fsconfig_set_string(&overlay, "lowerdir", names)
+                .context(|| format!("set lowerdir to {} layers", self.lowers.len()))?;
+            self.finish(&overlay, Layer::number)
+        })
+    }
+
+    /// mount(2) needs a mount point, so it runs in a temporary mount namespace, and a detached clone of
+    /// the mount is returned. Copying the namespace makes this the slowest method.
+    fn legacy_mount(mut self) -> Result<OwnedFd> {
+        let count = self.lowers.len();
+        in_thread(UnshareFlags::FS | UnshareFlags::NEWNS, move || {
+            let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
+            rustix::mount::mount_change("/", private)?;
+            // overlayfs rejects directories that were opened in another mount namespace.
+            for layer in self
+                .lowers
+                .iter_mut()
+                .chain(self.changes.iter_mut().flatten())
+            {
+                *layer = open(&layer.path)?;
+            }
+            let target = std::path::absolute(&self.lowers[0].path)?;
+            let mut flags = MountFlags::empty();
+            for (attribute, flag) in [
+                (MountAttrFlags::MOUNT_ATTR_RDONLY, MountFlags::RDONLY),
+                (MountAttrFlags::MOUNT_ATTR_NOSUID, MountFlags::NOSUID),
+                (MountAttrFlags::MOUNT_ATTR_NODEV, MountFlags::NODEV),
+                (MountAttrFlags::MOUNT_ATTR_NOEXEC, MountFlags::NOEXEC),
+            ] {
+                flags.set(flag, self.attributes.contains(attribute));
+            }
+            enter_descriptors()?;
+            rustix::mount::mount("overlay", &target, "overlay", flags, &*self.options()?)?;
+            let clone = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+            let mount = rustix::mount::open_tree(CWD, &target, clone)?;
+            // The namespace outlives the join of its thread, and would keep the upper directory busy.
+            rustix::mount::unmount(&target, UnmountFlags::DETACH)?;
+            Ok(mount)
+        })
+        .context(|| format!("mount an overlay of {count} layers"))
+    }
+
+    /// The option string for mount(2).
+    fn options(&self) -> Result<CString> {
+        let mut options = format!("lowerdir={}", self.lowerdir());
+        if let Some(changes) = &self.changes {
+            let [upper, work] = changes.each_ref().map(|layer| layer.fd.as_raw_fd());
+            options += &format!(",upperdir={upper},workdir={work}");
+        }
+        if self.volatile {
+            options += ",volatile";
+        }
+        options.extend(DISABLED.map(|key| format!(",{key}=off")));
+        if options.len() > MAX_OPTIONS {
+            return Err(Error::unsupported(
+                "too many layers for this kernel: use Linux 6.7 or newer, or an image with fewer layers",
+            ));
+        }
+        Ok(CString::new(options).map_err(std::io::Error::from)?)
+    }
+
+    fn finish(&self, overlay: &OwnedFd, name: fn(&Layer) -> PathBuf) -> Result<OwnedFd> {
+        if let Some([upper, work]) = &self.changes {
+            for (key, layer) in [("upperdir", upper), ("workdir", work)] {
+                fsconfig_set_string(overlay, key, name(layer))
+                    .context(|| format!("use {} as {key}", layer.path.display()))?;
+            }
+        }
+        if self.volatile {
+            fsconfig_set_flag(overlay, "volatile").context(|| "set volatile")?;
+        }
+        for key in DISABLED {
+            fsconfig_set_string(overlay, key, "off").context(|| format!("set {key}=off"))?;
+        }
+        let what = || format!("mount an overlay of {} layers", self.lowers.len());
+        fsconfig_create(overlay).context(what)?;
+        fsmount(overlay, FsMountFlags::FSMOUNT_CLOEXEC, self.attributes).context(what)
+    }
+}
+
+fn context() -> Result<OwnedFd> {
+    fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)
+        .context(|| "open overlayfs (is its kernel module missing?)")
+}
+
+/// Whether options are looked at when they are set, as since Linux 6.5. Older kernels take any and fail
+/// in the end, with a line in the kernel's log.
+fn options_are_checked() -> Result<bool> {
+    static CHECKED: OnceLock<bool> = OnceLock::new();
+    if let Some(checked) = CHECKED.get() {
+        return Ok(*checked);
+    }
+    let refused = fsconfig_set_flag(&context()?, "no-such-option").is_err();
+    Ok(*CHECKED.get_or_init(|| refused))
+}
+
+/// Changes the working directory so that descriptor numbers are valid relative paths.
+fn enter_descriptors() -> Result<()> {
+    rustix::process::chdir("/proc/thread-self/fd").context(|| "enter /proc/thread-self/fd")
+}
+
+/// Runs `work` in a thread with its own working directory (`FS`) or mount namespace (`NEWNS`).
+fn in_thread<T: Send>(own: UnshareFlags, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    let enter = || -> Result<T> {
+        // SAFETY: without `FILES` the descriptor table stays shared, so every descriptor stays valid.
+        unsafe { unshare_unsafe(own - UnshareFlags::FILES) }
+            .context(|| "unshare the overlay mount thread")?;
+        work()
+    };
+    std::thread::scope(|scope| {
+        std::thread::Builder::new()
+            .spawn_scoped(scope, enter)
+            .context(|| "start a thread")?
+            .join()
+            .unwrap_or_else(|_| Err(Error::internal("the overlay mount thread panicked")))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::root::Root;
+    use orc_base::Kind;
+
+    /// Directories with a file of the same name, topmost first.
+    fn made(dir: &Path, names: &[&str]) -> Vec<PathBuf> {
+        let make = |name: &&str| {
+            let path = dir.join(name);
+            std::fs::create_dir_all(&path).unwrap();
+            std::fs::write(path.join("which"), name).unwrap();
+            std::fs::write(path.join(name), name).unwrap();
+            path
+        };
+        names.iter().map(make).collect()
+    }
+
+    fn read(root: &Root, name: &str) -> Result<String> {
+        let file = root.open_at(name, OFlags::RDONLY, Mode::empty())?;
+        Ok(std::io::read_to_string(std::fs::File::from(file))?)
+    }
+
+    fn layers(lowers: &[PathBuf], changes: Option<[&Path; 2]>) -> Layers {
+        Layers {
+            volatile: changes.is_some(),
+            lowers: lowers.iter().map(open).collect::<Result<_>>().unwrap(),
+            changes: changes.map(|both| both.map(|path| open(path).unwrap())),
+            attributes: MountAttrFlags::MOUNT_ATTR_NODEV,
+        }
+    }
+
+    #[test]
+    fn all_methods_stack_the_same() {
+        let dir = tempfile::tempdir().unwrap();
+        let lowers = made(dir.path(), &["top", "with,comma", "bottom"]);
+        for way in [Layers::at_once, Layers::legacy_mount, |layers: Layers| {
+            layers.one_by_one().or_else(|failed| match failed {
+                Failed::Unknown => layers.at_once(),
+                Failed::Layers(error) => Err(error),
+            })
+        }] {
+            let view = Root::from_fd(way(layers(&lowers, None)).unwrap());
+            assert_eq!(read(&view, "which").unwrap(), "top");
+            assert_eq!(read(&view, "with,comma").unwrap(), "with,comma");
+            assert_eq!(read(&view, "bottom").unwrap(), "bottom");
+            assert_eq!(read(&view, "none").unwrap_err().kind(), Kind::NotFound);
+            assert!(view.create_dir_all("new", 0o755).is_err(), "read only");
+
+            let scratch = tempfile::tempdir_in(dir.path()).unwrap();
+            let [upper, work] = ["upper", "work"].map(|name| scratch.path().join(name));
+            for path in [&upper, &work] {
+                std::fs::create_dir(path).unwrap();
+            }
+            let changes = Some([upper.as_path(), work.as_path()]);
+            let root = Root::from_fd(way(layers(&lowers, changes)).unwrap());
+            root.create_dir_all("new", 0o755).unwrap();
+            assert!(upper.join("new").is_dir());
+            assert!(work.join("work/incompat/volatile").exists());
+        }
+    }
+
+    #[test]
+    fn old_kernels_stack_as_many_layers_as_overlayfs_allows() {
+        let dir = tempfile::tempdir().unwrap();
+        let names: Vec<String> = (0..500).map(|number| format!("layer-{number}")).collect();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let lowers = made(dir.path(), &names);
+        for count in [40, 127, 500] {
+            let view = Root::from_fd(layers(&lowers[..count], None).at_once().unwrap());
+            assert_eq!(read(&view, "which").unwrap(), "layer-0");
+            assert_eq!(read(&view, names[count - 1]).unwrap(), names[count - 1]);
+            let flags = rustix::fs::fstatvfs(&view).unwrap().f_flag;
+            assert!(flags.contains(rustix::fs::StatVfsMountFlags::NODEV));
+            assert!(!lowers[0].join("layer-1").exists(), "the mount is attached");
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_stacked_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut lowers = made(dir.path(), &["top", "bottom"]);
+        // The scratch space must not lie inside the changes.
+        let upper = dir.path().join("upper");
+        std::fs::create_dir_all(upper.join("work")).unwrap();
+        let writable = Writable {
+            upper: &upper,
+            work: &upper.join("work"),
+            volatile: true,
+        };
+        stack(&lowers, Some(writable), MountAttrFlags::empty()).unwrap_err();
+        lowers.push(dir.path().join("missing"));
+        let error = stack(&lowers, None, MountAttrFlags::empty()).unwrap_err();
+        assert!(error.to_string().contains("missing"), "{error}");
+    }
+}

@@ -1,0 +1,6 @@
+//! The networks of a cluster: the overlay, isolation between networks, and service addresses.
+
+pub mod overlay;
+pub mod partition;
+pub mod segments;
+pub mod services;

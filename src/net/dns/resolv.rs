@@ -1,0 +1,278 @@
+//! `/etc/resolv.conf`: the host's is read, the container's is written (resolv.conf(5)).
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+
+use orc_base::{Error, Result};
+
+use crate::addressing::address::shown;
+
+/// The longest file that is read.
+pub(crate) const FILE_LIMIT: u64 = 256 << 10;
+/// The most servers, search domains and options that are taken from it.
+const LIST_LIMIT: usize = 32;
+
+/// The address of the embedded DNS server inside every container, as in Docker.
+pub const EMBEDDED: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
+/// The value of a `nameserver` line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Nameserver {
+    /// Its address.
+    pub address: IpAddr,
+    /// The interface name or index of a link-local address: `eth0` in `fe80::1%eth0`.
+    pub zone: Option<String>,
+}
+
+impl Nameserver {
+    fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.splitn(2, '%');
+        Some(Self {
+            address: parts.next()?.parse().ok()?,
+            zone: parts.next().map(str::to_owned),
+        })
+    }
+}
+
+impl From<IpAddr> for Nameserver {
+    fn from(address: IpAddr) -> Self {
+        Self {
+            address,
+            zone: None,
+        }
+    }
+}
+
+impl fmt::Display for Nameserver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.zone {
+            Some(zone) => write!(f, "{}%{zone}", self.address),
+            None => self.address.fmt(f),
+        }
+    }
+}
+
+/// How names are looked up.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Resolver {
+    /// Whom to ask, in order.
+    pub nameservers: Vec<Nameserver>,
+    /// Domains that names without one are tried in.
+    pub search: Vec<String>,
+    /// Words such as `ndots:2`.
+    pub options: Vec<String>,
+}
+
+impl Resolver {
+    /// Reads a host's configuration; a file that is not there says nothing.
+    pub fn read(path: &Path) -> Result<Self> {
+        match orc_base::fs::read_limited(path, FILE_LIMIT) {
+            Ok(bytes) => Ok(Self::parse(&String::from_utf8_lossy(&bytes))),
+            Err(error) if error.kind() == orc_base::Kind::NotFound => Ok(Self::default()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The servers to query: the local machine when none is listed.
+    pub(crate) fn servers(self) -> Vec<Nameserver> {
+        if self.nameservers.is_empty() {
+            return vec![IpAddr::V4(Ipv4Addr::LOCALHOST).into()];
+        }
+        self.nameservers
+    }
+
+    /// Replaces each list for which `other` has entries.
+    pub fn override_with(&mut self, other: &Self) {
+        if !other.nameservers.is_empty() {
+            self.nameservers.clone_from(&other.nameservers);
+        }
+        if !other.search.is_empty() {
+            self.search.clone_from(&other.search);
+        }
+        if !other.options.is_empty() {
+            self.options.clone_from(&other.options);
+        }
+    }
+
+    /// Takes what it understands and leaves the rest, as the C library does.
+    pub fn parse(text: &str) -> Self {
+        let mut resolver = Self::default();
+        for line in text.lines() {
+            let mut words = line
+                .split(['#', ';'])
+                .next()
+                .unwrap_or_default()
+                .split_ascii_whitespace();
+            let key = words.next().unwrap_or_default();
+            let words = words.map(str::to_owned);
+            match key {
+                "nameserver" => resolver
+                    .nameservers
+                    .extend(words.take(1).filter_map(|word| Nameserver::parse(&word))),
+                // The last of these lines counts.
+                "search" | "domain" => resolver.search = words.collect(),
+                "options" => resolver.options.extend(words),
+                _ => {}
+            }
+        }
+        resolver.nameservers.truncate(LIST_LIMIT);
+        resolver.search.truncate(LIST_LIMIT);
+        resolver.options.truncate(LIST_LIMIT);
+        resolver
+    }
+}
+
+/// Writes a container's `/etc/resolv.conf`.
+pub fn resolv_conf(resolver: &Resolver) -> Result<String> {
+    let mut text = String::new();
+    for server in &resolver.nameservers {
+        text.push_str(&format!("nameserver {server}\n"));
+    }
+    for domain in &resolver.search {
+        check_word("search domain", domain)?;
+    }
+    // A single `.` means that there are to be none.
+    let search: Vec<&str> = resolver
+        .search
+        .iter()
+        .map(String::as_str)
+        .filter(|domain| *domain != ".")
+        .collect();
+    if !search.is_empty() {
+        text.push_str(&format!("search {}\n", search.join(" ")));
+    }
+    for option in &resolver.options {
+        check_word("resolver option", option)?;
+    }
+    if !resolver.options.is_empty() {
+        text.push_str(&format!("options {}\n", resolver.options.join(" ")));
+    }
+    Ok(text)
+}
+
+/// Writes a container's `/etc/hosts`: the loopback, its own name at its addresses, and what was
+/// asked for. The standard IPv6 entries are left out unless the container has `ipv6`.
+pub fn hosts_file(
+    hostname: &str,
+    addresses: &[IpAddr],
+    extra: &[(String, IpAddr)],
+    ipv6: bool,
+) -> Result<String> {
+    let mut text = String::from("127.0.0.1\tlocalhost\n");
+    if ipv6 {
+        text.push_str(
+            "::1\tlocalhost ip6-localhost ip6-loopback\n\
+             fe00::\tip6-localnet\n\
+             ff00::\tip6-mcastprefix\n\
+             ff02::1\tip6-allnodes\n\
+             ff02::2\tip6-allrouters\n",
+        );
+    }
+    for (name, address) in extra {
+        check_word("hostname", name)?;
+        text.push_str(&format!("{address}\t{name}\n"));
+    }
+    check_word("hostname", hostname)?;
+    // With a domain, the short name is good too: `web.example` is also `web`.
+    let names = match hostname.split_once('.') {
+        Some((short, _)) if !short.is_empty() => format!("{hostname} {short}"),
+        _ => hostname.to_owned(),
+    };
+    for address in addresses {
+        text.push_str(&format!("{address}\t{names}\n"));
+    }
+    Ok(text)
+}
+
+/// Refuses what would be more than one word of one line.
+pub fn check_word(what: &str, word: &str) -> Result<()> {
+    let valid = (1..=255).contains(&word.len())
+        && word
+            .chars()
+            .all(|c| c.is_ascii_graphic() && !matches!(c, '#' | ';'));
+    if valid {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "invalid {what} `{}`: must be printable ASCII without whitespace",
+        shown(word)
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_what_the_c_library_reads() {
+        let text = "# made by dhcp\nnameserver 192.0.2.53 # first\nnameserver fe80::1%eth0\nnameserver nonsense\n\
+                    domain old.example\nsearch a.example b.example\noptions edns0 ndots:2\nlookup file\n";
+        let resolver = Resolver::parse(text);
+        let servers: Vec<_> = resolver
+            .nameservers
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        assert_eq!(servers, ["192.0.2.53", "fe80::1%eth0"]);
+        assert_eq!(resolver.search, ["a.example", "b.example"]);
+        assert_eq!(resolver.options, ["edns0", "ndots:2"]);
+        let missing = Resolver::read(Path::new("/no/such/file")).unwrap();
+        assert_eq!(missing, Resolver::default());
+        let endless = "nameserver 192.0.2.1\n".repeat(1000);
+        assert_eq!(Resolver::parse(&endless).nameservers.len(), LIST_LIMIT);
+    }
+
+    #[test]
+    fn writes_exact_lines() {
+        let mut resolver = Resolver {
+            nameservers: vec![Nameserver::parse("172.17.0.1").unwrap()],
+            search: vec!["a.example".into()],
+            options: vec!["edns0".into()],
+        };
+        assert_eq!(
+            resolv_conf(&resolver).unwrap(),
+            "nameserver 172.17.0.1\nsearch a.example\noptions edns0\n"
+        );
+        resolver.search = vec![".".into()];
+        resolver.options = vec!["ndots:3".into()];
+        assert_eq!(
+            resolv_conf(&resolver).unwrap(),
+            "nameserver 172.17.0.1\noptions ndots:3\n"
+        );
+        let hosts = hosts_file(
+            "web.example",
+            &["172.17.0.2".parse().unwrap()],
+            &[("db".into(), "192.0.2.7".parse().unwrap())],
+            true,
+        )
+        .unwrap();
+        let ending = "ff02::2\tip6-allrouters\n192.0.2.7\tdb\n172.17.0.2\tweb.example web\n";
+        assert!(hosts.ends_with(ending), "{hosts}");
+        assert!(hosts.starts_with("127.0.0.1\tlocalhost\n"));
+    }
+
+    #[test]
+    fn lines_cannot_be_smuggled_in() {
+        for bad in [
+            "",
+            "a b",
+            "a\nnameserver 192.0.2.66",
+            "a\t",
+            "a#",
+            "é",
+            "a\0",
+        ] {
+            let resolver = |search: &[&str], options: &[&str]| Resolver {
+                nameservers: vec![],
+                search: search.iter().map(ToString::to_string).collect(),
+                options: options.iter().map(ToString::to_string).collect(),
+            };
+            assert!(resolv_conf(&resolver(&[bad], &[])).is_err(), "{bad:?}");
+            assert!(resolv_conf(&resolver(&[], &[bad])).is_err(), "{bad:?}");
+            assert!(hosts_file(bad, &[], &[], true).is_err(), "{bad:?}");
+            let extra = [(bad.to_owned(), IpAddr::from([192, 0, 2, 1]))];
+            assert!(hosts_file("web", &[], &extra, true).is_err(), "{bad:?}");
+        }
+    }
+}

@@ -1,0 +1,403 @@
+//! Sends the packets that containers would send, for `orc doctor`.
+//!
+//! Two sandboxes on a temporary network take the place of containers, and a namespace behind a veth
+//! pair takes the place of another host. All three pass the host's real routes and firewall, and no
+//! packet leaves the machine.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
+
+use hickory_proto::op::{Message, Query};
+use hickory_proto::rr::{Name, RecordType};
+use orc_base::{Context, Error, Id, Result};
+
+use crate::addressing::address::{Mac, Subnet};
+use crate::addressing::ipam;
+use crate::firewall::Mode;
+use crate::firewall::forwarding::{IPV4, IPV6};
+use crate::firewall::reconcile::Report;
+use crate::kernel::netns;
+use crate::kernel::route::{self, Inside, Routes};
+use crate::model::{
+    AttachRequest, EndpointSpec, Ipv6Spec, Network, NetworkSpec, PortSpec, Protocol, Sandbox,
+};
+use crate::net::{Net, blocking};
+
+/// Long enough for one retransmission.
+const TIMEOUT: Duration = Duration::from_millis(2500);
+const PORT: u16 = 80;
+/// The simulated host's link gets a /30 of these ranges, reserved by RFC 5737 and RFC 2544.
+const TEST_RANGES: [Subnet; 2] = [
+    Subnet::literal([203, 0, 113, 0], 24),
+    Subnet::literal([198, 19, 255, 0], 24),
+];
+
+/// What was checked, and either a detail or an error that names the fix.
+pub type Finding = (String, Result<String>);
+
+/// The results of [`Net::diagnose`].
+#[derive(Debug)]
+pub struct Diagnosis {
+    /// The host's firewalls, or why orc cannot update them.
+    pub firewall: Result<String>,
+    /// A failure here is one that containers have too.
+    pub traffic: Vec<Finding>,
+}
+
+/// The ids of everything temporary. After a crash, the next daemon removes them as orphans.
+struct Ids {
+    network: Id,
+    client: Id,
+    server: Id,
+    remote: Id,
+}
+
+impl Net {
+    /// Tests container networking end to end. Must be polled to completion, so that it cleans up.
+    pub async fn diagnose(&self) -> Result<Diagnosis> {
+        let mut report = self.firewall.run(|firewall| Ok(firewall.update())).await?;
+        let networks = self.networks();
+        let ipv6 = networks.iter().any(|network| network.ipv6.is_some());
+        let mut traffic = self
+            .worker
+            .run(move |_| Ok(check_host(&networks, ipv6)))
+            .await?;
+        let fix = if traffic.iter().all(|(_, result)| result.is_ok()) {
+            firewall_fix(&report)
+        } else {
+            "fix the failures above first".into()
+        };
+        let ufw_decides = report.found.contains("ufw") && report.mode != Mode::BypassUfw;
+        let [network, client, server, remote] = std::array::from_fn(|_| Id::random());
+        let ids = Ids {
+            network,
+            client,
+            server,
+            remote,
+        };
+        let probed = async {
+            let topology = self.build(&ids, ipv6).await?;
+            blocking(move || topology.probe(!ufw_decides, &fix)).await
+        };
+        let probed = probed.await;
+        let outcome = self.dismantle(&ids).await.and(probed);
+        traffic.extend(outcome.unwrap_or_else(|error| vec![("test network".into(), Err(error))]));
+        let firewall = Error::all(std::mem::take(&mut report.errors)).map(|()| report.names());
+        Ok(Diagnosis { firewall, traffic })
+    }
+
+    async fn build(&self, ids: &Ids, ipv6: bool) -> Result<Topology> {
+        let mut spec = NetworkSpec::new(ids.network.clone(), "orc-doctor".parse()?);
+        spec.ipv6 = ipv6.then(Ipv6Spec::default);
+        self.worker
+            .run(|runner| runner.create_bare_network(spec))
+            .await?;
+        let namespace = netns::open(&self.create_namespace(&ids.remote).await?)?;
+        let id = ids.remote.clone();
+        let remote = self
+            .worker
+            .run(move |_| RemoteHost::connect(&id, namespace, ipv6))
+            .await?;
+        let attach = async |id: &Id, name: &str, ports| {
+            self.attach(AttachRequest {
+                container: id.clone(),
+                name: name.parse()?,
+                namespace: self.create_namespace(id).await?,
+                endpoints: vec![EndpointSpec::new(ids.network.clone())],
+                ports,
+                dns: Vec::new(),
+                forwards: false,
+            })
+            .await
+        };
+        let ports = [Ipv4Addr::LOCALHOST.into(), remote.links[0].near].map(|address| PortSpec {
+            host_ip: Some(address),
+            host_port: None,
+            container_port: PORT,
+            protocol: Protocol::Tcp,
+        });
+        Ok(Topology {
+            client: attach(&ids.client, "orc-doctor-client", Vec::new()).await?,
+            server: attach(&ids.server, "orc-doctor-server", ports.into()).await?,
+            host: self.worker.run(|_| netns::current()).await?,
+            remote,
+        })
+    }
+
+    async fn dismantle(&self, ids: &Ids) -> Result<()> {
+        let name = RemoteHost::interface(&ids.remote);
+        let unplug = self.worker.run(move |_| {
+            let mut routes = Routes::open()?;
+            routes
+                .link(&name)?
+                .map_or(Ok(()), |link| routes.delete(&[link.index]))
+        });
+        let mut outcomes = vec![unplug.await];
+        for id in [&ids.client, &ids.server, &ids.remote] {
+            outcomes.extend([self.detach(id).await, self.remove_namespace(id).await]);
+        }
+        outcomes.extend([self.remove_network(&ids.network).await, self.settle().await]);
+        Error::all(outcomes.into_iter().filter_map(Result::err))
+    }
+}
+
+/// Checks forwarding, and the routes of the networks that exist.
+fn check_host(networks: &[Network], ipv6: bool) -> Vec<Finding> {
+    let off = [IPV4]
+        .into_iter()
+        .chain(ipv6.then_some(IPV6))
+        .filter(|switch| switch.is_off());
+    let off = off.map(|switch| {
+        let key = switch.sysctl.replace('/', ".");
+        Error::unavailable(format!(
+            "disabled: run `sudo sysctl -w {key}=1`, and remove `{key}=0` from /etc/sysctl.d"
+        ))
+    });
+    let routes = networks.iter().filter_map(|network| {
+        let container = network
+            .subnet
+            .hosts()
+            .find(|host| *host != network.gateway)?;
+        check_route(
+            network.gateway.into(),
+            container.into(),
+            network.subnet.prefix(),
+        )
+        .context(|| format!("network `{}`", network.name))
+        .err()
+    });
+    let findings = [
+        ("IP forwarding", Error::all(off)),
+        ("routes", Error::all(routes)),
+    ];
+    findings
+        .map(|(name, result)| (name.to_owned(), result.map(|()| String::new())))
+        .into()
+}
+
+/// Checks that the host reaches `to` on the link that has `from`. Connecting a UDP socket sends nothing.
+fn check_route(from: IpAddr, to: IpAddr, prefix: u8) -> Result<()> {
+    let any: IpAddr = if to.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
+    let socket = UdpSocket::bind((any, 0))?;
+    if socket.connect((to, PORT)).is_ok() && socket.local_addr()?.ip() == from {
+        return Ok(());
+    }
+    Err(Error::conflict(format!(
+        "another route, such as a VPN's, covers {from}/{prefix} (see `ip route get {to}`): run `sudo ip rule add to {from}/{prefix} lookup main`, or move orc's networks with `bip` and `default-address-pools` in daemon.json"
+    )))
+}
+
+fn firewall_fix(report: &Report) -> String {
+    if report.mode == Mode::Off {
+        "host firewall management is disabled: set `\"firewall\": \"auto\"` in daemon.json and run `sudo orc daemon restart`, or allow traffic on the `orc-*` interfaces manually".into()
+    } else if !report.errors.is_empty() {
+        "orc cannot update the host's firewall: fix the error above".into()
+    } else {
+        "a firewall rule drops this traffic: find it with `sudo iptables -vnL` or `sudo nft list ruleset`, then delete it or insert a rule before it that accepts the `orc-*` interfaces".into()
+    }
+}
+
+/// A namespace that the host's firewall takes for another machine.
+struct RemoteHost {
+    namespace: OwnedFd,
+    /// IPv4 first.
+    links: Vec<LinkAddresses>,
+}
+
+struct LinkAddresses {
+    near: IpAddr,
+    far: IpAddr,
+    prefix: u8,
+}
+
+impl LinkAddresses {
+    fn of<A: crate::addressing::address::Address>(subnet: Subnet<A>) -> Option<Self> {
+        let mut hosts = subnet.hosts().map(Into::into);
+        Some(Self {
+            near: hosts.next()?,
+            far: hosts.next()?,
+            prefix: subnet.prefix(),
+        })
+    }
+}
+
+impl RemoteHost {
+    /// Deliberately not matched by the rules for `orc-*`.
+    fn interface(id: &Id) -> String {
+        format!("orcdoc{}", &id.as_str()[..8])
+    }
+
+    fn connect(id: &Id, namespace: OwnedFd, ipv6: bool) -> Result<Self> {
+        let mut routes = Routes::open()?;
+        let mut used = routes.routes()?;
+        // Default and VPN routes are wider.
+        used.retain(|route| route.subnet.prefix() >= 16);
+        let mut free = TEST_RANGES
+            .iter()
+            .flat_map(|range| range.split(30))
+            .filter(|subnet| !used.iter().any(|route| route.subnet.overlaps(*subnet)));
+        let ipv4 = free
+            .find_map(LinkAddresses::of)
+            .ok_or_else(|| Error::exhausted("all test address ranges are in use on this host"))?;
+        let ipv6 = LinkAddresses::of(ipam::local_subnet(id)).filter(|_| ipv6);
+        let links: Vec<_> = [ipv4].into_iter().chain(ipv6).collect();
+        let name = Self::interface(id);
+        // Both ends of a point-to-point link can share a hardware address.
+        let mac = Mac::from_address(TEST_RANGES[0].address());
+        let inside = Inside {
+            namespace: namespace.as_fd(),
+            name: &name,
+            mac,
+        };
+        routes.apply(vec![
+            route::create_veth(&name, 0, 1500, &inside),
+            route::set_mac(&name, mac),
+        ])?;
+        let configure = |ends: fn(&LinkAddresses) -> (IpAddr, IpAddr)| {
+            let disable_ipv6 = if links.len() > 1 { "0" } else { "1" };
+            netns::sysctl(&format!("net/ipv6/conf/{name}/disable_ipv6"), disable_ipv6)?;
+            let mut routes = Routes::open()?;
+            let index = routes.existing(&name)?.index;
+            let mut requests = vec![route::set_up(&name)];
+            for link in &links {
+                let (own, peer) = ends(link);
+                requests.push(route::add_address(index, own, link.prefix));
+                // A firewall may allow neighbour discovery on its real interfaces only.
+                requests.push(route::add_neighbour(index, peer, mac));
+            }
+            routes.apply(requests)
+        };
+        netns::inside(namespace.as_fd(), || {
+            configure(|link| (link.far, link.near))
+        })?;
+        configure(|link| (link.near, link.far))?;
+        Ok(Self { namespace, links })
+    }
+}
+
+struct Topology {
+    host: OwnedFd,
+    client: Sandbox,
+    server: Sandbox,
+    remote: RemoteHost,
+}
+
+impl Topology {
+    /// Runs all probes at once, so that their timeouts overlap.
+    fn probe(&self, inbound: bool, fix: &str) -> Result<Vec<Finding>> {
+        let (client, server) = (
+            netns::open(&self.client.namespace)?,
+            netns::open(&self.server.namespace)?,
+        );
+        let listen = |namespace: &OwnedFd, address: IpAddr| {
+            netns::inside(namespace.as_fd(), || {
+                Ok(TcpListener::bind((address, PORT))?)
+            })
+        };
+        let routed =
+            |from, to, prefix| netns::inside(self.host.as_fd(), || check_route(from, to, prefix));
+        let published = |index: usize| {
+            SocketAddr::new(
+                self.server.ports[index].host_ip,
+                self.server.ports[index].host_port,
+            )
+        };
+        let endpoint = &self.server.endpoints[0];
+        routed(
+            endpoint.resolver.into(),
+            endpoint.address.into(),
+            endpoint.prefix,
+        )?;
+        // The kernel completes a handshake without `accept`.
+        let mut listeners = vec![listen(&server, endpoint.address.into())?];
+        let mut probes = vec![
+            (
+                "container-to-container traffic",
+                &client,
+                (endpoint.address, PORT).into(),
+            ),
+            ("published ports from localhost", &self.host, published(0)),
+        ];
+        let mut findings = Vec::new();
+        for (link, name) in self
+            .remote
+            .links
+            .iter()
+            .zip(["outbound traffic", "outbound IPv6 traffic"])
+        {
+            if routed(link.near, link.far, link.prefix).is_err() {
+                findings.push((
+                    name.into(),
+                    Ok("not tested: policy routing would send the probe off this host".into()),
+                ));
+                continue;
+            }
+            listeners.push(listen(&self.remote.namespace, link.far)?);
+            probes.push((name, &client, (link.far, PORT).into()));
+            if inbound && link.far.is_ipv4() {
+                probes.push((
+                    "published ports from other hosts",
+                    &self.remote.namespace,
+                    published(1),
+                ));
+            }
+        }
+        let finding = |name: &str, result: Result<()>| {
+            let result =
+                result.map_err(|error| Error::new(error.kind(), format!("{error}; {fix}")));
+            (name.to_owned(), result.map(|()| String::new()))
+        };
+        std::thread::scope(|scope| {
+            let start = |(name, from, to)| (name, scope.spawn(move || connect(from, to)));
+            let running: Vec<_> = probes.into_iter().map(start).collect();
+            findings.push(finding(
+                "container DNS",
+                netns::inside(client.as_fd(), || self.resolve()),
+            ));
+            for (name, thread) in running {
+                findings.push(finding(
+                    name,
+                    thread
+                        .join()
+                        .unwrap_or_else(|_| Err(Error::internal("the probe panicked"))),
+                ));
+            }
+        });
+        Ok(findings)
+    }
+
+    /// Looks the server up as the client would.
+    fn resolve(&self) -> Result<()> {
+        let malformed = |error: &dyn std::fmt::Display| Error::internal(error.to_string());
+        let name = Name::from_ascii(format!("{}.", self.server.name))
+            .map_err(|error| malformed(&error))?;
+        let mut query = Message::query();
+        query.add_query(Query::query(name, RecordType::A));
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.connect((crate::dns::resolv::EMBEDDED, 53))?;
+        socket.send(&query.to_vec().map_err(|error| malformed(&error))?)?;
+        let mut buffer = [0; 512];
+        let length = socket
+            .recv(&mut buffer)
+            .map_err(|_| Error::timeout("the DNS server did not respond"))?;
+        let response = Message::from_vec(&buffer[..length]).map_err(|error| malformed(&error))?;
+        if response.answers.is_empty() {
+            return Err(Error::not_found(
+                "the DNS server returned no records for the test container",
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn connect(from: &OwnedFd, to: SocketAddr) -> Result<()> {
+    netns::inside(from.as_fd(), || {
+        Ok(TcpStream::connect_timeout(&to, TIMEOUT).map(drop)?)
+    })
+}

@@ -1,0 +1,4 @@
+//! Checks of the host's networking, for `orc doctor`.
+
+pub mod diagnose;
+pub mod probe;

@@ -1,0 +1,166 @@
+//! Makes the kernel forget UDP conversations that follow old rules.
+//!
+//! Rules look at the first packet only. A UDP client that keeps sending from one socket stays led
+//! to a container that is gone, or to nobody when it began before the port was published, for as
+//! long as it sends. So entries are deleted when a port changes hands, and the next packet is a
+//! first one. Needs Linux 5.8 (filtered dumps); the numbers are those of
+//! `linux/netfilter/nfnetlink_conntrack.h`.
+
+use std::collections::HashSet;
+use std::net::IpAddr;
+
+use orc_base::Result;
+use rustix::io::Errno;
+use rustix::net::netlink::NETFILTER;
+
+use crate::kernel::netlink::{self, Message, Request, Socket};
+use crate::kernel::nft::octets;
+use crate::model::{Protocol, PublishedPort};
+
+/// `NFNL_SUBSYS_CTNETLINK`, the upper half of a message's type.
+const SUBSYSTEM: u16 = 1 << 8;
+const GET: u16 = SUBSYSTEM | 1;
+const DELETE: u16 = SUBSYSTEM | 2;
+
+/// Attributes of entries, `CTA_*`.
+const TUPLE_ORIGINAL: u16 = 1;
+const TUPLE_REPLY: u16 = 2;
+const FILTER: u16 = 25;
+/// Attributes of a filter.
+const FILTER_ORIGINAL: u16 = 1;
+/// What a filter looks at, `CTA_FILTER_F_*`.
+const BY_PROTOCOL: u32 = 1 << 3;
+/// Attributes of a tuple and its parts.
+const TUPLE_IP: u16 = 1;
+const TUPLE_PROTO: u16 = 2;
+const IP_SOURCE: u16 = 1;
+const IP_DESTINATION: u16 = 2;
+const IP_SOURCE6: u16 = 3;
+const IP_DESTINATION6: u16 = 4;
+const PROTO_NUMBER: u16 = 1;
+const PROTO_DESTINATION_PORT: u16 = 3;
+
+/// What differs between the two protocols: the `nfgenmsg` and the attributes of the addresses.
+#[derive(Debug, Clone, Copy)]
+struct Side {
+    family: [u8; 4],
+    source: u16,
+    destination: u16,
+}
+
+const IPV4: Side = Side {
+    family: [2, 0, 0, 0],
+    source: IP_SOURCE,
+    destination: IP_DESTINATION,
+};
+const IPV6: Side = Side {
+    family: [10, 0, 0, 0],
+    source: IP_SOURCE6,
+    destination: IP_DESTINATION6,
+};
+
+/// Deletions per datagram: their acknowledgements must fit the socket's receive buffer.
+const BATCH: usize = 64;
+
+/// Deletes the UDP entries that were translated to one of `targets`, and the untranslated ones for one
+/// of `ports`. A dump walks the kernel's whole table, so there is only one per address family.
+pub(crate) fn forget_udp(targets: &[IpAddr], ports: &[PublishedPort]) -> Result<()> {
+    let mut socket = Socket::open(Some(NETFILTER), 0)?;
+    for (side, ipv6) in [(IPV4, false), (IPV6, true)] {
+        let targets = targets.iter().filter(|target| target.is_ipv6() == ipv6);
+        let targets: Vec<_> = targets.copied().map(octets).collect();
+        let ports = ports.iter().filter(|port| port.host_ip.is_ipv6() == ipv6);
+        let ports: HashSet<_> = ports.map(|port| port.host_port).collect();
+        if targets.is_empty() && ports.is_empty() {
+            continue;
+        }
+        forget(&mut socket, side, |entry| {
+            targets.iter().any(|target| entry.answers_from(target))
+                || entry.is_unchanged() && ports.contains(&entry.port)
+        })?;
+    }
+    Ok(())
+}
+
+fn forget(socket: &mut Socket, side: Side, stale: impl Fn(&Entry<'_>) -> bool) -> Result<()> {
+    let mut dump = Message::new(GET, 0).fixed(&side.family);
+    dump.nest(FILTER, |filter| {
+        filter.put_u32(FILTER_ORIGINAL, BY_PROTOCOL);
+    });
+    dump.nest(TUPLE_ORIGINAL, |tuple| {
+        tuple.nest(TUPLE_PROTO, put_udp);
+    });
+    let found = socket.dump_matching(&dump, &|bytes| {
+        Entry::parse(bytes, side).is_some_and(|entry| stale(&entry))
+    })?;
+    for batch in found.chunks(BATCH) {
+        let deletions = batch
+            .iter()
+            .filter_map(|bytes| Entry::parse(bytes, side))
+            .map(|entry| {
+                let mut message = Message::new(DELETE, 0).fixed(&side.family);
+                message.nest(TUPLE_ORIGINAL, |tuple| tuple.raw(entry.original));
+                Request::new("delete conntrack entry", message)
+            });
+        for outcome in socket.apply_each(deletions.collect())? {
+            match outcome {
+                Ok(()) | Err(Errno::NOENT) => {}
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+    }
+    Ok(())
+}
+
+fn put_udp(proto: &mut Message) {
+    proto.put(PROTO_NUMBER, &[Protocol::Udp.number()]);
+}
+
+/// A connection: the attributes of both its tuples.
+struct Entry<'a> {
+    side: Side,
+    original: &'a [u8],
+    reply: &'a [u8],
+    /// The original destination port.
+    port: u16,
+}
+
+impl<'a> Entry<'a> {
+    fn parse(bytes: &'a [u8], side: Side) -> Option<Self> {
+        let attributes = bytes.get(4..)?;
+        let original = netlink::attribute(attributes, TUPLE_ORIGINAL)?;
+        let proto = netlink::attribute(original, TUPLE_PROTO)?;
+        let port = netlink::attribute(proto, PROTO_DESTINATION_PORT)?;
+        let entry = Self {
+            side,
+            original,
+            port: u16::from_be_bytes(port.try_into().ok()?),
+            reply: netlink::attribute(attributes, TUPLE_REPLY)?,
+        };
+        // A kernel that knows no filter lists everything.
+        let udp = [Protocol::Udp.number()];
+        (netlink::attribute(proto, PROTO_NUMBER)? == udp).then_some(entry)
+    }
+
+    fn answers_from(&self, address: &[u8]) -> bool {
+        self.source(self.reply) == Some(address) && self.destination(self.original) != Some(address)
+    }
+
+    /// Neither end's address was rewritten.
+    fn is_unchanged(&self) -> bool {
+        self.source(self.original) == self.destination(self.reply)
+            && self.destination(self.original) == self.source(self.reply)
+    }
+
+    fn source(&self, tuple: &'a [u8]) -> Option<&'a [u8]> {
+        self.address(tuple, self.side.source)
+    }
+
+    fn destination(&self, tuple: &'a [u8]) -> Option<&'a [u8]> {
+        self.address(tuple, self.side.destination)
+    }
+
+    fn address(&self, tuple: &'a [u8], which: u16) -> Option<&'a [u8]> {
+        netlink::attribute(netlink::attribute(tuple, TUPLE_IP)?, which)
+    }
+}

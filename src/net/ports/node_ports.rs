@@ -1,0 +1,123 @@
+//! The ports by which services answer on this node, held as those that containers publish are.
+//!
+//! Rules lead a port away from a program of the node that listens on it: of `sshd` on 22, for one. So what
+//! somebody has stays theirs, and the service answers there on other nodes only. Clients of the node that take
+//! `localhost` for `::1` are heard by the daemon, as those of containers' ports ([`crate::ports::relay`]).
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+use orc_base::{Error, Result};
+
+use crate::cluster::services::Service;
+use crate::model::{Protocol, PublishedPort};
+use crate::ports::port::{self, Reservation};
+use crate::ports::relay::Relays;
+
+/// The ports that are held now, and whether on 127.0.0.1 alone.
+#[derive(Default)]
+pub(crate) struct NodePorts(BTreeMap<(Protocol, u16, bool), Held>);
+
+struct Held {
+    reservation: Reservation,
+    _localhost: Option<Relays>,
+}
+
+impl NodePorts {
+    pub(crate) fn ports(&self) -> impl Iterator<Item = PublishedPort> {
+        self.0.values().map(|held| held.reservation.port)
+    }
+
+    /// Holds the ports of these services and no others. What somebody else has is taken out of the services; the
+    /// errors say who it is. Must be called within a runtime, as [`Relays::start`].
+    pub(crate) fn hold(&mut self, services: &mut [Service]) -> Vec<Error> {
+        let mut before = std::mem::take(&mut self.0);
+        let mut refusals = Vec::new();
+        for service in services {
+            let Some(number) = service.node_port else {
+                continue;
+            };
+            let key = (service.protocol, number, service.loopback);
+            // One that was held on other addresses before is in the way.
+            drop(before.remove(&(service.protocol, number, !service.loopback)));
+            let held = match before.remove(&key) {
+                Some(held) => Ok(held),
+                None => hold(PublishedPort {
+                    host_ip: match service.loopback {
+                        true => Ipv4Addr::LOCALHOST.into(),
+                        false => Ipv4Addr::UNSPECIFIED.into(),
+                    },
+                    host_port: number,
+                    container_port: service.port,
+                    protocol: service.protocol,
+                }),
+            };
+            match held {
+                Ok(held) => drop(self.0.insert(key, held)),
+                Err(refusal) => {
+                    service.node_port = None;
+                    refusals.push(refusal);
+                }
+            }
+        }
+        refusals
+    }
+}
+
+fn hold(port: PublishedPort) -> Result<Held> {
+    Ok(Held {
+        reservation: port::reserve_again(port)?,
+        _localhost: localhost(port),
+    })
+}
+
+/// Leads clients of `::1` to where the rules lead those of 127.0.0.1; nothing where that port is somebody else's.
+fn localhost(port: PublishedPort) -> Option<Relays> {
+    let port = PublishedPort {
+        host_ip: Ipv6Addr::LOCALHOST.into(),
+        container_port: port.host_port,
+        ..port
+    };
+    let (relays, _) = Relays::start(vec![port::reserve_again(port).ok()?]).ok()?;
+    relays.lead_to(vec![Ipv4Addr::LOCALHOST.into()]);
+    Some(relays)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::kernel::netns::alone;
+
+    #[test]
+    fn who_listens_already_goes_on() {
+        alone(|| {
+            let runtime = tokio::runtime::Runtime::new().unwrap();
+            let _entered = runtime.enter();
+            let there = TcpListener::bind("[::]:0").unwrap();
+            let busy = there.local_addr().unwrap().port();
+            let free = if busy == 30_080 { 30_081 } else { 30_080 };
+            let service = |port| Service {
+                addresses: vec![],
+                port: 80,
+                protocol: Protocol::Tcp,
+                node_port: Some(port),
+                loopback: false,
+                endpoints: vec![],
+                remembers_clients: false,
+            };
+            let mut ports = NodePorts::default();
+            let mut services = [service(busy), service(free)];
+            let refusals = ports.hold(&mut services);
+            assert_eq!(refusals.len(), 1);
+            let pid = format!("(pid {})", std::process::id());
+            assert!(refusals[0].to_string().contains(&pid), "{refusals:?}");
+            assert_eq!(services.map(|one| one.node_port), [None, Some(free)]);
+            assert!(TcpListener::bind(("0.0.0.0", free)).is_err(), "it is held");
+            drop(there);
+            assert!(ports.hold(&mut [service(busy)]).is_empty());
+            assert!(TcpListener::bind(("0.0.0.0", free)).is_ok(), "it is free");
+        });
+    }
+}

@@ -1,0 +1,124 @@
+//! What only the leader does: the controllers and the scheduler, and what follows from the members' records.
+//!
+//! Whoever leads begins anew from the objects, so a leader that ends half-way leaves nothing that the next one
+//! does not see.
+
+use std::time::Duration;
+
+use orc_base::{Clock, Result};
+use orc_cluster::control::node::Nodes;
+use orc_cluster::driver::{Driver, Settings};
+use orc_kube::expiry::forget_events;
+use orc_kube::membership::keep_up;
+use orc_kube::system;
+
+use crate::manager::{Manager, settings};
+use crate::outreach::Outreach;
+use crate::record::Identity;
+
+/// A pause after a failure.
+const AGAIN: Duration = Duration::from_millis(200);
+/// How often the records are looked at although nothing changed.
+const UPKEEP: Duration = Duration::from_secs(5);
+/// How often old events are looked for.
+const FORGETTING: Duration = Duration::from_secs(300);
+
+/// Leads whenever this manager is the leader, for good.
+pub(crate) async fn lead(outreach: Outreach) {
+    let manager = &outreach.manager;
+    let leads = |status: &orc_store::Status| status.leader == Some(status.node);
+    loop {
+        if manager.store.wait(leads).await.is_err() {
+            return;
+        }
+        tracing::info!("this manager is now the leader");
+        let lost = manager.store.wait(|status| !leads(status));
+        tokio::select! {
+            lost = lost => {
+                // A closed store still reports its last leader.
+                if lost.is_err() {
+                    return;
+                }
+                tracing::info!("this manager is no longer the leader");
+            }
+            ended = govern(&outreach) => {
+                // It ends well for other times.
+                if let Err(error) = ended {
+                    tracing::warn!(%error, "run the leader's controllers");
+                    tokio::time::sleep(AGAIN).await;
+                }
+            }
+        }
+    }
+}
+
+/// Returns when something fails, or has to begin anew with other times.
+async fn govern(outreach: &Outreach) -> Result<()> {
+    let Outreach {
+        manager, identity, ..
+    } = outreach;
+    let (node, clock) = (&identity.record().node, identity.clock());
+    let cluster = manager.members.cluster().await?;
+    begin(manager).await?;
+    system::lead(&*manager.objects, node, clock.now()).await?;
+    let mut wanted = Settings::default();
+    let heartbeat = cluster.heartbeat;
+    wanted.nodes = Nodes::hearing(heartbeat);
+    let roots = manager.members.roots().await?;
+    wanted.namespaces.root_certificate = roots.trusted().concat();
+    let driver = Driver::start(manager.objects.clone(), clock.clone(), wanted).await?;
+    tokio::select! {
+        ended = driver.run() => ended,
+        ended = keep(manager, identity, heartbeat) => ended,
+        ended = outreach.run() => ended,
+        never = forget(manager, &*clock) => never,
+    }
+}
+
+/// Makes what every cluster has.
+async fn begin(manager: &Manager) -> Result<()> {
+    let networks = manager.members.cluster().await?.networks;
+    let port = orc_host::swarm::PORT;
+    system::begin(&*manager.objects, &settings(&networks), port).await?;
+    Ok(())
+}
+
+/// Lets old events go, again and again.
+async fn forget(manager: &Manager, clock: &dyn Clock) -> Result<()> {
+    loop {
+        if let Err(error) = forget_events(&*manager.objects, clock.now()).await {
+            tracing::debug!(%error, "delete expired events");
+        }
+        tokio::time::sleep(FORGETTING).await;
+    }
+}
+
+/// Keeps up what follows from the records, and tries again what fails, until there is another heartbeat.
+async fn keep(manager: &Manager, identity: &Identity, heartbeat: Duration) -> Result<()> {
+    let mut revision = manager.known.revision();
+    loop {
+        revision.mark_unchanged();
+        let record = identity.record();
+        let is_local_only = record.welcome.address.ip().is_loopback() || record.has_lost_address();
+        let local_port = is_local_only.then_some(record.listen.port());
+        if let Err(error) = keep_up(
+            &*manager.objects,
+            &manager.store,
+            &manager.members,
+            local_port,
+        )
+        .await
+        {
+            tracing::warn!(%error, "reconcile nodes");
+        }
+        // `kubectl delete service --all` takes the API's, too.
+        if let Err(error) = begin(manager).await {
+            tracing::warn!(%error, "reconcile the cluster's built-in objects");
+        }
+        if manager.members.cluster().await?.heartbeat != heartbeat {
+            return Ok(());
+        }
+        // Its sender lives as long as this manager.
+        let _ = tokio::time::timeout(UPKEEP, revision.changed()).await;
+    }
+}

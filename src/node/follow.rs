@@ -1,0 +1,290 @@
+//! Follows the Nodes for what they say about this one: where its managers are, what it is to be, and how its
+//! certificate should be.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use orc_base::{Error, Kind, Result};
+use orc_kube::joining::{self, Manager};
+use orc_kube::kinds::NODE;
+use orc_kube::membership::{Certified, Members, marks};
+use orc_kube::pki::identity::Role;
+use orc_kube::pki::peer::Peer;
+use orc_kube::pki::renewal;
+use orc_kube::remote::RemoteObjects;
+use orc_kube::{
+    ListOptions, Object, Objects, Patch, Scope, Target, WatchEvent, WatchOptions, WriteOptions,
+};
+use orc_store::RaftStore;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde_json::json;
+use tokio::sync::watch;
+
+use crate::node::{members, silence};
+use crate::record::{Fellow, Identity};
+
+/// A pause after a failure.
+const AGAIN: Duration = Duration::from_secs(1);
+/// After so many failures in a row a node asks for another certificate: who is refused for the one that it has may see
+/// no more than connections that end.
+const FAILURES: u32 = 3;
+/// How long a manager may have no leader before it asks others what became of it.
+const DOUBT: Duration = Duration::from_secs(3);
+/// How often a manager asks whether the cluster has begun again without it.
+const LOOK: Duration = Duration::from_secs(15);
+
+/// Why a node cannot go on as it is.
+#[derive(Debug)]
+pub(crate) enum Turn {
+    /// It has another role now, and a certificate for it.
+    Role,
+    /// It was removed from the cluster.
+    Removed,
+    /// It could not go on.
+    Again,
+    /// Its store has stopped, as it does when the disk is full.
+    StoreFailed,
+}
+
+/// What this node knows of the others, and how it keeps that.
+pub(crate) struct Follower {
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) objects: Arc<dyn Objects>,
+    pub(crate) api: Arc<RemoteObjects>,
+    /// A manager's store.
+    pub(crate) store: Option<RaftStore>,
+    /// Who belongs to the cluster, as a manager knows it.
+    pub(crate) members: Option<Members>,
+    /// How often this node says that it lives.
+    pub(crate) heartbeat: watch::Sender<Duration>,
+}
+
+impl Follower {
+    /// Follows until the node has to become something else.
+    pub(crate) async fn follow(&self) -> Turn {
+        let chance = u16::from_be_bytes(orc_base::id::random_bytes());
+        let mut failures = 0;
+        loop {
+            let due = match self.renewal_due(chance) {
+                Ok(due) => due,
+                Err(error) => {
+                    tracing::error!(%error, "read this node's certificate");
+                    DOUBT
+                }
+            };
+            let wants_renewal = tokio::select! {
+                heard = self.hear() => match heard {
+                    Ok(wants) => {
+                        failures = 0;
+                        wants
+                    }
+                    Err(error) => {
+                        tracing::debug!(%error, "watch nodes");
+                        tokio::time::sleep(AGAIN).await;
+                        failures += 1;
+                        error.kind() == Kind::Denied || failures % FAILURES == 0
+                    }
+                },
+                () = tokio::time::sleep(due.max(AGAIN)) => true,
+                () = self.is_left_out() => true,
+                () = self.is_refused() => true,
+                turn = self.is_outdated() => return turn,
+            };
+            if !wants_renewal {
+                continue;
+            }
+            let renewed = async { self.renew(&self.identity.door()?).await };
+            match renewed.await {
+                Ok(None) => {}
+                Ok(Some(turn)) => return turn,
+                Err(error) => {
+                    tracing::debug!(%error, "renew this node's certificate");
+                    tokio::time::sleep(AGAIN).await;
+                }
+            }
+        }
+    }
+
+    /// Ends when the other managers have nothing to say to this one for a while: who was made a worker, or was
+    /// removed, may not have heard it.
+    async fn is_left_out(&self) {
+        let Some(store) = &self.store else {
+            return std::future::pending().await;
+        };
+        loop {
+            let led = store.wait(|status| status.leader.is_some());
+            match tokio::time::timeout(DOUBT, led).await {
+                Err(_) => return,
+                // The store is being stopped.
+                Ok(Err(_)) => return std::future::pending().await,
+                Ok(Ok(_)) => {}
+            }
+            let _ = store.wait(|status| status.leader.is_none()).await;
+        }
+    }
+
+    /// Ends when the leader refuses this manager. One that could hear nothing while it was made a worker takes the
+    /// old leader for its own for good. Workers need not ask: the API ends their watches.
+    async fn is_refused(&self) {
+        if self.store.is_none() {
+            return std::future::pending().await;
+        }
+        let own = Target::new(&NODE, "", &self.identity.record().node);
+        loop {
+            tokio::time::sleep(DOUBT).await;
+            let asked = self.objects.get(&own, "").await.map_err(Error::from);
+            if asked.is_err_and(|error| error.kind() == Kind::Denied) {
+                return;
+            }
+        }
+    }
+
+    fn renewal_due(&self, chance: u16) -> Result<Duration> {
+        let record = self.identity.record();
+        let leaf = CertificateDer::from_pem_slice(record.welcome.answer.chain.as_bytes())
+            .map_err(|_| Error::internal("invalid PEM data"))?;
+        let peer = Peer::read(&leaf)?;
+        let due = renewal::due(peer.not_before, peer.not_after, chance);
+        Ok(due.since(self.identity.clock().now()))
+    }
+
+    /// Listens to the Nodes; whether they say that this one needs another certificate.
+    async fn hear(&self) -> Result<bool> {
+        let scope = Scope::all(&NODE);
+        let list = self.objects.list(&scope, &ListOptions::default()).await?;
+        let named = |node: Object| (node.name().to_owned(), node);
+        let mut nodes: BTreeMap<String, Object> = list.items.into_iter().map(named).collect();
+        let options = WatchOptions {
+            version: list.version,
+            ..WatchOptions::default()
+        };
+        let mut watch = self.objects.watch(&scope, &options).await?;
+        loop {
+            if self.learn(&nodes).await? {
+                return Ok(true);
+            }
+            match watch.next().await.transpose()? {
+                None => return Ok(false),
+                Some(WatchEvent::Bookmark(_)) => {}
+                Some(WatchEvent::Deleted(node)) => drop(nodes.remove(node.name())),
+                Some(WatchEvent::Added(node) | WatchEvent::Modified(node)) => {
+                    nodes.insert(node.name().to_owned(), node);
+                }
+            }
+        }
+    }
+
+    async fn learn(&self, nodes: &BTreeMap<String, Object>) -> Result<bool> {
+        let managers = nodes.values().filter(|node| is_manager(node));
+        let managers = managers.filter_map(|node| {
+            let address = node.annotations().get(marks::ADDRESS).copied()?;
+            Some(Manager {
+                node: node.name().to_owned(),
+                address: address.parse().ok()?,
+            })
+        });
+        self.identity.set_managers(managers.collect())?;
+        self.identity
+            .set_nodes(nodes.values().map(fellow).collect());
+        self.api.set_members(members(&self.identity)?);
+        let record = self.identity.record();
+        // It was removed, perhaps.
+        let Some(own) = nodes.get(&record.node) else {
+            return Ok(true);
+        };
+        if is_manager(own) != (record.role() == Role::Manager) {
+            return Ok(true);
+        }
+        let is = Certified::of(&record.welcome.answer)?.to_string();
+        let annotations = own.annotations();
+        let every = annotations.get(marks::HEARTBEAT);
+        if let Some(every) = every.and_then(|every| every.parse().ok()) {
+            let every = Duration::from_millis(every);
+            self.heartbeat.send_replace(every);
+            self.api.set_silence(silence(every));
+        }
+        if annotations
+            .get(marks::ROOTS)
+            .is_some_and(|wanted| *wanted != is)
+        {
+            return Ok(true);
+        }
+        if annotations.get(marks::CERTIFIED) != Some(&is.as_str()) {
+            let patch = json!({ "metadata": { "annotations": { marks::CERTIFIED: is } } });
+            let target = Target::new(&NODE, "", &record.node);
+            let options = WriteOptions::by("orc-node");
+            self.objects
+                .patch(&target, &Patch::Merge(patch), &options)
+                .await?;
+        }
+        Ok(false)
+    }
+
+    /// Ends when the cluster has begun again without this manager, which may have found a majority with others
+    /// who were left behind.
+    async fn is_outdated(&self) -> Turn {
+        loop {
+            tokio::time::sleep(LOOK).await;
+            match self.look_for_newer().await {
+                Ok(Some(turn)) => return turn,
+                Ok(None) => {}
+                Err(error) => {
+                    tracing::debug!(%error, "check whether the cluster was recovered without this manager");
+                }
+            }
+        }
+    }
+
+    async fn look_for_newer(&self) -> Result<Option<Turn>> {
+        let Some(members) = &self.members else {
+            return Ok(None);
+        };
+        let (own, door) = (members.beginnings().await?, self.identity.door()?);
+        let node = self.identity.record().node;
+        for manager in door.managers.iter().filter(|other| other.node != node) {
+            let other = door.to(manager);
+            // Who does not answer is asked again.
+            if joining::beginnings(&other)
+                .await
+                .is_ok_and(|theirs| theirs > own)
+            {
+                return self.renew(&other).await;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Gets the next certificate.
+    async fn renew(&self, door: &joining::ManagerClient) -> Result<Option<Turn>> {
+        let record = self.identity.record();
+        let renewed = joining::renew(door, record.place()).await?;
+        let Some((welcome, key)) = renewed else {
+            return Ok(Some(Turn::Removed));
+        };
+        let is_same =
+            welcome.answer.role == record.role() && welcome.member == record.welcome.member;
+        self.identity.take(welcome, key)?;
+        Ok((!is_same).then_some(Turn::Role))
+    }
+}
+
+/// A node as its Node tells it.
+fn fellow(node: &Object) -> (String, Fellow) {
+    let numbers = node.annotations().get(marks::CERTIFICATES).copied();
+    let numbers = numbers.unwrap_or_default().split(',');
+    let fellow = Fellow {
+        role: match is_manager(node) {
+            true => Role::Manager,
+            false => Role::Worker,
+        },
+        certificates: numbers.map(str::to_owned).collect(),
+    };
+    (node.name().to_owned(), fellow)
+}
+
+fn is_manager(node: &Object) -> bool {
+    node.labels().contains_key(marks::MANAGER)
+}

@@ -1,0 +1,97 @@
+//! The previous release's member record, snapshot, raft log and backup open without loss.
+//!
+//! No daemon runs on them, because the recorded certificates expire.
+
+use std::sync::Arc;
+
+use orc_base::clock::SystemClock;
+use orc_cluster::swarm::Swarm;
+use orc_host::swarm::{Services, SourceKind};
+use orc_kube::LocalObjects;
+use orc_kube::calls::Calls;
+use orc_kube::membership::{ClusterRecord, NodeRecord};
+use orc_kube::pki::rotation::Roots;
+use orc_kube::pki::token::TokenRecord;
+use orc_store::{Loopback, Options, RaftStore, Range, Read, Store};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::fixtures::{self, assert_preserved, documents};
+use crate::manager::settings;
+use crate::node::Nodes;
+use crate::record::{Identity, Record};
+
+/// Checks the values below a key prefix, of which there is at least one.
+async fn assert_stored<T: Serialize + DeserializeOwned>(store: &RaftStore, prefix: &str) {
+    let range = Range {
+        prefix: prefix.into(),
+        ..Range::default()
+    };
+    let entries = store.list(&range, Read::Latest).await.unwrap().entries;
+    assert!(!entries.is_empty(), "{prefix} is lost");
+    for entry in entries {
+        let recorded: Value = serde_json::from_slice(&entry.value).unwrap();
+        let decoded: T = serde_json::from_slice(&entry.value).unwrap();
+        assert_preserved(prefix, &recorded, &json!(decoded));
+    }
+}
+
+/// Opens a store and checks what both the snapshot and the backup hold.
+async fn open(options: Options, identity: &Arc<Identity>) -> (RaftStore, Swarm) {
+    let record = identity.record();
+    let transport = Loopback::default().of(options.node);
+    let store = RaftStore::open(options, transport).await.unwrap();
+    assert_stored::<ClusterRecord>(&store, "/orc/cluster").await;
+    assert_stored::<NodeRecord>(&store, "/orc/nodes/").await;
+    assert_stored::<Roots>(&store, "/orc/roots").await;
+    assert_stored::<TokenRecord>(&store, "/orc/tokens/").await;
+
+    let clock = Arc::new(SystemClock);
+    let settings = settings(&record.welcome.networks);
+    let objects = Arc::new(LocalObjects::new(
+        Arc::new(store.clone()),
+        clock.clone(),
+        settings,
+    ));
+    let nodes = Arc::new(Nodes(objects.clone(), identity.clone()));
+    let calls = Calls::new(record.cluster(), identity.client().unwrap(), nodes);
+    let swarm = Swarm::new(objects, Arc::new(calls), clock);
+    let secrets = swarm.list_sources(SourceKind::Secret).await.unwrap();
+    assert_eq!(secrets[0].spec.name, "password");
+    (store, swarm)
+}
+
+#[tokio::test]
+async fn released_store_and_backup_open() {
+    fixtures::assert_round_trip::<Record>("records/member.json");
+    let identity = Identity::load(&fixtures::path("records"), Arc::new(SystemClock));
+    let identity = identity.unwrap().unwrap();
+    let record = identity.record();
+    let directory = tempfile::tempdir().unwrap();
+    fixtures::extract("cluster.tar.gz", directory.path());
+    let path = |name| directory.path().join(name);
+    let cluster = record.welcome.store.parse().unwrap();
+    let options = |name| Options::new(record.number().unwrap(), cluster, path(name));
+    let (store, swarm) = open(options("store"), &identity).await;
+    // The service and its task are only in the log.
+    let service = json!(swarm.inspect_service("api").await.unwrap());
+    assert_preserved(
+        "service",
+        &documents("api/service.json")[0]["OrcService"],
+        &service,
+    );
+    let task = json!(swarm.list_tasks().await.unwrap()[0]);
+    assert_preserved(
+        "task",
+        &documents("api/task-list.json")[0][0]["OrcTask"],
+        &task,
+    );
+    store.stop().await.unwrap();
+
+    let key = std::fs::read_to_string(path("backup.key")).unwrap();
+    let mut backup = std::fs::File::open(path("backup")).unwrap();
+    orc_store::restore(&mut backup, &key, &options("restored")).unwrap();
+    let (store, _) = open(options("restored"), &identity).await;
+    store.stop().await.unwrap();
+}

@@ -1,0 +1,66 @@
+//! What is left to do when a machine is no longer a node.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::{Clock, Result};
+use orc_engine::Engine;
+use orc_host::Host;
+use orc_host::container::{ContainerFilter, RemoveOptions};
+use orc_host::{Containers as _, Sandboxes as _};
+use orc_kube::joining;
+
+use crate::record::Identity;
+
+/// The label by which containers and sandboxes of pods are known.
+const POD: &str = "io.kubernetes.pod.uid";
+/// How long the others may take to hear of it.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Tells the managers, if they can be reached; otherwise someone has to remove the node there.
+pub(crate) async fn tell(directory: &Path, clock: Arc<dyn Clock>) {
+    let tell = async {
+        match Identity::load(directory, clock)? {
+            Some(identity) => joining::leave(&identity.door()?).await,
+            None => Ok(()),
+        }
+    };
+    match tokio::time::timeout(PATIENCE, tell).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::warn!(%error, "notify the managers that this node is leaving"),
+        Err(_) => tracing::warn!("timed out notifying the managers that this node is leaving"),
+    }
+}
+
+/// Removes all pods from the machine, and then their network.
+pub(crate) async fn clear(engine: &Engine) {
+    if let Err(error) = remove_pods(engine).await {
+        tracing::warn!(%error, "remove this node's pods");
+    }
+    engine.set_cluster_port(None).await;
+    if let Err(error) = engine.set_cluster_network(None).await {
+        tracing::warn!(%error, "remove the cluster network");
+    }
+}
+
+async fn remove_pods(host: &dyn Host) -> Result<()> {
+    let filter = ContainerFilter {
+        all: true,
+        labels: vec![(POD.to_owned(), None)],
+        ..ContainerFilter::default()
+    };
+    let options = RemoveOptions {
+        force: true,
+        volumes: true,
+    };
+    for container in host.list_containers(&filter).await? {
+        host.remove_container(&container.id, options).await?;
+    }
+    for sandbox in host.list_sandboxes().await? {
+        if sandbox.spec.labels.contains_key(POD) {
+            host.remove_sandbox(&sandbox.id).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,106 @@
+//! Where a node accepts connections: its configured address, and two that outlive a change of it.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use orc_base::{Error, Result};
+use orc_kube::membership::Members;
+use orc_kube::port::{self, AlpnHandler, Stop};
+use tokio::net::{TcpListener, TcpSocket};
+
+use crate::addresses::is_local;
+
+const RETRY: Duration = Duration::from_millis(500);
+const BACKLOG: u32 = 1024;
+
+/// A node's sockets.
+pub(crate) struct Listeners {
+    /// The configured one, and then one on loopback if that is another address.
+    pub(crate) sockets: Vec<TcpListener>,
+    /// Where the node reaches itself.
+    pub(crate) local: SocketAddr,
+}
+
+impl Listeners {
+    /// With `is_restart`, the machine need not have the address any more.
+    pub(crate) async fn bind(listen: SocketAddr, is_restart: bool) -> Result<Self> {
+        let main = match TcpListener::bind(listen).await {
+            Err(error) if is_restart && error.kind() == ErrorKind::AddrNotAvailable => {
+                free_bind(listen)
+            }
+            bound => bound,
+        };
+        let mut sockets = vec![main.map_err(|error| explain(error, listen))?];
+        let mut local = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), listen.port());
+        if listen.ip().is_loopback() {
+            local = listen;
+        } else if !listen.ip().is_unspecified() {
+            match TcpListener::bind(local).await {
+                Ok(socket) => sockets.push(socket),
+                Err(_) => local = listen,
+            }
+        }
+        Ok(Self { sockets, local })
+    }
+}
+
+/// Serves the pods of a manager that listens on one address only, at their gateway.
+pub(crate) async fn serve_pods(
+    members: Members,
+    node: String,
+    port: u16,
+    doors: Vec<AlpnHandler>,
+    stop: Stop,
+) {
+    let find = async || -> Result<_> {
+        let networks = members.cluster().await?.networks;
+        let own = members
+            .nodes()
+            .await?
+            .into_iter()
+            .find(|(name, _)| *name == node);
+        let (_, own) = own.ok_or_else(|| Error::not_found("this node was removed"))?;
+        let socket = free_bind((networks.gateway_of(own.share), port).into())?;
+        Ok((socket, networks, own.share))
+    };
+    let (socket, networks, share) = loop {
+        match find().await {
+            Ok(found) => break found,
+            Err(error) => tracing::debug!(%error, "listen for API connections from pods"),
+        }
+        tokio::time::sleep(RETRY).await;
+    };
+    // Linux accepts packets for the gateway on any interface, and other hosts were not meant to get in.
+    let is_own = move |peer: IpAddr| {
+        let prefix = |address: Ipv4Addr| address.to_bits() >> (32 - networks.share);
+        matches!(peer, IpAddr::V4(peer) if prefix(peer) == prefix(networks.gateway_of(share)))
+            || is_local(peer)
+    };
+    if let Err(error) = port::serve_only(socket, doors, stop, is_own).await {
+        tracing::error!(%error, "serve the API to pods");
+    }
+}
+
+/// Listens on an IPv4 address that no interface has yet (`IP_FREEBIND` in ip(7)).
+fn free_bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    rustix::net::sockopt::set_ip_freebind(&socket, true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+/// Why a node cannot listen, and what helps.
+pub(crate) fn explain(error: std::io::Error, place: SocketAddr) -> Error {
+    let why = match error.kind() {
+        ErrorKind::AddrInUse => {
+            "address already in use: stop the process that uses it, or choose another port"
+        }
+        ErrorKind::AddrNotAvailable => {
+            "address is not assigned to this host: choose a local address"
+        }
+        _ => return Error::from(error).within(format!("listen on {place}")),
+    };
+    Error::conflict(format!("listen on {place}: {why} with `--listen-addr`"))
+}

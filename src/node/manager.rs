@@ -1,0 +1,176 @@
+//! What only managers have: the store, the API over it, and the door by which machines come and go.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use orc_base::{Context, Error, Kind, Result};
+use orc_kube::auth::authenticator::Authenticator;
+use orc_kube::auth::jwt::Keys;
+use orc_kube::calls::Calls;
+use orc_kube::joining::{self, JoinServer};
+use orc_kube::link::{self, Link, MemberAddress};
+use orc_kube::membership::{Known, Members, Networks};
+use orc_kube::pki::tls::ClientCertificates::{Accepted, Required};
+use orc_kube::pki::trust::open_gate;
+use orc_kube::port::AlpnHandler;
+use orc_kube::server::service::Service;
+use orc_kube::server::state::Parts;
+use orc_kube::server::{audit, listen};
+use orc_kube::{LocalObjects, Settings};
+use orc_store::{ClusterId, Options, RaftStore, Store, Timing};
+use rustix::fs::FallocateFlags;
+
+use crate::metrics;
+use crate::record::Identity;
+
+/// Watches of the API at once, at most.
+const MAX_WATCHES: usize = 10_000;
+/// The free space that the store needs to open.
+const MIN_FREE_MIB: u64 = 8;
+
+/// A manager's part.
+#[derive(Clone)]
+pub(crate) struct Manager {
+    /// What the cluster remembers.
+    pub(crate) store: RaftStore,
+    /// Who belongs to it.
+    pub(crate) members: Members,
+    /// The same, from memory.
+    pub(crate) known: Arc<Known>,
+    /// Its objects.
+    pub(crate) objects: Arc<LocalObjects>,
+}
+
+impl Manager {
+    /// Opens the store below `directory`.
+    pub(crate) async fn open(
+        directory: &Path,
+        identity: &Identity,
+        timing: Timing,
+    ) -> Result<Self> {
+        let record = identity.record();
+        let number = record.number()?;
+        let directory = store_directory(directory);
+        // One that is there knows best: it may have begun again.
+        let store = match ClusterId::of_directory(&directory)? {
+            Some((store, _)) => store,
+            None => record.welcome.store.parse()?,
+        };
+        let mut options = Options::new(number, store, directory);
+        options.timing = timing;
+        options.address = address(&record.node, record.welcome.address);
+        let link = Link::new(number, record.cluster(), identity.client()?);
+        let store = RaftStore::open(options, Arc::new(link))
+            .await
+            .context(|| "open the cluster store")?;
+        let shared: Arc<dyn Store> = Arc::new(store.clone());
+        let clock = identity.clock();
+        Ok(Self {
+            members: Members::new(shared.clone(), clock.clone()),
+            known: Arc::new(Known::follow(shared.clone())),
+            objects: Arc::new(LocalObjects::new(
+                shared,
+                clock,
+                settings(&record.welcome.networks),
+            )),
+            store,
+        })
+    }
+
+    /// What a manager answers on its port, the API first. Pods' tokens are checked by `keys`.
+    pub(crate) fn doors(
+        &self,
+        identity: &Identity,
+        calls: &Calls,
+        keys: Keys,
+    ) -> Result<Vec<AlpnHandler>> {
+        let clock = identity.clock();
+        let (objects, store) = (self.objects.clone(), self.store.clone());
+        let others = calls.clone();
+        let service = Service::new(Parts {
+            objects: objects.clone(),
+            authenticator: Authenticator::new(objects, keys, self.known.gate(), clock.clone()),
+            node_streams: Arc::new(calls.clone()),
+            clock,
+            audit: audit::to_log(),
+            ready: Box::new(move || match store.status().leader {
+                Some(_) => Ok(()),
+                None => Err(Error::unavailable("the cluster has no leader")),
+            }),
+            figures: metrics::of(Some(self.store.clone())),
+            node_figures: Box::new(move |node| {
+                let (others, node) = (others.clone(), node.to_owned());
+                Box::pin(async move { others.figures(&node).await })
+            }),
+            max_watches: MAX_WATCHES,
+        });
+        let porter = JoinServer {
+            members: self.members.clone(),
+            store: self.store.clone(),
+            objects: self.objects.clone(),
+        };
+        let door = |protocols, gate, clients, answer| {
+            let tls = identity.server(gate, clients, protocols)?;
+            Ok::<_, Error>(AlpnHandler {
+                protocols,
+                tls,
+                answer,
+            })
+        };
+        let gate = self.known.gate();
+        let api = Arc::new(listen::Api(service));
+        let part = Arc::new(link::Serve(Arc::new(self.store.clone())));
+        Ok(vec![
+            door(listen::PROTOCOLS, gate.clone(), Accepted, api)?,
+            door(&[link::PROTOCOL], gate, Required, part)?,
+            door(
+                &[joining::PROTOCOL],
+                open_gate(),
+                Accepted,
+                Arc::new(porter),
+            )?,
+        ])
+    }
+}
+
+/// Fails while the disk is so full that the store would stop again as soon as it was opened.
+pub(crate) fn check_space(directory: &Path) -> Result<()> {
+    // statvfs(2) knows neither quotas nor how many of the reserved blocks root may use.
+    let probe = directory.join("space-probe");
+    let allocated = std::fs::File::create(&probe).and_then(|file| {
+        std::fs::remove_file(&probe)?;
+        Ok(rustix::fs::fallocate(
+            file,
+            FallocateFlags::empty(),
+            0,
+            MIN_FREE_MIB << 20,
+        )?)
+    });
+    match allocated.map_err(Error::from) {
+        Err(error) if error.kind() == Kind::Exhausted => Err(Error::exhausted(format!(
+            "no space left on the filesystem of {}; the manager resumes when {MIN_FREE_MIB} MiB are free",
+            directory.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Where a manager is, as the store keeps it.
+pub(crate) fn address(node: &str, place: SocketAddr) -> String {
+    let node = node.to_owned();
+    MemberAddress { node, place }.to_string()
+}
+
+/// Where the store is.
+pub(crate) fn store_directory(directory: &Path) -> PathBuf {
+    directory.join("store")
+}
+
+/// What the API is told of a cluster's addresses.
+pub(crate) fn settings(networks: &Networks) -> Settings {
+    Settings {
+        service_network: networks.services,
+        ..Settings::default()
+    }
+}

@@ -1,0 +1,116 @@
+//! What every node has: the agent that runs pods, the way to other nodes, and its images for them.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::StreamExt as _;
+use orc_base::{Context as _, Error, Result};
+use orc_cluster::agent::Peers;
+use orc_docker::client::Dial;
+use orc_host::Host;
+use orc_host::Images as _;
+use orc_host::sandbox::Connection;
+use orc_host::stream::{Bytes, Stream};
+use orc_kube::calls::{Calls, Find, Images};
+use orc_kube::kinds::NODE;
+use orc_kube::membership::marks;
+use orc_kube::remote::{Member, RemoteObjects};
+use orc_kube::server::streams::node::Log;
+use orc_kube::{Object, Objects, Target};
+use rustls::pki_types::ServerName;
+
+use crate::record::{Identity, server_name};
+
+/// Finds nodes by what their Nodes say.
+pub(crate) struct Nodes(pub(crate) Arc<dyn Objects>, pub(crate) Arc<Identity>);
+
+#[async_trait]
+impl Find for Nodes {
+    async fn find(&self, node: &str) -> Result<SocketAddr> {
+        if node == self.1.record().node {
+            return Ok(self.1.local());
+        }
+        let found = self.0.get(&Target::new(&NODE, "", node), "0").await?;
+        let address = found.annotations().get(marks::ADDRESS).copied();
+        let address = address.and_then(|address| address.parse().ok());
+        address.ok_or_else(|| Error::unavailable("the node's address is unknown"))
+    }
+}
+
+/// Gives this machine's images to other nodes.
+pub(crate) struct OwnImages(pub(crate) Arc<dyn Host>);
+
+#[async_trait]
+impl Images for OwnImages {
+    async fn image(&self, name: &str) -> Result<Log> {
+        // Looked for first: an archive that ends early says less.
+        self.0.inspect_image(name).await?;
+        self.0.save_images(&[name.to_owned()]).await
+    }
+}
+
+/// The daemon of another node, as a manager reaches it.
+pub(crate) struct OtherDaemon {
+    pub(crate) calls: Calls,
+    pub(crate) node: String,
+}
+
+#[async_trait]
+impl Dial for OtherDaemon {
+    async fn dial(&self) -> Result<Box<dyn Connection>> {
+        Ok(Box::new(self.calls.daemon(&self.node).await?))
+    }
+}
+
+impl fmt::Display for OtherDaemon {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "node {}", self.node)
+    }
+}
+
+/// What the agent needs of others.
+pub(crate) struct Others {
+    pub(crate) calls: Calls,
+    pub(crate) api: Arc<RemoteObjects>,
+}
+
+#[async_trait]
+impl Peers for Others {
+    async fn image(&self, node: &str, name: &str) -> Result<Stream<Bytes>> {
+        Ok(self.calls.image(node, name).await?.boxed())
+    }
+
+    async fn token(&self, namespace: &str, account: &str, request: Object) -> Result<Object> {
+        Ok(self.api.token(namespace, account, &request).await?)
+    }
+}
+
+/// The managers as the API's client wants them: itself first, the others in an order of its own, so that not
+/// all nodes ask the same one.
+pub(crate) fn members(identity: &Identity) -> Result<Vec<Member>> {
+    let record = identity.record();
+    let mut managers = identity.managers();
+    managers.sort_by_cached_key(|manager| {
+        let place = orc_cluster::id::of(&format!("{} {}", record.node, manager.node));
+        (manager.node != record.node, place)
+    });
+    let members = managers.into_iter().map(|manager| {
+        let name = server_name(record.cluster(), &manager.node)?;
+        let name = ServerName::try_from(name).map_err(|error| Error::invalid(error.to_string()));
+        Ok(Member {
+            address: manager.address,
+            name: name
+                .context(|| format!("build the TLS server name of manager {}", manager.node))?,
+        })
+    });
+    members.collect()
+}
+
+/// How long a manager may be silent before another one is asked: nodes that say so often that they live are not held
+/// for dead until then.
+pub(crate) fn silence(heartbeat: Duration) -> Duration {
+    heartbeat * 3 / 2
+}

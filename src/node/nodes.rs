@@ -1,0 +1,225 @@
+//! Nodes as Swarm's users know them, over the cluster's Nodes.
+
+use orc_base::{Error, Kind, Result};
+use orc_cluster::marks::DRAINED;
+use orc_host::swarm::{self, Availability, ManagerStatus, Node, NodeSpec, NodeState};
+use orc_kube::joining::new_member;
+use orc_kube::kinds::NODE;
+use orc_kube::membership::marks;
+use orc_kube::pki::identity::Role;
+use orc_kube::{
+    DeleteOptions, ListOptions, Object, Objects, Patch, Quantity, Scope, Target, WriteOptions,
+};
+use orc_store::Status;
+use serde_json::{Map, Value, json};
+
+use crate::manager::Manager;
+
+/// Labels below these domains are not the user's.
+const SYSTEM: [&str; 2] = ["kubernetes.io", "orc.dev"];
+
+/// A node's id, which follows from its name: managers, workers and tasks agree on it without asking.
+pub(crate) fn id(name: &str) -> String {
+    orc_cluster::id::of(name)
+}
+
+/// How many there are, if that can be told.
+pub(crate) async fn count(objects: &dyn Objects) -> usize {
+    let options = ListOptions {
+        version: "0".to_owned(),
+        ..ListOptions::default()
+    };
+    let list = objects.list(&Scope::all(&NODE), &options).await;
+    list.map_or(0, |list| list.items.len())
+}
+
+/// All nodes, in order of name.
+pub(crate) async fn list(manager: &Manager) -> Result<Vec<Node>> {
+    let list = manager
+        .objects
+        .list(&Scope::all(&NODE), &ListOptions::default())
+        .await?;
+    let records = manager.members.nodes().await?;
+    let status = manager.store.status();
+    let nodes = list.items.iter().map(|object| {
+        let mut records = records.iter();
+        let record = records.find(|(name, _)| name == object.name());
+        let seat = record.and_then(|(_, record)| record.member);
+        lift(object, seat, &status)
+    });
+    Ok(nodes.collect())
+}
+
+fn lift(object: &Object, seat: Option<u64>, status: &Status) -> Node {
+    let labels = object.labels().into_iter();
+    let own = labels.filter(|(key, _)| !is_system(key));
+    let ready = object.list(&["status", "conditions"]).iter();
+    let ready = ready.clone().find(|condition| condition["type"] == "Ready");
+    let state = match ready.map(|ready| &ready["status"]) {
+        Some(Value::String(text)) if text == "True" => NodeState::Ready,
+        Some(_) => NodeState::Down,
+        None => NodeState::Unknown,
+    };
+    let address = object.annotations().get(marks::ADDRESS).copied();
+    let address: Option<std::net::SocketAddr> = address.and_then(|text| text.parse().ok());
+    let info = |field| object.text(&["status", "nodeInfo", field]).to_owned();
+    let amount = |of| {
+        let text = object.text(&["status", "capacity", of]);
+        text.parse::<Quantity>().ok()
+    };
+    Node {
+        id: id(object.name()),
+        name: object.name().to_owned(),
+        version: object.resource_version().parse().unwrap_or(0),
+        created: object
+            .text(&["metadata", "creationTimestamp"])
+            .parse()
+            .unwrap_or_default(),
+        spec: NodeSpec {
+            labels: own
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect(),
+            is_manager: object.labels().contains_key(marks::MANAGER),
+            availability: availability(object),
+        },
+        state,
+        message: match state {
+            NodeState::Down => ready
+                .and_then(|ready| ready["message"].as_str())
+                .unwrap_or_default()
+                .to_owned(),
+            _ => String::new(),
+        },
+        address: address.map(|address| address.ip()),
+        manager: seat.zip(address).map(|(seat, address)| ManagerStatus {
+            is_leader: status.leader == Some(seat),
+            is_reachable: state == NodeState::Ready || status.node == seat,
+            address,
+        }),
+        architecture: info("architecture"),
+        engine_version: info("containerRuntimeVersion").replacen("orc://", "", 1),
+        nano_cpus: amount("cpu").map_or(0, |cpu| cpu.millis().unsigned_abs() * 1_000_000),
+        memory_bytes: amount("memory").map_or(0, |memory| memory.value().unsigned_abs()),
+    }
+}
+
+fn is_system(label: &str) -> bool {
+    let domain = label.split_once('/').map_or("", |(domain, _)| domain);
+    let mut system = SYSTEM.iter();
+    system.any(|own| domain == *own || domain.ends_with(&format!(".{own}")))
+}
+
+fn availability(node: &Object) -> Availability {
+    let mut taints = node.list(&["spec", "taints"]).iter();
+    match (
+        taints.any(|taint| taint["key"] == DRAINED),
+        node.flag(&["spec", "unschedulable"]),
+    ) {
+        (true, _) => Availability::Drain,
+        (false, true) => Availability::Pause,
+        (false, false) => Availability::Active,
+    }
+}
+
+async fn find(manager: &Manager, typed: &str) -> Result<Node> {
+    let nodes = list(manager).await?;
+    let found = swarm::find(&nodes, typed, |node| (&node.id, &node.name));
+    found
+        .cloned()
+        .ok_or_else(|| Error::not_found(format!("node {typed} not found")))
+}
+
+/// Makes a node what someone wants.
+pub(crate) async fn update(manager: &Manager, typed: &str, spec: &NodeSpec) -> Result<()> {
+    let node = find(manager, typed).await?;
+    if let Some(key) = spec.labels.keys().find(|key| is_system(key)) {
+        return Err(Error::invalid(format!(
+            "label {key} is reserved by the cluster: choose another name"
+        )));
+    }
+    if spec.is_manager != node.spec.is_manager {
+        let (role, member) = match spec.is_manager {
+            true => (Role::Manager, Some(new_member())),
+            false => (Role::Worker, None),
+        };
+        manager.members.set_role(&node.name, role, member).await?;
+    }
+    let mut labels: Map<String, Value> = Map::new();
+    let gone = node
+        .spec
+        .labels
+        .keys()
+        .filter(|key| !spec.labels.contains_key(*key));
+    labels.extend(gone.map(|key| (key.clone(), Value::Null)));
+    labels.extend(
+        spec.labels
+            .iter()
+            .map(|(key, value)| (key.clone(), json!(value))),
+    );
+    if !labels.is_empty() {
+        let patch = json!({ "metadata": { "labels": labels } });
+        write(&*manager.objects, &node.name, patch).await?;
+    }
+    set_availability(&*manager.objects, &node.name, spec.availability).await
+}
+
+async fn write(objects: &dyn Objects, node: &str, patch: Value) -> Result<()> {
+    let target = Target::new(&NODE, "", node);
+    let options = WriteOptions::by("orc-swarm");
+    objects
+        .patch(&target, &Patch::Merge(patch), &options)
+        .await?;
+    Ok(())
+}
+
+/// Lets a node take tasks, or not.
+pub(crate) async fn set_availability(
+    objects: &dyn Objects,
+    name: &str,
+    wanted: Availability,
+) -> Result<()> {
+    let node = objects.get(&Target::new(&NODE, "", name), "").await?;
+    if availability(&node) == wanted {
+        return Ok(());
+    }
+    let mut taints = node.list(&["spec", "taints"]).to_vec();
+    taints.retain(|taint| taint["key"] != DRAINED);
+    if wanted == Availability::Drain {
+        taints.push(json!({ "key": DRAINED, "effect": "NoExecute" }));
+    }
+    let patch = json!({ "spec": {
+        "unschedulable": wanted != Availability::Active,
+        "taints": taints,
+    } });
+    write(objects, name, patch).await
+}
+
+/// Takes a node out of the cluster: its certificate is refused from now on.
+pub(crate) async fn remove(manager: &Manager, typed: &str, force: bool) -> Result<()> {
+    let node = find(manager, typed).await?;
+    if node.spec.is_manager {
+        return Err(Error::conflict(format!(
+            "node {} is a manager and a member of the raft group: demote it first with `orc node demote {0}`",
+            node.name
+        )));
+    }
+    if node.state == NodeState::Ready && !force {
+        return Err(Error::conflict(format!(
+            "node {} is not down and can't be removed: run `orc swarm leave` on that node, or use `--force`",
+            node.name
+        )));
+    }
+    match manager.members.remove(&node.name).await {
+        Err(error) if error.kind() != Kind::NotFound => return Err(error),
+        _ => {}
+    }
+    let target = Target::new(&NODE, "", &node.name);
+    match manager
+        .objects
+        .delete(&target, &DeleteOptions::default())
+        .await
+    {
+        Err(status) if status.code() != 404 => Err(status.into()),
+        _ => Ok(()),
+    }
+}

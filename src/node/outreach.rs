@@ -1,0 +1,109 @@
+//! What the leader does for nodes that cannot do it themselves: it tells lost workers where the
+//! managers are, and reports the volumes of nodes that run the previous release.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use orc_base::{Error, Result};
+use orc_cluster::volume::inventory::{self, Inventory};
+use orc_docker::Client;
+use orc_host::Volumes as _;
+use orc_kube::calls::Calls;
+use orc_kube::kinds::NODE;
+use orc_kube::membership::marks;
+use orc_kube::pki::identity::{NodeIdentity, Role};
+use orc_kube::{
+    ListOptions, Object, Objects, Patch, Scope, Target, WriteOptions, announce, joining,
+};
+use serde_json::json;
+
+use crate::manager::Manager;
+use crate::node::OtherDaemon;
+use crate::record::Identity;
+
+const INTERVAL: Duration = Duration::from_secs(3);
+
+#[derive(Clone)]
+pub(crate) struct Outreach {
+    pub(crate) manager: Manager,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) calls: Calls,
+}
+
+impl Outreach {
+    pub(crate) async fn run(&self) -> Result<()> {
+        loop {
+            self.visit_all(false).await?;
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    /// With `has_moved`, also the workers that are not yet known to be lost.
+    pub(crate) async fn visit_all(&self, has_moved: bool) -> Result<()> {
+        let nodes = self
+            .manager
+            .objects
+            .list(&Scope::all(&NODE), &ListOptions::default())
+            .await?;
+        let visits = nodes.items.iter().map(async |node| {
+            let conditions = node.list(&["status", "conditions"]);
+            let is_ready = conditions
+                .iter()
+                .any(|one| one["type"] == "Ready" && one["status"] == "True");
+            let visit = async {
+                if is_ready && !has_moved {
+                    self.report_volumes(node).await
+                } else {
+                    self.announce(node).await
+                }
+            };
+            if let Ok(Err(error)) = tokio::time::timeout(INTERVAL, visit).await {
+                tracing::debug!(node = node.name(), %error, "cannot reach a node");
+            }
+        });
+        join_all(visits).await;
+        Ok(())
+    }
+
+    async fn announce(&self, node: &Object) -> Result<()> {
+        let address = node
+            .annotation(marks::ADDRESS)
+            .and_then(|text| text.parse().ok());
+        let Some(address) = address.filter(|_| node.label(marks::MANAGER).is_none()) else {
+            return Ok(());
+        };
+        let members = self.manager.members.nodes().await?.into_iter();
+        let managers = members.filter(|(_, record)| record.role == Role::Manager);
+        let managers = Vec::from_iter(managers.map(|(node, record)| joining::Manager {
+            node,
+            address: record.address,
+        }));
+        let worker =
+            NodeIdentity::new(self.identity.record().cluster(), node.name(), Role::Worker)?;
+        announce::send(self.identity.client()?, &worker, address, &managers).await
+    }
+
+    async fn report_volumes(&self, node: &Object) -> Result<()> {
+        let reported = node.annotation(inventory::ANNOTATION);
+        if reported
+            .is_some_and(|text| !Inventory::parse(text).is_some_and(|inventory| inventory.polled))
+        {
+            return Ok(());
+        }
+        let daemon = Client::through(OtherDaemon {
+            calls: self.calls.clone(),
+            node: node.name().to_owned(),
+        });
+        let mut found = Inventory::of(&daemon.list_volumes().await?);
+        found.polled = true;
+        // The version keeps this from overwriting the report of a node that was just upgraded.
+        let patch = Patch::Merge(json!({ "metadata": {
+            "resourceVersion": node.resource_version(),
+            "annotations": { inventory::ANNOTATION: found.to_text() },
+        } }));
+        let (target, options) = (Target::of(&NODE, node), WriteOptions::by("orc-members"));
+        let written = self.manager.objects.patch(&target, &patch, &options).await;
+        written.map(drop).map_err(Error::from)
+    }
+}

@@ -1,0 +1,262 @@
+//! What a machine keeps of its part in a cluster: who it is there, and by which certificate.
+//!
+//! One file, replaced whole and readable by root alone. Whoever holds an [`Identity`] shows the certificate
+//! that is current when a connection begins.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use orc_base::format::Format;
+use orc_base::fs::{self, Durability};
+use orc_base::{Clock, Error, Result};
+use orc_kube::joining::{self, ListenAddress, Manager, Welcome};
+use orc_kube::pki::identity::{NodeIdentity, Role};
+use orc_kube::pki::live::Live;
+use orc_kube::pki::tls::{self, ClientCertificates};
+use orc_kube::pki::trust::{Gate, Trust, open_gate};
+use orc_store::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// It also stands for the membership records in the cluster's store, which is opened after this file.
+const FORMAT: Format = Format {
+    name: "cluster member",
+    version: 1,
+};
+/// More of the file is not read.
+const MAX_BYTES: u64 = 1 << 20;
+
+/// The file as it is written.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Record {
+    /// The node's name.
+    pub(crate) node: String,
+    /// Where it listens.
+    pub(crate) listen: SocketAddr,
+    /// What the cluster said last.
+    pub(crate) welcome: Welcome,
+    /// The private key of its certificate, PEM.
+    pub(crate) key: String,
+    /// The advertised address was seen on an interface, so it is not that of a NAT gateway.
+    #[serde(default)]
+    pub(crate) owns_address: bool,
+}
+
+impl Record {
+    pub(crate) fn role(&self) -> Role {
+        self.welcome.answer.role
+    }
+
+    pub(crate) fn cluster(&self) -> &str {
+        &self.welcome.answer.cluster
+    }
+
+    pub(crate) fn has_lost_address(&self) -> bool {
+        self.owns_address && !crate::addresses::is_local(self.welcome.address.ip())
+    }
+
+    /// A manager's number in the store.
+    pub(crate) fn number(&self) -> Result<NodeId> {
+        let number = self.welcome.member;
+        number.ok_or_else(|| Error::internal("manager has no raft ID"))
+    }
+
+    /// Where it is to be found, as it says itself.
+    pub(crate) fn place(&self) -> ListenAddress {
+        let address = self.welcome.address;
+        ListenAddress {
+            address: Some(address.ip()),
+            port: address.port(),
+        }
+    }
+}
+
+/// Another node as all see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Fellow {
+    /// What it is.
+    pub(crate) role: Role,
+    /// The numbers of the certificates that it may show.
+    pub(crate) certificates: Vec<String>,
+}
+
+/// Nodes by name.
+pub(crate) type Fellows = BTreeMap<String, Fellow>;
+
+/// Who this machine is in its cluster.
+pub(crate) struct Identity {
+    path: PathBuf,
+    record: RwLock<Record>,
+    /// All nodes, as the cluster says; nothing until that was heard.
+    nodes: Arc<RwLock<Option<Fellows>>>,
+    /// Where this node reaches itself, once it listens.
+    local: RwLock<Option<SocketAddr>>,
+    live: Arc<Live>,
+    trust: Arc<Trust>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Identity {
+    /// Keeps a record, from now on.
+    pub(crate) fn begin(
+        directory: &Path,
+        record: Record,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Arc<Self>> {
+        fs::create_dir_all(directory, 0o700)?;
+        let path = path(directory);
+        let identity = Self::of(path, record, clock)?;
+        identity.write(&identity.record())?;
+        Ok(identity)
+    }
+
+    /// What is kept, if anything is.
+    pub(crate) fn load(directory: &Path, clock: Arc<dyn Clock>) -> Result<Option<Arc<Self>>> {
+        let path = path(directory);
+        let record = FORMAT.read(&path, MAX_BYTES)?;
+        record
+            .map(|record| Self::of(path, record, clock))
+            .transpose()
+    }
+
+    fn of(path: PathBuf, record: Record, clock: Arc<dyn Clock>) -> Result<Arc<Self>> {
+        let answer = &record.welcome.answer;
+        Ok(Arc::new(Self {
+            path,
+            live: Arc::new(Live::new(&answer.chain, &record.key)?),
+            trust: Arc::new(Trust::new([answer.roots.as_str()])?),
+            record: RwLock::new(record),
+            nodes: Arc::default(),
+            local: RwLock::default(),
+            clock,
+        }))
+    }
+
+    fn write(&self, record: &Record) -> Result<()> {
+        FORMAT.write(&self.path, record, Durability::Synced)
+    }
+
+    pub(crate) fn record(&self) -> Record {
+        self.record
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    pub(crate) fn clock(&self) -> Arc<dyn Clock> {
+        self.clock.clone()
+    }
+
+    /// Takes over what the cluster says now; connections that begin from now on show it.
+    pub(crate) fn take(&self, welcome: Welcome, key: String) -> Result<()> {
+        // The trust first: whoever shows the new certificate is believed already.
+        self.trust.replace([welcome.answer.roots.as_str()])?;
+        self.live.replace(&welcome.answer.chain, &key)?;
+        self.update(|record| (record.welcome, record.key) = (welcome, key))
+    }
+
+    /// Changes the record, on disk first.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Record)) -> Result<()> {
+        let mut record = self.record.write().unwrap_or_else(PoisonError::into_inner);
+        let mut next = record.clone();
+        change(&mut next);
+        self.write(&next)?;
+        *record = next;
+        Ok(())
+    }
+
+    /// Remembers where managers are.
+    pub(crate) fn set_managers(&self, managers: Vec<Manager>) -> Result<()> {
+        if managers.is_empty() || self.record().welcome.managers == managers {
+            return Ok(());
+        }
+        self.update(|record| record.welcome.managers = managers)
+    }
+
+    pub(crate) fn set_local(&self, address: SocketAddr) {
+        *self.local.write().unwrap_or_else(PoisonError::into_inner) = Some(address);
+    }
+
+    /// Where this node reaches itself, whatever has become of its advertised address.
+    pub(crate) fn local(&self) -> SocketAddr {
+        let local = *self.local.read().unwrap_or_else(PoisonError::into_inner);
+        local.unwrap_or_else(|| self.record().welcome.address)
+    }
+
+    /// The managers, as this node reaches them.
+    pub(crate) fn managers(&self) -> Vec<Manager> {
+        let Record { node, welcome, .. } = self.record();
+        let mut managers = welcome.managers;
+        for own in managers.iter_mut().filter(|manager| manager.node == node) {
+            own.address = self.local();
+        }
+        managers
+    }
+
+    /// Remembers who belongs to the cluster.
+    pub(crate) fn set_nodes(&self, nodes: Fellows) {
+        *self.nodes.write().unwrap_or_else(PoisonError::into_inner) = Some(nodes);
+    }
+
+    /// Lets in nodes of the cluster as it is now. While a worker has not heard who they are, it lets in whoever has
+    /// a certificate.
+    pub(crate) fn gate(&self) -> Gate {
+        let nodes = self.nodes.clone();
+        Arc::new(move |peer| {
+            let nodes = nodes.read().unwrap_or_else(PoisonError::into_inner);
+            let (Some(nodes), Some(node)) = (&*nodes, &peer.node) else {
+                return Ok(());
+            };
+            let known = nodes
+                .get(&node.node)
+                .filter(|known| known.role == node.role);
+            match known.is_some_and(|known| known.certificates.contains(&peer.serial)) {
+                true => Ok(()),
+                false => Err(Error::denied(format!(
+                    "node {} is no longer a {} in this cluster, or its certificate was replaced",
+                    node.node, node.role
+                ))),
+            }
+        })
+    }
+
+    /// What this machine asks others with.
+    pub(crate) fn client(&self) -> Result<rustls::ClientConfig> {
+        let (live, trust) = (self.live.clone(), self.trust.clone());
+        tls::client(Some(live), trust, open_gate(), &[], self.clock())
+    }
+
+    /// What it answers others with.
+    pub(crate) fn server(
+        &self,
+        gate: Gate,
+        clients: ClientCertificates,
+        protocols: &[&str],
+    ) -> Result<Arc<rustls::ServerConfig>> {
+        let (live, trust) = (self.live.clone(), self.trust.clone());
+        let config = tls::server(live, trust, gate, clients, protocols, self.clock())?;
+        Ok(Arc::new(config))
+    }
+
+    /// The way to the managers; this machine itself is asked last.
+    pub(crate) fn door(&self) -> Result<joining::ManagerClient> {
+        let record = self.record();
+        let mut managers = self.managers();
+        managers.sort_by_key(|manager| manager.node == record.node);
+        Ok(joining::ManagerClient {
+            cluster: record.cluster().to_owned(),
+            tls: self.client()?,
+            managers,
+        })
+    }
+}
+
+/// What a manager's certificate calls it.
+pub(crate) fn server_name(cluster: &str, node: &str) -> Result<String> {
+    Ok(NodeIdentity::new(cluster, node, Role::Manager)?.server_name())
+}
+
+fn path(directory: &Path) -> PathBuf {
+    directory.join("member.json")
+}
