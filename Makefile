@@ -21,7 +21,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist demo test check unit e2e firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
+.PHONY: all dist demo test quick check unit e2e firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -74,11 +74,11 @@ demo: deps-demo ## Runs compose-examples/counter and visits on this machine, and
 target/debug/orc:
 	$(CARGO) build --locked --bin orc
 
-# One call of cargo for all tests: asked for in two, it builds most crates twice, since their features differ.
-# Many tests wait, so more of them run at once than there are cores.
-test: deps-test ## All that `.ci/run` runs
+test: deps-test ## Lints and all tests, as CI runs them
 	$(MAKE) --no-print-directory --jobs=2 images check
-	RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($$(nproc) + 2))} $(CARGO) test --workspace --all-features --locked --no-fail-fast
+	CARGO=$(CARGO) tests/run.sh
+
+quick: check unit ## Format, lints and unit tests
 
 SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find benches images packaging tests -name '*.sh')
 
@@ -88,11 +88,11 @@ check: ## Format and lints
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
 
-unit: ## Tests of single layers
-	$(CARGO) test --workspace --exclude orc --all-features --locked
+unit: ## Unit tests of all crates
+	$(CARGO) test --workspace --all-features --locked --lib --bins
 
-e2e: deps-test images ## Tests of the whole program, as root
-	$(CARGO) test -p orc --locked
+e2e: deps-test images ## End-to-end tests; FILTER=NAME selects some
+	$(E2E) $(FILTER)
 
 corpus: deps-test images ## All hostile archives through all readers, and all mutated ones through three
 	CORPUS=all $(CARGO) test -p orc-image --lib --locked unpack:: -- --include-ignored

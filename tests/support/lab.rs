@@ -95,7 +95,8 @@ impl Lab {
     /// A command that runs on this host.
     pub(crate) fn command<S: AsRef<str>>(&self, args: impl IntoIterator<Item = S>) -> Command {
         // Not `ip netns exec`, which gives each command a mount namespace of its own.
-        let mut command = Command::new("nsenter");
+        // With a relative name and another PATH, `Command` would fork this large process instead of spawning.
+        let mut command = Command::new("/usr/bin/nsenter");
         command
             .arg(format!("--net=/run/netns/{}", self.name))
             // Programs that a shell started in the background inherit that nobody interrupts them.

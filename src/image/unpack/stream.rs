@@ -174,7 +174,10 @@ impl Decode<'_> {
         };
         let mut total = 0;
         loop {
-            let mut memory = self.recycled.try_recv().unwrap_or_default();
+            let mut memory = self
+                .recycled
+                .try_recv()
+                .unwrap_or_else(|_| vec![0; CHUNK_BYTES]);
             memory.resize(CHUNK_BYTES, 0);
             let count =
                 read_full(&mut decoder, &mut memory).map_err(|why| corrupt(why, compression))?;

@@ -1,0 +1,31 @@
+#!/bin/bash
+# Runs all tests. The end-to-end tests often wait, so the other tests run beside them.
+# The output ends with the skipped tests and with the details of every failure.
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
+
+# Always the whole workspace: a selection of packages has other features, and would be compiled again.
+cargo_test=("${CARGO:-cargo}" test --workspace --all-features --locked --no-fail-fast)
+logs=${CARGO_TARGET_DIR:-target}/test-logs
+# A rolling update gives every node one second to stop using a pod, which an overloaded host does not grant.
+alone=e2e::cluster::promises::updates::lose_no_request
+
+# lane NAME THREADS CARGO_ARGUMENT...
+lane() {
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$2} "${cargo_test[@]}" "${@:3}" 2>&1 | tee "$logs/$1.log"
+}
+
+"${cargo_test[@]}" --no-run || exit
+rm -rf "$logs" && mkdir -p "$logs" || exit
+status=0
+lane unit "$(nproc)" -- --skip=e2e:: &
+lane e2e $(($(nproc) + 2)) --test orc -- e2e:: --skip="$alone" || status=1
+wait $! || status=1
+lane alone 1 --test orc -- "$alone" || status=1
+
+grep --no-filename --only-matching 'SKIPPED .*' "$logs"/*.log
+if [ "$status" != 0 ]; then
+    sed --separate --quiet '/^failures:$/,/^test result:/p' "$logs"/*.log
+    grep --no-filename -E '\.\.\. FAILED|^error' "$logs"/*.log
+fi
+exit "$status"
