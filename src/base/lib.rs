@@ -24,3 +24,13 @@ pub use crate::error::{Context, Error, Kind, Result};
 pub use crate::id::Id;
 pub use crate::name::Name;
 pub use crate::random_name::random_name;
+
+/// Reports that the calling test, or a part of it, cannot run on this host. `make test` lists these lines.
+#[cfg(feature = "fake")]
+pub fn skip_test(reason: &str) {
+    use std::io::Write as _;
+    let thread = std::thread::current();
+    let line = format!("SKIPPED {}: {reason}\n", thread.name().unwrap_or_default());
+    // The test harness captures `eprintln!`.
+    let _ = std::io::stderr().write_all(line.as_bytes());
+}

@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 use futures_util::StreamExt;
 use orc_base::{Context, Error, Result, fs, units};
 use orc_host::Host;
-use orc_host::Images as _;
 use orc_host::container::Resources;
 use orc_host::image_build::{
     BuildEvent, BuildRequest, BuildSpec, ContextSource, DockerfileSource, MAX_SECRET, Secret,

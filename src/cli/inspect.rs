@@ -6,7 +6,6 @@ use clap::{Args, ValueEnum};
 use orc_base::{Error, Result};
 use orc_host::network::Network;
 use orc_host::storage::UsageOf;
-use orc_host::{Containers as _, Images as _, Networks as _, System as _, Volumes as _};
 use orc_host::{Host, swarm};
 use serde::Serialize;
 use serde_json::Value;

@@ -183,8 +183,7 @@ fn the_table_is_docker_s_help() {
     };
     let version = ask(&["--version"]);
     if !version.starts_with("Docker version 28.") {
-        println!("not compared: {}", version.trim());
-        return;
+        return orc_base::skip_test(&format!("needs Docker 28, found {}", version.trim()));
     }
     for row in DOCKER.lines() {
         let name = row.split(':').next().expect("a name");

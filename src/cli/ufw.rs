@@ -8,7 +8,6 @@ use orc_compose::state::labels;
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::doctor::BlockedPort;
-use orc_host::{Containers as _, System as _};
 
 use crate::ui::out;
 

@@ -6,7 +6,6 @@ use orc_compose::state::labels::PROJECT;
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::volume::VolumeSpec;
-use orc_host::{Containers as _, Volumes as _};
 
 use crate::cli::describe;
 use crate::cli::each::each;

@@ -21,7 +21,6 @@ use orc_host::container::{ContainerSpec, RemoveOptions};
 use orc_host::image::Progress;
 use orc_host::image_build::{BuildEvent, BuildRequest};
 use orc_host::stop::StopOptions;
-use orc_host::{Containers as _, Images as _, Networks as _, Volumes as _};
 
 use crate::converge::update_monitor::{UpdateMonitor, Verdict};
 use crate::converge::wait::Changes;

@@ -20,7 +20,6 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use orc_base::{Error, Result};
-use orc_host::Files as _;
 use orc_host::archive::{CommitSpec, PathArchive, PathChange, PathStat, WriteOptions};
 use orc_host::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,

@@ -15,7 +15,6 @@ use crate::network::Network;
 use crate::storage::{DiskUsage, UsageOf};
 use crate::unused::{PREDEFINED_NETWORKS, Prunable, Prune, PruneFilter, Pruned};
 use crate::volume::Volume;
-use crate::{Containers as _, Images as _, Networks as _, System as _, Volumes as _};
 
 /// Removes what `prune` says.
 pub async fn prune<H: Host + ?Sized>(host: &H, prune: &Prune) -> Result<Pruned> {

@@ -14,7 +14,6 @@ use orc_base::{Error, Result, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::Host;
-use crate::Images as _;
 use crate::container::{ContainerSpec, Content, NetworkMode, Resources};
 use crate::exec::ExecSpec;
 use crate::image::Credentials;

@@ -8,7 +8,6 @@ use orc_base::{Clock, Result};
 use orc_engine::Engine;
 use orc_host::Host;
 use orc_host::container::{ContainerFilter, RemoveOptions};
-use orc_host::{Containers as _, Sandboxes as _};
 use orc_kube::joining;
 
 use crate::record::Identity;

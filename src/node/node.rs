@@ -11,7 +11,6 @@ use orc_base::{Context as _, Error, Result};
 use orc_cluster::agent::Peers;
 use orc_docker::client::Dial;
 use orc_host::Host;
-use orc_host::Images as _;
 use orc_host::sandbox::Connection;
 use orc_host::stream::{Bytes, Stream};
 use orc_kube::calls::{Calls, Find, Images};

@@ -572,7 +572,7 @@ mod tests {
     fn a_parent_that_is_not_filled_yet_is_filled() {
         let layout = Layout::detect().unwrap();
         let Some(tree) = layout.v1_tree_of("cpuset") else {
-            return;
+            return orc_base::skip_test("needs the cpuset controller of cgroup v1");
         };
         let parent = tree
             .mount
@@ -590,7 +590,7 @@ mod tests {
     #[test]
     fn the_second_version_alone() {
         let Some(layout) = Layout::unified_alone() else {
-            return;
+            return orc_base::skip_test("needs cgroup v2");
         };
         let group = Group::new(&layout, "v2");
         assert_eq!(
@@ -640,10 +640,10 @@ mod tests {
     #[test]
     fn limits_that_cannot_be_kept_are_loud() {
         let Some(layout) = Layout::unified_alone() else {
-            return;
+            return orc_base::skip_test("needs cgroup v2");
         };
         if layout.tree_of("memory").is_some() {
-            return;
+            return orc_base::skip_test("needs cgroup v2 without the memory controller");
         }
         let group = Group::new(&layout, "loud");
         let wanted = Resources {

@@ -7,7 +7,6 @@ use orc_base::{Context, Result};
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, NetworkMode, RemoveOptions};
 use orc_host::stream::{Bytes, Stream};
-use orc_host::{Containers as _, Files as _, Images as _};
 use orc_image::archive::files::{self, Files};
 use orc_linux::root::Root;
 use tokio_util::io::StreamReader;

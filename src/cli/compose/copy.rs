@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use clap::Args;
 use orc_base::{Error, Result};
 use orc_compose::state::labels;
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 

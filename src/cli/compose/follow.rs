@@ -15,7 +15,6 @@ use orc_host::Host;
 use orc_host::container::{Container, State};
 use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::stream::{LogLine, LogOptions, Output, Stream};
-use orc_host::{Containers as _, System as _};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 

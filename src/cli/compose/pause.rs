@@ -5,7 +5,6 @@ use std::sync::Arc;
 use clap::Args;
 use orc_base::Result;
 use orc_compose::state::labels;
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter, State};
 

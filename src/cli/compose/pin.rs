@@ -7,7 +7,6 @@ use orc_base::{Error, Result};
 use orc_compose::model::Project;
 use orc_compose::output::pins::{self, ImageOf};
 use orc_host::Host;
-use orc_host::Registries as _;
 use orc_image::oci::reference::Reference;
 
 /// For every image of a project, that image with its digest in the words of docker compose:

@@ -11,7 +11,6 @@ use orc_base::{Error, Kind, Result};
 use orc_compose::load::LoadOptions;
 use orc_compose::output::publish::{Publication, publication};
 use orc_host::Host;
-use orc_host::Registries as _;
 use orc_host::registry::{Artifact, ArtifactLayer};
 
 use crate::cli::compose::pin::pinned;

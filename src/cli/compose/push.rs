@@ -7,7 +7,6 @@ use clap::Args;
 use orc_base::Result;
 use orc_compose::model::Project;
 use orc_host::Host;
-use orc_host::Images as _;
 
 use crate::cli::compose::actions::{self, Task};
 use crate::cli::failure::{OK, Outcome};

@@ -17,7 +17,6 @@ use orc_compose::stack::contents::Contents;
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, Content, Mount, RemoveOptions, Submounts};
 use orc_host::image::Image;
-use orc_host::{Containers as _, Images as _};
 use serde_json::{Value, json};
 
 use crate::cli::compose::run::slug;

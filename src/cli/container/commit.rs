@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use orc_base::{Error, Result};
-use orc_host::Files as _;
 use orc_host::Host;
 use orc_host::archive::{ChangeKind, CommitSpec};
 

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt};
 use orc_base::{Context, Error, Result, units};
-use orc_host::Files as _;
 use orc_host::Host;
 use orc_host::archive::{PathStat, WriteOptions};
 use orc_host::stream::{Bytes, Stream};

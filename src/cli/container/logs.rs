@@ -3,7 +3,6 @@
 use clap::Args;
 use futures_util::StreamExt;
 use orc_base::Time;
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::stream::Output;
 

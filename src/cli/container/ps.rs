@@ -5,7 +5,6 @@ use orc_base::{Result, units};
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::storage::UsageOf;
-use orc_host::{Containers as _, Images as _, System as _};
 
 use crate::cli::describe;
 use crate::cli::failure::{OK, Outcome};

@@ -7,7 +7,6 @@ use orc_base::{Context, Error, Kind, Result, spelling};
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, RemoveOptions, WaitFor};
 use orc_host::stream::Begin;
-use orc_host::{Containers as _, Images as _};
 
 use crate::cli::container::cidfile::CidFile;
 use crate::cli::container::flags::{CreateFlags, Pull};

@@ -9,7 +9,6 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::join_all;
 use orc_base::{Kind, Result, units};
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::stats::Stats as Used;
@@ -226,6 +225,7 @@ fn row(container: &Container, now: Option<&Used>, before: Option<&Used>, whole: 
 mod tests {
     use orc_base::Time;
     use orc_base::clock::SystemClock;
+    use orc_host::Containers as _;
     use orc_host::container::ContainerSpec;
     use orc_host::fake::FakeHost;
     use orc_host::image::ImageConfig;

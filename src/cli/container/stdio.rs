@@ -12,7 +12,6 @@ use futures_util::StreamExt;
 use orc_base::{Context, Error, Result};
 use orc_host::Host;
 use orc_host::stream::{Attached, Output, TerminalSize};
-use orc_host::{Containers as _, Execs as _};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::signal::unix::{SignalKind, signal};
 

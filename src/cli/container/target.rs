@@ -2,7 +2,6 @@
 
 use orc_base::{Error, Kind, Result, spelling};
 use orc_compose::state::labels;
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::swarm::TaskState;

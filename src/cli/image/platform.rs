@@ -4,7 +4,6 @@
 use clap::Args;
 use orc_base::{Error, Result};
 use orc_host::Host;
-use orc_host::Images as _;
 use orc_host::image::Image;
 use orc_image::oci::platform::Platform;
 

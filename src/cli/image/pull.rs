@@ -2,7 +2,6 @@
 
 use orc_base::Result;
 use orc_host::Host;
-use orc_host::Images as _;
 use orc_host::image::Progress as Step;
 use orc_host::stream::Stream;
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 use clap::Args;
 use orc_host::Host;
 use orc_host::image::Credentials;
-use orc_host::{Images as _, Registries as _};
 
 use crate::cli::user_settings;
 use crate::ui::out;

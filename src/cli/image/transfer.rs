@@ -8,7 +8,6 @@ use orc_base::{Context, Error, Kind, Result};
 use orc_host::Host;
 use orc_host::image::{ImportSource, ImportTar};
 use orc_host::stream::{Bytes, Stream};
-use orc_host::{Images as _, Registries as _};
 use orc_image::oci::reference::Reference;
 use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};

@@ -5,7 +5,6 @@ use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use orc_base::{Context, Error, Result};
 use orc_host::Host;
-use orc_host::Images as _;
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::lab::machine::{Machines, Power};

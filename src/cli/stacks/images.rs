@@ -14,7 +14,6 @@ use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_host::Host;
 use orc_host::swarm::{STACK_IMAGE, Service as Running};
-use orc_host::{Images as _, Registries as _};
 
 use crate::ui::out;
 

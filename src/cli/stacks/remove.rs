@@ -5,7 +5,6 @@ use std::time::Duration;
 use clap::Args;
 use orc_base::{Error, Kind, Result};
 use orc_compose::stack::deploy::{self, remove, stack_of};
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::swarm::{STACK, Service, Services};

@@ -10,7 +10,6 @@ use orc_host::image::Image;
 use orc_host::storage::{
     CheckFinding, CheckOptions, CheckOutcome, CheckReport, DiskUsage, UsageOf,
 };
-use orc_host::{Containers as _, Images as _, System as _};
 use serde_json::{Value, json};
 
 use crate::cli::describe;

@@ -6,7 +6,6 @@
 use clap::Args;
 use orc_base::{Error, Result, Time, units};
 use orc_host::Host;
-use orc_host::System as _;
 use orc_host::image::Removal;
 use orc_host::storage::CachePrune;
 use orc_host::unused::{Prunable, Prune, PruneFilter, Pruned};

@@ -10,7 +10,6 @@ use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::stream::Stream;
-use orc_host::{Containers as _, Sandboxes as _, System as _, Volumes as _};
 use tokio::sync::Notify;
 
 use crate::agent::attempt::{Attempt, LIFE};

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use orc_base::{Clock, Error, Kind, Result, Time};
 use orc_host::Host;
-use orc_host::Volumes as _;
 use orc_host::volume::VolumeData;
 use orc_kube::kinds::{
     DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, POD, REPLICA_SET,

@@ -2,7 +2,6 @@
 
 use futures_util::StreamExt;
 use orc_base::{Error, Kind, Result};
-use orc_host::Execs as _;
 use orc_host::Host;
 use orc_host::exec::ExecSpec;
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use orc_base::{Error, Time};
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::container::{Container, State};
 use orc_host::stream::LogOptions;

@@ -7,7 +7,6 @@
 use orc_base::Kind;
 use orc_host::Host;
 use orc_host::container::RemoveOptions;
-use orc_host::{Containers as _, Networks as _};
 
 use crate::plan::compare::final_name;
 use crate::plan::{Action, Operation, Plan, When};

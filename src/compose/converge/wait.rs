@@ -9,7 +9,6 @@ use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::container::{Container, Health, HealthStatus, State};
 use orc_host::event::{EventFilter, Subject};
-use orc_host::{Containers as _, System as _};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 

@@ -10,7 +10,6 @@ use orc_host::container::{Container, ContainerFilter};
 use orc_host::image::Image;
 use orc_host::network::Network;
 use orc_host::volume::Volume;
-use orc_host::{Containers as _, Images as _, Networks as _, Volumes as _};
 
 use crate::model::Project;
 use crate::model::service::{Condition, Dependency};

@@ -6,7 +6,6 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use orc_base::{Kind, Result};
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::swarm::Membership;
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream;
 use orc_base::{Kind, Result};
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::container::Container;
 use orc_host::stats::Stats;

@@ -9,7 +9,6 @@ use orc_base::{Error, Result};
 use orc_host::Host;
 use orc_host::image::{Credentials, ImportSource, ImportTar, Progress};
 use orc_host::stream::Stream;
-use orc_host::{Images as _, Registries as _};
 
 use crate::convert::image::{auth_from_header, familiar};
 use crate::convert::progress::{self, Style};

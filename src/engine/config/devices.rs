@@ -199,10 +199,7 @@ mod tests {
         let node = rustix::fs::makedev(1, 3);
         let mode = rustix::fs::Mode::from_raw_mode(0o666);
         let kind = rustix::fs::FileType::CharacterDevice;
-        let made = rustix::fs::mknodat(rustix::fs::CWD, path.join("null"), kind, mode, node);
-        if made.is_err() {
-            return;
-        }
+        rustix::fs::mknodat(rustix::fs::CWD, path.join("null"), kind, mode, node).unwrap();
         std::os::unix::fs::symlink("/dev/mem", path.join("link")).unwrap();
         let one = container::Device {
             source: directory.path().display().to_string(),

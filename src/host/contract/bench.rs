@@ -11,7 +11,6 @@ use orc_base::{Kind, Result};
 use crate::Host;
 use crate::container::{ContainerFilter, ContainerSpec, RemoveOptions, State, WaitFor};
 use crate::stream::{LogOptions, Output, Stream};
-use crate::{Containers as _, Networks as _, Sandboxes as _, Volumes as _};
 
 /// Where a case works.
 #[derive(Clone)]

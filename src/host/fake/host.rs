@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use futures_util::StreamExt;
 use orc_base::{Error, Result};
 
+use crate::Images as _;
 use crate::archive::{CommitSpec, PathArchive, PathChange, PathStat, WriteOptions};
 use crate::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
@@ -26,7 +27,6 @@ use crate::system::Info;
 use crate::unused::{Prune, Pruned};
 use crate::update::ContainerUpdate;
 use crate::volume::{Volume, VolumeContent, VolumeSpec};
-use crate::{Containers as _, Execs as _, Images as _};
 
 #[async_trait]
 impl crate::System for FakeHost {

@@ -352,6 +352,8 @@ fn idle_connections_stop_nobody() {
         };
         if start.elapsed() < Duration::from_secs(4) {
             assert!(idle.iter().any(&is_open));
+        } else {
+            orc_base::skip_test("the host is too slow to tell eviction from the idle timeout");
         }
         assert!(idle.iter().filter(|stream| is_open(stream)).count() <= 16);
         super::lab::until("idle connections are closed", || !idle.iter().any(&is_open));

@@ -196,7 +196,7 @@ async fn device_rules_open_what_a_container_makes(bed: Bed) {
         access: "rwm".into(),
     }];
     if !std::path::Path::new("/dev/fuse").exists() {
-        return;
+        return orc_base::skip_test("the device rule test needs /dev/fuse");
     }
     assert_eq!(bed.run(&spec).await.stdout, "opened\n");
 }

@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 use orc_base::{Context, Error, Result};
 use orc_compose::load::remote::Fetched;
 use orc_host::Host;
-use orc_host::Registries as _;
 use orc_host::registry::Artifact;
 use orc_image::oci::digest::Digest;
 use orc_image::oci::reference::Reference;

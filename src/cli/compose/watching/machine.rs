@@ -15,7 +15,6 @@ use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter, State};
 use orc_host::event::{EventFilter, Subject};
 use orc_host::stream::Stream;
-use orc_host::{Containers as _, Images as _, System as _};
 
 use crate::cli::compose::execute::Work;
 use crate::cli::compose::names;

@@ -14,7 +14,6 @@ use orc_compose::model::Project;
 use orc_compose::watch::decide::{Action, Change, Now, Operation, Sync, decide, renew};
 use orc_compose::watch::rule::Rule;
 use orc_compose::watch::rules::rules;
-use orc_host::Execs as _;
 use orc_host::Host;
 use orc_host::exec::ExecSpec;
 use orc_host::stream::Output;

@@ -8,7 +8,6 @@ use std::path::PathBuf;
 
 use orc_base::{Error, Kind, Result};
 use orc_compose::watch::decide::Sync;
-use orc_host::Files as _;
 use orc_host::Host;
 use orc_host::archive::WriteOptions;
 use orc_host::stream::{Bytes, Stream};
@@ -65,6 +64,7 @@ fn archive(sync: &Sync) -> Stream<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use orc_host::{Containers as _, Files as _};
     use std::sync::Arc;
 
     use orc_base::clock::SystemClock;

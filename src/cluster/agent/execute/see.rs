@@ -2,7 +2,6 @@
 
 use futures_util::StreamExt as _;
 use orc_base::{Kind, Result};
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::container::Exit;
 use orc_host::stream::LogOptions;

@@ -11,7 +11,6 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::{Context, Error, Result};
 use orc_host::Host;
 use orc_host::exec::ExecSpec;
-use orc_host::{Execs as _, Sandboxes as _};
 
 use crate::agent::probe::{grpc, http};
 

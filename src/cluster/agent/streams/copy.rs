@@ -4,7 +4,6 @@ use std::pin::Pin;
 
 use futures_util::StreamExt as _;
 use orc_base::Result;
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::stream::{Attached, Bytes, Chunk, LogLine, LogOptions, Output, TerminalSize};
 use orc_kube::server::streams::node::{Size, Terminal};

@@ -6,7 +6,6 @@ use orc_base::{Error, Result};
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::sandbox::Sandbox;
-use orc_host::{Containers as _, Sandboxes as _};
 use orc_kube::Object;
 use orc_kube::server::streams::node::ContainerTarget;
 

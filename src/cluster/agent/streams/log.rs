@@ -7,7 +7,6 @@ use orc_base::{Error, Result, Time};
 use orc_host::Host;
 use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::stream::{Bytes, LogLine, LogOptions as Wanted, Stream};
-use orc_host::{Containers as _, System as _};
 use orc_kube::server::streams::node::{ContainerTarget, Log, LogOptions};
 use std::sync::Arc;
 

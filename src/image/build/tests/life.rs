@@ -184,7 +184,7 @@ async fn other_processors_need_an_emulator() {
     let mut options = bed.options("FROM scratch\nRUN say x");
     options.platform = Some("linux/s390x".parse().unwrap());
     if Path::new("/proc/sys/fs/binfmt_misc/qemu-s390x").exists() {
-        return;
+        return orc_base::skip_test("needs a host without an s390x emulator");
     }
     let error = bed.run(options.clone()).await.unwrap_err().to_string();
     assert!(error.contains("emulator"), "{error}");
