@@ -26,7 +26,6 @@ use futures_util::StreamExt;
 use orc_host::Host;
 use orc_host::image_build::{BuildEvent, BuildRequest, BuildSpec, ContextSource, StepState};
 use orc_host::storage::CachePrune;
-use orc_host::{Images as _, System as _};
 
 use crate::measure::{floor_round, median, print_limit, print_row};
 use crate::support::lab::{Lab, run};

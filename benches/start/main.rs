@@ -16,7 +16,6 @@ mod support;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use orc_host::Containers as _;
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, NetworkMode, RemoveOptions, WaitFor};
 

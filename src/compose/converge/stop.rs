@@ -82,6 +82,7 @@ fn signal_name(signal: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use orc_host::Containers as _;
     use std::sync::Arc;
 
     use orc_base::clock::FakeClock;

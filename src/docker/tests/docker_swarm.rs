@@ -1,7 +1,6 @@
 //! Docker's own command line against a cluster in memory: `swarm`, `node`, `service`, `secret`, `config`
 //! and `stack`.
 
-use orc_host::Networks as _;
 use orc_host::container::Content;
 use orc_host::swarm::{
     InitSpec, Membership, NodeState, ServiceMode, Services, SourceKind, TaskState,

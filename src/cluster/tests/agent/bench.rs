@@ -13,7 +13,7 @@ use orc_host::fake::FakeHost;
 use orc_host::image::ImageConfig;
 use orc_host::network::NetworkSpec;
 use orc_host::stream::{Bytes, Stream};
-use orc_host::{Containers as _, Networks as _, Sandboxes as _, System as _};
+use orc_host::{Containers as _, Networks as _, Sandboxes as _};
 use orc_kube::kinds::{CORE_EVENT, NAMESPACE, NODE, POD};
 use orc_kube::{
     DeleteOptions, ListOptions, LocalObjects, Object, ObjectKind, Objects, Patch, Scope,
