@@ -200,7 +200,7 @@ fn refuses_with_the_name_of_the_entry() {
     for (tape, text) in [
         (tape().file("../x", b""), "`../x`"),
         (tape().link(b'2', "./", "/etc"), "`./`"),
-        (tape().file("/", b""), "directory"),
+        (tape().file("/", b""), "ends with a slash"),
         (
             tape().link(b'1', "h", "missing"),
             "not a file in this layer",
