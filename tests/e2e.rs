@@ -40,6 +40,7 @@ mod registry_proxies;
 mod remote;
 mod serving;
 mod storage;
+mod tutorial;
 mod unprivileged;
 mod updates;
 mod upgrade;
