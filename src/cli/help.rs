@@ -116,16 +116,31 @@ fn text(command: &clap::Command) -> String {
             .map(|name| format!(" [{}]", name.to_string_lossy()))
             .unwrap_or_default();
         let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
-        text.push_str(&format!(
-            "  {:<27} {help}{env}\n",
-            format!("{short}--{long}{value}")
+        text.push_str(&flag_lines(
+            &format!("{short}--{long}{value}"),
+            &(help + &env),
         ));
     }
-    text.push_str(
-        "  -h, --help                  Print help; `orc COMMAND --help` for a command\n\n",
-    );
+    text.push_str(&flag_lines(
+        "-h, --help",
+        "Print help; `orc COMMAND --help` for a command",
+    ));
+    text.push('\n');
     text.push_str(EXAMPLES);
     text
+}
+
+/// A flag and its help, wrapped at word boundaries to fit an 80-column terminal.
+fn flag_lines(flag: &str, help: &str) -> String {
+    const INDENT: usize = 31;
+    let (mut lines, mut line) = (String::new(), format!("  {flag}"));
+    for word in help.split_whitespace() {
+        if line.len() + 1 + word.len() > 80 {
+            lines += &(std::mem::take(&mut line) + "\n");
+        }
+        line = format!("{line:<INDENT$} {word}");
+    }
+    lines + &line + "\n"
 }
 
 #[cfg(test)]
@@ -150,6 +165,13 @@ mod tests {
             .collect();
         assert_eq!(listed.iter().copied().collect::<BTreeSet<_>>(), known);
         assert_eq!(listed.len(), known.len(), "a command is listed twice");
+    }
+
+    #[test]
+    fn the_overview_fits_80_columns() {
+        for line in text(&Cli::command()).lines() {
+            assert!(line.chars().count() <= 80, "{line}");
+        }
     }
 
     #[test]
