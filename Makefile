@@ -132,7 +132,7 @@ FUZZ_SECONDS ?= 300
 FUZZ_TARGETS ?= tar pax manifest config reference dockerfile ignore words compose
 DOCKERFILES = src/image/testdata/dockerfile/plans src/image/testdata/dockerfile/instructions
 
-fuzz: ## Each reader of foreign text and bytes under libFuzzer; docs/fuzzing.md says what came of it
+fuzz: ## Fuzzes the parsers that docs/fuzzing.md lists
 	$(call install,$(FUZZ_PACKAGES))
 	$(CARGO) run --quiet --package orc-hostile --bin hostile-seeds --locked -- target/fuzz/seeds/tar tar
 	$(CARGO) run --quiet --package orc-hostile --bin hostile-seeds --locked -- target/fuzz/seeds/pax pax

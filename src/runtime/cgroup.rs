@@ -5,8 +5,7 @@
 //! Nothing outside the path it was given is ever changed, except that parents are made and, on the
 //! second version, pass controllers down.
 //!
-//! Our own, because `cgroups-rs` knows no `CLONE_INTO_CGROUP`, treats a hybrid machine as the second
-//! version alone, and brings D-Bus with it.
+//! docs/dependencies.md says why this is not `cgroups-rs`.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};

@@ -1,9 +1,6 @@
 //! The client of registries: the OCI distribution API over HTTP.
 //!
-//! Written by hand on reqwest rather than on oci-client 0.18: that one follows redirects by itself,
-//! sends the password to whatever `realm` a challenge names, reads manifests, tokens and errors without
-//! a bound, and neither retries nor heeds `Retry-After` (all in its `client.rs`, as of 0.18.0), and
-//! offers no seam to change this.
+//! docs/dependencies.md says why it is written on reqwest and not on oci-client.
 //!
 //! From pure to deed: `config` and `file` (what the operator decides), `hops` (which URL may be asked, and who may
 //! see a secret), `challenge` and `retry` (headers read, waits decided), `refusal` (answers into
