@@ -5,7 +5,6 @@
 pub(crate) mod autostart;
 pub(crate) mod config;
 pub(crate) mod install;
-pub(crate) mod lock;
 mod log;
 mod network_config;
 pub(crate) mod socket;
@@ -19,6 +18,8 @@ use orc_base::dirs::Dirs;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Result};
 use orc_engine::Engine;
+use orc_node::Member;
+use orc_node::lock;
 use rustix::process::Pid;
 use sd_notify::NotifyState;
 use tokio::net::UnixListener;
@@ -27,7 +28,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::daemon::config::Config;
 use crate::daemon::socket::Socket;
 use crate::daemon::systemd::{ContainersUnit, RUNTIME_CGROUP};
-use orc_node::Member;
 
 /// The exit code when another daemon holds the lock (`EX_TEMPFAIL` of sysexits.h).
 pub(crate) const LOCKED: u8 = 75;

@@ -11,24 +11,19 @@
 
 mod cli;
 mod daemon;
-#[cfg(test)]
-#[path = "../tests/fixtures/mod.rs"]
-mod fixtures;
 #[cfg(target_env = "gnu")]
 mod nss;
 mod storage;
-mod ui;
+
+use orc_ui as ui;
 
 fn main() {
     let words: Vec<std::ffi::OsString> = std::env::args_os().collect();
     if words.get(1).is_some_and(|word| word == "launcher") {
         std::process::exit(orc_runtime::run_launcher());
     }
-    if words
-        .get(1)
-        .is_some_and(|word| word == cli::lab::boot::WORD)
-    {
-        std::process::exit(cli::lab::boot::run());
+    if words.get(1).is_some_and(|word| word == orc_lab::boot::WORD) {
+        std::process::exit(orc_lab::boot::run());
     }
     #[cfg(target_env = "gnu")]
     nss::use_builtin_services();

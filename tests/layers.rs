@@ -30,6 +30,23 @@ const LAYERS: &[(&str, &[&str])] = &[
             "base", "host", "net", "engine", "docker", "store", "kube", "cluster",
         ],
     ),
+    ("ui", &["base", "compose", "host"]),
+    (
+        "lab",
+        &[
+            "base", "compose", "docker", "host", "net", "node", "runtime",
+        ],
+    ),
+    (
+        "apply",
+        &["base", "compose", "host", "image", "kube", "ui", "store"],
+    ),
+    (
+        "project",
+        &[
+            "apply", "base", "compose", "docker", "engine", "host", "image", "ui",
+        ],
+    ),
 ];
 
 /// The crates of the tests, which a layer's `testing.rs` may use: only tests compile it.

@@ -2,11 +2,25 @@
 
 use std::path::Path;
 
+use async_trait::async_trait;
 use orc_base::{Error, Kind, Result};
 use orc_docker::Client;
+use orc_project::remote::cache::Cache;
+use orc_project::remote::endpoint::Endpoint;
 
 use crate::cli::endpoint::DaemonEndpoint;
 use crate::daemon::autostart;
+
+#[async_trait(?Send)]
+impl Endpoint for DaemonEndpoint {
+    async fn connect(&self) -> Result<Client> {
+        connect(self).await
+    }
+
+    fn cache(&self) -> Result<Cache> {
+        Cache::of(&self.dirs()?, &self.socket()?)
+    }
+}
 
 /// The daemon of `place`, started when none answers.
 pub(crate) async fn connect(place: &DaemonEndpoint) -> Result<Client> {

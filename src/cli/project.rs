@@ -10,9 +10,10 @@ use orc_compose::converge;
 use orc_compose::load::remote::Remotes;
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
+use orc_project::options::{RunOptions, environment};
+use orc_project::remote::consent;
+use orc_project::remote::fetcher::Fetcher;
 
-use crate::cli::compose::remote::consent;
-use crate::cli::compose::remote::fetcher::Fetcher;
 use crate::cli::compose::settings::Settings;
 use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::session::Session;
@@ -160,7 +161,7 @@ impl ProjectFlags {
             status::set_data(wanted);
         }
         self.daemon = session.place.clone();
-        let fetcher = Fetcher::new(session.place.clone(), self.settings.clone());
+        let fetcher = Fetcher::new(session.place.clone(), |name| self.settings.get(name));
         self.remotes = Some(Arc::new(fetcher));
         if self.progress == Mode::Json {
             error::use_json();
@@ -202,6 +203,16 @@ impl ProjectFlags {
             .map_or(converge::MAX_AT_ONCE, |limit| {
                 limit.min(converge::MAX_AT_ONCE)
             })
+    }
+
+    /// How the project's plans are executed and displayed.
+    pub(crate) fn run_options(&self) -> RunOptions {
+        RunOptions {
+            progress: self.progress,
+            ansi: self.ansi,
+            dry_run: self.dry_run,
+            parallel: self.at_once(),
+        }
     }
 
     /// The project; warnings about its files are printed.
@@ -271,13 +282,6 @@ impl ProjectFlags {
             false => Ok(Some(text)),
         }
     }
-}
-
-/// The variables that are text; others cannot stand in a Compose file.
-pub(crate) fn environment() -> std::collections::BTreeMap<String, String> {
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect()
 }
 
 #[cfg(test)]

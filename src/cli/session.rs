@@ -2,19 +2,22 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use orc_base::clock::{Clock, SystemClock};
 use orc_base::{Result, Time};
 use orc_docker::Client;
 use orc_docker::storage::Storage;
 use orc_host::Host;
+use orc_host::image::Credentials;
 use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
+use orc_project::connection::Connection;
 use tokio::sync::OnceCell;
 
 use crate::cli::build::upload;
 use crate::cli::connect;
 use crate::cli::endpoint::DaemonEndpoint;
-use crate::cli::user_settings::UserSettings;
+use crate::cli::user_settings::{self, UserSettings};
 
 /// One run of the command line.
 pub(crate) struct Session {
@@ -67,5 +70,28 @@ impl Session {
     /// The wall clock: for ages in tables and relative times in flags.
     pub(crate) fn now(&self) -> Time {
         SystemClock.now()
+    }
+}
+
+#[async_trait(?Send)]
+impl Connection for Session {
+    async fn host(&self) -> Result<Arc<dyn Host>> {
+        Session::host(self).await
+    }
+
+    async fn membership(&self) -> Result<Arc<dyn Membership>> {
+        Session::membership(self).await
+    }
+
+    async fn storage(&self) -> Result<Arc<dyn Storage>> {
+        Session::storage(self).await
+    }
+
+    async fn credentials(&self, image: &str) -> Option<Credentials> {
+        user_settings::credentials(image).await
+    }
+
+    fn now(&self) -> Time {
+        Session::now(self)
     }
 }

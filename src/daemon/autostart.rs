@@ -5,7 +5,6 @@
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -14,13 +13,13 @@ use std::time::Duration;
 use orc_base::dirs::Dirs;
 use orc_base::{Context, Error, Kind, Result};
 use orc_docker::Client;
+use orc_node::lock;
+use orc_node::log::last_line;
 
-use crate::daemon::{LOCKED, PATH, install, lock};
+use crate::daemon::{LOCKED, PATH, install};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How much of the end of a log is searched for its last line.
-const LOG_TAIL_BYTES: u64 = 8 << 10;
 /// The only variables of the caller that the daemon gets; `ORC_*` settings are passed as flags.
 const KEPT_VARIABLES: [&str; 5] = [
     "DBUS_SYSTEM_BUS_ADDRESS",
@@ -118,37 +117,4 @@ async fn wait_for(socket: &Path, mut step: impl FnMut() -> Result<()>) -> Result
     tokio::time::timeout(START_TIMEOUT, poll)
         .await
         .map_err(late)?
-}
-
-/// The last line that was written after `begin`.
-pub(crate) fn last_line(path: &Path, begin: u64) -> Option<String> {
-    let mut file = File::open(path).ok()?;
-    let end = file.metadata().ok()?.len();
-    file.seek(SeekFrom::Start(
-        begin.max(end.saturating_sub(LOG_TAIL_BYTES)),
-    ))
-    .ok()?;
-    let mut bytes = Vec::new();
-    file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes).ok()?;
-    let text = String::from_utf8_lossy(&bytes);
-    text.lines()
-        .rev()
-        .find(|line| !line.trim().is_empty())
-        .map(str::to_owned)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn shows_what_this_daemon_said_last() {
-        let path = std::env::temp_dir().join(format!("orc-last-line-{}", std::process::id()));
-        std::fs::write(&path, "old\nnew\n\n").unwrap();
-        assert_eq!(last_line(&path, 0).as_deref(), Some("new"));
-        assert_eq!(last_line(&path, 4).as_deref(), Some("new"));
-        assert_eq!(last_line(&path, 9), None);
-        std::fs::remove_file(&path).unwrap();
-        assert_eq!(last_line(&path, 0), None);
-    }
 }

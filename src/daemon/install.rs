@@ -7,9 +7,10 @@ use std::process::Command;
 use orc_base::dirs::Dirs;
 use orc_base::fs::{self, Durability};
 use orc_base::{Error, Result};
+use orc_node::lock;
 
 use crate::daemon::systemd::{self, ContainersUnit, systemctl};
-use crate::daemon::{PATH, config, lock, socket};
+use crate::daemon::{PATH, config, socket};
 
 const SERVICE: &str = "orc.service";
 const SOCKET: &str = "orc.socket";

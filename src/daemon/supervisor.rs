@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 
 use orc_base::dirs::Dirs;
 use orc_base::{Context, Result};
+use orc_node::lock;
 use orc_runtime::cgroup::{Cgroup, Layout};
 use rustix::process::{Pid, Signal};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::daemon::LOCKED;
 use crate::daemon::config::{self, Config};
 use crate::daemon::systemd::{self, ContainersUnit, RUNTIME_CGROUP};
-use crate::daemon::{LOCKED, lock};
 
 const RESTART_DELAY: Duration = Duration::from_millis(100);
 /// The supervisor gives up after this many runs in a row that were shorter than [`STABLE`].

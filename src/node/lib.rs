@@ -21,6 +21,8 @@ mod follow;
 mod format_tests;
 mod leaving;
 mod listeners;
+pub mod lock;
+pub mod log;
 mod manager;
 mod metrics;
 mod node;

@@ -10,17 +10,17 @@ use orc_base::Error;
 use orc_host::image_build::BuildEvent;
 use serde_json::json;
 
-use crate::ui::build_frame::frame;
-use crate::ui::build_plain::Plain;
-use crate::ui::color::Ansi;
-use crate::ui::progress::Mode;
-use crate::ui::{out, terminal};
+use crate::build_frame::frame;
+use crate::build_plain::Plain;
+use crate::color::Ansi;
+use crate::progress::Mode;
+use crate::{out, terminal};
 
 /// Between two drawings.
 const BETWEEN_FRAMES: Duration = Duration::from_millis(60);
 
 /// The display of one build.
-pub(crate) struct Display {
+pub struct Display {
     mode: Mode,
     colored: bool,
     plain: Plain,
@@ -31,7 +31,7 @@ pub(crate) struct Display {
 
 impl Display {
     /// A display that begins now.
-    pub(crate) fn new(mode: Mode) -> Self {
+    pub fn new(mode: Mode) -> Self {
         Self {
             mode: match mode {
                 Mode::Auto if terminal::stderr_is_terminal() => Mode::Tty,
@@ -47,7 +47,7 @@ impl Display {
     }
 
     /// Something happened.
-    pub(crate) fn event(&mut self, event: &BuildEvent) {
+    pub fn event(&mut self, event: &BuildEvent) {
         let lines = self.plain.take(event, Instant::now());
         match (self.mode, event) {
             (Mode::Plain | Mode::Auto, _) => lines.iter().for_each(|line| out::note(line)),
@@ -62,14 +62,14 @@ impl Display {
     }
 
     /// Redraws the clocks.
-    pub(crate) fn tick(&mut self) {
+    pub fn tick(&mut self) {
         if self.mode == Mode::Tty {
             self.draw(false);
         }
     }
 
     /// Draws the final state.
-    pub(crate) fn finish(&mut self) {
+    pub fn finish(&mut self) {
         if self.mode == Mode::Tty {
             self.draw(true);
             self.drawn = 0;
@@ -78,7 +78,7 @@ impl Display {
 
     /// Draws the final state and what is to be seen of a failure; the error itself is printed by
     /// whoever ends the command.
-    pub(crate) fn fail(&mut self, error: &Error) {
+    pub fn fail(&mut self, error: &Error) {
         self.finish();
         match self.mode {
             Mode::Json => out::note(&json!({"error": {"message": error.to_string()}}).to_string()),

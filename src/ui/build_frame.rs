@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use orc_base::units;
 use orc_host::image_build::StepState;
 
-use crate::ui::build_story::{Step, Story};
-use crate::ui::color::{Color, GREEN, RED, YELLOW};
+use crate::build_story::{Step, Story};
+use crate::color::{Color, GREEN, RED, YELLOW};
 
 /// How many lines of its output a step that runs shows.
 const LOG_LINES: usize = 6;
@@ -108,7 +108,7 @@ fn details(step: &Step) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ui::build_story::tests::{planned, state, wrote};
+    use crate::build_story::tests::{planned, state, wrote};
 
     fn story(now: Instant) -> Story {
         let mut story = Story::default();

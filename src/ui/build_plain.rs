@@ -8,8 +8,8 @@ use std::time::Instant;
 use orc_base::units;
 use orc_host::image_build::{BuildEvent, StepState};
 
-use crate::ui::build_story::{Story, seconds};
-use crate::ui::escape;
+use crate::build_story::{Story, seconds};
+use crate::escape;
 
 /// Turns events into lines.
 #[derive(Debug, Default)]
@@ -119,7 +119,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::ui::build_story::tests::{failed, planned, state, wrote};
+    use crate::build_story::tests::{failed, planned, state, wrote};
 
     #[test]
     fn as_buildkit_writes_it() {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use orc_host::image_build::{BuildEvent, BuildStep, StepState};
 use orc_host::stream::Output;
 
-use crate::ui::escape;
+use crate::escape;
 
 /// How many lines of a step's output are kept for whom it fails.
 const LAST_LINES: usize = 20;

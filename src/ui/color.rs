@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 
 /// When to use colour (`--ansi`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
-pub(crate) enum Ansi {
+pub enum Ansi {
     /// Never use colour.
     Never,
     /// Always use colour, even when output is not a terminal.
@@ -16,12 +16,12 @@ pub(crate) enum Ansi {
 
 impl Ansi {
     /// Whether standard output is coloured.
-    pub(crate) fn stdout(self) -> bool {
+    pub fn stdout(self) -> bool {
         self.on(std::io::stdout().is_terminal())
     }
 
     /// Whether standard error is coloured.
-    pub(crate) fn stderr(self) -> bool {
+    pub fn stderr(self) -> bool {
         self.on(std::io::stderr().is_terminal())
     }
 
@@ -43,7 +43,7 @@ fn set(name: &str) -> bool {
 
 /// A colour of the terminal's own palette.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Color(u8);
+pub struct Color(u8);
 
 /// Good news.
 pub(crate) const GREEN: Color = Color(32);

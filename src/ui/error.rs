@@ -6,19 +6,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use orc_base::Error;
 use serde_json::json;
 
-use crate::ui::color::{Ansi, RED};
-use crate::ui::{escape, out};
+use crate::color::{Ansi, RED};
+use crate::{escape, out};
 
 /// Whether programs read it: `--progress json`.
 static AS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// From now on errors are JSON objects, as docker compose's are with `--progress json`.
-pub(crate) fn use_json() {
+pub fn use_json() {
     AS_JSON.store(true, Ordering::Relaxed);
 }
 
 /// Tells what failed.
-pub(crate) fn print(error: &Error) {
+pub fn print(error: &Error) {
     let message = error.to_string();
     match AS_JSON.load(Ordering::Relaxed) {
         true => out::note(&json!({"error": true, "message": message}).to_string()),

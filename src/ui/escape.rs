@@ -7,12 +7,12 @@
 use std::borrow::Cow;
 
 /// The text with everything that a terminal would act on spelled out. Line feeds and tabs count.
-pub(crate) fn line(text: &str) -> Cow<'_, str> {
+pub fn line(text: &str) -> Cow<'_, str> {
     escape(text, |_| false)
 }
 
 /// As [`line`], but line feeds and tabs stay: for text that may have several lines.
-pub(crate) fn text(text: &str) -> Cow<'_, str> {
+pub fn text(text: &str) -> Cow<'_, str> {
     escape(text, |c| matches!(c, '\n' | '\t'))
 }
 

@@ -6,7 +6,7 @@
 use std::io::Write;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::ui::terminal;
+use crate::terminal;
 
 static SHOWN: Mutex<Option<String>> = Mutex::new(None);
 
@@ -14,17 +14,17 @@ static SHOWN: Mutex<Option<String>> = Mutex::new(None);
 const ERASE: &str = "\r\x1b[2K";
 
 /// Shows `text`, instead of what was shown.
-pub(crate) fn show(text: &str) {
+pub fn show(text: &str) {
     away().0.replace(text.to_owned());
 }
 
 /// Shows nothing any more.
-pub(crate) fn hide() {
+pub fn hide() {
     away().0.take();
 }
 
 /// Nothing is in the way until this is dropped.
-pub(crate) struct Away(MutexGuard<'static, Option<String>>);
+pub struct Away(MutexGuard<'static, Option<String>>);
 
 /// Takes the line away.
 pub(crate) fn away() -> Away {

@@ -8,29 +8,29 @@ use std::collections::BTreeMap;
 use orc_base::{Error, Result};
 use serde_json::{Map, Value};
 
-use crate::ui::table::Table;
-use crate::ui::template::{self, Node, Term};
-use crate::ui::{escape, out, render, terminal};
+use crate::table::Table;
+use crate::template::{self, Node, Term};
+use crate::{escape, out, render, terminal};
 
 /// One thing of a list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Row {
+pub struct Row {
     /// What it shows, in the order of JSON output.
-    pub(crate) fields: Vec<(&'static str, Value)>,
+    pub fields: Vec<(&'static str, Value)>,
     /// What `{{.Label "key"}}` finds.
-    pub(crate) labels: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
 }
 
 impl Row {
     /// One more field.
     #[must_use]
-    pub(crate) fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
+    pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.fields.push((name, value.into()));
         self
     }
 
     /// Gives a field another value.
-    pub(crate) fn set(&mut self, name: &str, value: impl Into<Value>) {
+    pub fn set(&mut self, name: &str, value: impl Into<Value>) {
         let mut fields = self.fields.iter_mut();
         if let Some((_, field)) = fields.find(|(field, _)| *field == name) {
             *field = value.into();
@@ -38,7 +38,7 @@ impl Row {
     }
 
     /// The fields as JSON.
-    pub(crate) fn object(&self) -> Value {
+    pub fn object(&self) -> Value {
         let fields = self
             .fields
             .iter()
@@ -48,11 +48,11 @@ impl Row {
 }
 
 /// A column of the usual table: its title and its field.
-pub(crate) type Column = (&'static str, &'static str);
+pub type Column = (&'static str, &'static str);
 
 /// The shape of a list.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Format {
+pub enum Format {
     /// Titles and the usual columns.
     Table,
     /// Titles made of the fields that the template names.
@@ -65,7 +65,7 @@ pub(crate) enum Format {
 
 impl Format {
     /// What `--format` means; nothing means the table.
-    pub(crate) fn parse(text: Option<&str>, json: bool) -> Result<Self> {
+    pub fn parse(text: Option<&str>, json: bool) -> Result<Self> {
         let text = text.unwrap_or(if json { "json" } else { "table" });
         match text.trim() {
             "table" => Ok(Self::Table),
@@ -84,7 +84,7 @@ impl Format {
     }
 
     /// The text of all rows.
-    pub(crate) fn render(&self, columns: &[Column], rows: &[Row]) -> Result<String> {
+    pub fn render(&self, columns: &[Column], rows: &[Row]) -> Result<String> {
         let none = BTreeMap::new();
         let lines = |nodes: &[Node]| -> Result<Vec<String>> {
             let line = |row: &Row| render::render(nodes, &row.object(), &row.labels);
@@ -110,7 +110,7 @@ impl Format {
     }
 
     /// Prints all rows; on a terminal nothing in them is acted upon.
-    pub(crate) fn print(&self, columns: &[Column], rows: &[Row]) -> Result<()> {
+    pub fn print(&self, columns: &[Column], rows: &[Row]) -> Result<()> {
         let text = self.render(columns, rows)?;
         match terminal::stdout_is_terminal() {
             true => out::bytes(escape::text(&text).as_bytes()),

@@ -9,9 +9,9 @@ use orc_base::units;
 use orc_compose::converge::{OperationEvent, Phase};
 use orc_host::image;
 
-use crate::ui::build_story::Story;
-use crate::ui::color::{Color, GREEN, RED, YELLOW};
-use crate::ui::escape;
+use crate::build_story::Story;
+use crate::color::{Color, GREEN, RED, YELLOW};
+use crate::escape;
 
 /// The name of what goes on, and whether there are colours.
 pub(crate) struct Look {

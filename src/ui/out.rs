@@ -6,13 +6,13 @@
 
 use std::io::{ErrorKind, Write};
 
-use crate::ui::{footer, terminal};
+use crate::{footer, terminal};
 
 /// What a shell shows for a program that SIGPIPE ended.
 const SIGPIPE_STATUS: i32 = 128 + 13;
 
 /// One line of data.
-pub(crate) fn line(text: &str) {
+pub fn line(text: &str) {
     let away = footer::away();
     let mut out = std::io::stdout().lock();
     let written = out
@@ -23,7 +23,7 @@ pub(crate) fn line(text: &str) {
 }
 
 /// Data as it is, at once.
-pub(crate) fn bytes(bytes: &[u8]) {
+pub fn bytes(bytes: &[u8]) {
     let away = footer::away();
     let mut out = std::io::stdout().lock();
     let written = out.write_all(bytes).and_then(|()| out.flush());
@@ -32,7 +32,7 @@ pub(crate) fn bytes(bytes: &[u8]) {
 }
 
 /// Data as it is to standard error: what a container wrote there.
-pub(crate) fn error_bytes(bytes: &[u8]) {
+pub fn error_bytes(bytes: &[u8]) {
     let away = footer::away();
     let mut err = std::io::stderr().lock();
     let written = err.write_all(bytes);
@@ -41,19 +41,19 @@ pub(crate) fn error_bytes(bytes: &[u8]) {
 }
 
 /// One line for people, to standard error.
-pub(crate) fn note(text: &str) {
+pub fn note(text: &str) {
     let _away = footer::away();
     let mut err = std::io::stderr().lock();
     let _ = err.write_all(format!("{text}\n").as_bytes());
 }
 
 /// Something that is not as asked, to standard error.
-pub(crate) fn warning(text: &str) {
-    note(&format!("warning: {}", crate::ui::escape::line(text)));
+pub fn warning(text: &str) {
+    note(&format!("warning: {}", crate::escape::line(text)));
 }
 
 /// Ends the process. The terminal is as it was before.
-pub(crate) fn exit(code: i32) -> ! {
+pub fn exit(code: i32) -> ! {
     terminal::restore();
     let _ = std::io::stdout().flush();
     std::process::exit(code)

@@ -1,22 +1,22 @@
 //! What is known of one thing, for people: a line a fact, aligned, and lists below their titles.
 
-use crate::ui::escape;
+use crate::escape;
 
 /// Facts in the order they are told. What is empty is left out.
 #[derive(Debug, Default)]
-pub(crate) struct Outline {
+pub struct Outline {
     lines: Vec<(String, String)>,
 }
 
 impl Outline {
     /// A title of what follows.
-    pub(crate) fn head(&mut self, title: &str) -> &mut Self {
+    pub fn head(&mut self, title: &str) -> &mut Self {
         self.lines.push((format!("{title}:"), String::new()));
         self
     }
 
     /// A fact. Its text is foreign and is escaped.
-    pub(crate) fn say(&mut self, name: &str, text: &str) -> &mut Self {
+    pub fn say(&mut self, name: &str, text: &str) -> &mut Self {
         if !text.is_empty() {
             let text = escape::line(text).into_owned();
             self.lines.push((format!("{name}:"), text));
@@ -25,11 +25,7 @@ impl Outline {
     }
 
     /// Several of one kind.
-    pub(crate) fn list(
-        &mut self,
-        name: &str,
-        items: impl IntoIterator<Item = String>,
-    ) -> &mut Self {
+    pub fn list(&mut self, name: &str, items: impl IntoIterator<Item = String>) -> &mut Self {
         let mut name = format!("{name}:");
         for item in items {
             let item = escape::line(&item).into_owned();
@@ -39,7 +35,7 @@ impl Outline {
     }
 
     /// The text, without a line feed at its end.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let width = self.lines.iter().map(|(name, _)| name.chars().count());
         let width = width.max().unwrap_or(0);
         let line = |(name, text): &(String, String)| match text.as_str() {

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use orc_base::Time;
 
-use crate::ui::color::{CYCLE, Color};
-use crate::ui::escape;
+use crate::color::{CYCLE, Color};
+use crate::escape;
 
 /// How the lines of a project are marked.
 #[derive(Debug)]
-pub(crate) struct Prefixes {
+pub struct Prefixes {
     colored: bool,
     hidden: bool,
     timestamps: bool,
@@ -21,7 +21,7 @@ pub(crate) struct Prefixes {
 
 impl Prefixes {
     /// Marks for lines, none when `hidden`; `timestamps` adds when each line was written.
-    pub(crate) fn new(colored: bool, hidden: bool, timestamps: bool) -> Self {
+    pub fn new(colored: bool, hidden: bool, timestamps: bool) -> Self {
         Self {
             colored,
             hidden,
@@ -32,14 +32,14 @@ impl Prefixes {
     }
 
     /// Makes room and takes a colour for `name`; to be called for all known names first.
-    pub(crate) fn add(&mut self, name: &str) {
+    pub fn add(&mut self, name: &str) {
         self.width = self.width.max(name.chars().count());
         let next = CYCLE[self.colors.len() % CYCLE.len()];
         self.colors.entry(name.to_owned()).or_insert(next);
     }
 
     /// One line as it is shown, always with a line feed at its end.
-    pub(crate) fn line(&mut self, name: &str, time: Time, bytes: &[u8]) -> Vec<u8> {
+    pub fn line(&mut self, name: &str, time: Time, bytes: &[u8]) -> Vec<u8> {
         let mut shown = self.mark(name).into_bytes();
         if self.timestamps {
             shown.extend(format!("{} ", timestamp(time)).into_bytes());
@@ -50,7 +50,7 @@ impl Prefixes {
     }
 
     /// What happened to a container, between its lines: `web-1 exited with code 0`.
-    pub(crate) fn status(&mut self, name: &str, text: &str) -> String {
+    pub fn status(&mut self, name: &str, text: &str) -> String {
         let line = format!("{} {text}", escape::line(name));
         match self.colors.get(name) {
             Some(color) => color.paint(&line, self.colored),
@@ -70,7 +70,7 @@ impl Prefixes {
 }
 
 /// RFC 3339 with all nine digits, so that columns stay in line.
-pub(crate) fn timestamp(time: Time) -> String {
+pub fn timestamp(time: Time) -> String {
     let text = time.to_string();
     let whole = text.trim_end_matches('Z');
     let (seconds, fraction) = whole.split_once('.').unwrap_or((whole, ""));

@@ -13,14 +13,14 @@ use orc_host::image;
 use orc_host::image_build::BuildEvent;
 use serde_json::json;
 
-use crate::ui::build_plain::Plain;
-use crate::ui::color::Ansi;
-use crate::ui::frame::{self, Line, Look};
-use crate::ui::{escape, out, status};
+use crate::build_plain::Plain;
+use crate::color::Ansi;
+use crate::frame::{self, Line, Look};
+use crate::{escape, out, status};
 
 /// Type of progress output (`--progress`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub(crate) enum Mode {
+pub enum Mode {
     /// tty on a terminal, otherwise plain.
     #[default]
     Auto,
@@ -38,10 +38,10 @@ pub(crate) enum Mode {
 /// Between two drawings.
 const BETWEEN_FRAMES: Duration = Duration::from_millis(60);
 /// How often somebody who waits should call [`Progress::tick`].
-pub(crate) const TICK: Duration = Duration::from_millis(100);
+pub const TICK: Duration = Duration::from_millis(100);
 
 /// A display of progress. Dropping it leaves the last lines on the screen.
-pub(crate) struct Progress {
+pub struct Progress {
     mode: Mode,
     look: Look,
     state: Mutex<State>,
@@ -60,7 +60,7 @@ struct State {
 
 impl Progress {
     /// A display for `what`, the verb in the header.
-    pub(crate) fn new(mode: Mode, ansi: Ansi, what: &str) -> Self {
+    pub fn new(mode: Mode, ansi: Ansi, what: &str) -> Self {
         let mode = match mode {
             Mode::Auto if status::is_terminal() && ansi != Ansi::Never => Mode::Tty,
             Mode::Auto => Mode::Plain,
@@ -77,14 +77,14 @@ impl Progress {
     }
 
     /// Redraws the clocks.
-    pub(crate) fn tick(&self) {
+    pub fn tick(&self) {
         if self.mode == Mode::Tty {
             self.draw(&mut self.lock(), false);
         }
     }
 
     /// One step of a transfer: `subject` is the whole, `Image busybox`.
-    pub(crate) fn transfer(&self, subject: &str, progress: &image::Progress) {
+    pub fn transfer(&self, subject: &str, progress: &image::Progress) {
         self.event(OperationEvent {
             id: 0,
             subject: subject.to_owned(),
@@ -94,7 +94,7 @@ impl Progress {
     }
 
     /// Draws the final state.
-    pub(crate) fn finish(&self) {
+    pub fn finish(&self) {
         if self.mode == Mode::Tty {
             let mut state = self.lock();
             self.draw(&mut state, true);

@@ -9,17 +9,13 @@ use std::fmt::Write;
 use orc_base::{Error, Result};
 use serde_json::Value;
 
-use crate::ui::template::{Block, Call, Node, Pipe, Term};
+use crate::template::{Block, Call, Node, Pipe, Term};
 
 /// The most output of one template on one piece of data.
 const MAX_BYTES: usize = 16 << 20;
 
 /// Renders `nodes` on `data`. `{{.Label "key"}}` looks `key` up in `labels`.
-pub(crate) fn render(
-    nodes: &[Node],
-    data: &Value,
-    labels: &BTreeMap<String, String>,
-) -> Result<String> {
+pub fn render(nodes: &[Node], data: &Value, labels: &BTreeMap<String, String>) -> Result<String> {
     let mut scope = Scope {
         root: data,
         labels,
@@ -415,7 +411,7 @@ mod tests {
         });
         let labels = BTreeMap::from([("role".to_owned(), "db".to_owned())]);
         let rendered =
-            crate::ui::template::parse(template).and_then(|nodes| render(&nodes, &data, &labels));
+            crate::template::parse(template).and_then(|nodes| render(&nodes, &data, &labels));
         match rendered {
             Ok(text) => assert_eq!(text, expected, "{template}"),
             Err(error) => assert_eq!(format!("error: {error}"), expected, "{template}"),

@@ -4,13 +4,13 @@
 use std::io::Write;
 use std::sync::OnceLock;
 
-use crate::ui::{out, terminal};
+use crate::{out, terminal};
 
 /// Rows and columns where nobody knows.
 const USUAL: (usize, usize) = (24, 80);
 
 /// One line.
-pub(crate) fn line(text: &str) {
+pub fn line(text: &str) {
     match is_data() {
         true => out::line(text),
         false => out::note(text),
@@ -18,7 +18,7 @@ pub(crate) fn line(text: &str) {
 }
 
 /// Text as it is, at once.
-pub(crate) fn draw(text: &str) {
+pub fn draw(text: &str) {
     if is_data() {
         return out::bytes(text.as_bytes());
     }
@@ -35,7 +35,7 @@ pub(crate) fn is_terminal() -> bool {
 }
 
 /// Rows and columns of its terminal.
-pub(crate) fn size() -> (usize, usize) {
+pub fn size() -> (usize, usize) {
     match is_data() {
         true => terminal::size().map_or(USUAL, |size| (size.rows.into(), size.columns.into())),
         false => terminal::stderr_size(),
@@ -45,7 +45,7 @@ pub(crate) fn size() -> (usize, usize) {
 static DATA: OnceLock<bool> = OnceLock::new();
 
 /// Says where it is told, when the environment does not; before anything is told.
-pub(crate) fn set_data(wanted: bool) {
+pub fn set_data(wanted: bool) {
     if std::env::var_os("COMPOSE_STATUS_STDOUT").is_none() {
         let _ = DATA.set(wanted);
     }
@@ -57,7 +57,7 @@ fn is_data() -> bool {
 }
 
 /// What docker compose takes for yes.
-pub(crate) fn is_yes(value: &str) -> bool {
+pub fn is_yes(value: &str) -> bool {
     let value = value.trim().to_ascii_lowercase();
     matches!(value.as_str(), "1" | "t" | "true" | "y" | "yes" | "on")
 }

@@ -1,6 +1,6 @@
 //! Tables as Docker prints them: columns at least ten wide, three spaces between, no borders.
 
-use crate::ui::escape;
+use crate::escape;
 
 /// The narrowest column, with the space after it.
 const NARROWEST: usize = 10;
@@ -9,27 +9,27 @@ const GAP: usize = 3;
 
 /// Titles and rows.
 #[derive(Debug, Default)]
-pub(crate) struct Table {
+pub struct Table {
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
     /// A table with a first row of titles.
-    pub(crate) fn new(titles: &[&str]) -> Self {
+    pub fn new(titles: &[&str]) -> Self {
         Self {
             rows: vec![titles.iter().map(|title| (*title).to_owned()).collect()],
         }
     }
 
     /// One more row. Cells are foreign text and are escaped.
-    pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
+    pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         let cells = cells.into_iter();
         self.rows
             .push(cells.map(|cell| escape::line(&cell).into_owned()).collect());
     }
 
     /// The text, a line feed after each row.
-    pub(crate) fn render(&self) -> String {
+    pub fn render(&self) -> String {
         let widths = self.widths();
         let mut text = String::new();
         for row in &self.rows {
@@ -58,7 +58,7 @@ impl Table {
 }
 
 /// The first `width` characters, the last of them an ellipsis when something was cut off.
-pub(crate) fn ellipsis(text: &str, width: usize) -> String {
+pub fn ellipsis(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();
     }

@@ -14,7 +14,7 @@ const MAX_DEPTH: usize = 32;
 
 /// A piece of a template.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Node {
+pub enum Node {
     /// Printed as it is.
     Text(String),
     /// `{{pipe}}`.
@@ -38,7 +38,7 @@ pub(crate) enum Node {
 
 /// The kinds of blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Block {
+pub enum Block {
     /// Shows its body when the value is true.
     If,
     /// The same, with the value as `.`.
@@ -48,14 +48,14 @@ pub(crate) enum Block {
 }
 
 /// Calls whose results are the last arguments of the next ones.
-pub(crate) type Pipe = Vec<Call>;
+pub type Pipe = Vec<Call>;
 
 /// A term, or a function and its arguments.
-pub(crate) type Call = Vec<Term>;
+pub type Call = Vec<Term>;
 
 /// The smallest parts.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Term {
+pub enum Term {
     /// `.A.B`, or `.`.
     Field(Vec<String>),
     /// `$name.A`; the name is empty for `$`.
@@ -69,7 +69,7 @@ pub(crate) enum Term {
 }
 
 /// Reads a template.
-pub(crate) fn parse(source: &str) -> Result<Vec<Node>> {
+pub fn parse(source: &str) -> Result<Vec<Node>> {
     if source.len() > MAX_BYTES {
         return Err(Error::exhausted(format!(
             "the template is longer than {MAX_BYTES} bytes"

@@ -16,11 +16,11 @@ const MAX_LINE_BYTES: u64 = 64 << 10;
 static BEFORE: Mutex<Option<Termios>> = Mutex::new(None);
 
 /// Standard input in raw mode until this is dropped.
-pub(crate) struct Raw(());
+pub struct Raw(());
 
 impl Raw {
     /// Every key is passed on as it is typed; nothing is echoed.
-    pub(crate) fn enter() -> Result<Self> {
+    pub fn enter() -> Result<Self> {
         let stdin = std::io::stdin();
         let before = tcgetattr(&stdin).context(|| "read terminal attributes")?;
         let mut raw = before.clone();
@@ -38,11 +38,11 @@ impl Drop for Raw {
 }
 
 /// Keys are passed on one by one and not echoed until this is dropped; those that send signals still do.
-pub(crate) struct Keys(());
+pub struct Keys(());
 
 impl Keys {
     /// See above.
-    pub(crate) fn enter() -> Result<Self> {
+    pub fn enter() -> Result<Self> {
         let stdin = std::io::stdin();
         let before = tcgetattr(&stdin).context(|| "read terminal attributes")?;
         let mut keys = before.clone();
@@ -62,7 +62,7 @@ impl Drop for Keys {
 }
 
 /// Asks a question and reads the answer without showing it.
-pub(crate) fn hidden_line(question: &str) -> Result<String> {
+pub fn hidden_line(question: &str) -> Result<String> {
     let stdin = std::io::stdin();
     let before = tcgetattr(&stdin).context(|| "read terminal attributes")?;
     let mut hidden = before.clone();
@@ -84,7 +84,7 @@ pub(crate) fn hidden_line(question: &str) -> Result<String> {
 }
 
 /// Puts the terminal back as it was before raw mode; nothing when it is not in raw mode.
-pub(crate) fn restore() {
+pub fn restore() {
     if let Some(before) = lock().take() {
         let _ = tcsetattr(std::io::stdin(), OptionalActions::Drain, &before);
     }
@@ -97,22 +97,22 @@ fn lock() -> std::sync::MutexGuard<'static, Option<Termios>> {
 }
 
 /// Whether people type into standard input.
-pub(crate) fn stdin_is_terminal() -> bool {
+pub fn stdin_is_terminal() -> bool {
     std::io::stdin().is_terminal()
 }
 
 /// Whether people look at standard output.
-pub(crate) fn stdout_is_terminal() -> bool {
+pub fn stdout_is_terminal() -> bool {
     std::io::stdout().is_terminal()
 }
 
 /// Whether people look at standard error.
-pub(crate) fn stderr_is_terminal() -> bool {
+pub fn stderr_is_terminal() -> bool {
     std::io::stderr().is_terminal()
 }
 
 /// The size of the terminal on standard output, or else on standard input.
-pub(crate) fn size() -> Option<TerminalSize> {
+pub fn size() -> Option<TerminalSize> {
     let size = tcgetwinsize(std::io::stdout())
         .or_else(|_| tcgetwinsize(std::io::stdin()))
         .ok()?;

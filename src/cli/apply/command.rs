@@ -1,21 +1,21 @@
 //! `orc apply`: reads, checks all, and only then sends.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use orc_apply::batch;
+use orc_apply::connect::{Cluster, nowhere};
+use orc_apply::files;
+use orc_apply::manifest::{Manifest, Namespace, manifests};
+use orc_apply::send::{self, Became, Sent};
+use orc_apply::sets::Set;
+use orc_apply::settle::{Awaited, settle};
 use orc_base::{Context, Error, Result, units};
 use orc_compose::output::render::document;
-use orc_kube::kinds::NAMESPACE;
-use orc_kube::{Object, Reason, Status};
+use orc_kube::Object;
 use serde_json::json;
 
-use crate::cli::apply::files;
-use crate::cli::apply::manifest::{Manifest, Namespace, manifests};
-use crate::cli::apply::send::{self, Became, Sent};
-use crate::cli::apply::sets::Set;
-use crate::cli::apply::settle::{Awaited, settle};
-use crate::cli::cluster::reach::{Cluster, ClusterFlags, nowhere};
+use crate::cli::cluster::reach::ClusterFlags;
 use crate::cli::failure::{Failure, OK, Outcome, or_interrupted};
 use crate::cli::session::Session;
 use crate::ui::color::Ansi;
@@ -185,32 +185,15 @@ impl Apply {
     /// Sends all and says what became of each. What was refused is told and missing in the answer.
     async fn send(&self, cluster: &Cluster, all: &[Manifest], dry_run: bool) -> Vec<Sent> {
         let options = send::options(dry_run, self.force_conflicts);
-        let mut done = Vec::new();
-        let mut made = BTreeSet::new();
-        for manifest in all {
-            let sent = send::apply(&*cluster.objects, manifest, &options).await;
-            let sent = match sent {
-                // A dry run makes no namespace for what is to be in it.
-                Err(status) if dry_run && lacks_namespace(manifest, &status, &made) => Ok(Sent {
-                    became: Became::Created,
-                    object: manifest.object.clone(),
-                    warnings: Vec::new(),
-                }),
-                sent => sent,
-            };
-            match sent {
+        let report =
+            |manifest: &Manifest, result: std::result::Result<&Sent, Vec<Error>>| match result {
                 Ok(sent) => {
-                    if sent.became == Became::Created && *manifest.kind == NAMESPACE {
-                        made.insert(sent.object.name().to_owned());
-                    }
                     sent.warnings.iter().for_each(|text| out::warning(text));
                     self.tell(&manifest.title(), sent.became);
-                    done.push(sent);
                 }
-                Err(status) => refused(manifest, &status).iter().for_each(error::print),
-            }
-        }
-        done
+                Err(errors) => errors.iter().for_each(error::print),
+            };
+        batch::apply(&*cluster.objects, all, &options, report).await
     }
 
     fn prints_objects(&self) -> bool {
@@ -264,22 +247,4 @@ impl Apply {
         display.finish();
         settled
     }
-}
-
-/// Whether an object was refused only because the dry run did not really make its namespace.
-fn lacks_namespace(manifest: &Manifest, status: &Status, made: &BTreeSet<String>) -> bool {
-    status.reason() == Reason::NotFound && made.contains(manifest.object.namespace())
-}
-
-/// Why an object was refused, and what to do about fields of others.
-fn refused(manifest: &Manifest, status: &Status) -> Vec<Error> {
-    let mut all = manifest.refused(status);
-    let is_taken = |cause: &orc_kube::field::Cause| cause.reason == "FieldManagerConflict";
-    if status.causes().iter().any(is_taken) {
-        all.push(Error::conflict(format!(
-            "{}: these fields are owned by another field manager: remove them from the file, or take ownership with `--force-conflicts`",
-            manifest.title()
-        )));
-    }
-    all
 }

@@ -3,20 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
-use orc_base::{Error, Result, units};
-use orc_kube::Objects;
-use tokio::time::Instant;
+use orc_apply::deletion::until_gone;
+use orc_apply::prune;
+use orc_base::{Error, units};
 
 use crate::cli::apply::command::FileFlags;
-use crate::cli::apply::manifest::Manifest;
-use crate::cli::apply::{prune, send};
 use crate::cli::cluster::reach::ClusterFlags;
 use crate::cli::failure::{Failure, OK, Outcome, or_interrupted};
 use crate::cli::session::Session;
 use crate::ui::{error, out};
-
-/// Between two looks at what is to go.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
 
 /// Delete the Kubernetes objects defined in manifests
 #[derive(Debug, Clone, Args)]
@@ -69,35 +64,5 @@ impl Delete {
             OK => Ok(OK),
             code => Err(Failure::silent(code)),
         }
-    }
-}
-
-/// Waits until none of the objects is there.
-async fn until_gone(objects: &dyn Objects, all: &[Manifest], limit: Duration) -> Result<()> {
-    let deadline = Instant::now() + limit;
-    for manifest in all {
-        let target = manifest.target();
-        while let Some(object) = send::current(objects, &target).await? {
-            // Somebody made it anew.
-            if !object.is_being_deleted() {
-                break;
-            }
-            if Instant::now() >= deadline {
-                let title = manifest.title();
-                return Err(Error::timeout(format!(
-                    "timed out waiting for {title} to be deleted: {}",
-                    why(&object)
-                )));
-            }
-            tokio::time::sleep(BETWEEN_LOOKS).await;
-        }
-    }
-    Ok(())
-}
-
-fn why(object: &orc_kube::Object) -> String {
-    match object.finalizers().as_slice() {
-        [] => "its node has not terminated it".to_owned(),
-        all => format!("blocked by finalizers: {}", all.join(", ")),
     }
 }

@@ -1,4 +1,3 @@
 //! The way to a cluster's objects: kubeconfig files, and who is meant when nobody says it.
 
-pub(crate) mod kubeconfig;
 pub(crate) mod reach;

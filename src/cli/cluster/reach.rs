@@ -4,33 +4,17 @@
 //! `~/.kube/config` is not looked at: nobody should reach a cluster of his work from a directory of his own
 //! by leaving something out.
 
-use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::Args;
-use orc_base::clock::SystemClock;
-use orc_base::{Context, Error, Kind, Result};
-use orc_host::swarm::{InitSpec, LocalState, Membership, PORT};
-use orc_kube::kinds::NAMESPACE;
-use orc_kube::pki::live::Live;
-use orc_kube::pki::tls;
-use orc_kube::pki::trust::{Trust, open_gate};
-use orc_kube::remote::{Member, RemoteObjects};
-use orc_kube::server::listen;
-use orc_kube::{Objects, Target};
-use serde_json::Value;
-use tokio::time::Instant;
+use orc_apply::connect::{Cluster, Found, begin, from_environment, nowhere, objects, own};
+use orc_apply::kubeconfig;
+use orc_base::Result;
+use orc_host::swarm::LocalState;
 
-use crate::cli::cluster::kubeconfig::{self, Access, Identity};
 use crate::cli::session::Session;
 use crate::ui::out;
-
-/// How long a new cluster may take until it has its first namespace.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// Between two looks.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
 
 /// Cluster selection flags.
 #[derive(Debug, Clone, Default, Args)]
@@ -41,23 +25,6 @@ pub(crate) struct ClusterFlags {
     /// Kubeconfig context to use [default: the current context]
     #[arg(long, value_name = "NAME", help_heading = "Cluster")]
     pub(crate) context: Option<String>,
-}
-
-/// A cluster that answers, or will.
-#[derive(Clone)]
-pub(crate) struct Cluster {
-    /// What it keeps.
-    pub(crate) objects: Arc<dyn Objects>,
-    /// Where objects are that do not say it.
-    pub(crate) namespace: String,
-}
-
-/// A kubeconfig, and whose it is.
-pub(crate) struct Found {
-    /// The config.
-    pub(crate) config: Value,
-    /// Whether this machine is in that cluster.
-    pub(crate) is_own: bool,
 }
 
 impl ClusterFlags {
@@ -111,112 +78,5 @@ impl ClusterFlags {
             objects: Arc::new(objects(&access).await?),
             namespace: access.namespace,
         })
-    }
-}
-
-/// There is no cluster, and what to do about it.
-pub(crate) fn nowhere() -> Error {
-    Error::not_found(
-        "this host is not part of a cluster: create one with `orc swarm init`, or connect to another with `--kubeconfig`",
-    )
-}
-
-fn from_environment() -> Result<Option<Found>> {
-    let Some(files) = std::env::var_os("KUBECONFIG").filter(|files| !files.is_empty()) else {
-        return Ok(None);
-    };
-    let files: Vec<PathBuf> = std::env::split_paths(&files).collect();
-    match kubeconfig::load(&files) {
-        Ok(config) => Ok(Some(Found {
-            config,
-            is_own: false,
-        })),
-        // kubectl makes it when it has something to write.
-        Err(error) if error.kind() == Kind::NotFound => Ok(None),
-        Err(error) => Err(error.within("load KUBECONFIG")),
-    }
-}
-
-async fn own(membership: &dyn Membership) -> Result<Found> {
-    let text = membership.kubeconfig().await.map_err(|error| match error.kind() {
-        Kind::Unavailable => error.within(
-            "cannot get the cluster's kubeconfig on this node: run the command on a manager, or pass a manager's kubeconfig with `--kubeconfig`",
-        ),
-        _ => error,
-    })?;
-    Ok(Found {
-        config: kubeconfig::parse("the daemon's kubeconfig", &text)?,
-        is_own: true,
-    })
-}
-
-/// Begins a cluster on this machine when it is in none.
-pub(crate) async fn ensure(membership: &dyn Membership) -> Result<()> {
-    match membership.state().await? {
-        LocalState::Inactive => begin(membership).await,
-        LocalState::Active(_) | LocalState::Error { .. } => Ok(()),
-    }
-}
-
-/// Begins a cluster that nobody else can reach, and waits until it takes objects.
-async fn begin(membership: &dyn Membership) -> Result<()> {
-    let here = SocketAddr::new(IpAddr::from([127, 0, 0, 1]), PORT);
-    let spec = InitSpec {
-        listen: Some(here),
-        advertise: Some(here),
-        ..InitSpec::default()
-    };
-    membership
-        .init(&spec)
-        .await
-        .context(|| "initialize a swarm on this host")?;
-    out::note(
-        "No cluster found; initialized a single-node swarm on this host (undo with `orc swarm leave --force`)",
-    );
-    let access = kubeconfig::access(&own(membership).await?.config, None)?;
-    ready(&objects(&access).await?).await
-}
-
-/// Waits until objects can be made: the first namespace is there.
-async fn ready(objects: &dyn Objects) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    let first = Target::new(&NAMESPACE, "", "default");
-    loop {
-        match objects.get(&first, "").await {
-            Ok(_) => return Ok(()),
-            Err(status) if Instant::now() >= deadline => {
-                return Err(Error::from(status).within(format!(
-                    "the new cluster is not ready after {}s",
-                    PATIENCE.as_secs()
-                )));
-            }
-            Err(_) => tokio::time::sleep(BETWEEN_LOOKS).await,
-        }
-    }
-}
-
-/// The objects behind an access; nobody is asked yet.
-pub(crate) async fn objects(access: &Access) -> Result<RemoteObjects> {
-    let addresses = tokio::net::lookup_host((access.host.as_str(), access.port)).await;
-    let addresses = addresses.context(|| format!("resolve cluster host {}", access.host))?;
-    let name = access.name.clone().try_into();
-    let name =
-        name.map_err(|_| Error::invalid(format!("invalid server name `{}`", access.name)))?;
-    let member = |address| Member {
-        address,
-        name: Clone::clone(&name),
-    };
-    let members = addresses.map(member).collect();
-    let trust = Arc::new(Trust::new([access.roots.as_str()])?);
-    let shown = match &access.identity {
-        Identity::Certificate(certificate, key) => Some(Arc::new(Live::new(certificate, key)?)),
-        Identity::Token(_) => None,
-    };
-    let clock = Arc::new(SystemClock);
-    let tls = tls::client(shown, trust, open_gate(), listen::PROTOCOLS, clock)?;
-    let objects = RemoteObjects::new(members, tls);
-    match &access.identity {
-        Identity::Certificate(..) => Ok(objects),
-        Identity::Token(token) => objects.with_token(token),
     }
 }

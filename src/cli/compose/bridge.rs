@@ -1,6 +1,6 @@
 //! `bridge`: ways out of Compose.
 //!
-//! To Kubernetes orc leads itself (`cli/manifests/`); to other places lead images that docker compose's
+//! To Kubernetes orc leads itself (`orc_project::kubernetes`); to other places lead images that docker compose's
 //! users make, which are run as they expect it (`transform.rs`).
 
 use std::path::PathBuf;
@@ -9,11 +9,12 @@ use clap::{Args, Subcommand};
 use orc_base::Error;
 use orc_compose::output::render::document;
 use orc_compose::stack::contents::sources;
+use orc_project::kubernetes::bundle;
+use orc_project::kubernetes::directory;
 
-use crate::cli::compose::{manifests, transform};
+use crate::cli::compose::transform;
 use crate::cli::describe;
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::manifests::bundle;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::ui::format::{Column, Format, Row};
@@ -126,7 +127,7 @@ impl Convert {
             }
             return Ok(OK);
         }
-        let count = manifests::write(&bundle, &self.output)?;
+        let count = directory::write(&bundle, &self.output)?;
         out::note(&format!(
             "Wrote {count} objects to {0}; apply them with `kubectl apply -k {0}`",
             self.output.display()

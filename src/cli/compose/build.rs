@@ -7,9 +7,9 @@ use clap::Args;
 use orc_base::{Context, Result, units};
 use orc_compose::image_build::Overrides;
 use orc_compose::plan::{Action, Build as Wanted, Goal};
+use orc_project::bake;
+use orc_project::execute::Work;
 
-use crate::cli::compose::bake;
-use crate::cli::compose::execute::Work;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::image::pull::follow;
 use crate::cli::parse::{build as parse, env};
@@ -86,7 +86,7 @@ impl Build {
             over: self.overrides()?,
         });
         let work = Work {
-            flags: &flags,
+            options: flags.run_options(),
             project: &project,
             host: session.host().await?,
         };

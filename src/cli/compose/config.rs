@@ -10,8 +10,8 @@ use orc_compose::output::explain::explain;
 use orc_compose::output::pins;
 use orc_compose::output::render::{self, render};
 use orc_compose::output::variables::variables;
+use orc_project::pin::pinned;
 
-use crate::cli::compose::pin::pinned;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;

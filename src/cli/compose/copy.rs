@@ -7,9 +7,9 @@ use orc_base::{Error, Result};
 use orc_compose::state::labels;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
+use orc_project::names;
 
 use crate::cli::compose::exec::one;
-use crate::cli::compose::names;
 use crate::cli::container::commit::{self, CommitFlags};
 use crate::cli::container::cp::{self, CopyFlags};
 use crate::cli::container::target;

@@ -2,15 +2,15 @@
 
 use clap::{Args, ValueEnum};
 use orc_compose::plan::{Down as Wanted, Goal, RemoveImages};
+use orc_project::execute::Work;
+use orc_project::stack::images::forget;
+use orc_project::stack::volumes;
 
-use crate::cli::compose::execute::Work;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::images::forget;
 use crate::cli::stacks::remove::{down, until_gone};
-use crate::cli::stacks::volumes;
 use crate::ui::progress::Progress;
 
 /// Which images to remove.
@@ -71,7 +71,7 @@ impl Down {
             }
         }
         let work = Work {
-            flags: &flags,
+            options: flags.run_options(),
             project: &project,
             host: session.host().await?,
         };

@@ -2,9 +2,9 @@
 
 use clap::Args;
 use orc_compose::state::history::{History as Revisions, Revision};
+use orc_project::revisions;
 use serde_json::{Value, json};
 
-use crate::cli::compose::revisions;
 use crate::cli::describe;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::format_flags::FormatFlags;

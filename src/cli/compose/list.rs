@@ -9,9 +9,10 @@ use orc_compose::state::labels;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::image::Image;
 use orc_host::swarm::{Service, Task, TaskState};
+use orc_project::names;
+use orc_project::stack::services;
 use serde_json::{Value, json};
 
-use crate::cli::compose::names;
 use crate::cli::describe;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::format_flags::FormatFlags;
@@ -19,7 +20,6 @@ use crate::cli::parse::filter;
 use crate::cli::project::ProjectFlags;
 use crate::cli::service::tasks::TaskFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::inside;
 use crate::ui::format::{Column, Format, Row};
 use crate::ui::out;
 
@@ -119,8 +119,8 @@ impl Ps {
     /// Each task as `orc stack ps` shows it.
     async fn on_cluster(&self, session: &Session, project: &str) -> Outcome {
         let membership = session.membership().await?;
-        let mut found = inside::services(&*membership, project).await?;
-        let short = |one: &Service| inside::short_name(&one.spec.name, project).to_owned();
+        let mut found = services::list(&*membership, project).await?;
+        let short = |one: &Service| services::short_name(&one.spec.name, project).to_owned();
         found.retain(|one| self.services.is_empty() || self.services.contains(&short(one)));
         let is_wanted = |task: &Task| match self.status.as_slice() {
             [] => self.all || task.desired == TaskState::Running,

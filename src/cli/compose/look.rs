@@ -9,11 +9,11 @@ use orc_compose::state::labels;
 use orc_host::container::{ContainerFilter, WaitFor};
 use orc_host::event::{EventFilter, Subject};
 use orc_host::network::Port;
+use orc_project::execute::Work;
+use orc_project::names;
 use serde_json::json;
 
 use crate::cli::compose::exec::one;
-use crate::cli::compose::execute::Work;
-use crate::cli::compose::names;
 use crate::cli::container::look;
 use crate::cli::container::stats::{self, StatsFlags};
 use crate::cli::container::target;
@@ -249,7 +249,7 @@ impl Wait {
         ));
         if self.down_project {
             let work = Work {
-                flags,
+                options: flags.run_options(),
                 project: &project,
                 host,
             };

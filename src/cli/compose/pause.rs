@@ -7,9 +7,9 @@ use orc_base::Result;
 use orc_compose::state::labels;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter, State};
+use orc_project::actions::{self, Task};
+use orc_project::names;
 
-use crate::cli::compose::actions::{self, Task};
-use crate::cli::compose::names;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;

@@ -6,9 +6,9 @@ use clap::{Args, ValueEnum};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Up as Wanted};
 use orc_compose::state::observe::observe;
+use orc_project::programs;
 use serde_json::json;
 
-use crate::cli::compose::programs;
 use crate::cli::compose::up::MakeFlags;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;

@@ -1,21 +1,12 @@
-//! Runs the programs that stand for services and models, until all that they give is known.
-//!
-//! Round after round: what one needs runs before it. Containers are made from what they give, so this
-//! comes before anybody looks which containers differ.
+//! Runs a project's providers and models before a command, unless it is interrupted.
 
-use std::sync::Arc;
-
-use orc_base::{Error, Result};
 use orc_compose::model::Project;
-use orc_compose::plan::{Goal, Up};
-use orc_compose::provider::given::give;
-use orc_host::Host;
+use orc_compose::plan::Up;
+use orc_project::providers::provide;
 
-use crate::cli::compose::execute::Work;
 use crate::cli::failure::{Failure, OK, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::out;
 
 /// The project with all that its providers and models give. A dry run asks none.
 pub(crate) async fn provided(
@@ -31,37 +22,9 @@ pub(crate) async fn provided(
     }
     let host = session.host().await?;
     or_interrupted(async {
-        rounds(&host, flags, &mut project, wanted, verb).await?;
+        provide(&host, flags.run_options(), &mut project, wanted, verb).await?;
         Ok(OK)
     })
     .await?;
     Ok(project)
-}
-
-async fn rounds(
-    host: &Arc<dyn Host>,
-    flags: &ProjectFlags,
-    project: &mut Project,
-    wanted: &Up,
-    verb: &str,
-) -> Result<()> {
-    // Each round runs at least one program that no earlier one has run.
-    let most = project.services.len() + project.disabled.len() + project.models.len();
-    for _ in 0..=most {
-        let work = Work {
-            flags,
-            project,
-            host: Arc::clone(host),
-        };
-        let plan = work.plan(&Goal::Provide(wanted.clone())).await?;
-        if plan.is_empty() {
-            return Ok(());
-        }
-        let outcome = work.outcome(&plan, verb).await;
-        outcome.done?;
-        for warning in give(project, outcome.given) {
-            out::warning(&warning);
-        }
-    }
-    Err(Error::internal("the project's providers did not converge"))
 }

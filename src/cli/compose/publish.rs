@@ -12,16 +12,16 @@ use orc_compose::load::LoadOptions;
 use orc_compose::output::publish::{Publication, publication};
 use orc_host::Host;
 use orc_host::registry::{Artifact, ArtifactLayer};
-
-use crate::cli::compose::pin::pinned;
-use crate::cli::compose::push::{images, push};
-use crate::cli::compose::remote::artifact::{
+use orc_project::pin::pinned;
+use orc_project::remote::artifact::{
     ENV_FILE, ENV_FILE_NAME, FILE, FILE_NAME, OLD_CONFIG, PROJECT, VERSION,
 };
+use orc_project::transfer::{images, push};
+
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
-use crate::cli::prompt;
 use crate::cli::session::Session;
+use crate::ui::prompt;
 use crate::ui::{escape, out, terminal};
 
 /// OCI image specification versions.
@@ -86,7 +86,7 @@ impl Publish {
             return Ok(OK);
         }
         let host = session.host().await?;
-        push(&host, &flags, &images)
+        push(&host, flags.run_options(), &images)
             .await
             .into_iter()
             .collect::<Result<()>>()?;

@@ -1,20 +1,18 @@
 //! `pull` of a project.
 
-use std::sync::Arc;
-
 use clap::Args;
 use orc_base::Result;
 use orc_compose::model::Project;
-use orc_compose::plan::{self, Action, Goal, Plan};
+use orc_compose::plan::{self, Goal};
+use orc_project::execute::Work;
+use orc_project::transfer::fetch_all;
 
-use crate::cli::compose::actions::{self, Task};
-use crate::cli::compose::execute::Work;
 use crate::cli::compose::up::Pull as When;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::ui::out;
-use crate::ui::progress::{Mode, Progress};
+use crate::ui::progress::Mode;
 
 /// Pull the project's images
 #[derive(Debug, Args)]
@@ -51,7 +49,7 @@ impl Pull {
             return Ok(OK);
         }
         let work = Work {
-            flags: &flags,
+            options: flags.run_options(),
             project: &project,
             host: session.host().await?,
         };
@@ -87,31 +85,4 @@ impl Pull {
         });
         Ok(selected.into_iter().collect())
     }
-}
-
-/// Fetches every image of a plan, whatever becomes of the others. Returns what went wrong.
-async fn fetch_all(work: &Work<'_>, plan: &Plan) -> Vec<orc_base::Error> {
-    let display = &Progress::new(work.flags.progress, work.flags.ansi, "pull");
-    let images = plan
-        .operations()
-        .iter()
-        .filter_map(|operation| match &operation.action {
-            Action::PullImage { image, platform } => Some((image, platform)),
-            _ => None,
-        });
-    let deeds = images.enumerate().map(|(id, (image, platform))| {
-        let subject = format!("Image {image}");
-        let (host, told) = (Arc::clone(&work.host), subject.clone());
-        let fetch = async move {
-            let steps = host.pull_image(image, platform.as_deref(), None).await?;
-            actions::follow(display, id, &told, steps).await
-        };
-        Task {
-            subject,
-            words: ("Pulling", "Pulled"),
-            work: Box::pin(fetch),
-        }
-    });
-    let done = actions::carry_out(display, work.flags.at_once(), deeds.collect()).await;
-    done.into_iter().filter_map(Result::err).collect()
 }

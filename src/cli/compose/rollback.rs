@@ -3,15 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use orc_base::{Error, Result};
-use orc_compose::model::Project;
 use orc_compose::plan::{Goal, Up as Wanted};
-use orc_compose::state::history::Revision;
-use orc_compose::state::observe::observe;
+use orc_project::execute::Work;
+use orc_project::revisions;
+use orc_project::rollback::as_it_was;
 
-use crate::cli::compose::execute::Work;
 use crate::cli::compose::provide::provided;
-use crate::cli::compose::revisions;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
@@ -62,7 +59,7 @@ impl Rollback {
         };
         let project = provided(session, &flags, project, &wanted, "rollback").await?;
         let work = Work {
-            flags: &flags,
+            options: flags.run_options(),
             project: &project,
             host,
         };
@@ -75,61 +72,4 @@ impl Rollback {
         }
         Ok(OK)
     }
-}
-
-async fn as_it_was(host: &dyn orc_host::Host, name: &str, revision: &Revision) -> Result<Project> {
-    let observed = observe(host, name).await?;
-    revision.project(name, &crate::cli::project::environment(), &observed)
-}
-
-/// Takes the failed update of single services back: each becomes what it was, as `rollback_config`
-/// says. The answer is the failure of the update, and what came of going back.
-pub(crate) async fn take_back(
-    work: &Work<'_>,
-    session: &Session,
-    services: &[(String, Option<String>)],
-    failure: Error,
-) -> Error {
-    let mut failure = failure;
-    for (service, was) in services {
-        failure = match one_back(work, session, service, was.as_deref()).await {
-            Ok(number) => failure.within(format!("{service} was rolled back to revision {number}")),
-            Err(error) => {
-                let text = format!("cannot roll back {service}: {error}");
-                Error::new(failure.kind(), format!("{failure}\n{text}"))
-            }
-        };
-    }
-    failure
-}
-
-async fn one_back(
-    work: &Work<'_>,
-    session: &Session,
-    service: &str,
-    was: Option<&str>,
-) -> Result<u64> {
-    let unknown = || Error::not_found("previous revision not found (see `orc compose history`)");
-    let history = revisions::read(session, &work.project.name).await?;
-    let hash = was.ok_or_else(unknown)?;
-    let revision = history.with_service(service, hash).ok_or_else(unknown)?;
-    let mut project = as_it_was(&*work.host, &work.project.name, revision).await?;
-    project.provided.clone_from(&work.project.provided);
-    let before = Work {
-        flags: work.flags,
-        project: &project,
-        host: work.host.clone(),
-    };
-    let wanted = Wanted {
-        services: vec![service.to_owned()],
-        no_deps: true,
-        back: true,
-        ..Wanted::default()
-    };
-    out::note(&format!(
-        "Rolling back {service} to revision {}",
-        revision.number
-    ));
-    before.reach(&Goal::Up(wanted), "rollback").await?;
-    Ok(revision.number)
 }

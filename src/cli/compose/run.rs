@@ -10,8 +10,8 @@ use orc_compose::one_off::{RunOptions, one_off};
 use orc_compose::plan::Up;
 use orc_compose::stack::job::Job;
 use orc_host::container::Mount;
+use orc_project::execute::Work;
 
-use crate::cli::compose::execute::Work;
 use crate::cli::compose::provide::provided;
 use crate::cli::compose::up::{Pull, build_policy};
 use crate::cli::container::exec::variables;
@@ -182,7 +182,7 @@ impl Run {
         };
         let mut project = provided(session, &flags, project, &needed, "run").await?;
         if self.cluster {
-            stacks::deployment::narrow(&mut project, named, &BTreeMap::new())?;
+            orc_project::stack::deployment::narrow(&mut project, named, &BTreeMap::new())?;
             let job = Job {
                 service: service.clone(),
                 slug: slug()?,
@@ -191,7 +191,7 @@ impl Run {
             return stacks::job::run(session, &flags, &project, job, self.detach).await;
         }
         let work = Work {
-            flags: &flags,
+            options: flags.run_options(),
             project: &project,
             host: session.host().await?,
         };

@@ -1,50 +1,38 @@
 //! `up` and `create`: the project runs as its files say.
-//!
-//! In the background it is one plan. In the foreground there are two: containers are made first,
-//! with progress; then they are started while their lines are shown. Ctrl-C stops them in order, a
-//! second one kills them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use orc_base::{Error, Result, Time};
+use orc_base::{Error, Result};
 use orc_compose::model::Project;
-use orc_compose::plan::{BuildPolicy, Goal, Kill, Plan, PullPolicy, Recreate, Stop, Up as Wanted};
+use orc_compose::plan::{BuildPolicy, Goal, PullPolicy, Recreate, Up as Wanted};
 use orc_compose::stack::deploy::Options as DeployOptions;
 use orc_compose::stack::settle::Until;
-use orc_compose::state::labels;
-use orc_compose::state::observe::Observed;
-use orc_host::container::{Container, ContainerFilter};
 use orc_host::stream::LogOptions;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use orc_project::execute::Work;
+use orc_project::follow::Services;
+use orc_project::foreground::{self, Exit, Foreground};
+use orc_project::stack::deployment;
+use orc_project::stack::deployment::{Brought, DeployRequest};
+use orc_project::stack::images::Resolve;
+use orc_project::up::in_background;
+use orc_project::watch::cluster::OnCluster;
+use orc_project::watch::host::OnHost;
+use orc_project::watch::runner::{Runner, Watch};
+use orc_project::watch::stage::Rebuilds;
+use orc_project::watch::stage::build_each_time;
+use orc_project::watch::switch::Switch;
 
-use crate::cli::compose::execute::{ProjectLock, Work};
-use crate::cli::compose::follow::{Exited, Follower, Services};
-use crate::cli::compose::menu::{self, Key, Menu};
-use crate::cli::compose::names;
 use crate::cli::compose::provide::provided;
-use crate::cli::compose::revisions;
-use crate::cli::compose::rollback::take_back;
-use crate::cli::compose::watch::build_each_time;
-use crate::cli::compose::watching::cluster::OnCluster;
-use crate::cli::compose::watching::machine::OnMachine;
-use crate::cli::compose::watching::runner::{Runner, Watch};
-use crate::cli::compose::watching::stage::Rebuilds;
-use crate::cli::compose::watching::switch::Switch;
 use crate::cli::failure::{Failure, INTERRUPTED, OK, Outcome, exit_code, or_interrupted};
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks;
-use crate::cli::stacks::deployment::{Brought, DeployRequest};
-use crate::cli::stacks::images::Resolve;
-use crate::cli::ufw;
 use crate::ui::color::Ansi;
+use crate::ui::out;
 use crate::ui::prefix::Prefixes;
 use crate::ui::progress::Mode;
-use crate::ui::{escape, out};
 
 /// Image pull policies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -169,7 +157,7 @@ impl Create {
         };
         let project = provided(session, &flags, project, &wanted, "create").await?;
         let work = Work {
-            flags: &flags,
+            options: flags.run_options(),
             project: &project,
             host: session.host().await?,
         };
@@ -180,47 +168,6 @@ impl Create {
         work.carry_out(&plan, "create").await?;
         Ok(OK)
     }
-}
-
-async fn in_background(
-    work: &Work<'_>,
-    session: &Session,
-    wanted: Wanted,
-    seen: Observed,
-) -> Outcome {
-    let (wanted, seen) = work.refresh(wanted, seen, "up").await?;
-    update(work, session, wanted, &seen).await?;
-    ufw::warn_project(&*work.host, &work.project.name).await;
-    Ok(OK)
-}
-
-/// What `up` in the foreground does before it shows lines.
-async fn make_all(
-    work: &Work<'_>,
-    session: &Session,
-    wanted: Wanted,
-    seen: &Observed,
-) -> Result<()> {
-    if wanted.start {
-        return update(work, session, wanted, seen).await;
-    }
-    let plan = work.decide(&Goal::Up(wanted), seen)?;
-    work.carry_out(&plan, "up").await
-}
-
-/// Reaches the goal and writes it into the project's history; an update that failed is taken back when
-/// the file says so.
-async fn update(work: &Work<'_>, session: &Session, wanted: Wanted, seen: &Observed) -> Result<()> {
-    let plan = work.decide(&Goal::Up(wanted), seen)?;
-    let outcome = work.outcome(&plan, "up").await;
-    if let Err(failure) = outcome.done {
-        return Err(take_back(work, session, &outcome.back, failure).await);
-    }
-    let nothing_new = plan.is_empty() && revisions::exist(session, &work.project.name).await;
-    if !work.flags.dry_run && !nothing_new {
-        revisions::record(session, work.project, "up").await;
-    }
-    Ok(())
 }
 
 fn quiet_pull(make: &MakeFlags, flags: &mut ProjectFlags) {
@@ -365,30 +312,47 @@ impl Up {
         let wanted = self.wanted(&flags)?;
         let project = provided(session, &flags, project, &wanted, "up").await?;
         let work = Work {
-            flags: &flags,
+            options: flags.run_options(),
             project: &project,
             host: session.host().await?,
         };
         let lock = work.lock(session).await?;
         let (wanted, seen) = work.renewing(wanted, self.make.yes).await?;
         if self.detach || self.wait || self.no_start || flags.dry_run {
-            return or_interrupted(in_background(&work, session, wanted, seen)).await;
+            return or_interrupted(async {
+                in_background(&work, session, wanted, seen).await?;
+                Ok(OK)
+            })
+            .await;
         }
         let services = self.follows(&project)?;
-        let stage = OnMachine::new(session, &work, wanted.clone(), self.rebuilds());
+        let stage = OnHost::new(session, &work, wanted.clone(), self.rebuilds());
         let mut switch = Switch::new(&work, &self.services, stage);
         if let Some(watch) = watch {
             switch.turn_on_with(watch);
         }
-        Foreground {
-            up: &self,
-            work: &work,
-            session,
-            signals: Signals::listen()?,
-            switch,
+        let options = foreground::Options {
+            ansi: if self.no_color {
+                Ansi::Never
+            } else {
+                flags.ansi
+            },
+            no_log_prefix: self.no_log_prefix,
+            timestamps: self.timestamps,
+            menu: self
+                .menu
+                .or(flags.settings.yes("COMPOSE_MENU"))
+                .unwrap_or(true),
+            abort_on_container_exit: self.abort_on_container_exit,
+            abort_on_container_failure: self.abort_on_container_failure,
+            exit_code_from: self.exit_code_from.clone(),
+            timeout: time::timeout(self.timeout),
+        };
+        let foreground = Foreground::new(session, &work, switch, options)?;
+        match foreground.run(wanted, seen, services, lock).await? {
+            Exit::Code(code) => Ok(exit_code(code)),
+            Exit::Interrupted => Err(Failure::silent(INTERRUPTED)),
         }
-        .run(wanted, seen, services, lock)
-        .await
     }
 
     /// What only one machine can do is refused, so that nobody waits for it.
@@ -425,7 +389,7 @@ impl Up {
         quiet_pull(&self.make, &mut flags);
         let wanted = self.make.wanted(&flags, &self.services)?;
         let mut project = provided(session, &flags, project, &wanted, "up").await?;
-        stacks::deployment::narrow(&mut project, &wanted.services, &wanted.scale)?;
+        deployment::narrow(&mut project, &wanted.services, &wanted.scale)?;
         let until = match self.wait {
             true => Until::Steady,
             false => Until::Started,
@@ -439,23 +403,21 @@ impl Up {
                 prune: wanted.remove_orphans,
                 anew: self.make.force_recreate,
             },
-            volumes: stacks::volumes::EmptyVolumes {
-                allow_empty_volumes: self.allow_empty_volumes,
-            },
+            allow_empty_volumes: self.allow_empty_volumes,
             until: Some(until),
             limit: self.wait_timeout.map(Duration::from_secs),
             ..DeployRequest::new("up", wanted.build)
         };
         if flags.dry_run {
-            stacks::deployment::rehearse(session, &project, &wish).await?;
+            deployment::rehearse(session, &project, &wish).await?;
             return Ok(OK);
         }
-        let brought = stacks::deployment::bring(session, &flags, &project, &wish).await?;
+        let brought = deployment::bring(session, flags.run_options(), &project, &wish).await?;
         if self.detach || self.wait {
             return Ok(OK);
         }
         let work = Work {
-            flags: &flags,
+            options: flags.run_options(),
             project: &project,
             host: session.host().await?,
         };
@@ -472,14 +434,21 @@ impl Up {
     async fn show_tasks(&self, work: &Work<'_>, brought: &Brought) -> Result<()> {
         let services = self.follows(work.project)?;
         let is_shown = |name: &str| services.shown.as_ref().is_none_or(|all| all.contains(name));
-        let colored = !self.no_color && work.flags.ansi.stdout();
+        let colored = !self.no_color && work.options.ansi.stdout();
         let prefixes = Prefixes::new(colored, self.no_log_prefix, self.timestamps);
         out::note("Services keep running after you detach; remove them with `orc down --cluster`");
         let options = LogOptions {
             follow: true,
             ..LogOptions::default()
         };
-        stacks::follow::follow(brought, &work.project.name, &options, is_shown, prefixes).await
+        orc_project::stack::follow::follow(
+            brought,
+            &work.project.name,
+            &options,
+            is_shown,
+            prefixes,
+        )
+        .await
     }
 
     /// With `--watch`, changes of files are heard from now on.
@@ -524,288 +493,6 @@ impl Up {
             followed: Some(followed),
             shown: Some(shown),
         })
-    }
-
-    fn aborts(&self, exited: &Exited) -> bool {
-        self.abort_on_container_exit
-            || self.exit_code_from.is_some()
-            || (self.abort_on_container_failure && exited.0 != 0)
-    }
-}
-
-/// How long starts that are under way may take when everything is to stop.
-const STARTS_UNDER_WAY: Duration = Duration::from_secs(1);
-
-/// Somebody wants it to end.
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    fn listen() -> Result<Self> {
-        use orc_base::Context;
-        let listen = |kind| signal(kind).context(|| "install signal handlers");
-        Ok(Self {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-        })
-    }
-
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
-}
-
-/// Why the foreground ends.
-enum End {
-    /// Somebody leaves, and the containers go on.
-    Detached,
-    /// A signal.
-    Interrupted,
-    /// A container ended, and that ends all.
-    Aborted(Exited),
-    /// Nothing runs any more.
-    Over,
-}
-
-struct Foreground<'a> {
-    up: &'a Up,
-    work: &'a Work<'a>,
-    session: &'a Session,
-    signals: Signals,
-    switch: Switch<'a>,
-}
-
-impl Foreground<'_> {
-    async fn run(
-        mut self,
-        wanted: Wanted,
-        seen: Observed,
-        services: Services,
-        lock: ProjectLock,
-    ) -> Outcome {
-        let (wanted, seen) = tokio::select! {
-            refreshed = self.work.refresh(wanted, seen, "up") => refreshed?,
-            () = self.signals.next() => return Err(Failure::silent(INTERRUPTED)),
-        };
-        let begun = self.session.now();
-        let updates = self.work.updates(&wanted, &seen)?;
-        let make = Wanted {
-            // An update goes lot after lot: what it makes has to run before the next is touched.
-            start: updates,
-            wait: false,
-            ..wanted.clone()
-        };
-        tokio::select! {
-            made = make_all(self.work, self.session, make, &seen) => made?,
-            () = self.signals.next() => return Err(Failure::silent(INTERRUPTED)),
-        }
-        // The second look sees what was made; only starting is left.
-        let start = Wanted {
-            recreate: Recreate::Never,
-            recreate_dependencies: Recreate::Never,
-            pull: Some(PullPolicy::Never),
-            build: BuildPolicy::Never,
-            remove_orphans: false,
-            ..wanted
-        };
-        let plan = self.work.plan(&Goal::Up(start)).await?;
-        drop(lock);
-        let about: Vec<String> = match self.up.services.is_empty() {
-            true => Vec::new(),
-            false => services.followed.iter().flatten().cloned().collect(),
-        };
-        let mut follower = self.follower(services).await?;
-        let since = updates.then_some(begun);
-        self.attach(&mut follower, &plan, since).await?;
-        match self.until_end(&mut follower, &plan).await? {
-            End::Detached => Ok(OK),
-            End::Over => Ok(self.code_of_service().await?.unwrap_or(OK)),
-            End::Interrupted => {
-                out::note("Gracefully Stopping... (press Ctrl+C again to force)");
-                self.stop(&mut follower, about).await?;
-                Err(Failure::silent(INTERRUPTED))
-            }
-            End::Aborted(exited) => {
-                out::note("Aborting on container exit...");
-                self.stop(&mut follower, about).await?;
-                Ok(self.code_of_service().await?.unwrap_or(exit_code(exited.0)))
-            }
-        }
-    }
-
-    async fn follower(&self, services: Services) -> Result<Follower> {
-        let ansi = if self.up.no_color {
-            Ansi::Never
-        } else {
-            self.work.flags.ansi
-        };
-        let prefixes = Prefixes::new(ansi.stdout(), self.up.no_log_prefix, self.up.timestamps);
-        Follower::new(
-            Arc::clone(&self.work.host),
-            &self.work.project.name,
-            prefixes,
-            services,
-            true,
-        )
-        .await
-    }
-
-    /// Says whose lines follow, and follows those that run already, from now on or from that time.
-    async fn attach(
-        &self,
-        follower: &mut Follower,
-        plan: &Plan,
-        since: Option<Time>,
-    ) -> Result<()> {
-        let to_start: BTreeSet<&str> = plan.started().collect();
-        let from_now = LogOptions {
-            follow: true,
-            tail: since.is_none().then_some(0),
-            since,
-            ..LogOptions::default()
-        };
-        let mut attached = Vec::new();
-        for container in self.containers().await? {
-            attached.extend(match container.state.is_running() {
-                true => follower.add(&container, from_now.clone()),
-                false if to_start.contains(container.name.as_str()) => follower.expect(&container),
-                false => None,
-            });
-        }
-        if !attached.is_empty() {
-            out::note(&format!(
-                "Attaching to {}",
-                escape::line(&attached.join(", "))
-            ));
-        }
-        Ok(())
-    }
-
-    async fn containers(&self) -> Result<Vec<Container>> {
-        let filter = ContainerFilter::labelled(labels::PROJECT, &self.work.project.name);
-        let mut containers = self.work.host.list_containers(&filter).await?;
-        containers.retain(|container| !names::is_one_off(container));
-        containers.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(containers)
-    }
-
-    /// Starts what is to be started and shows lines, until there is a reason to end.
-    async fn until_end(
-        &mut self,
-        follower: &mut Follower,
-        plan: &Plan,
-    ) -> std::result::Result<End, Failure> {
-        let mut start = std::pin::pin!(self.work.carry_out_quietly(plan));
-        let mut started = false;
-        let said = self.work.flags.settings.yes("COMPOSE_MENU");
-        let mut menu = Menu::open(self.up.menu.or(said).unwrap_or(true))?;
-        let end = loop {
-            if let Some(menu) = &menu {
-                menu.show(self.switch.is_on());
-            }
-            // Whoever watches may mend what has ended.
-            if started && follower.is_over() && !self.switch.is_on() {
-                break End::Over;
-            }
-            let exited = tokio::select! {
-                done = &mut start, if !started => {
-                    done?;
-                    started = true;
-                    ufw::warn_project(&*self.work.host, &self.work.project.name).await;
-                    revisions::record(self.session, self.work.project, "up").await;
-                    self.catch_up(follower, plan).await?
-                }
-                exited = follower.next() => exited?,
-                error = self.switch.broken(), if started => {
-                    out::warning(&format!("{error}; watch is disabled"));
-                    None
-                }
-                () = self.signals.next() => break End::Interrupted,
-                key = menu::next(&mut menu), if started => {
-                    match key {
-                        Key::Detach => break End::Detached,
-                        Key::Enter => menu::make_room(),
-                        Key::Watch => self
-                            .switch
-                            .turn()
-                            .unwrap_or_else(|error| out::warning(&error.to_string())),
-                    }
-                    None
-                }
-            };
-            if let Some(exited) = exited.filter(|exited| self.up.aborts(exited)) {
-                break End::Aborted(exited);
-            }
-        };
-        self.switch.turn_off();
-        if !started {
-            // Starts that are under way come to their end, so that what is stopped next is all there
-            // is. Whether they succeed does not matter any more.
-            let _ = tokio::time::timeout(STARTS_UNDER_WAY, start).await;
-        }
-        Ok(end)
-    }
-
-    /// Follows what was started and was not yet told by the stream of events. Returns one that ended
-    /// already.
-    async fn catch_up(&self, follower: &mut Follower, plan: &Plan) -> Result<Option<Exited>> {
-        let to_start: BTreeSet<&str> = plan.started().collect();
-        let mut ended = None;
-        for container in self.containers().await? {
-            if to_start.contains(container.name.as_str()) {
-                ended = follower.started(&container).await?.or(ended);
-            }
-        }
-        Ok(ended)
-    }
-
-    /// Stops everything in order, and kills it when somebody cannot wait.
-    async fn stop(&mut self, follower: &mut Follower, services: Vec<String>) -> Result<()> {
-        let goal = Goal::Stop(Stop {
-            services: services.clone(),
-            timeout: time::timeout(self.up.timeout),
-        });
-        let plan = self.work.plan(&goal).await?;
-        tokio::select! {
-            stopped = stop_and_show(self.work, &plan, follower) => return stopped,
-            () = self.signals.next() => {}
-        }
-        let goal = Goal::Kill(Kill {
-            services,
-            ..Kill::default()
-        });
-        let plan = self.work.plan(&goal).await?;
-        self.work.carry_out(&plan, "kill").await
-    }
-
-    async fn code_of_service(&self) -> Result<Option<u8>> {
-        let Some(service) = &self.up.exit_code_from else {
-            return Ok(None);
-        };
-        let containers = self.containers().await?;
-        let mut exits = containers
-            .iter()
-            .filter(|container| names::service(container) == service)
-            .filter_map(|container| container.state.exit());
-        Ok(exits.next().map(|exit| exit_code(exit.code)))
-    }
-}
-
-async fn stop_and_show(work: &Work<'_>, plan: &Plan, follower: &mut Follower) -> Result<()> {
-    let mut stop = std::pin::pin!(work.carry_out(plan, "stop"));
-    loop {
-        tokio::select! {
-            stopped = &mut stop => {
-                stopped?;
-                return follower.settle().await;
-            }
-            exited = follower.next() => drop(exited?),
-        }
     }
 }
 

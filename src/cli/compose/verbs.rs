@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use clap::Args;
 use orc_compose::plan::{self, Goal};
+use orc_project::execute::Work;
 
-use crate::cli::compose::execute::Work;
 use crate::cli::compose::provide::provided;
 use crate::cli::compose::up::scales;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
-use crate::cli::prompt;
 use crate::cli::session::Session;
+use crate::ui::prompt;
 
 /// Brings the project to a goal.
 async fn reach(
@@ -24,7 +24,7 @@ async fn reach(
 ) -> Outcome {
     let project = flags.load_or_name(services)?;
     let work = Work {
-        flags,
+        options: flags.run_options(),
         project: &project,
         host: session.host().await?,
     };
@@ -159,7 +159,7 @@ impl Rm {
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
         let project = flags.load_or_name(&self.services)?;
         let work = Work {
-            flags: &flags,
+            options: flags.run_options(),
             project: &project,
             host: session.host().await?,
         };
@@ -210,7 +210,7 @@ impl Scale {
         let project = provided(session, &flags, project, &wanted, "scale").await?;
         let goal = Goal::Up(wanted);
         let work = Work {
-            flags: &flags,
+            options: flags.run_options(),
             project: &project,
             host: session.host().await?,
         };

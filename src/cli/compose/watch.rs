@@ -4,20 +4,20 @@
 //! ends the watching; the containers go on.
 
 use clap::Args;
-use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, Goal, Up as Wanted};
 use orc_compose::stack::settle::Until;
+use orc_project::execute::Work;
+use orc_project::stack::deployment::{DeployRequest, bring, narrow};
+use orc_project::watch::cluster::OnCluster;
+use orc_project::watch::host::OnHost;
+use orc_project::watch::runner::{Runner, Watch as Watched, rules_of, say};
+use orc_project::watch::stage::Rebuilds;
+use orc_project::watch::stage::build_each_time;
 
-use crate::cli::compose::execute::Work;
 use crate::cli::compose::provide::provided;
-use crate::cli::compose::watching::cluster::OnCluster;
-use crate::cli::compose::watching::machine::OnMachine;
-use crate::cli::compose::watching::runner::{Runner, Watch as Watched, rules_of, say};
-use crate::cli::compose::watching::stage::Rebuilds;
 use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::deployment::{DeployRequest, bring, narrow};
 use crate::ui::{escape, out};
 
 /// Start the project and watch its files for changes, as configured in `develop.watch`
@@ -65,7 +65,7 @@ impl Watch {
             narrow(&mut project, &up.services, &up.scale)?;
         }
         let work = Work {
-            flags: &flags,
+            options: flags.run_options(),
             project: &project,
             host: session.host().await?,
         };
@@ -91,7 +91,7 @@ impl Watch {
             let plan = work.decide(&Goal::Up(up), &seen)?;
             work.carry_out(&plan, "up").await?;
         }
-        let stage = OnMachine::new(session, work, up, self.rebuilds());
+        let stage = OnHost::new(session, work, up, self.rebuilds());
         match Runner::new(work, stage, watch).run().await? {}
     }
 
@@ -101,7 +101,7 @@ impl Watch {
             ..DeployRequest::new("up", BuildPolicy::Missing)
         };
         if !self.no_up {
-            bring(session, work.flags, work.project, &wish).await?;
+            bring(session, work.options, work.project, &wish).await?;
         }
         let stage = OnCluster::new(session, work, &wish, self.rebuilds());
         match Runner::new(work, stage, watch).run().await? {}
@@ -111,16 +111,6 @@ impl Watch {
         Rebuilds {
             prune: self.prune,
             quiet: self.quiet,
-        }
-    }
-}
-
-/// Whoever is watched and can be built is built when the project comes up, so that its image has what
-/// changed since the last time.
-pub(crate) fn build_each_time(project: &mut Project) {
-    for service in project.services.values_mut() {
-        if service.build.is_some() && service.develop.is_some() {
-            service.pull_policy = Some("build".into());
         }
     }
 }

@@ -7,6 +7,7 @@ use orc_base::{Context, Error, Kind, Result, spelling};
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, RemoveOptions, WaitFor};
 use orc_host::stream::Begin;
+use orc_project::ufw;
 
 use crate::cli::container::cidfile::CidFile;
 use crate::cli::container::flags::{CreateFlags, Pull};
@@ -19,7 +20,6 @@ use crate::cli::image::pull;
 use crate::cli::parse::detach::DetachKeys;
 use crate::cli::parse::env::MAX_FILE_BYTES;
 use crate::cli::session::Session;
-use crate::cli::ufw;
 use crate::ui::out;
 use crate::ui::progress::Mode;
 

@@ -4,13 +4,14 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use orc_apply::connect::nowhere;
+use orc_apply::kubeconfig;
 use orc_base::fs::{Durability, create_dir_all, write_atomic};
 use orc_base::{Context, Error, Kind, Result};
 use orc_compose::output::render::document;
 use serde_json::Value;
 
-use crate::cli::cluster::kubeconfig;
-use crate::cli::cluster::reach::{ClusterFlags, nowhere};
+use crate::cli::cluster::reach::ClusterFlags;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
 use crate::ui::out;

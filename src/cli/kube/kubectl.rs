@@ -8,11 +8,12 @@ use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use orc_apply::connect::nowhere;
 use orc_base::{Context, Error, Result};
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::Value;
 
-use crate::cli::cluster::reach::{ClusterFlags, nowhere};
+use crate::cli::cluster::reach::ClusterFlags;
 use crate::cli::failure::{NO_PROGRAM, OrExit, Outcome};
 use crate::cli::session::Session;
 

@@ -1,23 +1,19 @@
 //! `create`: from nothing to a cluster, and back to nothing when that fails.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
-use orc_base::{Context, Name, Result, fs};
-use orc_compose::yaml::documents;
+use orc_base::{Name, Result};
+use orc_lab::join;
+use orc_lab::record::{Registries, Shelf};
+use orc_lab::site::Site;
+use orc_lab::topology::Topology;
+use orc_lab::{kind, target};
 
 use crate::cli::failure::{OK, Outcome, or_interrupted};
-use crate::cli::lab::join::{self, Member};
-use crate::cli::lab::record::{Registries, Shelf};
-use crate::cli::lab::site::Site;
-use crate::cli::lab::topology::Topology;
-use crate::cli::lab::{kind, target};
 use crate::cli::session::Session;
 use crate::ui::out;
-
-/// The longest file about a cluster.
-const MAX_CONFIG_BYTES: u64 = 1 << 20;
 
 /// Create a lab: start its nodes and join them into a cluster
 ///
@@ -53,7 +49,7 @@ impl Create {
     /// Tells people how far it is, and what can be done next.
     pub(crate) async fn run(self, session: &Session, shelf: &Shelf) -> Outcome {
         let wish = match &self.config {
-            Some(path) => read(path)?,
+            Some(path) => kind::load(path)?,
             None => Topology::of(self.managers, self.workers),
         };
         let name = match self.name.or(wish.name.clone()) {
@@ -85,27 +81,6 @@ impl Create {
     }
 }
 
-fn read(path: &Path) -> Result<Topology> {
-    let path = match path == Path::new("-") {
-        true => Path::new("/dev/stdin"),
-        false => path,
-    };
-    let bytes = fs::read_limited(path, MAX_CONFIG_BYTES)?;
-    let name = path.display().to_string();
-    let text = String::from_utf8(bytes);
-    let text = text.map_err(|_| orc_base::Error::invalid(format!("{name} is not valid UTF-8")))?;
-    let documents = documents::read(&name, &text)?;
-    let [document] = documents.as_slice() else {
-        return Err(orc_base::Error::invalid(format!(
-            "{name} defines {} clusters, expected one",
-            documents.len()
-        )));
-    };
-    let wish = kind::read(&document.json());
-    wish.map_err(|mistake| document.mistake(&mistake.field, &mistake.why))
-        .context(|| "read the cluster config")
-}
-
 async fn make(site: &mut Site, wish: &Topology, joined: bool) -> Result<()> {
     let nodes = site.record.nodes.clone();
     let name = site.record.name.clone();
@@ -121,12 +96,7 @@ async fn make(site: &mut Site, wish: &Topology, joined: bool) -> Result<()> {
         "Nodes started ({}); forming the cluster",
         seconds()
     ));
-    let mut members: Vec<Member> = Vec::new();
-    for node in site.record.nodes.clone() {
-        let client = site.client(&node).await?;
-        members.push((node, client));
-    }
-    join::join(&members, wish.pods.as_deref()).await?;
+    join::join(site, wish.pods.as_deref()).await?;
     out::note(&format!("All nodes are ready ({})", seconds()));
     out::note(&next(&name));
     Ok(())

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use orc_lab::node::Nodes;
+use orc_lab::record::{Node, Record, Shelf};
+use orc_lab::target;
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::format_flags::FormatFlags;
-use crate::cli::lab::machine::Machines;
-use crate::cli::lab::record::{Node, Record, Shelf};
-use crate::cli::lab::target;
 use crate::ui::format::{Column, Row};
 use crate::ui::out;
 
@@ -49,9 +49,9 @@ impl List {
         }
         let mut rows = Vec::new();
         for lab in labs {
-            let machines = Machines::open(lab, &shelf.places(&lab.name))?;
+            let nodes = Nodes::open(lab, &shelf.places(&lab.name))?;
             for node in &lab.nodes {
-                rows.push(row(lab, node, machines.look(node).await?.name()));
+                rows.push(row(lab, node, nodes.look(node).await?.name()));
             }
         }
         format.print(COLUMNS, &rows)?;

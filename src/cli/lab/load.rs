@@ -1,16 +1,11 @@
 //! `load`: images of this machine for the machines of a lab, without a registry.
 
 use clap::Args;
-use futures_util::StreamExt;
-use futures_util::future::try_join_all;
-use orc_base::{Context, Error, Result};
-use orc_host::Host;
+use orc_lab::load::load_images;
+use orc_lab::node::Power;
+use orc_lab::record::{Node, Shelf};
 
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::lab::machine::{Machines, Power};
-use crate::cli::lab::record::{Node, Shelf};
-use crate::cli::lab::site::client;
-use crate::cli::lab::target::{self, Target};
 use crate::cli::session::Session;
 use crate::ui::out;
 
@@ -29,48 +24,12 @@ pub(crate) struct Load {
 impl Load {
     /// Prints the names of the machines that have the images now.
     pub(crate) async fn run(self, session: &Session, shelf: &Shelf) -> Outcome {
-        let target = Target::parse(&self.node)?;
-        let labs = shelf.all()?;
-        let record = target::lab(&labs, target.lab.as_deref())?;
-        let places = shelf.places(&record.name);
-        let machines = Machines::open(record, &places)?;
-        let mut on = Vec::new();
-        for node in &record.nodes {
-            let asked = target.nodes.iter().any(|name| name == node.name.as_str());
-            if !asked && !target.nodes.is_empty() {
-                continue;
-            }
-            match machines.look(node).await? {
-                Power::On(_) => on.push(node),
-                _ if asked => {
-                    return Err(
-                        Error::conflict(format!("node `{}` is not running", node.name)).into(),
-                    );
-                }
-                other => out::note(&format!("Skipping {}: node is {}", node.name, other.name())),
-            }
+        let skipped = |node: &Node, power: &Power| {
+            out::note(&format!("Skipping {}: node is {}", node.name, power.name()));
+        };
+        for node in load_images(shelf, &self.node, session.host(), &self.images, skipped).await? {
+            out::line(node.as_str());
         }
-        target
-            .nodes
-            .iter()
-            .try_for_each(|name| record.node(name).map(drop))?;
-        let host = session.host().await?;
-        let loads = on.iter().map(|node| async {
-            let there = client(&machines, &places, node).await?;
-            load(&*host, &*there, &self.images, node).await
-        });
-        try_join_all(loads).await?;
-        on.iter().for_each(|node| out::line(node.name.as_str()));
         Ok(OK)
     }
-}
-
-async fn load(from: &dyn Host, to: &dyn Host, images: &[String], node: &Node) -> Result<()> {
-    let archive = from.save_images(images).await?;
-    let what = || format!("load images into node `{}`", node.name);
-    let mut steps = to.load_images(archive).await.context(what)?;
-    while let Some(step) = steps.next().await {
-        step.context(what)?;
-    }
-    Ok(())
 }

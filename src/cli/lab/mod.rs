@@ -1,38 +1,19 @@
 //! `lab`: a cluster of several machines on this one, to learn, to test and to break.
-//!
-//! ```text
-//! wish  what is asked for ◀ kind      record  what is kept            target  who is meant
-//! site  a lab that is changed: machine (with boot and hosts) and wires
-//! create · power · partition · exec · list …   one file a family of verbs
-//! ```
-//!
-//! The daemon of this machine has no part in it: all is done by the commands themselves, and what they
-//! made stays in the kernel.
 
-pub(crate) mod boot;
 mod create;
 mod exec;
-mod hosts;
-mod join;
-mod kind;
 mod kubeconfig;
 mod list;
 mod load;
-mod machine;
 mod partition;
 mod power;
-mod record;
 mod remove;
-mod site;
-mod target;
-mod topology;
-mod wires;
 
 use clap::{Args, Subcommand};
 use orc_base::Error;
+use orc_lab::record::Shelf;
 
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::lab::record::Shelf;
 use crate::cli::session::Session;
 use crate::ui::out;
 

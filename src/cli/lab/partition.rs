@@ -1,14 +1,10 @@
 //! `partition` and `heal`: who hears whom.
 
-use std::collections::BTreeSet;
-
 use clap::Args;
-use orc_base::{Error, Name, Result};
+use orc_lab::partition::{heal, partition};
+use orc_lab::record::Shelf;
 
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::lab::power::open;
-use crate::cli::lab::record::Shelf;
-use crate::cli::lab::target::Target;
 
 /// Partition the network between nodes
 ///
@@ -42,21 +38,7 @@ pub(crate) struct Heal {
 impl Partition {
     /// Prints nothing.
     pub(crate) async fn run(self, shelf: &Shelf) -> Outcome {
-        let (mut site, these) = open(shelf, std::slice::from_ref(&self.these))?;
-        let names = |nodes: &[crate::cli::lab::record::Node]| -> Vec<Name> {
-            nodes.iter().map(|node| node.name.clone()).collect()
-        };
-        let those = match &self.those {
-            Some(those) => site.nodes(&Target::parse([those])?.nodes)?,
-            None => {
-                let mut others = site.record.nodes.clone();
-                others.retain(|node| !these.contains(node));
-                others
-            }
-        };
-        let new = cuts(&names(&these), &names(&those), self.one_way)?;
-        let all = site.record.cuts.iter().cloned().chain(new);
-        site.cut(all.collect::<Vec<_>>()).await?;
+        partition(shelf, &self.these, self.those.as_deref(), self.one_way).await?;
         Ok(OK)
     }
 }
@@ -64,60 +46,7 @@ impl Partition {
 impl Heal {
     /// Prints nothing.
     pub(crate) async fn run(self, shelf: &Shelf) -> Outcome {
-        let (mut site, nodes) = open(shelf, &self.nodes)?;
-        let is_healed = |name: &Name| nodes.iter().any(|node| node.name == *name);
-        let mut left = site.record.cuts.clone();
-        left.retain(|(from, to)| !is_healed(from) && !is_healed(to));
-        site.cut(left).await?;
+        heal(shelf, &self.nodes).await?;
         Ok(OK)
-    }
-}
-
-/// Who does not hear whom.
-fn cuts(these: &[Name], those: &[Name], one_way: bool) -> Result<BTreeSet<(Name, Name)>> {
-    if let Some(both) = these.iter().find(|name| those.contains(name)) {
-        return Err(Error::invalid(format!(
-            "node `{both}` cannot be on both sides of a partition"
-        )));
-    }
-    if these.is_empty() || those.is_empty() {
-        return Err(Error::invalid(
-            "the other side of the partition is empty: specify fewer nodes",
-        ));
-    }
-    let mut cuts = BTreeSet::new();
-    for this in these {
-        for that in those {
-            cuts.insert((this.clone(), that.clone()));
-            if !one_way {
-                cuts.insert((that.clone(), this.clone()));
-            }
-        }
-    }
-    Ok(cuts)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn names(text: &str) -> Vec<Name> {
-        text.split_whitespace()
-            .map(|name| name.parse().unwrap())
-            .collect()
-    }
-
-    #[test]
-    fn both_ways_or_one() {
-        let text = |one_way| -> Vec<String> {
-            let cuts = cuts(&names("n1 n2"), &names("n3"), one_way).unwrap();
-            cuts.iter()
-                .map(|(from, to)| format!("{from}>{to}"))
-                .collect()
-        };
-        assert_eq!(text(true), ["n1>n3", "n2>n3"]);
-        assert_eq!(text(false), ["n1>n3", "n2>n3", "n3>n1", "n3>n2"]);
-        assert!(cuts(&names("n1"), &names("n1 n2"), false).is_err());
-        assert!(cuts(&names("n1"), &[], false).is_err());
     }
 }

@@ -1,13 +1,11 @@
 //! `kill`, `start`, `pause` and `unpause`: machines with and without power.
 
 use clap::Args;
-use orc_base::{Error, Result};
+use orc_lab::node::Power;
+use orc_lab::record::Shelf;
+use orc_lab::site::open;
 
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::lab::machine::Power;
-use crate::cli::lab::record::{Node, Shelf};
-use crate::cli::lab::site::Site;
-use crate::cli::lab::target::{self, Target};
 use crate::ui::out;
 
 /// Kill nodes, simulating a power failure
@@ -49,23 +47,13 @@ pub(crate) struct Unpause {
     nodes: Vec<String>,
 }
 
-/// Opens the lab that is meant, and finds the machines in it.
-pub(crate) fn open(shelf: &Shelf, words: &[String]) -> Result<(Site, Vec<Node>)> {
-    let target = Target::parse(words)?;
-    let labs = shelf.all()?;
-    let lab = target::lab(&labs, target.lab.as_deref())?;
-    let site = Site::open(shelf, &lab.name)?;
-    let nodes = site.nodes(&target.nodes)?;
-    Ok((site, nodes))
-}
-
 impl Kill {
     /// Prints the names of those that had power.
     pub(crate) async fn run(self, shelf: &Shelf) -> Outcome {
         let (mut site, nodes) = open(shelf, &self.nodes)?;
         let mut on = Vec::new();
         for node in nodes {
-            match site.machines.look(&node).await? {
+            match site.nodes.look(&node).await? {
                 Power::Off => out::note(&format!("{} is already off", node.name)),
                 Power::On(_) | Power::Paused(_) => on.push(node),
             }
@@ -82,7 +70,7 @@ impl Start {
         let (mut site, nodes) = open(shelf, &self.nodes)?;
         let mut off = Vec::new();
         for node in nodes {
-            match site.machines.look(&node).await? {
+            match site.nodes.look(&node).await? {
                 Power::Off => off.push(node),
                 Power::On(_) => out::note(&format!("{} is already running", node.name)),
                 Power::Paused(_) => out::note(&format!(
@@ -114,20 +102,9 @@ impl Unpause {
 async fn freeze(shelf: &Shelf, words: &[String], frozen: bool) -> Outcome {
     let (site, nodes) = open(shelf, words)?;
     for node in nodes {
-        let group = site.machines.group(&node)?;
-        match (site.machines.look(&node).await?, frozen) {
-            (Power::Off, true) => {
-                return Err(Error::conflict(format!(
-                    "cannot pause node `{0}` because it is off: start it with `orc lab start {0}`",
-                    node.name
-                ))
-                .into());
-            }
-            (Power::Off, false) => continue,
-            (Power::On(_) | Power::Paused(_), true) => group.freeze()?,
-            (Power::On(_) | Power::Paused(_), false) => group.thaw()?,
+        if site.set_paused(&node, frozen).await? {
+            out::line(node.name.as_str());
         }
-        out::line(node.name.as_str());
     }
     Ok(OK)
 }

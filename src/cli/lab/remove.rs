@@ -2,11 +2,11 @@
 
 use clap::Args;
 use orc_base::Result;
+use orc_lab::record::{Record, Shelf};
+use orc_lab::site::Site;
+use orc_lab::target;
 
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::lab::record::{Record, Shelf};
-use crate::cli::lab::site::Site;
-use crate::cli::lab::target;
 use crate::ui::out;
 
 /// Remove labs and all their data

@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use orc_base::{Error, Result};
 use orc_host::swarm::{ServiceMode, Services, Source, SourceFile, SourceKind};
+use orc_project::stack::converge;
 
 use crate::cli::describe::short_id;
 use crate::cli::each::each;
@@ -13,7 +14,7 @@ use crate::cli::parse::filter;
 use crate::cli::service::create::{Create, Update, WaitFlags};
 use crate::cli::service::logs::Logs;
 use crate::cli::service::tasks::Ps;
-use crate::cli::service::{converge, pretty, show};
+use crate::cli::service::{pretty, show};
 use crate::cli::session::Session;
 use crate::ui::out;
 

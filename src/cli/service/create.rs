@@ -4,6 +4,7 @@ use clap::{Args, ValueEnum};
 use orc_base::{Context, Error, Result, words};
 use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::swarm::{ServiceMode, ServiceSpec, TaskSpec};
+use orc_project::stack::converge;
 
 use crate::cli::container::run::read_file;
 use crate::cli::container::spec::Around;
@@ -11,9 +12,9 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::env;
 use crate::cli::service::flags::ServiceFlags;
 use crate::cli::service::lists::{Lists, Removals, as_added};
-use crate::cli::service::{converge, edit, spec};
+use crate::cli::service::{edit, spec};
 use crate::cli::session::Session;
-use crate::cli::stacks::volumes::EmptyVolumes;
+use crate::cli::stacks::empty_volumes::EmptyVolumes;
 use crate::ui::out;
 
 /// Whether the command waits for the service.
@@ -87,7 +88,7 @@ impl Create {
             converge::wait(&*services, &made.id, self.wait.quiet).await?;
         }
         if !spec.ports.is_empty() {
-            crate::cli::ufw::warn(&*host, None).await;
+            orc_project::ufw::warn(&*host, None).await;
         }
         Ok(OK)
     }

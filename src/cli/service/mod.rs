@@ -1,7 +1,6 @@
 //! `orc service …`: containers of one kind that the cluster runs.
 
 pub(crate) mod command;
-pub(crate) mod converge;
 pub(crate) mod create;
 pub(crate) mod edit;
 pub(crate) mod flags;

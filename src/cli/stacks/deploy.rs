@@ -2,22 +2,43 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::output::render::{Format, render};
 use orc_compose::plan::BuildPolicy;
 use orc_compose::stack::deploy::Options;
 use orc_compose::stack::settle::Until;
+use orc_project::stack::deployment::{DeployRequest, bring};
+use orc_project::stack::images;
 
 use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::image::registry_auth::RegistryAuth;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::deployment::{DeployRequest, bring};
-use crate::cli::stacks::images::Resolve;
-use crate::cli::stacks::volumes::EmptyVolumes;
+use crate::cli::stacks::empty_volumes::EmptyVolumes;
 use crate::ui::out;
 use crate::ui::progress::Mode;
+
+/// When to resolve image tags to digests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Resolve {
+    /// On every deploy
+    Always,
+    /// Only when the image in the Compose file has changed
+    Changed,
+    /// Never
+    Never,
+}
+
+impl From<Resolve> for images::Resolve {
+    fn from(resolve: Resolve) -> Self {
+        match resolve {
+            Resolve::Always => Self::Always,
+            Resolve::Changed => Self::Changed,
+            Resolve::Never => Self::Never,
+        }
+    }
+}
 
 /// Deploy or update a stack
 #[derive(Debug, Args)]
@@ -69,9 +90,9 @@ impl Deploy {
         let wish = DeployRequest {
             verb: "deploy",
             build: BuildPolicy::Always,
-            resolve: self.resolve_image,
-            registry_auth: self.registry_auth,
-            volumes: self.volumes,
+            resolve: self.resolve_image.into(),
+            registry_auth: self.registry_auth.with_registry_auth,
+            allow_empty_volumes: self.volumes.allow_empty_volumes,
             options: Options {
                 prune: self.prune,
                 ..Options::default()
@@ -80,7 +101,7 @@ impl Deploy {
             limit: None,
             job: None,
         };
-        bring(session, &flags, &project, &wish).await?;
+        bring(session, flags.run_options(), &project, &wish).await?;
         Ok(OK)
     }
 }

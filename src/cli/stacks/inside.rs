@@ -1,9 +1,9 @@
 //! `orc stack ps` and `orc stack services`: what a stack consists of.
 
 use clap::Args;
-use orc_base::{Error, Result};
-use orc_compose::stack::deploy::stack_of;
-use orc_host::swarm::{Membership, Service, Task};
+use orc_base::Error;
+use orc_host::swarm::Task;
+use orc_project::stack::services;
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::service::command::List;
@@ -25,7 +25,7 @@ impl Ps {
     /// Fails when there is nothing of the stack, as Docker does here and not for its services.
     pub(super) async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
-        let services = services(&*membership, &self.stack).await?;
+        let services = services::list(&*membership, &self.stack).await?;
         if services.is_empty() {
             let text = format!("nothing found in stack: {}", self.stack);
             return Err(Error::not_found(text).into());
@@ -48,25 +48,11 @@ pub(crate) struct Services {
 impl Services {
     pub(super) async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
-        let services = services(&*membership, &self.stack).await?;
+        let services = services::list(&*membership, &self.stack).await?;
         if services.is_empty() {
             out::note(&format!("Nothing found in stack: {}", self.stack));
             return Ok(OK);
         }
         self.flags.show(services)
     }
-}
-
-/// The services of a stack; none when there is no such stack.
-pub(crate) async fn services(membership: &dyn Membership, stack: &str) -> Result<Vec<Service>> {
-    let mut all = membership.services().await?.list_services().await?;
-    all.retain(|service| stack_of(&service.spec.labels) == Some(stack));
-    Ok(all)
-}
-
-/// What the files call a service of a stack: `shop_web` is `web`.
-pub(crate) fn short_name<'a>(service: &'a str, stack: &str) -> &'a str {
-    service
-        .strip_prefix(&format!("{stack}_"))
-        .unwrap_or(service)
 }

@@ -7,13 +7,13 @@ use orc_compose::model::Project;
 use orc_compose::stack::job::Job;
 use orc_host::stream::Begin;
 use orc_host::swarm::{Services, Task, TaskState};
+use orc_project::stack::deployment::{DeployRequest, bring};
 use tokio::time::Instant;
 
 use crate::cli::container::start::{Attaching, attach};
 use crate::cli::failure::{INTERRUPTED, OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::deployment::{DeployRequest, bring};
 use crate::ui::out;
 
 /// Between two looks at the task.
@@ -36,7 +36,7 @@ pub(crate) async fn run(
         out::line(&format!("create and start {name}"));
         return Ok(OK);
     }
-    let brought = bring(session, flags, project, &wish).await?;
+    let brought = bring(session, flags.run_options(), project, &wish).await?;
     if detach {
         out::line(&name);
         return Ok(OK);

@@ -4,11 +4,8 @@
 
 pub(crate) mod command;
 mod deploy;
-pub(crate) mod deployment;
-pub(crate) mod follow;
-pub(crate) mod images;
+pub(crate) mod empty_volumes;
 pub(crate) mod inside;
 pub(crate) mod job;
 mod list;
 pub(crate) mod remove;
-pub(crate) mod volumes;

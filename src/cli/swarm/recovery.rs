@@ -15,9 +15,9 @@ use tokio::io::AsyncReadExt as _;
 
 use crate::cli::container::run::read_file;
 use crate::cli::failure::{OK, Outcome};
-use crate::cli::prompt;
 use crate::cli::session::Session;
 use crate::ui::out;
+use crate::ui::prompt;
 
 /// Bytes that are read at once.
 const PIECE: usize = 256 << 10;

@@ -4,11 +4,12 @@
 
 use clap::{Args, Subcommand};
 use orc_base::{Error, Result};
+use orc_node::lock;
 
 use crate::cli::connect;
 use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::failure::{Failure, OK, Outcome};
-use crate::daemon::{self, Mode, install, lock};
+use crate::daemon::{self, Mode, install};
 use crate::ui::out;
 
 /// Run, stop, restart or query the daemon

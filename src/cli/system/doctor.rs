@@ -7,10 +7,10 @@ use orc_base::{Error, Kind, Result};
 use orc_host::doctor::{Check, Status};
 use orc_host::swarm::{LocalState, PORT};
 use orc_net::cluster::overlay;
+use orc_project::ufw;
 
 use crate::cli::failure::{Failure, OK, Outcome};
 use crate::cli::session::Session;
-use crate::cli::ufw;
 use crate::ui::{escape, out};
 
 /// Check that this host can run containers, and print the fix if not

@@ -12,9 +12,9 @@ use orc_host::unused::{Prunable, Prune, PruneFilter, Pruned};
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::time;
-use crate::cli::prompt;
 use crate::cli::session::Session;
 use crate::ui::out;
+use crate::ui::prompt;
 
 /// What all of them ask.
 #[derive(Debug, Args)]

@@ -1,0 +1,119 @@
+//! The texts that are applied: files, directories, the web and standard input.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use orc_base::{Context, Error, Result, fs};
+use orc_compose::yaml::documents::{self, Document};
+
+/// More of a file is not read.
+const MAX_BYTES: u64 = 16 << 20;
+/// How deep directories are looked into.
+const MAX_DEPTH: usize = 32;
+/// How many files there may be.
+const MAX_FILES: usize = 10_000;
+/// What kubectl takes out of a directory.
+const ENDINGS: [&str; 3] = ["json", "yaml", "yml"];
+
+/// The documents of all that was named, or what is wrong with the files.
+pub async fn read(named: &[String], recursive: bool) -> Result<Vec<Document>, Vec<Error>> {
+    let mut all = Vec::new();
+    let mut mistakes = Vec::new();
+    for name in named {
+        match read_one(name, recursive).await {
+            Ok(texts) => {
+                for (name, text) in texts {
+                    match documents::read(&name, &text) {
+                        Ok(documents) => all.extend(documents),
+                        Err(error) => mistakes.push(error),
+                    }
+                }
+            }
+            Err(error) => mistakes.push(error),
+        }
+    }
+    match mistakes.is_empty() {
+        true => Ok(all),
+        false => Err(mistakes),
+    }
+}
+
+/// The texts behind one name, each with its own.
+async fn read_one(name: &str, recursive: bool) -> Result<Vec<(String, String)>> {
+    if name == "-" {
+        return Ok(vec![("standard input".to_owned(), stdin()?)]);
+    }
+    if name.starts_with("http://") || name.starts_with("https://") {
+        let bytes = orc_image::download::download(name, MAX_BYTES).await?;
+        return Ok(vec![(name.to_owned(), text(name, bytes)?)]);
+    }
+    let path = Path::new(name);
+    let mut files = Vec::new();
+    match path.is_dir() {
+        true => {
+            let depth = if recursive { MAX_DEPTH } else { 0 };
+            inside(path, depth, &mut files)?;
+            if files.is_empty() {
+                return Err(Error::not_found(format!(
+                    "{name} contains no .json, .yaml or .yml files{}",
+                    if recursive {
+                        ""
+                    } else {
+                        ": use `-R` to include subdirectories"
+                    }
+                )));
+            }
+        }
+        false => files.push(path.to_owned()),
+    }
+    let read = |path: PathBuf| {
+        let name = path.display().to_string();
+        let text = text(&name, fs::read_limited(&path, MAX_BYTES)?)?;
+        Ok((name, text))
+    };
+    files.into_iter().map(read).collect()
+}
+
+/// The files of a directory, in order of name.
+fn inside(directory: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<()> {
+    for path in fs::list(directory)? {
+        // Links may lead round in circles.
+        if path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+            if depth > 0 {
+                inside(&path, depth - 1, files)?;
+            }
+            continue;
+        }
+        let ending = path.extension().and_then(|ending| ending.to_str());
+        if path.is_file() && ending.is_some_and(|ending| ENDINGS.contains(&ending)) {
+            files.push(path);
+        }
+        if files.len() > MAX_FILES {
+            let directory = directory.display();
+            return Err(Error::exhausted(format!(
+                "{directory} contains more than {MAX_FILES} files"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn stdin() -> Result<String> {
+    let mut bytes = Vec::new();
+    let read = std::io::stdin()
+        .lock()
+        .take(MAX_BYTES + 1)
+        .read_to_end(&mut bytes);
+    read.context(|| "read standard input")?;
+    match bytes.len() as u64 > MAX_BYTES {
+        true => Err(Error::exhausted(format!(
+            "standard input exceeds {} MiB",
+            MAX_BYTES >> 20
+        ))),
+        false => text("standard input", bytes),
+    }
+}
+
+fn text(name: &str, bytes: Vec<u8>) -> Result<String> {
+    String::from_utf8(bytes).map_err(|_| Error::invalid(format!("{name} is not valid UTF-8")))
+}

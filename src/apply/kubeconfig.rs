@@ -1,0 +1,412 @@
+//! kubeconfig files: how clusters are reached, and as whom.
+//!
+//! A file is read with all that it names in other files, as `kubectl config view --flatten` does; from there
+//! on everything is pure. Nothing here prints a key.
+
+use std::path::{Path, PathBuf};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use orc_base::{Context, Error, Kind, Result, fs};
+use orc_compose::yaml::documents;
+use serde_json::{Map, Value, json};
+
+/// More of a file is not read.
+const MAX_BYTES: u64 = 4 << 20;
+
+/// A cluster, and who speaks to it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Access {
+    /// As the file has it: `https://10.0.0.1:2377`.
+    pub server: String,
+    /// Its host's name or address.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+    /// What its certificate calls it.
+    pub name: String,
+    /// Who vouches for that certificate, PEM.
+    pub roots: String,
+    /// What is shown to it.
+    pub identity: Identity,
+    /// Where objects are that do not say it.
+    pub namespace: String,
+}
+
+/// What somebody shows to a cluster.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Identity {
+    /// A certificate and its key, PEM.
+    Certificate(String, String),
+    /// A bearer token.
+    Token(String),
+}
+
+/// The files of `KUBECONFIG`, or one, as one config. `NotFound` when none of them is there.
+pub fn load(paths: &[PathBuf]) -> Result<Value> {
+    let mut all = empty();
+    let mut found = false;
+    for path in paths {
+        match load_one(path) {
+            Ok(config) => {
+                all = below(all, &config);
+                found = true;
+            }
+            Err(error) if error.kind() == Kind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let names = || {
+        let names: Vec<String> = paths
+            .iter()
+            .map(|path| path.display().to_string())
+            .collect();
+        names.join(", ")
+    };
+    match found {
+        true => Ok(all),
+        false => Err(Error::not_found(format!(
+            "kubeconfig not found: {}",
+            names()
+        ))),
+    }
+}
+
+/// One file as it stands.
+pub fn load_plain(path: &Path) -> Result<Value> {
+    let name = path.display().to_string();
+    let bytes = fs::read_limited(path, MAX_BYTES)?;
+    let text = String::from_utf8(bytes)
+        .map_err(|_| Error::invalid(format!("invalid kubeconfig {name}: not valid UTF-8")))?;
+    parse(&name, &text)
+}
+
+fn load_one(path: &Path) -> Result<Value> {
+    let mut config = load_plain(path)?;
+    let directory = path.parent().unwrap_or(Path::new("/"));
+    for (section, entry, fields) in [
+        (
+            "clusters",
+            "cluster",
+            &[("certificate-authority", "certificate-authority-data")] as &[_],
+        ),
+        (
+            "users",
+            "user",
+            &[
+                ("client-certificate", "client-certificate-data"),
+                ("client-key", "client-key-data"),
+            ],
+        ),
+    ] {
+        for one in config[section].as_array_mut().into_iter().flatten() {
+            let Some(entry) = one.get_mut(entry).and_then(Value::as_object_mut) else {
+                continue;
+            };
+            for (file, data) in fields {
+                take_in(entry, file, data, directory)?;
+            }
+        }
+    }
+    Ok(config)
+}
+
+/// Puts what is in a file that is named in the place of its name.
+fn take_in(entry: &mut Map<String, Value>, file: &str, data: &str, directory: &Path) -> Result<()> {
+    let Some(Value::String(named)) = entry.remove(file) else {
+        return Ok(());
+    };
+    if !entry.contains_key(data) {
+        let path = directory.join(named);
+        let bytes = fs::read_limited(&path, MAX_BYTES).context(|| format!("read the {file}"))?;
+        entry.insert(data.to_owned(), STANDARD.encode(bytes).into());
+    }
+    Ok(())
+}
+
+/// Reads a kubeconfig that names no files.
+pub(crate) fn parse(name: &str, text: &str) -> Result<Value> {
+    let documents = documents::read(name, text)?;
+    let config = documents.first().map(documents::Document::json);
+    match config {
+        Some(config) if config.is_object() => Ok(config),
+        None => Ok(empty()),
+        Some(_) => Err(Error::invalid(format!("{name} is not a valid kubeconfig"))),
+    }
+}
+
+/// A config that says nothing.
+pub fn empty() -> Value {
+    json!({
+        "apiVersion": "v1", "kind": "Config", "preferences": {},
+        "clusters": [], "users": [], "contexts": [], "current-context": "",
+    })
+}
+
+/// The entry of a name in one of the lists.
+fn named<'c>(config: &'c Value, section: &str, name: &str) -> Option<&'c Value> {
+    let mut all = config[section].as_array()?.iter();
+    all.find(|entry| entry["name"] == name)
+}
+
+/// The cluster and user of a context; the current one when none is named.
+pub fn access(config: &Value, context: Option<&str>) -> Result<Access> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let current = text(&config["current-context"]);
+    let context = context.unwrap_or(&current);
+    let missing = |what: &str, name: &str| {
+        Error::not_found(format!("{what} `{name}` not found in the kubeconfig"))
+    };
+    if context.is_empty() {
+        return Err(Error::invalid(
+            "the kubeconfig has no current context: select one with `--context`",
+        ));
+    }
+    let chosen = named(config, "contexts", context).ok_or_else(|| missing("context", context))?;
+    let chosen = &chosen["context"];
+    let (cluster, user) = (text(&chosen["cluster"]), text(&chosen["user"]));
+    let cluster = &named(config, "clusters", &cluster)
+        .ok_or_else(|| missing("cluster", &cluster))?["cluster"];
+    let user = &named(config, "users", &user).ok_or_else(|| missing("user", &user))?["user"];
+    let server = text(&cluster["server"]);
+    let (host, port) = address(&server)?;
+    let name = match text(&cluster["tls-server-name"]) {
+        name if name.is_empty() => host.clone(),
+        name => name,
+    };
+    if cluster["insecure-skip-tls-verify"] == true {
+        return Err(Error::unsupported(
+            "the kubeconfig sets `insecure-skip-tls-verify`, but orc always verifies the cluster's certificate: use `certificate-authority-data` instead",
+        ));
+    }
+    let roots = pem(cluster, "certificate-authority-data")?.ok_or_else(|| {
+        Error::unsupported(
+            "the kubeconfig has no certificate authority for the cluster: set `certificate-authority-data`",
+        )
+    })?;
+    let namespace = match text(&chosen["namespace"]) {
+        namespace if namespace.is_empty() => "default".to_owned(),
+        namespace => namespace,
+    };
+    Ok(Access {
+        server,
+        host,
+        port,
+        name,
+        roots,
+        identity: identity(user)?,
+        namespace,
+    })
+}
+
+fn identity(user: &Value) -> Result<Identity> {
+    let certificate = pem(user, "client-certificate-data")?;
+    let key = pem(user, "client-key-data")?;
+    match (certificate, key, user["token"].as_str()) {
+        (Some(certificate), Some(key), _) => Ok(Identity::Certificate(certificate, key)),
+        (_, _, Some(token)) => Ok(Identity::Token(token.to_owned())),
+        _ => Err(Error::unsupported(
+            "the kubeconfig's user has no client certificate or token, and orc does not support credential plugins: use kubectl",
+        )),
+    }
+}
+
+fn pem(entry: &Value, field: &str) -> Result<Option<String>> {
+    let Some(data) = entry[field].as_str().filter(|data| !data.is_empty()) else {
+        return Ok(None);
+    };
+    let bytes = STANDARD.decode(data).ok();
+    let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+    text.map(Some).ok_or_else(|| {
+        Error::invalid(format!(
+            "invalid `{field}` in the kubeconfig: expected base64-encoded PEM"
+        ))
+    })
+}
+
+/// Host and port of `https://host:port`.
+fn address(server: &str) -> Result<(String, u16)> {
+    let wrong = || {
+        Error::unsupported(format!(
+            "invalid server `{server}` in the kubeconfig: expected https://HOST:PORT"
+        ))
+    };
+    let rest = server.strip_prefix("https://").ok_or_else(wrong)?;
+    let rest = rest.trim_end_matches('/');
+    if rest.contains('/') {
+        return Err(wrong());
+    }
+    let (host, port) = match rest.rsplit_once(':') {
+        Some((host, port)) if !port.ends_with(']') => (host, port.parse().map_err(|_| wrong())?),
+        _ => (rest, 443),
+    };
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    match host.is_empty() {
+        true => Err(wrong()),
+        false => Ok((host.to_owned(), port)),
+    }
+}
+
+/// Both configs; what the first one says stays.
+fn below(mut first: Value, second: &Value) -> Value {
+    for section in ["clusters", "users", "contexts"] {
+        let Some(more) = second[section].as_array() else {
+            continue;
+        };
+        for entry in more {
+            let name = entry["name"].as_str().unwrap_or_default();
+            if named(&first, section, name).is_none() {
+                push(&mut first, section, entry.clone());
+            }
+        }
+    }
+    if first["current-context"]
+        .as_str()
+        .unwrap_or_default()
+        .is_empty()
+    {
+        first["current-context"] = second["current-context"].clone();
+    }
+    first
+}
+
+fn push(config: &mut Value, section: &str, entry: Value) {
+    if !config[section].is_array() {
+        config[section] = json!([]);
+    }
+    if let Some(entries) = config[section].as_array_mut() {
+        entries.push(entry);
+    }
+}
+
+/// Puts the current context of a config into another one under a name, in the place of what had that name,
+/// and makes it current. All else stays.
+pub fn merge(into: Value, own: &Value, name: &str) -> Value {
+    let current = own["current-context"].as_str().unwrap_or_default();
+    let context = named(own, "contexts", current).map_or(&Value::Null, |entry| &entry["context"]);
+    let part = |section: &str, field: &str| {
+        let wanted = context[field].as_str().unwrap_or_default();
+        named(own, section, wanted).map_or(Value::Null, |entry| entry[field].clone())
+    };
+    let (cluster, user) = (part("clusters", "cluster"), part("users", "user"));
+    let mut context = context.as_object().cloned().unwrap_or_default();
+    context.insert("cluster".into(), name.into());
+    context.insert("user".into(), name.into());
+    let mut all = into;
+    for (section, field, value) in [
+        ("clusters", "cluster", cluster),
+        ("users", "user", user),
+        ("contexts", "context", context.into()),
+    ] {
+        if let Some(entries) = all[section].as_array_mut() {
+            entries.retain(|entry| entry["name"] != name);
+        }
+        push(&mut all, section, json!({"name": name, field: value}));
+    }
+    all["current-context"] = name.into();
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config() -> Value {
+        let data = |text: &str| STANDARD.encode(text);
+        json!({
+            "clusters": [{"name": "c", "cluster": {
+                "server": "https://10.0.0.1:2377", "certificate-authority-data": data("roots"),
+            }}],
+            "users": [
+                {"name": "u", "user": {
+                    "client-certificate-data": data("certificate"), "client-key-data": data("key"),
+                }},
+                {"name": "robot", "user": {"token": "t"}},
+                {"name": "cloud", "user": {"exec": {"command": "login"}}},
+            ],
+            "contexts": [
+                {"name": "main", "context": {"cluster": "c", "user": "u", "namespace": "shop"}},
+                {"name": "robot", "context": {"cluster": "c", "user": "robot"}},
+                {"name": "cloud", "context": {"cluster": "c", "user": "cloud"}},
+                {"name": "torn", "context": {"cluster": "c", "user": "gone"}},
+            ],
+            "current-context": "main",
+        })
+    }
+
+    #[test]
+    fn a_context_says_where_and_as_whom() {
+        let found = access(&config(), None).unwrap();
+        assert_eq!((found.host.as_str(), found.port), ("10.0.0.1", 2377));
+        assert_eq!(
+            (found.roots.as_str(), found.namespace.as_str()),
+            ("roots", "shop")
+        );
+        assert!(found.identity == Identity::Certificate("certificate".into(), "key".into()));
+        let robot = access(&config(), Some("robot")).unwrap();
+        assert!(robot.identity == Identity::Token("t".into()) && robot.namespace == "default");
+        for (context, why) in [
+            ("cloud", "does not support credential plugins"),
+            ("torn", "user `gone` not found"),
+            ("none", "context `none` not found"),
+        ] {
+            let Err(error) = access(&config(), Some(context)) else {
+                panic!("{context} is fine")
+            };
+            assert!(error.to_string().contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn servers_have_a_host_and_a_port() {
+        for (server, host, port) in [
+            ("https://h:1", "h", 1),
+            ("https://h/", "h", 443),
+            ("https://[::1]:6443", "::1", 6443),
+            ("https://[::1]", "::1", 443),
+        ] {
+            assert_eq!(
+                address(server).unwrap(),
+                (host.to_owned(), port),
+                "{server}"
+            );
+        }
+        for server in ["http://h:1", "https://", "https://h:x", "https://h/k8s/c"] {
+            assert!(address(server).is_err(), "{server}");
+        }
+    }
+
+    #[test]
+    fn merging_replaces_its_own_and_keeps_the_rest() {
+        let mine = json!({
+            "clusters": [{"name": "work", "cluster": {"server": "https://w"}}],
+            "users": null,
+            "contexts": [{"name": "orc", "context": {"cluster": "old", "user": "old"}}],
+            "current-context": "work", "extensions": [1],
+        });
+        let all = merge(mine, &config(), "orc");
+        assert_eq!(all["clusters"][0]["name"], "work");
+        assert_eq!(all["contexts"].as_array().unwrap().len(), 1);
+        assert_eq!(all["extensions"], json!([1]));
+        let found = access(&all, None).unwrap();
+        assert_eq!(
+            (found.host.as_str(), found.namespace.as_str()),
+            ("10.0.0.1", "shop")
+        );
+        assert!(merge(all.clone(), &config(), "orc") == all);
+    }
+
+    #[test]
+    fn files_take_in_what_they_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        std::fs::write(path("ca.pem"), "roots").unwrap();
+        let text = "clusters:\n- name: c\n  cluster: {server: 'https://h:1', certificate-authority: ca.pem}\n\
+            users: [{name: u, user: {token: t}}]\ncontexts: [{name: x, context: {cluster: c, user: u}}]\n";
+        std::fs::write(path("one"), text).unwrap();
+        std::fs::write(path("two"), "current-context: x\n").unwrap();
+        let all = load(&[path("none"), path("one"), path("two")]).unwrap();
+        assert_eq!(access(&all, None).unwrap().roots, "roots");
+        assert_eq!(load(&[path("none")]).unwrap_err().kind(), Kind::NotFound);
+    }
+}

@@ -1,0 +1,88 @@
+//! Removes what was applied once and is not wanted any more.
+
+use std::collections::BTreeSet;
+
+use orc_kube::{
+    DeleteOptions, LabelSelector, ListOptions, ObjectKind, Objects, Propagation, Reason, Scope,
+    Status, Target,
+};
+
+use crate::manifest::{Manifest, rank, title};
+
+/// An object by kind, namespace and name.
+pub type Place = (&'static str, String, String);
+
+/// Where a manifest's object is.
+pub fn place(manifest: &Manifest) -> Place {
+    let object = &manifest.object;
+    (
+        manifest.kind.place,
+        object.namespace().to_owned(),
+        object.name().to_owned(),
+    )
+}
+
+/// Removes the objects with these labels that are at none of the places to keep, what needs others first.
+/// The answer names them.
+pub async fn prune(
+    objects: &dyn Objects,
+    mut scopes: Vec<Scope>,
+    labels: &LabelSelector,
+    keep: &BTreeSet<Place>,
+    dry_run: bool,
+) -> Result<Vec<String>, Status> {
+    scopes.sort_by_key(|scope| std::cmp::Reverse(rank(scope.kind)));
+    let mut gone = Vec::new();
+    for scope in &scopes {
+        let options = ListOptions {
+            labels: labels.clone(),
+            ..ListOptions::default()
+        };
+        for object in objects.list(scope, &options).await?.items {
+            let target = Target::of(scope.kind, &object);
+            let place = (
+                scope.kind.place,
+                target.namespace.clone(),
+                target.name.clone(),
+            );
+            if keep.contains(&place) || object.is_being_deleted() {
+                continue;
+            }
+            remove(objects, &target, dry_run).await?;
+            gone.push(title(scope.kind, &target.name));
+        }
+    }
+    Ok(gone)
+}
+
+/// Removes an object, and what belongs to it after it. Whether it was there.
+pub async fn remove(objects: &dyn Objects, target: &Target, dry_run: bool) -> Result<bool, Status> {
+    let options = DeleteOptions {
+        propagation: Some(Propagation::Background),
+        dry_run,
+        ..DeleteOptions::default()
+    };
+    match objects.delete(target, &options).await {
+        Ok(_) => Ok(true),
+        Err(status) if status.reason() == Reason::NotFound => Ok(false),
+        Err(status) => Err(status),
+    }
+}
+
+/// Each kind in each namespace; a kind without namespaces once.
+pub(crate) fn scopes(
+    kinds: impl IntoIterator<Item = &'static ObjectKind>,
+    namespaces: &[&str],
+) -> Vec<Scope> {
+    let mut all = Vec::new();
+    for kind in kinds {
+        match kind.namespaced {
+            true => {
+                let scopes = namespaces.iter().map(|name| Scope::inside(kind, name));
+                all.extend(scopes);
+            }
+            false => all.push(Scope::all(kind)),
+        }
+    }
+    all
+}

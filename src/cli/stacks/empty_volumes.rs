@@ -1,0 +1,25 @@
+//! `--allow-empty-volumes`.
+
+use clap::Args;
+use orc_base::Result;
+use orc_host::swarm::{Membership, ServiceSpec};
+use orc_project::stack::volumes;
+
+/// What happens when a service cannot run where its data is.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct EmptyVolumes {
+    /// Start services without their volumes' data if its node is down, drained, removed or excluded by a constraint
+    #[arg(long)]
+    pub(crate) allow_empty_volumes: bool,
+}
+
+impl EmptyVolumes {
+    /// See [`volumes::prepare`].
+    pub(crate) async fn prepare(
+        self,
+        membership: &dyn Membership,
+        services: &[ServiceSpec],
+    ) -> Result<bool> {
+        volumes::prepare(membership, services, self.allow_empty_volumes).await
+    }
+}

@@ -1,0 +1,87 @@
+//! What a machine of a lab has of its own in `/etc`: its name, who the others are, and whom to ask for
+//! names of the outside.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::Path;
+
+use orc_base::Result;
+use orc_net::dns::resolv::{Resolver, hosts_file};
+
+use crate::record::{Node, Record};
+
+/// Where this machine says whom it asks; the second is behind systemd's own server, which answers on
+/// this machine only.
+const RESOLVERS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
+
+/// The files by their names in `/etc`. Those that this machine has not are not in it: a machine of a lab
+/// sees this one's `/etc`, in which nothing may be made.
+pub(crate) fn files(record: &Record, node: &Node) -> Result<BTreeMap<&'static str, String>> {
+    let own: Vec<IpAddr> = node.address().into_iter().map(IpAddr::V4).collect();
+    let others = record.nodes.iter().filter(|other| other.id != node.id);
+    let others: Vec<(String, IpAddr)> = others
+        .filter_map(|other| Some((other.name.to_string(), other.address()?.into())))
+        .collect();
+    let resolvers = RESOLVERS
+        .iter()
+        .map(|path| Resolver::read(Path::new(path)).unwrap_or_default());
+    let all = [
+        ("hostname", format!("{}\n", node.name)),
+        (
+            "hosts",
+            hosts_file(node.name.as_str(), &own, &others, true)?,
+        ),
+        ("machine-id", format!("{}\n", &node.id.as_str()[..32])),
+        ("resolv.conf", servers(resolvers)),
+    ];
+    let here = all
+        .into_iter()
+        .filter(|(name, _)| Path::new("/etc").join(name).is_file());
+    Ok(here.collect())
+}
+
+/// The first configuration with servers that others than this machine can ask, with those.
+fn servers(resolvers: impl Iterator<Item = Resolver>) -> String {
+    let mut text = String::new();
+    for resolver in resolvers {
+        let servers = resolver
+            .nameservers
+            .iter()
+            .filter(|server| !server.address.is_loopback() && server.zone.is_none());
+        for server in servers {
+            text += &format!("nameserver {server}\n");
+        }
+        if !text.is_empty() {
+            if !resolver.search.is_empty() {
+                text += &format!("search {}\n", resolver.search.join(" "));
+            }
+            break;
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_servers_that_a_lab_reaches() {
+        let text = |texts: &[&str]| servers(texts.iter().map(|text| Resolver::parse(text)));
+        assert_eq!(
+            text(&[
+                "nameserver 127.0.0.53\nsearch stub\n",
+                "nameserver 192.0.2.1\nsearch a b\n"
+            ]),
+            "nameserver 192.0.2.1\nsearch a b\n"
+        );
+        assert_eq!(
+            text(&[
+                "nameserver 192.0.2.2\nnameserver ::1\n",
+                "nameserver 192.0.2.1\n"
+            ]),
+            "nameserver 192.0.2.2\n"
+        );
+        assert_eq!(text(&["nameserver 127.0.0.1\n"]), "");
+    }
+}

@@ -1,0 +1,106 @@
+//! From daemons that run to one cluster: the first machine begins it, the others join at once, and all are
+//! waited for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use orc_base::{Context, Error, Result};
+use orc_host::swarm::{InitSpec, JoinSpec, Membership, NodeSpec, NodeState, PORT};
+use tokio::time::Instant;
+
+use crate::record::{Node, Role};
+use crate::site::Site;
+
+/// How long the machines may take until all are ready.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Between two looks at them.
+const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
+
+/// A machine and its way into clusters.
+type Member = (Node, Arc<dyn Membership>);
+
+/// Makes the machines a cluster and returns when every one of them is ready. The first is a manager.
+pub async fn join(site: &Site, pods: Option<&str>) -> Result<()> {
+    let mut members: Vec<Member> = Vec::new();
+    for node in site.record.nodes.clone() {
+        let client = site.client(&node).await?;
+        members.push((node, client));
+    }
+    let Some(((first, leader), others)) = members.split_first() else {
+        return Ok(());
+    };
+    let spec = InitSpec {
+        name: Some(first.name.to_string()),
+        advertise: Some(address(first)?),
+        task_addresses: pods.map(str::to_owned),
+        ..InitSpec::default()
+    };
+    let begun = leader.init(&spec).await;
+    begun.context(|| format!("initialize the swarm on node `{}`", first.name))?;
+    let cluster = leader.cluster().await?;
+    let joins = others.iter().map(|(node, member)| {
+        let token = match node.role {
+            Role::Manager => &cluster.manager_token,
+            Role::Worker => &cluster.worker_token,
+        };
+        join_one(node, &**member, token, first)
+    });
+    try_join_all(joins).await?;
+    for (node, _) in members.iter().filter(|(node, _)| !node.labels.is_empty()) {
+        let spec = NodeSpec {
+            labels: node.labels.clone(),
+            is_manager: node.role == Role::Manager,
+            ..NodeSpec::default()
+        };
+        leader.update_node(node.name.as_str(), &spec).await?;
+    }
+    wait(&**leader, &members).await
+}
+
+async fn join_one(node: &Node, member: &dyn Membership, token: &str, first: &Node) -> Result<()> {
+    let spec = JoinSpec {
+        token: token.to_owned(),
+        remote: vec![address(first)?.to_string()],
+        name: Some(node.name.to_string()),
+        advertise: Some(address(node)?),
+        ..JoinSpec::default()
+    };
+    let joined = member.join(&spec).await;
+    joined.context(|| format!("join node `{}` to the cluster", node.name))
+}
+
+/// Where the others reach a machine.
+fn address(node: &Node) -> Result<std::net::SocketAddr> {
+    let address = node.address();
+    let address = address.ok_or_else(|| Error::internal("the node has no address"))?;
+    Ok((address, PORT).into())
+}
+
+async fn wait(leader: &dyn Membership, members: &[Member]) -> Result<()> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let nodes = leader.nodes().await?;
+        let late: Vec<&str> = members
+            .iter()
+            .map(|(node, _)| node.name.as_str())
+            .filter(|name| {
+                let found = nodes.iter().find(|node| node.name == *name);
+                found.is_none_or(|node| node.state != NodeState::Ready)
+            })
+            .collect();
+        if late.is_empty() {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(Error::timeout(format!(
+                "{} of {} nodes are not ready after {}s: {}",
+                late.len(),
+                members.len(),
+                PATIENCE.as_secs(),
+                late.join(", ")
+            )));
+        }
+        tokio::time::sleep(BETWEEN_LOOKS).await;
+    }
+}

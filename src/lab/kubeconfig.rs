@@ -1,0 +1,105 @@
+//! Fetches the kubeconfig of a lab's cluster, for the host or for a node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::fs::Durability;
+use orc_base::{Error, Result, fs};
+use orc_docker::Client;
+use orc_host::swarm::{LocalState, Membership};
+use orc_runtime::Monitor;
+
+use crate::boot;
+use crate::node::{Nodes, Power, within};
+use crate::record::{Node, Record, Shelf};
+use crate::target;
+
+/// How long a machine is waited for that may be cut off or without a leader.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The kubeconfig of the first manager that responds.
+pub async fn fetch(shelf: &Shelf, name: Option<&str>) -> Result<String> {
+    let labs = shelf.all()?;
+    let record = target::lab(&labs, name)?;
+    let nodes = Nodes::open(record, &shelf.places(&record.name))?;
+    let managers = managers(record, &nodes).await?;
+    if managers.is_empty() {
+        return Err(Error::unavailable(format!(
+            "no manager of lab `{0}` is running: start one with `orc lab start {0}/n1`",
+            record.name
+        )));
+    }
+    let mut errors = Vec::new();
+    for (_, manager) in managers {
+        match answer(manager.kubeconfig()).await {
+            Ok(text) => return Ok(text),
+            Err(error) => errors.push(error),
+        }
+    }
+    Err(Error::all(errors).expect_err("each manager failed"))
+}
+
+/// Puts the way to the cluster on a machine and says where it is; `None` when the machine is in no cluster,
+/// or cannot say. A manager leads to itself, a worker to the first manager that runs.
+pub async fn place(
+    record: &Record,
+    nodes: &Nodes,
+    node: &Node,
+    monitor: &Monitor,
+) -> Option<String> {
+    let own = connect(monitor).await?;
+    let state = answer(own.state()).await.ok()?;
+    let (LocalState::Active(member) | LocalState::Error { node: member, .. }) = state else {
+        return None;
+    };
+    let (through, manager) = match member.is_manager {
+        true => (node.name.clone(), own),
+        false => managers(record, nodes).await.ok()?.into_iter().next()?,
+    };
+    let cluster = member.cluster.get(..12).unwrap_or(&member.cluster);
+    let path = format!("{}/kubeconfig-{cluster}-{through}", boot::RUN_ROOT);
+    let outside = within(monitor, &path);
+    // Each time anew, as the cluster's certificates are replaced; the last one does while nobody can say.
+    match answer(manager.kubeconfig()).await {
+        Ok(text) => fs::write_atomic(&outside, text.as_bytes(), Durability::Process).ok()?,
+        Err(_) if outside.exists() => {}
+        Err(_) => return None,
+    }
+    Some(path)
+}
+
+/// The members that run and say that they are managers: roles change after a lab is made.
+async fn managers(record: &Record, nodes: &Nodes) -> Result<Vec<(orc_base::Name, Arc<Client>)>> {
+    let mut managers = Vec::new();
+    for node in &record.nodes {
+        let Power::On(monitor) = nodes.look(node).await? else {
+            continue;
+        };
+        let Some(client) = connect(&monitor).await else {
+            continue;
+        };
+        if let Ok(LocalState::Active(member)) = answer(client.state()).await
+            && member.is_manager
+        {
+            managers.push((node.name.clone(), client));
+        }
+    }
+    Ok(managers)
+}
+
+async fn connect(monitor: &Monitor) -> Option<Arc<Client>> {
+    let socket = within(monitor, boot::SOCKET);
+    let client = answer(Client::connect(&socket)).await;
+    client.ok().map(Arc::new)
+}
+
+/// What somebody says who may be busy with being broken.
+async fn answer<T>(question: impl Future<Output = Result<T>>) -> Result<T> {
+    match tokio::time::timeout(PATIENCE, question).await {
+        Ok(answer) => answer,
+        Err(_) => Err(Error::timeout(format!(
+            "no response within {}s: the cluster may have no leader",
+            PATIENCE.as_secs()
+        ))),
+    }
+}

@@ -1,0 +1,123 @@
+//! Which lab and which of its machines are meant: `n1`, `shop/n1`, `n1,n2`, or nothing at all.
+//!
+//! Without a lab's name it is the only one, or the one that is called as a lab is when nobody names it.
+
+use orc_base::{Error, Result};
+
+use crate::record::Record;
+
+/// What a lab is called that nobody names.
+pub const DEFAULT: &str = "lab";
+
+/// What somebody calls machines of a lab.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Target {
+    /// The lab, when it is named.
+    pub lab: Option<String>,
+    /// The machines, as typed.
+    pub nodes: Vec<String>,
+}
+
+impl Target {
+    /// One or several words, each a list with commas. They name one lab at most.
+    pub fn parse<S: AsRef<str>>(words: impl IntoIterator<Item = S>) -> Result<Self> {
+        let mut target = Self::default();
+        for word in words {
+            for part in word.as_ref().split(',').filter(|part| !part.is_empty()) {
+                let (lab, node) = match part.split_once('/') {
+                    Some((lab, node)) => (Some(lab.to_owned()), node),
+                    None => (None, part),
+                };
+                if let (Some(one), Some(other)) = (&target.lab, &lab)
+                    && one != other
+                {
+                    return Err(Error::invalid(format!(
+                        "cannot mix nodes of labs `{one}` and `{other}`: specify one lab at a time"
+                    )));
+                }
+                target.lab = target.lab.or(lab);
+                if !node.is_empty() && !target.nodes.iter().any(|known| known == node) {
+                    target.nodes.push(node.to_owned());
+                }
+            }
+        }
+        Ok(target)
+    }
+}
+
+/// The lab of that name; without a name the only one, or [`DEFAULT`].
+pub fn lab<'r>(labs: &'r [Record], name: Option<&str>) -> Result<&'r Record> {
+    let named = |name: &str| labs.iter().find(|lab| lab.name.as_str() == name);
+    let found = match (name, labs) {
+        (Some(name), _) => named(name),
+        (None, [only]) => Some(only),
+        (None, _) => named(DEFAULT),
+    };
+    if let Some(lab) = found {
+        return Ok(lab);
+    }
+    let names: Vec<&str> = labs.iter().map(|lab| lab.name.as_str()).collect();
+    Err(match (name, names.is_empty()) {
+        (_, true) => Error::not_found("no labs found: create one with `orc lab create`"),
+        (Some(name), false) => Error::not_found(format!(
+            "lab `{name}` not found; available labs: {}",
+            names.join(", ")
+        )),
+        (None, false) => Error::invalid(format!(
+            "multiple labs exist ({}): specify one, as in `{}/n1`",
+            names.join(", "),
+            names[0]
+        )),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use orc_base::Time;
+
+    use super::*;
+    use crate::record::Registries;
+    use crate::topology::Topology;
+
+    #[test]
+    fn words_name_nodes() {
+        let parse = |words: &[&str]| Target::parse(words).unwrap();
+        let target = parse(&["shop/n1,n2", "n3", "n1"]);
+        assert_eq!(target.lab.as_deref(), Some("shop"));
+        assert_eq!(target.nodes, ["n1", "n2", "n3"]);
+        assert_eq!(parse(&[]), Target::default());
+        assert_eq!(parse(&["shop/"]).nodes, [""; 0]);
+        assert!(Target::parse(["a/n1", "b/n1"]).is_err());
+    }
+
+    #[test]
+    fn one_lab_needs_no_name() {
+        let record = |name: &str| {
+            let wish = Topology::of(1, 0);
+            let name = name.parse().unwrap();
+            wish.record(
+                name,
+                Time::from_secs(1),
+                "/orc/x".into(),
+                Registries::default(),
+            )
+            .unwrap()
+        };
+        let found = |labs: &[&str], name| {
+            let labs: Vec<Record> = labs.iter().map(|name| record(name)).collect();
+            lab(&labs, name)
+                .map(|lab| lab.name.to_string())
+                .map_err(|error| error.to_string())
+        };
+        assert_eq!(found(&["shop"], None).unwrap(), "shop");
+        assert_eq!(found(&["a", "lab"], None).unwrap(), "lab");
+        assert_eq!(found(&["a", "b"], Some("b")).unwrap(), "b");
+        assert!(found(&[], None).unwrap_err().contains("orc lab create"));
+        assert!(
+            found(&["a"], Some("b"))
+                .unwrap_err()
+                .contains("available labs: a")
+        );
+        assert!(found(&["a", "b"], None).unwrap_err().contains("a/n1"));
+    }
+}

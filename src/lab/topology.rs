@@ -1,0 +1,161 @@
+//! What somebody wants a lab to be, and the record that begins with it.
+//!
+//! Pure: machines are called `n1`, `n2`, … in the order of the wish.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orc_base::{Error, Id, Name, Result, Time};
+use orc_net::model::PortSpec;
+
+use crate::record::{Node, Record, Registries, Role};
+
+/// More machines than this are a mistake: each is a daemon of its own.
+const MAX_NODES: usize = 100;
+
+/// A lab to make.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Topology {
+    /// What it is called, when that was said.
+    pub name: Option<Name>,
+    /// Its machines.
+    pub nodes: Vec<NodeConfig>,
+    /// Where the addresses of pods are taken from.
+    pub pods: Option<String>,
+}
+
+/// A machine to make.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeConfig {
+    /// What it is in the cluster.
+    pub role: Role,
+    /// Its labels in the cluster.
+    pub labels: BTreeMap<String, String>,
+    /// Ports of this machine that lead to it.
+    pub ports: Vec<PortSpec>,
+}
+
+impl NodeConfig {
+    /// One without labels and ports.
+    pub fn new(role: Role) -> Self {
+        Self {
+            role,
+            labels: BTreeMap::new(),
+            ports: Vec::new(),
+        }
+    }
+}
+
+impl Topology {
+    /// So many of each.
+    pub fn of(managers: usize, workers: usize) -> Self {
+        let managers = std::iter::repeat_n(Role::Manager, managers);
+        let workers = std::iter::repeat_n(Role::Worker, workers);
+        Self {
+            name: None,
+            nodes: managers.chain(workers).map(NodeConfig::new).collect(),
+            pods: None,
+        }
+    }
+
+    /// The record of a lab that is still to be made. Managers come first: the first begins the cluster.
+    pub fn record(
+        &self,
+        name: Name,
+        created: Time,
+        cgroup: String,
+        registries: Registries,
+    ) -> Result<Record> {
+        self.check()?;
+        let mut nodes: Vec<&NodeConfig> = self.nodes.iter().collect();
+        nodes.sort_by_key(|config| config.role);
+        let node = |(index, config): (usize, &NodeConfig)| {
+            Ok(Node {
+                id: Id::random(),
+                name: format!("n{}", index + 1).parse()?,
+                role: config.role,
+                labels: config.labels.clone(),
+                ports: config.ports.clone(),
+                place: None,
+                plugged: false,
+            })
+        };
+        Ok(Record {
+            id: Id::random(),
+            name,
+            created,
+            cgroup,
+            registries,
+            network: None,
+            nodes: nodes
+                .into_iter()
+                .enumerate()
+                .map(node)
+                .collect::<Result<_>>()?,
+            cuts: BTreeSet::new(),
+        })
+    }
+
+    fn check(&self) -> Result<()> {
+        let managers = self
+            .nodes
+            .iter()
+            .filter(|config| config.role == Role::Manager);
+        match (managers.count(), self.nodes.len()) {
+            (0, _) => Err(Error::invalid(
+                "a cluster requires at least one manager: use `--managers 1` or more",
+            )),
+            (_, all) if all > MAX_NODES => Err(Error::invalid(format!(
+                "too many nodes: {all} requested, a lab can have at most {MAX_NODES}"
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn managers_come_first() {
+        let mut wish = Topology::of(1, 1);
+        wish.nodes.push(NodeConfig::new(Role::Manager));
+        let record = wish.record(
+            "shop".parse().unwrap(),
+            Time::from_secs(1),
+            "/orc/labs/shop".into(),
+            Registries::default(),
+        );
+        let record = record.unwrap();
+        let nodes: Vec<_> = record
+            .nodes
+            .iter()
+            .map(|node| (node.name.as_str(), node.role))
+            .collect();
+        assert_eq!(
+            nodes,
+            [
+                ("n1", Role::Manager),
+                ("n2", Role::Manager),
+                ("n3", Role::Worker)
+            ]
+        );
+        assert!(
+            record
+                .node("n9")
+                .unwrap_err()
+                .to_string()
+                .contains("n1, n2, n3")
+        );
+    }
+
+    #[test]
+    fn odd_wishes_are_refused() {
+        for (wish, why) in [
+            (Topology::of(0, 2), "at least one manager"),
+            (Topology::of(3, 200), "too many nodes: 203 requested"),
+        ] {
+            assert!(wish.check().unwrap_err().to_string().contains(why));
+        }
+    }
+}

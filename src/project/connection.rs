@@ -1,0 +1,29 @@
+//! The daemon, as the operations on a project need it.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use orc_base::{Result, Time};
+use orc_docker::storage::Storage;
+use orc_host::Host;
+use orc_host::image::Credentials;
+use orc_host::swarm::Membership;
+
+/// A user's connection to a daemon. It may be opened lazily, by the first call that needs it.
+#[async_trait(?Send)]
+pub trait Connection {
+    /// The daemon's containers, images, networks and volumes.
+    async fn host(&self) -> Result<Arc<dyn Host>>;
+
+    /// The daemon's cluster membership.
+    async fn membership(&self) -> Result<Arc<dyn Membership>>;
+
+    /// The project locks and revision histories that the daemon keeps.
+    async fn storage(&self) -> Result<Arc<dyn Storage>>;
+
+    /// The user's credentials for the registry of `image`.
+    async fn credentials(&self, image: &str) -> Option<Credentials>;
+
+    /// The wall clock.
+    fn now(&self) -> Time;
+}

@@ -1,0 +1,125 @@
+//! Writes the objects of a project for Kubernetes into a directory: one file an object, and a
+//! `kustomization.yaml` that lists them, for `kubectl apply -k`.
+//!
+//! The directory is this command's own. One with anything else in it is refused, so that no file of
+//! somebody else is lost; files of an earlier time are taken away.
+
+use std::fs;
+use std::io::Read;
+use std::path::Path;
+
+use orc_base::{Context, Error, Result};
+use orc_compose::output::render::document;
+use serde_json::{Value, json};
+
+use crate::kubernetes::bundle::Bundle;
+
+/// The first line of each file.
+const HEADER: &str = "# Made by `orc compose bridge convert`; the next time takes it away.\n";
+/// The list of the files.
+const LIST: &str = "kustomization.yaml";
+
+/// Writes all files. The answer is how many objects there are.
+pub fn write(bundle: &Bundle, directory: &Path) -> Result<usize> {
+    clear(directory)?;
+    fs::create_dir_all(directory).context(|| format!("create {}", directory.display()))?;
+    let names: Vec<String> = bundle
+        .objects
+        .iter()
+        .map(|object| format!("{}.yaml", object.stem))
+        .collect();
+    let list = json!({
+        "apiVersion": "kustomize.config.k8s.io/v1beta1",
+        "kind": "Kustomization",
+        "resources": names,
+    });
+    // The list comes first: what is listed is known to be of this command.
+    put(directory, LIST, &list)?;
+    for (name, object) in names.iter().zip(&bundle.objects) {
+        put(directory, name, &object.json)?;
+    }
+    Ok(bundle.objects.len())
+}
+
+fn put(directory: &Path, name: &str, json: &Value) -> Result<()> {
+    let path = directory.join(name);
+    let text = format!("{HEADER}{}", document(json)?);
+    fs::write(&path, text).context(|| format!("write {}", path.display()))
+}
+
+/// Takes away what was made earlier.
+fn clear(directory: &Path) -> Result<()> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.context(|| format!("read {}", directory.display()))?,
+    };
+    let mut own = Vec::new();
+    for entry in entries {
+        let path = entry
+            .context(|| format!("read {}", directory.display()))?
+            .path();
+        if !is_own(&path) {
+            return Err(Error::conflict(format!(
+                "{} contains {}, which this command did not generate: choose another directory with `-o`",
+                directory.display(),
+                path.file_name().unwrap_or_default().to_string_lossy()
+            )));
+        }
+        own.push(path);
+    }
+    for path in own {
+        fs::remove_file(&path).context(|| format!("remove {}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// Whether a file begins as all files of this command do.
+fn is_own(path: &Path) -> bool {
+    let mut begin = vec![0; HEADER.len()];
+    let is_file = fs::symlink_metadata(path).is_ok_and(|found| found.is_file());
+    let read = || fs::File::open(path)?.read_exact(&mut begin);
+    is_file && { read }().is_ok() && begin == HEADER.as_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kubernetes::bundle::Object;
+
+    fn bundle(stems: &[&str]) -> Bundle {
+        let object = |stem: &&str| Object {
+            stem: (*stem).to_owned(),
+            json: json!({"kind": "Namespace"}),
+        };
+        Bundle {
+            objects: stems.iter().map(object).collect(),
+            warnings: Vec::new(),
+        }
+    }
+
+    fn names(directory: &Path) -> Vec<String> {
+        let mut names: Vec<String> = fs::read_dir(directory)
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+            .collect();
+        names.sort();
+        names
+    }
+
+    #[test]
+    fn only_own_files_are_taken_away() {
+        let directory = tempfile::tempdir().unwrap();
+        let out = directory.path().join("deep/out");
+        write(&bundle(&["a", "b"]), &out).unwrap();
+        assert_eq!(names(&out), ["a.yaml", "b.yaml", LIST]);
+        write(&bundle(&["b"]), &out).unwrap();
+        assert_eq!(names(&out), ["b.yaml", LIST]);
+        fs::write(out.join("mine.yaml"), "kind: Mine\n").unwrap();
+        let error = write(&bundle(&["c"]), &out).unwrap_err().to_string();
+        assert!(
+            error.contains("contains mine.yaml, which this command did not generate"),
+            "{error}"
+        );
+        assert_eq!(names(&out), ["b.yaml", LIST, "mine.yaml"]);
+    }
+}

@@ -1,0 +1,24 @@
+//! How plans are executed and displayed.
+
+use orc_ui::color::Ansi;
+use orc_ui::progress::Mode;
+
+/// The settings that all operations on a project share.
+#[derive(Debug, Clone, Copy)]
+pub struct RunOptions {
+    /// The type of progress output.
+    pub progress: Mode,
+    /// When output is colored.
+    pub ansi: Ansi,
+    /// Print plans instead of executing them.
+    pub dry_run: bool,
+    /// The maximum number of concurrent operations.
+    pub parallel: usize,
+}
+
+/// The variables that are text; others cannot stand in a Compose file.
+pub fn environment() -> std::collections::BTreeMap<String, String> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect()
+}

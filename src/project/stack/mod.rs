@@ -1,0 +1,9 @@
+//! Projects and services on a cluster: deployment, images, volumes, logs and convergence.
+
+pub mod converge;
+pub mod credentials;
+pub mod deployment;
+pub mod follow;
+pub mod images;
+pub mod services;
+pub mod volumes;

@@ -1,0 +1,84 @@
+//! Pushes and pulls a project's images concurrently, with progress.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use orc_base::Result;
+use orc_compose::model::Project;
+use orc_compose::plan::{Action, Plan};
+use orc_host::Host;
+use orc_ui::progress::Progress;
+
+use crate::actions::{self, Task};
+use crate::execute::Work;
+use crate::options::RunOptions;
+
+/// The images to push, each with a service it is of.
+pub fn images(
+    project: &Project,
+    services: &[String],
+    with_dependencies: bool,
+) -> Result<BTreeMap<String, String>> {
+    let mut selected = project.select(services)?;
+    if with_dependencies {
+        selected = project.with_dependencies(&selected);
+    }
+    let mut images = BTreeMap::new();
+    for service in selected.iter().filter_map(|name| project.service(name)) {
+        let (Some(build), Some(image)) = (&service.build, &service.image) else {
+            continue;
+        };
+        for image in std::iter::once(image).chain(&build.tags) {
+            images
+                .entry(image.clone())
+                .or_insert_with(|| service.name.clone());
+        }
+    }
+    Ok(images)
+}
+
+/// Pushes images with their progress; the results are in their order.
+pub async fn push(host: &Arc<dyn Host>, options: RunOptions, images: &[String]) -> Vec<Result<()>> {
+    let display = &Progress::new(options.progress, options.ansi, "push");
+    let deeds = images.iter().enumerate().map(|(id, image)| {
+        let subject = format!("Image {image}");
+        let (host, told) = (Arc::clone(host), subject.clone());
+        let work = async move {
+            let steps = host.push_image(image, None).await?;
+            actions::follow(display, id, &told, steps).await
+        };
+        Task {
+            subject,
+            words: ("Pushing", "Pushed"),
+            work: Box::pin(work),
+        }
+    });
+    actions::carry_out(display, options.parallel, deeds.collect()).await
+}
+
+/// Fetches every image of a plan, whatever becomes of the others. Returns what went wrong.
+pub async fn fetch_all(work: &Work<'_>, plan: &Plan) -> Vec<orc_base::Error> {
+    let display = &Progress::new(work.options.progress, work.options.ansi, "pull");
+    let images = plan
+        .operations()
+        .iter()
+        .filter_map(|operation| match &operation.action {
+            Action::PullImage { image, platform } => Some((image, platform)),
+            _ => None,
+        });
+    let deeds = images.enumerate().map(|(id, (image, platform))| {
+        let subject = format!("Image {image}");
+        let (host, told) = (Arc::clone(&work.host), subject.clone());
+        let fetch = async move {
+            let steps = host.pull_image(image, platform.as_deref(), None).await?;
+            actions::follow(display, id, &told, steps).await
+        };
+        Task {
+            subject,
+            words: ("Pulling", "Pulled"),
+            work: Box::pin(fetch),
+        }
+    });
+    let done = actions::carry_out(display, work.options.parallel, deeds.collect()).await;
+    done.into_iter().filter_map(Result::err).collect()
+}

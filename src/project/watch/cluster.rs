@@ -1,0 +1,142 @@
+//! A watched project on the cluster: its containers are those of its tasks, on whichever node, and a rebuild is an
+//! update that rolls.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use orc_base::Result;
+use orc_compose::model::Project;
+use orc_compose::plan::{Build, BuildPolicy, Goal};
+use orc_host::stop::StopOptions;
+use orc_host::stream::Stream;
+use orc_host::swarm::{Membership, TaskState};
+
+use crate::connection::Connection;
+use crate::execute::Work;
+use crate::options::RunOptions;
+use crate::stack::deployment::{DeployRequest, bring};
+use crate::stack::{images, services};
+use crate::watch::stage::{Rebuilds, Replica, Stage, with_followers};
+
+/// Between two looks for new tasks.
+const BETWEEN_LOOKS: Duration = Duration::from_millis(500);
+
+/// A project on the cluster.
+pub struct OnCluster<'a> {
+    session: &'a dyn Connection,
+    project: &'a Project,
+    options: RunOptions,
+    wish: DeployRequest,
+    prune: bool,
+}
+
+impl<'a> OnCluster<'a> {
+    /// `wish` says how it was brought there.
+    pub fn new(
+        session: &'a dyn Connection,
+        work: &Work<'a>,
+        wish: &DeployRequest,
+        rebuilds: Rebuilds,
+    ) -> Self {
+        Self {
+            session,
+            project: work.project,
+            options: rebuilds.options(work.options),
+            // Nothing is waited for: the next change may be what mends an update that is stuck.
+            wish: DeployRequest {
+                resolve: wish.resolve,
+                ..DeployRequest::new(wish.verb, BuildPolicy::Never)
+            },
+            prune: rebuilds.prune,
+        }
+    }
+
+    /// The images that the project's services are to run.
+    async fn images(&self) -> Result<Vec<String>> {
+        let membership = self.session.membership().await?;
+        let services = services::list(&*membership, &self.project.name).await?;
+        let services = services.into_iter();
+        Ok(services.map(|one| one.spec.task.container.image).collect())
+    }
+}
+
+impl Stage for OnCluster<'_> {
+    async fn replicas(&self) -> Result<Vec<Replica>> {
+        replicas(self.session.membership().await?, self.project.name.clone()).await
+    }
+
+    async fn starts(&self) -> Result<Stream<Replica>> {
+        let whose = (self.session.membership().await?, self.project.name.clone());
+        let looks = stream::repeat(whose).then(|(membership, project)| async move {
+            tokio::time::sleep(BETWEEN_LOOKS).await;
+            match replicas(membership.clone(), project).await {
+                Ok(all) => Ok(all),
+                // The cluster may be choosing a leader: only the end of this machine's daemon is the end.
+                Err(_) => membership.state().await.map(|_| Vec::new()),
+            }
+        });
+        Ok(looks
+            .map_ok(|all| stream::iter(all).map(Ok))
+            .try_flatten()
+            .boxed())
+    }
+
+    async fn rebuild(&self, services: &BTreeSet<String>) -> Result<bool> {
+        let work = Work {
+            options: self.options,
+            project: self.project,
+            host: self.session.host().await?,
+        };
+        let build = Goal::Build(Build {
+            services: services.iter().cloned().collect(),
+            ..Build::default()
+        });
+        work.reach(&build, "build").await?;
+        let before = self.images().await?;
+        bring(self.session, self.options, self.project, &self.wish).await?;
+        let after = self.images().await?;
+        if self.prune {
+            // An update that fails goes back to those before it.
+            let kept = [&before[..], &after[..]].concat();
+            // What is still used goes the next time.
+            let _ = images::forget(&*work.host, self.project, &kept).await;
+        }
+        Ok(before != after)
+    }
+
+    async fn restart(&self, services: &BTreeSet<String>) -> Result<()> {
+        let (host, replicas) = (self.session.host().await?, self.replicas().await?);
+        for service in with_followers(self.project, services) {
+            for replica in replicas.iter().filter(|one| one.service == service) {
+                host.restart_container(&replica.id, &StopOptions::default())
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The containers that run and are to go on: one that has ended is replaced by its node.
+async fn replicas(membership: Arc<dyn Membership>, project: String) -> Result<Vec<Replica>> {
+    let services = services::list(&*membership, &project).await?;
+    let mut tasks = membership.services().await?.list_tasks().await?;
+    tasks.retain(|task| {
+        let runs = matches!(task.state, TaskState::Starting | TaskState::Running);
+        runs && task.desired != TaskState::Shutdown && !task.container.is_empty()
+    });
+    let replicas = tasks.into_iter().filter_map(|task| {
+        let service = services.iter().find(|one| one.id == task.service)?;
+        let service = services::short_name(&service.spec.name, &project);
+        Some(Replica {
+            id: task.container,
+            name: format!("{service}.{}", task.slot),
+            service: service.to_owned(),
+            runs: true,
+        })
+    });
+    let mut replicas: Vec<Replica> = replicas.collect();
+    replicas.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(replicas)
+}

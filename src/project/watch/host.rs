@@ -1,0 +1,171 @@
+//! A watched project on this machine: rebuilds and restarts are plans as any other.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt};
+use orc_base::{Kind, Result};
+use orc_compose::model::Project;
+use orc_compose::plan::{
+    self, Build, BuildPolicy, Goal, PullPolicy, Recreate, Restart, Up as Wanted,
+};
+use orc_compose::state::labels;
+use orc_compose::state::observe::observe;
+use orc_host::Host;
+use orc_host::container::{Container, ContainerFilter, State};
+use orc_host::event::{EventFilter, Subject};
+use orc_host::stream::Stream;
+
+use crate::connection::Connection;
+use crate::execute::Work;
+use crate::names;
+use crate::options::RunOptions;
+use crate::watch::stage::{Rebuilds, Replica, Stage, with_followers};
+
+/// A project on this machine.
+#[derive(Clone)]
+pub struct OnHost<'a> {
+    session: &'a dyn Connection,
+    project: &'a Project,
+    host: Arc<dyn Host>,
+    options: RunOptions,
+    up: Wanted,
+    prune: bool,
+}
+
+impl<'a> OnHost<'a> {
+    /// `up` says how containers are made.
+    pub fn new(
+        session: &'a dyn Connection,
+        work: &Work<'a>,
+        up: Wanted,
+        rebuilds: Rebuilds,
+    ) -> Self {
+        Self {
+            session,
+            project: work.project,
+            host: Arc::clone(&work.host),
+            options: rebuilds.options(work.options),
+            up,
+            prune: rebuilds.prune,
+        }
+    }
+
+    /// The ids of the services' images.
+    async fn images(&self, services: &BTreeSet<String>) -> Result<BTreeSet<String>> {
+        let mut ids = BTreeSet::new();
+        for service in services
+            .iter()
+            .filter_map(|name| self.project.service(name))
+        {
+            let image = service.image_name(&self.project.name);
+            match self.host.inspect_image(&image).await {
+                Ok(image) => drop(ids.insert(image.id)),
+                Err(error) if error.kind() == Kind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(ids)
+    }
+
+    /// Removes images that lost their last name. Those that are used stay.
+    async fn prune(&self, before: &BTreeSet<String>, after: &BTreeSet<String>) {
+        for id in before.difference(after) {
+            let nameless = self.host.inspect_image(id).await;
+            if nameless.is_ok_and(|image| image.tags.is_empty()) {
+                let _ = self.host.remove_image(id, false).await;
+            }
+        }
+    }
+
+    /// Whether anything had to be done.
+    async fn reach(&self, goal: &Goal, verb: &str) -> Result<bool> {
+        let work = Work {
+            options: self.options,
+            project: self.project,
+            host: Arc::clone(&self.host),
+        };
+        let _lock = work.lock(self.session).await?;
+        // Its warnings were said when the project came up.
+        let observed = observe(&*self.host, &self.project.name).await?;
+        let plan = plan::plan(self.project, &observed, goal)?;
+        work.carry_out(&plan, verb).await?;
+        Ok(!plan.is_empty())
+    }
+}
+
+impl Stage for OnHost<'_> {
+    async fn replicas(&self) -> Result<Vec<Replica>> {
+        let filter = ContainerFilter::labelled(labels::PROJECT, &self.project.name);
+        let mut containers = self.host.list_containers(&filter).await?;
+        containers.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(containers.iter().filter_map(replica).collect())
+    }
+
+    async fn starts(&self) -> Result<Stream<Replica>> {
+        let filter = EventFilter {
+            subjects: vec![Subject::Container],
+            actions: vec!["start".into()],
+            labels: vec![(labels::PROJECT.into(), Some(self.project.name.clone()))],
+            ..EventFilter::default()
+        };
+        let (events, host) = (self.host.events(filter).await?, Arc::clone(&self.host));
+        let started = events.try_filter_map(move |event| find(Arc::clone(&host), event.id));
+        Ok(started.boxed())
+    }
+
+    async fn rebuild(&self, services: &BTreeSet<String>) -> Result<bool> {
+        let before = self.images(services).await?;
+        let build = Goal::Build(Build {
+            services: services.iter().cloned().collect(),
+            ..Build::default()
+        });
+        self.reach(&build, "build").await?;
+        let up = Goal::Up(Wanted {
+            services: with_followers(self.project, services),
+            no_deps: true,
+            recreate: Recreate::Diverged,
+            pull: Some(PullPolicy::Never),
+            build: BuildPolicy::Never,
+            refreshed: true,
+            remove_orphans: false,
+            start: true,
+            wait: false,
+            ..self.up.clone()
+        });
+        let changed = self.reach(&up, "up").await?;
+        if self.prune {
+            self.prune(&before, &self.images(services).await?).await;
+        }
+        Ok(changed)
+    }
+
+    async fn restart(&self, services: &BTreeSet<String>) -> Result<()> {
+        let goal = Goal::Restart(Restart {
+            services: services.iter().cloned().collect(),
+            timeout: self.up.timeout,
+            no_deps: false,
+        });
+        self.reach(&goal, "restart").await.map(drop)
+    }
+}
+
+/// Nothing when it is gone already.
+async fn find(host: Arc<dyn Host>, id: String) -> Result<Option<Replica>> {
+    match host.inspect_container(&id).await {
+        Err(error) if error.kind() == Kind::NotFound => Ok(None),
+        found => Ok(replica(&found?)),
+    }
+}
+
+/// Nothing for what `run` made, or what is being removed.
+fn replica(container: &Container) -> Option<Replica> {
+    let project = container.labels.get(labels::PROJECT)?;
+    let counts = !names::is_one_off(container) && !matches!(container.state, State::Removing);
+    counts.then(|| Replica {
+        id: container.id.clone(),
+        name: names::display(container, project),
+        service: names::service(container).to_owned(),
+        runs: container.state.is_running(),
+    })
+}
