@@ -2,7 +2,7 @@
 //!
 //! Pure, in two steps: [`rules::rules`] reads the project and says which rules do nothing and why;
 //! [`decide::decide`] turns changed files into operations with causes. Looking at files, the patterns
-//! of ignore files and carrying out are left to whoever watches (`cli/compose/watch`).
+//! of ignore files and carrying out are left to whoever watches (`orc_project::watch`).
 
 pub mod decide;
 pub mod rule;
