@@ -272,17 +272,6 @@ impl ServiceSpec {
         let beside = self.task.beside.iter().map(|one| &one.task);
         std::iter::once(&self.task).chain(beside)
     }
-
-    /// Leaves what Docker's API has no words for as it was: whoever speaks Docker's did not mean to change it.
-    pub fn keep_unsaid(&mut self, before: &Self) {
-        self.task.hooks.clone_from(&before.task.hooks);
-        self.task.beside.clone_from(&before.task.beside);
-        for port in &mut self.ports {
-            let mut same = port.clone();
-            same.loopback = true;
-            port.loopback = before.ports.contains(&same);
-        }
-    }
 }
 
 /// A task: a container, and where and how it is to run.

@@ -9,7 +9,7 @@ pub(crate) mod commit;
 mod find;
 pub(crate) mod identity;
 pub(crate) mod known;
-mod lift;
+pub(crate) mod lift;
 mod locate;
 mod logs;
 pub(crate) mod lower;

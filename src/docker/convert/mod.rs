@@ -28,6 +28,7 @@ pub(crate) mod reference;
 pub(crate) mod registry;
 pub(crate) mod resources;
 pub(crate) mod service;
+pub(crate) mod service_update;
 pub(crate) mod source;
 pub(crate) mod stats;
 pub(crate) mod summary;

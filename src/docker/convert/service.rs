@@ -22,20 +22,31 @@ pub(crate) const PAST: Version = Version { index: 0 };
 
 /// What `docker service inspect` prints.
 pub(crate) fn to_wire(service: &Service) -> Result<wire::Service> {
+    let Service {
+        id,
+        version,
+        created,
+        updated,
+        spec,
+        previous,
+        address,
+        ports,
+        update,
+        running,
+        wanted,
+        completed,
+    } = service;
     Ok(wire::Service {
-        id: service.id.clone(),
-        version: Version {
-            index: service.version,
-        },
-        created_at: service.created.to_string(),
-        updated_at: service.updated.to_string(),
-        spec: body(&service.spec)?,
-        previous_spec: service.previous.as_ref().map(body).transpose()?,
+        id: id.clone(),
+        version: Version { index: *version },
+        created_at: created.to_string(),
+        updated_at: updated.to_string(),
+        spec: body(spec)?,
+        previous_spec: previous.as_ref().map(body).transpose()?,
         endpoint: wire::Endpoint {
-            spec: endpoint_spec(&service.spec),
-            ports: service.ports.iter().map(port).collect(),
-            virtual_ips: service
-                .address
+            spec: endpoint_spec(spec.resolution, &spec.ports),
+            ports: ports.iter().map(port).collect(),
+            virtual_ips: address
                 .iter()
                 .map(|address| wire::VirtualIp {
                     addr: alone(*address),
@@ -43,13 +54,13 @@ pub(crate) fn to_wire(service: &Service) -> Result<wire::Service> {
                 })
                 .collect(),
         },
-        update_status: service.update.as_ref().map(update_status),
+        update_status: update.as_ref().map(update_status),
         service_status: Some(wire::ServiceStatus {
-            running_tasks: service.running,
-            desired_tasks: service.wanted,
-            completed_tasks: service.completed,
+            running_tasks: *running,
+            desired_tasks: *wanted,
+            completed_tasks: *completed,
         }),
-        job_status: service.spec.mode.is_job().then_some(wire::JobStatus {
+        job_status: spec.mode.is_job().then_some(wire::JobStatus {
             job_iteration: PRESENT,
         }),
         orc_service: None,
@@ -63,25 +74,41 @@ pub(crate) fn alone(address: std::net::IpAddr) -> String {
 }
 
 fn update_status(status: &UpdateStatus) -> wire::UpdateStatus {
+    let UpdateStatus {
+        state,
+        started,
+        completed,
+        message,
+    } = status;
     let text = |time: Option<Time>| time.map(|time| time.to_string());
     wire::UpdateStatus {
-        state: status.state.as_str().into(),
-        started_at: text(status.started),
-        completed_at: text(status.completed),
-        message: status.message.clone(),
+        state: state.as_str().into(),
+        started_at: text(*started),
+        completed_at: text(*completed),
+        message: message.clone(),
     }
 }
 
 /// The body that asks for `spec`.
 pub(crate) fn body(spec: &ServiceSpec) -> Result<wire::ServiceSpec> {
+    let ServiceSpec {
+        name,
+        labels,
+        task,
+        mode,
+        update,
+        rollback,
+        ports,
+        resolution,
+    } = spec;
     Ok(wire::ServiceSpec {
-        name: spec.name.clone(),
-        labels: spec.labels.clone(),
-        task_template: task_spec::body(&spec.task)?,
-        mode: mode_to_wire(spec.mode),
-        update_config: spec.update.as_ref().map(policy_to_wire),
-        rollback_config: spec.rollback.as_ref().map(policy_to_wire),
-        endpoint_spec: endpoint_spec(spec),
+        name: name.clone(),
+        labels: labels.clone(),
+        task_template: task_spec::body(task)?,
+        mode: mode_to_wire(*mode),
+        update_config: update.as_ref().map(policy_to_wire),
+        rollback_config: rollback.as_ref().map(policy_to_wire),
+        endpoint_spec: endpoint_spec(*resolution, ports),
         ..Default::default()
     })
 }
@@ -101,34 +128,45 @@ pub(crate) fn add_defaults(spec: &mut wire::ServiceSpec) {
 
 /// What a body asks for, and what of it is not done.
 pub(crate) fn spec(body: &wire::ServiceSpec) -> Result<(ServiceSpec, Vec<String>)> {
-    if let Some(whole) = &body.orc_spec {
+    let wire::ServiceSpec {
+        name,
+        labels,
+        task_template,
+        mode,
+        update_config,
+        rollback_config,
+        networks,
+        endpoint_spec: endpoint,
+        orc_spec,
+        other,
+    } = body;
+    if let Some(whole) = orc_spec {
         return Ok((ServiceSpec::clone(whole), Vec::new()));
     }
     let mut warnings = Vec::new();
-    unsupported::check(Section::Other("Service"), &body.other, &mut warnings)?;
+    unsupported::check(Section::Other("Service"), other, &mut warnings)?;
     let policy = |member, policy: &Option<wire::UpdateConfig>, warnings: &mut Vec<String>| {
         policy
             .as_ref()
             .map(|policy| policy_from_wire(member, policy, warnings))
             .transpose()
     };
-    let mut task = task_spec::spec(&body.task_template, &mut warnings)?;
-    if body.task_template.networks.is_empty() {
-        task_spec::join(&mut task.container, &body.networks, &mut warnings)?;
+    let mut task = task_spec::spec(task_template, &mut warnings)?;
+    if task_template.networks.is_empty() {
+        task_spec::join(&mut task.container, networks, &mut warnings)?;
     }
-    let endpoint = &body.endpoint_spec;
     unsupported::check(
         Section::Other("EndpointSpec"),
         &endpoint.other,
         &mut warnings,
     )?;
     let spec = ServiceSpec {
-        name: body.name.clone(),
-        labels: body.labels.clone(),
+        name: name.clone(),
+        labels: labels.clone(),
         task,
-        mode: mode_from_wire(&body.mode)?,
-        update: policy("UpdateConfig", &body.update_config, &mut warnings)?,
-        rollback: policy("RollbackConfig", &body.rollback_config, &mut warnings)?,
+        mode: mode_from_wire(mode)?,
+        update: policy("UpdateConfig", update_config, &mut warnings)?,
+        rollback: policy("RollbackConfig", rollback_config, &mut warnings)?,
         ports: endpoint
             .ports
             .iter()
@@ -209,15 +247,24 @@ fn mode_from_wire(mode: &wire::Mode) -> Result<ServiceMode> {
 }
 
 fn policy_to_wire(policy: &UpdatePolicy) -> wire::UpdateConfig {
+    let UpdatePolicy {
+        parallelism,
+        delay,
+        on_failure,
+        monitor,
+        max_failure_ratio,
+        start_first,
+    } = *policy;
     wire::UpdateConfig {
-        parallelism: policy.parallelism,
-        delay: time::nanos(Some(policy.delay)),
-        failure_action: policy.on_failure.as_str().into(),
-        monitor: time::nanos(Some(policy.monitor)),
-        max_failure_ratio: policy.max_failure_ratio,
-        order: match policy.start_first {
-            true => "start-first",
-            false => "stop-first",
+        parallelism,
+        delay: time::nanos(Some(delay)),
+        failure_action: on_failure.as_str().into(),
+        monitor: time::nanos(Some(monitor)),
+        max_failure_ratio,
+        order: if start_first {
+            "start-first"
+        } else {
+            "stop-first"
         }
         .into(),
         ..Default::default()
@@ -230,20 +277,28 @@ fn policy_from_wire(
     policy: &wire::UpdateConfig,
     warnings: &mut Vec<String>,
 ) -> Result<UpdatePolicy> {
-    unsupported::check(Section::Other(member), &policy.other, warnings)?;
+    let wire::UpdateConfig {
+        parallelism,
+        delay,
+        failure_action,
+        monitor,
+        max_failure_ratio,
+        order,
+        other,
+    } = policy;
+    unsupported::check(Section::Other(member), other, warnings)?;
     let named = |name: &str| format!("{member}.{name}");
     let duration =
         |name: &str, nanos| time::from_nanos(&named(name), nanos).map(Option::unwrap_or_default);
-    if !(0.0..=1.0).contains(&policy.max_failure_ratio) {
+    if !(0.0..=1.0).contains(max_failure_ratio) {
         return Err(Error::invalid(format!(
-            "`{member}.MaxFailureRatio`: {} is not between 0 and 1",
-            policy.max_failure_ratio
+            "`{member}.MaxFailureRatio`: {max_failure_ratio} is not between 0 and 1"
         )));
     }
     Ok(UpdatePolicy {
-        parallelism: policy.parallelism,
-        delay: duration("Delay", policy.delay)?,
-        on_failure: match policy.failure_action.as_str() {
+        parallelism: *parallelism,
+        delay: duration("Delay", *delay)?,
+        on_failure: match failure_action.as_str() {
             "" | "pause" => FailureAction::Pause,
             "continue" => FailureAction::Continue,
             // A way back that fails has none of its own.
@@ -253,9 +308,9 @@ fn policy_from_wire(
                 return Err(not_a(&named("FailureAction"), other, known));
             }
         },
-        monitor: duration("Monitor", policy.monitor)?,
-        max_failure_ratio: policy.max_failure_ratio,
-        start_first: match policy.order.as_str() {
+        monitor: duration("Monitor", *monitor)?,
+        max_failure_ratio: *max_failure_ratio,
+        start_first: match order.as_str() {
             "" | "stop-first" => false,
             "start-first" => true,
             other => return Err(not_a(&named("Order"), other, "stop-first or start-first")),
@@ -263,41 +318,57 @@ fn policy_from_wire(
     })
 }
 
-fn endpoint_spec(spec: &ServiceSpec) -> wire::EndpointSpec {
+fn endpoint_spec(resolution: Resolution, ports: &[ServicePort]) -> wire::EndpointSpec {
     wire::EndpointSpec {
-        mode: spec.resolution.as_str().into(),
-        ports: spec.ports.iter().map(port).collect(),
+        mode: resolution.as_str().into(),
+        ports: ports.iter().map(port).collect(),
         ..Default::default()
     }
 }
 
 /// One of `EndpointSpec.Ports`.
 pub(crate) fn port(port: &ServicePort) -> wire::Port {
+    let ServicePort {
+        name,
+        protocol,
+        target,
+        published,
+        on_host,
+        // Not in the Docker API; `service_update` preserves it.
+        loopback: _,
+    } = port;
     wire::Port {
-        name: port.name.clone(),
-        protocol: port.protocol.to_string(),
-        target_port: port.target,
-        published_port: port.published.unwrap_or(0),
-        publish_mode: if port.on_host { "host" } else { "ingress" }.into(),
+        name: name.clone(),
+        protocol: protocol.to_string(),
+        target_port: *target,
+        published_port: published.unwrap_or(0),
+        publish_mode: if *on_host { "host" } else { "ingress" }.into(),
     }
 }
 
 /// The inverse of [`port`].
 fn port_from_wire(port: &wire::Port) -> Result<ServicePort> {
-    if port.target_port == 0 {
+    let wire::Port {
+        name,
+        protocol,
+        target_port,
+        published_port,
+        publish_mode,
+    } = port;
+    if *target_port == 0 {
         return Err(Error::invalid(
             "`EndpointSpec.Ports.TargetPort` must be a non-zero port number",
         ));
     }
     Ok(ServicePort {
-        name: port.name.clone(),
-        protocol: match port.protocol.as_str() {
+        name: name.clone(),
+        protocol: match protocol.as_str() {
             "" => Default::default(),
             protocol => protocol.parse()?,
         },
-        target: port.target_port,
-        published: (port.published_port > 0).then_some(port.published_port),
-        on_host: match port.publish_mode.as_str() {
+        target: *target_port,
+        published: (*published_port > 0).then_some(*published_port),
+        on_host: match publish_mode.as_str() {
             "" | "ingress" => false,
             "host" => true,
             other => {

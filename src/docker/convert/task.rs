@@ -9,40 +9,59 @@ use crate::wire::service as wire;
 
 /// What `docker inspect` prints of a task.
 pub(crate) fn to_wire(task: &Task) -> Result<wire::Task> {
-    let ran = task.pid.is_some() || task.exit_code.is_some() || !task.container.is_empty();
+    let Task {
+        id,
+        name,
+        version,
+        created,
+        updated,
+        service: service_id,
+        slot,
+        node,
+        spec,
+        is_current,
+        state,
+        desired,
+        since,
+        message,
+        error,
+        container,
+        pid,
+        exit_code,
+        address,
+        ports,
+    } = task;
+    let ran = pid.is_some() || exit_code.is_some() || !container.is_empty();
     Ok(wire::Task {
-        id: task.id.clone(),
-        version: Version {
-            index: task.version,
-        },
-        created_at: task.created.to_string(),
-        updated_at: task.updated.to_string(),
-        name: task.name.clone(),
-        spec: task_spec::body(&task.spec)?,
-        service_id: task.service.clone(),
+        id: id.clone(),
+        version: Version { index: *version },
+        created_at: created.to_string(),
+        updated_at: updated.to_string(),
+        name: name.clone(),
+        spec: task_spec::body(spec)?,
+        service_id: service_id.clone(),
         // Docker counts the tasks of a job from 0.
-        slot: match task.desired {
-            TaskState::Complete => task.slot.saturating_sub(1),
-            _ => task.slot,
+        slot: match desired {
+            TaskState::Complete => slot.saturating_sub(1),
+            _ => *slot,
         },
-        node_id: task.node.clone(),
+        node_id: node.clone(),
         status: wire::TaskStatus {
-            timestamp: task.since.to_string(),
-            state: task.state.as_str().into(),
-            message: task.message.clone(),
-            err: task.error.clone(),
+            timestamp: since.to_string(),
+            state: state.as_str().into(),
+            message: message.clone(),
+            err: error.clone(),
             container_status: ran.then(|| wire::ContainerStatus {
-                container_id: task.container.clone(),
-                pid: task.pid.unwrap_or(0),
-                exit_code: task.exit_code.unwrap_or(0),
+                container_id: container.clone(),
+                pid: pid.unwrap_or(0),
+                exit_code: exit_code.unwrap_or(0),
             }),
             port_status: wire::PortStatus {
-                ports: task.ports.iter().map(service::port).collect(),
+                ports: ports.iter().map(service::port).collect(),
             },
         },
-        desired_state: task.desired.as_str().into(),
-        networks_attachments: task
-            .address
+        desired_state: desired.as_str().into(),
+        networks_attachments: address
             .iter()
             .map(|address| wire::TaskNetwork {
                 addresses: vec![service::alone(*address)],
@@ -50,9 +69,10 @@ pub(crate) fn to_wire(task: &Task) -> Result<wire::Task> {
             })
             .collect(),
         // Only those of jobs are looked at.
-        job_iteration: Some(match task.is_current {
-            true => service::PRESENT,
-            false => service::PAST,
+        job_iteration: Some(if *is_current {
+            service::PRESENT
+        } else {
+            service::PAST
         }),
         ..Default::default()
     })

@@ -26,48 +26,200 @@ const SECRETS: &str = "/run/secrets/";
 
 /// The body that asks for `spec`.
 pub(crate) fn body(spec: &TaskSpec) -> Result<wire::TaskSpec> {
-    let container = &spec.container;
-    let limits = &container.resources;
+    let TaskSpec {
+        container,
+        secrets,
+        configs,
+        reservation,
+        constraints,
+        spread,
+        max_per_node,
+        force_update,
+        // Sent in a header.
+        credentials: _,
+        // Not in the Docker API; `service_update` preserves them.
+        hooks: _,
+        beside: _,
+    } = spec;
+    let ContainerSpec {
+        image,
+        platform,
+        entrypoint,
+        command,
+        env,
+        working_dir,
+        user,
+        groups,
+        hostname,
+        labels,
+        tty,
+        open_stdin,
+        stop_signal,
+        stop_timeout,
+        healthcheck,
+        mounts,
+        network_mode,
+        networks,
+        dns,
+        dns_search,
+        dns_options,
+        extra_hosts,
+        restart,
+        restart_pace,
+        read_only,
+        init,
+        cap_add,
+        cap_drop,
+        no_new_privileges,
+        seccomp_unconfined,
+        seccomp_profile,
+        resources: limits,
+        ulimits,
+        sysctls,
+        oom_score_adj,
+        log,
+        // Not in the Docker API; `service_update` preserves them.
+        domainname: _,
+        annotations: _,
+        stdin_once: _,
+        exposed_ports: _,
+        anonymous_volumes: _,
+        volumes_from: _,
+        files: _,
+        ports: _,
+        publish_all: _,
+        sandbox: _,
+        auto_remove: _,
+        privileged: _,
+        devices: _,
+        device_rules: _,
+        api_socket: _,
+        shm_bytes: _,
+        ipc: _,
+        pid: _,
+        uts: _,
+        cgroup: _,
+        cgroup_parent: _,
+        last_words: _,
+    } = container;
+    // An empty word clears the image's, as in `docker service create --entrypoint ''`.
+    let entrypoint = match entrypoint {
+        Some(words) if words.is_empty() => vec![String::new()],
+        words => words.clone().unwrap_or_default(),
+    };
+    let container_spec = wire::TaskContainer {
+        image: image.clone(),
+        labels: labels.clone(),
+        command: entrypoint,
+        args: command.clone().unwrap_or_default(),
+        hostname: hostname.clone().unwrap_or_default(),
+        env: env.clone(),
+        dir: working_dir.clone().unwrap_or_default(),
+        user: user.clone().unwrap_or_default(),
+        groups: groups.clone(),
+        privileges: privileges_to_wire(
+            seccomp_profile.as_deref(),
+            *seccomp_unconfined,
+            *no_new_privileges,
+        ),
+        init: Some(*init),
+        stop_signal: stop_signal.clone().unwrap_or_default(),
+        tty: *tty,
+        open_stdin: *open_stdin,
+        read_only: *read_only,
+        mounts: mounts.iter().map(mount::to_wire).collect::<Result<_>>()?,
+        stop_grace_period: stop_timeout.map(|timeout| time::nanos(Some(timeout))),
+        healthcheck: healthcheck.as_ref().map(health::check_to_wire),
+        hosts: extra_hosts
+            .iter()
+            .map(|(name, address)| format!("{address} {name}"))
+            .collect(),
+        dns_config: Some(wire::DnsConfig {
+            nameservers: dns.clone(),
+            search: dns_search.clone(),
+            options: dns_options.clone(),
+        }),
+        secrets: secrets
+            .iter()
+            .map(|file| wire::SecretReference {
+                file: Some(file_to_wire(file)),
+                secret_name: file.source.clone(),
+                ..Default::default()
+            })
+            .collect(),
+        configs: configs
+            .iter()
+            .map(|file| wire::ConfigReference {
+                file: Some(file_to_wire(file)),
+                config_name: file.source.clone(),
+                ..Default::default()
+            })
+            .collect(),
+        sysctls: sysctls.clone(),
+        capability_add: cap_add.clone(),
+        capability_drop: cap_drop.clone(),
+        ulimits: ulimits.iter().map(create::ulimit_to_wire).collect(),
+        oom_score_adj: oom_score_adj.unwrap_or(0),
+        ..Default::default()
+    };
     Ok(wire::TaskSpec {
-        container_spec: Some(container_body(spec)?),
+        container_spec: Some(container_spec),
         resources: Some(wire::Resources {
-            limits: Some(wire::Amounts {
-                nano_cpus: resources::signed(limits.nano_cpus),
-                memory_bytes: resources::signed(limits.memory_bytes),
-                pids: limits.pids.unwrap_or(0),
-                ..Default::default()
-            }),
+            limits: Some(amounts_to_wire(limits)),
+            // Docker has no reservation of processes.
             reservations: Some(wire::Amounts {
-                nano_cpus: resources::signed(spec.reservation.nano_cpus),
-                memory_bytes: resources::signed(spec.reservation.memory_bytes),
-                ..Default::default()
+                pids: 0,
+                ..amounts_to_wire(reservation)
             }),
             ..Default::default()
         }),
-        restart_policy: Some(restart_to_wire(container)),
+        restart_policy: Some(restart_to_wire(*restart, *restart_pace)),
         placement: Some(wire::Placement {
-            constraints: spec.constraints.clone(),
-            preferences: spec.spread.iter().map(|over| spread(over)).collect(),
-            max_replicas: spec.max_per_node,
-            platforms: container
-                .platform
-                .iter()
-                .map(|text| platform(text))
-                .collect(),
+            constraints: constraints.clone(),
+            preferences: spread.iter().map(|over| preference(over)).collect(),
+            max_replicas: *max_per_node,
+            platforms: platform.iter().map(|text| platform_to_wire(text)).collect(),
             ..Default::default()
         }),
-        networks: attachments(container),
-        log_driver: (container.log != LogConfig::default()).then(|| wire::LogDriver {
-            name: container.log.driver.clone(),
-            options: container.log.options.clone(),
+        networks: attachments(network_mode, networks),
+        log_driver: (*log != LogConfig::default()).then(|| wire::LogDriver {
+            name: log.driver.clone(),
+            options: log.options.clone(),
         }),
-        force_update: spec.force_update,
+        force_update: *force_update,
         runtime: "container".into(),
         ..Default::default()
     })
 }
 
-fn spread(over: &str) -> wire::Preference {
+fn amounts_to_wire(amounts: &Resources) -> wire::Amounts {
+    let Resources {
+        memory_bytes,
+        nano_cpus,
+        pids,
+        // Not in the Docker API; `service_update` preserves them.
+        memory_swap_bytes: _,
+        memory_reservation_bytes: _,
+        cpu_shares: _,
+        cpu_quota_us: _,
+        cpu_period_us: _,
+        cpuset_cpus: _,
+        cpuset_mems: _,
+        memory_swappiness: _,
+        oom_kill_disable: _,
+        cpu_realtime_runtime_us: _,
+        cpu_realtime_period_us: _,
+        block_io: _,
+    } = *amounts;
+    wire::Amounts {
+        nano_cpus: resources::signed(nano_cpus),
+        memory_bytes: resources::signed(memory_bytes),
+        pids: pids.unwrap_or(0),
+        ..Default::default()
+    }
+}
+
+fn preference(over: &str) -> wire::Preference {
     wire::Preference {
         spread: Some(wire::Spread {
             spread_descriptor: over.into(),
@@ -77,7 +229,7 @@ fn spread(over: &str) -> wire::Preference {
 }
 
 /// `linux/amd64`.
-fn platform(text: &str) -> Platform {
+fn platform_to_wire(text: &str) -> Platform {
     let (os, architecture) = text.split_once('/').unwrap_or((text, ""));
     Platform {
         architecture: architecture.into(),
@@ -85,117 +237,70 @@ fn platform(text: &str) -> Platform {
     }
 }
 
-fn attachments(container: &ContainerSpec) -> Vec<wire::Attachment> {
-    if container.network_mode == NetworkMode::Host {
+fn attachments(mode: &NetworkMode, networks: &[EndpointSpec]) -> Vec<wire::Attachment> {
+    if *mode == NetworkMode::Host {
         return vec![wire::Attachment {
             target: HOST.into(),
             ..Default::default()
         }];
     }
-    let attachment = |place: &EndpointSpec| wire::Attachment {
-        target: place.network.clone(),
-        aliases: place.aliases.clone(),
-        ..Default::default()
-    };
-    container.networks.iter().map(attachment).collect()
+    networks.iter().map(attachment).collect()
 }
 
-fn container_body(spec: &TaskSpec) -> Result<wire::TaskContainer> {
-    let container = &spec.container;
-    // An empty word clears the image's, as in `docker service create --entrypoint ''`.
-    let entrypoint = match &container.entrypoint {
-        Some(words) if words.is_empty() => vec![String::new()],
-        words => words.clone().unwrap_or_default(),
-    };
-    Ok(wire::TaskContainer {
-        image: container.image.clone(),
-        labels: container.labels.clone(),
-        command: entrypoint,
-        args: container.command.clone().unwrap_or_default(),
-        hostname: container.hostname.clone().unwrap_or_default(),
-        env: container.env.clone(),
-        dir: container.working_dir.clone().unwrap_or_default(),
-        user: container.user.clone().unwrap_or_default(),
-        groups: container.groups.clone(),
-        privileges: privileges_to_wire(container),
-        init: Some(container.init),
-        stop_signal: container.stop_signal.clone().unwrap_or_default(),
-        tty: container.tty,
-        open_stdin: container.open_stdin,
-        read_only: container.read_only,
-        mounts: container
-            .mounts
-            .iter()
-            .map(mount::to_wire)
-            .collect::<Result<_>>()?,
-        stop_grace_period: container
-            .stop_timeout
-            .map(|timeout| time::nanos(Some(timeout))),
-        healthcheck: container.healthcheck.as_ref().map(health::check_to_wire),
-        hosts: container
-            .extra_hosts
-            .iter()
-            .map(|(name, address)| format!("{address} {name}"))
-            .collect(),
-        dns_config: Some(wire::DnsConfig {
-            nameservers: container.dns.clone(),
-            search: container.dns_search.clone(),
-            options: container.dns_options.clone(),
-        }),
-        secrets: spec
-            .secrets
-            .iter()
-            .map(|file| wire::SecretReference {
-                file: Some(file_to_wire(file)),
-                secret_name: file.source.clone(),
-                ..Default::default()
-            })
-            .collect(),
-        configs: spec
-            .configs
-            .iter()
-            .map(|file| wire::ConfigReference {
-                file: Some(file_to_wire(file)),
-                config_name: file.source.clone(),
-                ..Default::default()
-            })
-            .collect(),
-        sysctls: container.sysctls.clone(),
-        capability_add: container.cap_add.clone(),
-        capability_drop: container.cap_drop.clone(),
-        ulimits: container
-            .ulimits
-            .iter()
-            .map(create::ulimit_to_wire)
-            .collect(),
-        oom_score_adj: container.oom_score_adj.unwrap_or(0),
+fn attachment(endpoint: &EndpointSpec) -> wire::Attachment {
+    let EndpointSpec {
+        network,
+        aliases,
+        // Not in the Docker API; `service_update` preserves them.
+        ipv4: _,
+        mac: _,
+        gateway_priority: _,
+        interface: _,
+        ipv6: _,
+        link_local: _,
+        links: _,
+    } = endpoint;
+    wire::Attachment {
+        target: network.clone(),
+        aliases: aliases.clone(),
         ..Default::default()
-    })
+    }
 }
 
 /// What a body asks for; what of it is not done is added to `warnings`.
 pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<TaskSpec> {
-    unsupported::check(Section::Task, &body.other, warnings)?;
-    if !matches!(body.runtime.as_str(), "" | "container") {
+    let wire::TaskSpec {
+        container_spec: wire_container,
+        resources,
+        restart_policy,
+        placement,
+        networks,
+        log_driver,
+        force_update,
+        runtime,
+        other,
+    } = body;
+    unsupported::check(Section::Task, other, warnings)?;
+    if !matches!(runtime.as_str(), "" | "container") {
         return Err(Error::unsupported(format!(
             "`TaskTemplate.Runtime`: {} is not supported: only container tasks are supported",
-            unsupported::printable(&body.runtime)
+            unsupported::printable(runtime)
         )));
     }
     let missing = || Error::invalid("`TaskTemplate.ContainerSpec` is missing");
-    let wish = body.container_spec.as_ref().ok_or_else(missing)?;
+    let wish = wire_container.as_ref().ok_or_else(missing)?;
     let mut container = container_spec(wish, warnings)?;
-    join(&mut container, &body.networks, warnings)?;
+    join(&mut container, networks, warnings)?;
     (container.restart, container.restart_pace) =
-        restart_from_wire(body.restart_policy.as_ref(), warnings)?;
-    if let Some(log) = &body.log_driver {
+        restart_from_wire(restart_policy.as_ref(), warnings)?;
+    if let Some(log) = log_driver {
         container.log = LogConfig {
             driver: log.name.clone(),
             options: log.options.clone(),
         };
     }
     let none = wire::Placement::default();
-    let placement = body.placement.as_ref().unwrap_or(&none);
+    let placement = placement.as_ref().unwrap_or(&none);
     unsupported::check(Section::Other("Placement"), &placement.other, warnings)?;
     // An image for several platforms runs on any of them: that is no constraint.
     if let [platform] = &placement.platforms[..] {
@@ -203,7 +308,7 @@ pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<
         let os = Some(platform.os.as_str()).filter(|os| !os.is_empty());
         container.platform = Some(format!("{}/{arch}", os.unwrap_or("linux")));
     }
-    let (limits, reservation) = amounts(body.resources.as_ref(), warnings)?;
+    let (limits, reservation) = amounts(resources.as_ref(), warnings)?;
     container.resources = limits;
     Ok(TaskSpec {
         container,
@@ -223,7 +328,7 @@ pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<
             })
             .collect::<Result<_>>()?,
         max_per_node: placement.max_replicas,
-        force_update: body.force_update,
+        force_update: *force_update,
         hooks: Hooks::default(),
         beside: Vec::new(),
     })
@@ -262,49 +367,78 @@ pub(crate) fn join(
 }
 
 fn container_spec(body: &wire::TaskContainer, warnings: &mut Vec<String>) -> Result<ContainerSpec> {
-    unsupported::check(Section::TaskContainer, &body.other, warnings)?;
+    let wire::TaskContainer {
+        image,
+        labels,
+        command,
+        args,
+        hostname,
+        env,
+        dir,
+        user,
+        groups,
+        privileges,
+        init,
+        stop_signal,
+        tty,
+        open_stdin,
+        read_only,
+        mounts,
+        stop_grace_period,
+        healthcheck,
+        hosts: host_lines,
+        dns_config,
+        sysctls,
+        capability_add,
+        capability_drop,
+        ulimits,
+        oom_score_adj,
+        other,
+        // Converted by `spec`.
+        secrets: _,
+        configs: _,
+    } = body;
+    unsupported::check(Section::TaskContainer, other, warnings)?;
     let some = |words: &Vec<String>| (!words.is_empty()).then(|| words.clone());
-    let dns = body.dns_config.clone().unwrap_or_default();
+    let dns = dns_config.clone().unwrap_or_default();
     let mut spec = ContainerSpec {
-        image: body.image.clone(),
-        entrypoint: some(&body.command).map(create::entrypoint),
-        command: some(&body.args),
-        env: body.env.clone(),
-        working_dir: resources::text(&body.dir),
-        user: resources::text(&body.user),
-        groups: body.groups.clone(),
-        hostname: resources::text(&body.hostname),
-        labels: body.labels.clone(),
-        tty: body.tty,
-        open_stdin: body.open_stdin,
-        stop_signal: resources::text(&body.stop_signal),
-        stop_timeout: body.stop_grace_period.map(grace).transpose()?,
-        healthcheck: body
-            .healthcheck
+        image: image.clone(),
+        entrypoint: some(command).map(create::entrypoint),
+        command: some(args),
+        env: env.clone(),
+        working_dir: resources::text(dir),
+        user: resources::text(user),
+        groups: groups.clone(),
+        hostname: resources::text(hostname),
+        labels: labels.clone(),
+        tty: *tty,
+        open_stdin: *open_stdin,
+        stop_signal: resources::text(stop_signal),
+        stop_timeout: stop_grace_period.map(grace).transpose()?,
+        healthcheck: healthcheck
             .as_ref()
             .map(health::check_from_wire)
             .transpose()?,
-        mounts: body
-            .mounts
+        mounts: mounts
             .iter()
             .map(|mount| mount::from_wire(mount, warnings))
             .collect::<Result<_>>()?,
         dns: dns.nameservers,
         dns_search: dns.search,
         dns_options: dns.options,
-        read_only: body.read_only,
-        init: body.init.unwrap_or(false),
-        cap_add: body.capability_add.clone(),
-        cap_drop: body.capability_drop.clone(),
-        ulimits: body.ulimits.iter().map(create::ulimit_from_wire).collect(),
-        sysctls: body.sysctls.clone(),
-        oom_score_adj: (body.oom_score_adj != 0).then_some(body.oom_score_adj),
+        read_only: *read_only,
+        init: init.unwrap_or(false),
+        cap_add: capability_add.clone(),
+        cap_drop: capability_drop.clone(),
+        ulimits: ulimits.iter().map(create::ulimit_from_wire).collect(),
+        sysctls: sysctls.clone(),
+        oom_score_adj: (*oom_score_adj != 0).then_some(*oom_score_adj),
         ..ContainerSpec::default()
     };
-    for line in &body.hosts {
+    for line in host_lines {
         spec.extra_hosts.extend(hosts(line)?);
     }
-    if let Some(privileges) = &body.privileges {
+    if let Some(privileges) = privileges {
         privileges_from_wire(privileges, &mut spec, warnings)?;
     }
     Ok(spec)
@@ -331,18 +465,22 @@ fn hosts(line: &str) -> Result<Vec<(String, String)>> {
     }
 }
 
-fn privileges_to_wire(container: &ContainerSpec) -> Option<wire::Privileges> {
-    let seccomp = match &container.seccomp_profile {
+fn privileges_to_wire(
+    profile: Option<&str>,
+    unconfined: bool,
+    no_new_privileges: bool,
+) -> Option<wire::Privileges> {
+    let seccomp = match profile {
         Some(profile) => Some(("custom", STANDARD.encode(profile))),
-        None if container.seccomp_unconfined => Some(("unconfined", String::new())),
+        None if unconfined => Some(("unconfined", String::new())),
         None => None,
     };
-    (seccomp.is_some() || container.no_new_privileges).then(|| wire::Privileges {
+    (seccomp.is_some() || no_new_privileges).then(|| wire::Privileges {
         seccomp: seccomp.map(|(mode, profile)| wire::Seccomp {
             mode: mode.into(),
             profile,
         }),
-        no_new_privileges: container.no_new_privileges,
+        no_new_privileges,
         ..Default::default()
     })
 }
@@ -375,11 +513,19 @@ fn privileges_from_wire(
 }
 
 fn file_to_wire(file: &SourceFile) -> wire::File {
+    let SourceFile {
+        target,
+        uid,
+        gid,
+        mode,
+        // Named by the reference that holds the file.
+        source: _,
+    } = file;
     wire::File {
-        name: file.target.clone(),
-        uid: file.uid.to_string(),
-        gid: file.gid.to_string(),
-        mode: file.mode,
+        name: target.clone(),
+        uid: uid.to_string(),
+        gid: gid.to_string(),
+        mode: *mode,
     }
 }
 
@@ -445,19 +591,23 @@ fn amounts(
     ))
 }
 
-fn restart_to_wire(container: &ContainerSpec) -> wire::RestartPolicy {
-    let pace = container.restart_pace;
+fn restart_to_wire(restart: RestartPolicy, pace: RestartTiming) -> wire::RestartPolicy {
+    let RestartTiming {
+        delay,
+        window,
+        max_attempts,
+    } = pace;
     let nanos = |duration: Option<Duration>| duration.map(|duration| time::nanos(Some(duration)));
-    let (condition, retries) = match container.restart {
+    let (condition, retries) = match restart {
         RestartPolicy::No => ("none", None),
         RestartPolicy::Always | RestartPolicy::UnlessStopped => ("any", None),
         RestartPolicy::OnFailure { max_retries } => ("on-failure", max_retries),
     };
     wire::RestartPolicy {
         condition: condition.into(),
-        delay: nanos(pace.delay),
-        max_attempts: pace.max_attempts.or(retries).map(u64::from),
-        window: nanos(pace.window),
+        delay: nanos(delay),
+        max_attempts: max_attempts.or(retries).map(u64::from),
+        window: nanos(window),
         ..Default::default()
     }
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use hyper::StatusCode;
-use orc_base::Result;
+use orc_base::{Context as _, Result};
 use orc_host::swarm::{Service, ServiceSpec, Services, SourceKind};
 
 use crate::convert::filter::{self, Filters, Label};
 use crate::convert::image::auth_from_header;
 use crate::convert::reference::{self, Named, References};
-use crate::convert::service;
+use crate::convert::{service, service_update};
 use crate::server::call::Call;
 use crate::server::networks::PREDEFINED;
 use crate::server::reply::{self, Reply};
@@ -150,13 +150,24 @@ async fn asked(
     of: Option<&str>,
 ) -> Result<(ServiceSpec, Vec<String>)> {
     let mut body: wire::ServiceSpec = call.json().await?;
+    let mut current = None;
+    if let (Some(name), None) = (of, &body.orc_spec) {
+        let spec = services.inspect_service(name).await?.spec;
+        current = Some((service::body(&spec)?, spec));
+    }
     if reference::refers(&body) {
-        references(call, services).await?.resolve(&mut body)?;
+        let references = references(call, services).await?;
+        references.resolve(&mut body)?;
+        if let Some((view, _)) = &mut current {
+            // A dangling reference must not block the update that removes it.
+            let _ = references.resolve(view);
+        }
     }
     let (mut spec, warnings) = service::spec(&body)?;
-    if let (Some(name), None) = (of, &body.orc_spec) {
-        let before = services.inspect_service(name).await?;
-        spec.keep_unsaid(&before.spec);
+    if let Some((view, current)) = current {
+        let (served, _) =
+            service::spec(&view).context(|| "read the current spec of the service")?;
+        spec = service_update::apply(&current, &served, &spec)?;
     }
     let header = call.header("x-registry-auth").unwrap_or_default();
     spec.task.credentials = auth_from_header(header)?;

@@ -3,7 +3,7 @@
 
 use orc_host::container::Content;
 use orc_host::swarm::{
-    InitSpec, Membership, NodeState, ServiceMode, Services, SourceKind, TaskState,
+    InitSpec, Membership, NodeState, ServiceMode, ServiceSpec, Services, SourceKind, TaskState,
 };
 
 use crate::tests::docker::Docker;
@@ -270,6 +270,27 @@ async fn docker_runs_services() {
     docker
         .refused(&["service", "inspect", "web"], 1, "no such service: web")
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn docker_scales_a_service_without_changing_its_tasks() {
+    let server = manager().await;
+    let docker = Docker::of(&server).await;
+    let mut spec = ServiceSpec {
+        name: "web".into(),
+        ..ServiceSpec::default()
+    };
+    let container = &mut spec.task.container;
+    container.image = "busybox".into();
+    container.shm_bytes = Some(200 << 20);
+    container.resources.cpuset_cpus = Some("0".into());
+    server.cluster.create_service(&spec).await.unwrap();
+    docker.ok(&["service", "scale", "-d", "web=2"]).await;
+    spec.mode = ServiceMode::Replicated(2);
+    assert_eq!(
+        server.cluster.inspect_service("web").await.unwrap().spec,
+        spec
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

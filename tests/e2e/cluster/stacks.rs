@@ -165,6 +165,32 @@ fn stacks_come_and_go() {
     }
 }
 
+/// The Docker API has no service fields for these settings, so `docker` sends the service back without them.
+#[test]
+fn docker_service_scale_keeps_compose_settings() {
+    let cluster = CLUSTER.get();
+    let sh = |script: &str| cluster.sh(&format!("mkdir -p scaled; cd scaled; {script}"));
+    sh("true").ok();
+    let file = format!(
+        "services:\n  app:\n    image: {BUSYBOX}\n    init: true\n    command: sleep 1000\n    \
+         shm_size: 200m\n    cpuset: '0'\n    devices: ['/dev/zero:/dev/mine']\n"
+    );
+    cluster.file("scaled/compose.yaml", &file);
+    sh("orc up -d --wait --cluster").ok();
+    let ids = "docker inspect -f {{.Status.ContainerStatus.ContainerID}} $(docker service ps -q scaled_app)";
+    let first = sh(ids).ok();
+    sh("docker service scale -d scaled_app=2").ok();
+    let check = "df -k /dev/shm | grep -o 204800 | head -n 1; grep Cpus_allowed_list /proc/self/status; ls /dev/mine";
+    until("both tasks have the settings", || {
+        let seen = sh(&format!(
+            "for id in $({ids}); do docker exec $id sh -c '{check}'; done"
+        ));
+        (seen.stdout == "204800\nCpus_allowed_list:\t0\n/dev/mine\n".repeat(2)).then_some(())
+    });
+    assert!(sh(ids).ok().contains(&first), "the first task was replaced");
+    sh("orc down --cluster").ok();
+}
+
 /// A machine in no cluster begins one of its own when it is given objects of Kubernetes.
 #[test]
 fn objects_need_no_cluster() {

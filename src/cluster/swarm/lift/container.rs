@@ -26,6 +26,7 @@ pub(super) fn container(pod: &Value, main: &Value) -> ContainerSpec {
         env: items(&main["env"]).filter_map(variable).collect(),
         tty: main["tty"] == true,
         open_stdin: main["stdin"] == true,
+        stdin_once: main["stdinOnce"] == true,
         stop_signal: main["lifecycle"]["stopSignal"].as_str().map(str::to_owned),
         stop_timeout: grace.map(Duration::from_secs),
         user: user(security, &spec["securityContext"]),

@@ -1,6 +1,7 @@
 //! Swarm's services over a cluster that lives: the contract, and lives of services.
 
 mod lives;
+mod round_trip;
 mod town;
 mod words;
 

@@ -1,0 +1,97 @@
+//! Seeded round trips of a `ServiceSpec` through Kubernetes objects.
+
+use orc_base::Kind;
+use orc_host::container::ContainerSpec;
+use orc_host::fake::arbitrary::service_spec;
+use orc_host::swarm::ServiceSpec;
+use orc_kube::Object;
+use serde_json::{Value, from_value, to_value};
+
+use crate::marks::APPLIED;
+use crate::swarm::applied::Applied;
+use crate::swarm::identity::Identity;
+use crate::swarm::known::Known;
+use crate::swarm::lift::lift;
+use crate::swarm::lower::lower;
+
+/// Fields with values that a task cannot have.
+const REJECTED: [&str; 9] = [
+    "api_socket",
+    "auto_remove",
+    "cgroup",
+    "cgroup_parent",
+    "last_words",
+    "network_mode",
+    "sandbox",
+    "uts",
+    "volumes_from",
+];
+/// Fields that the pod holds in another form, or that have no effect on a task. Only the annotation keeps them exactly.
+const NOT_LIFTED: [&str; 8] = [
+    "domainname",
+    "exposed_ports",
+    "healthcheck",
+    "networks",
+    "ports",
+    "publish_all",
+    "restart",
+    "shm_bytes",
+];
+
+/// This is how a service is read unless someone has edited its workload.
+#[test]
+fn the_applied_annotation_keeps_every_field() {
+    for seed in 0..200 {
+        let at = "2026-01-01T00:00:00Z".parse().unwrap();
+        let applied = Applied::new(0, at, &service_spec(seed), &[]);
+        let mut workload = Object::new("apps/v1", "Deployment", "default", "web");
+        workload.set(
+            &["metadata", "annotations", APPLIED],
+            applied.to_text().unwrap(),
+        );
+        assert_eq!(
+            Applied::of(&workload, APPLIED),
+            Some(applied),
+            "seed {seed}"
+        );
+    }
+}
+
+fn fields(mut container: ContainerSpec) -> Value {
+    container.mounts.sort_by(|a, b| a.target().cmp(b.target()));
+    to_value(container).unwrap()
+}
+
+#[test]
+fn each_container_field_is_lifted_back_or_rejected() {
+    let minimal = fields(ContainerSpec {
+        image: "busybox".into(),
+        ..ContainerSpec::default()
+    });
+    for seed in 0..30 {
+        let random = fields(service_spec(seed).task.container);
+        for (field, value) in random.as_object().unwrap() {
+            if *value == minimal[field] || NOT_LIFTED.contains(&field.as_str()) {
+                continue;
+            }
+            let mut container = minimal.clone();
+            container[field] = value.clone();
+            let mut spec = ServiceSpec {
+                name: "web".into(),
+                ..ServiceSpec::default()
+            };
+            spec.task.container = from_value(container).unwrap();
+            let me = Identity::new(&spec, "id".into()).unwrap();
+            match lower(&spec, &me, &Known::default()) {
+                Ok(lowered) => {
+                    let lifted = fields(lift(&lowered.objects[0], &[]).task.container);
+                    assert_eq!(lifted[field], *value, "{field}, seed {seed}");
+                }
+                Err(error) => assert!(
+                    error.kind() == Kind::Unsupported && REJECTED.contains(&field.as_str()),
+                    "{field}, seed {seed}: {error}"
+                ),
+            }
+        }
+    }
+}
