@@ -51,7 +51,7 @@ pub(super) async fn answer(
     match call.resource.below.as_str() {
         "log" => logs(service, call, pod).await,
         "portforward" => {
-            let (reply, upgrade) = switch(headers, upgrade, forward::PROTOCOLS)?;
+            let (reply, upgrade, _) = switch(headers, upgrade, forward::PROTOCOLS)?;
             let permit = service.stream_permit()?;
             let service = service.clone();
             tokio::spawn(async move {
@@ -92,7 +92,7 @@ fn run(
     if executes && (command.is_empty() || command.len() > MAX_WORDS) {
         return Err(Status::bad_request("you must specify a command to run"));
     }
-    let (reply, upgrade) = switch(headers, upgrade, channels::PROTOCOLS)?;
+    let (reply, upgrade, protocol) = switch(headers, upgrade, channels::PROTOCOLS)?;
     let permit = service.stream_permit()?;
     let service = service.clone();
     tokio::spawn(async move {
@@ -107,7 +107,7 @@ fn run(
             }
         };
         let valid = service.until_refused(&call);
-        told(channels::serve(TokioIo::new(upgraded), wanted, run, valid).await);
+        told(channels::serve(TokioIo::new(upgraded), protocol, wanted, run, valid).await);
     });
     Ok(reply)
 }
@@ -188,7 +188,7 @@ fn switch(
     headers: &HeaderMap,
     upgrade: Option<OnUpgrade>,
     protocols: &[&'static str],
-) -> Result<(Reply, OnUpgrade)> {
+) -> Result<(Reply, OnUpgrade, &'static str)> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let word = |name: &str, wanted: &str| {
         let mut words = text(name).unwrap_or_default().split(',');
@@ -222,5 +222,5 @@ fn switch(
     let accept = HeaderValue::from_str(&accept_key(key)).expect("base64 is ASCII");
     out.insert("sec-websocket-accept", accept);
     out.insert("sec-websocket-protocol", HeaderValue::from_static(protocol));
-    Ok((reply, upgrade))
+    Ok((reply, upgrade, protocol))
 }

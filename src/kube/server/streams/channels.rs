@@ -5,7 +5,6 @@
 //! alone, with a byte 255 and the channel's number.
 
 use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,10 +15,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Mutex, mpsc};
 
 use crate::server::streams::node::{Size, Terminal};
-use crate::server::streams::websocket::{Incoming, Reader, Writer};
+use crate::server::streams::websocket::{self, MAX_MESSAGE, Reader, Writer};
 
 /// The protocols, best first.
-pub(in crate::server) const PROTOCOLS: &[&str] = &["v5.channel.k8s.io", "v4.channel.k8s.io"];
+pub(in crate::server) const PROTOCOLS: &[&str] = &[V5, V4];
+const V5: &str = "v5.channel.k8s.io";
+const V4: &str = "v4.channel.k8s.io";
 
 const STDIN: u8 = 0;
 const STDOUT: u8 = 1;
@@ -46,17 +47,17 @@ pub(in crate::server) struct Wanted {
 /// client's rights are).
 pub(in crate::server) async fn serve<S, F>(
     io: S,
+    protocol: &str,
     wanted: Wanted,
     run: impl FnOnce(Terminal) -> F,
     valid: impl Future<Output = ()>,
 ) -> Result<()>
 where
-    S: AsyncRead + AsyncWrite,
+    S: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Result<i32>>,
 {
-    let (read, write) = tokio::io::split(io);
-    let mut reader = Reader::new(tokio::io::BufReader::new(read));
-    let writer = Arc::new(Mutex::new(Writer::new(write)));
+    let (writer, mut reader) = websocket::open(io).await;
+    let writer = Mutex::new(writer);
     let (stdin, program_stdin) = mpsc::channel(QUEUE);
     let (program_stdout, stdout) = mpsc::channel(QUEUE);
     let (program_stderr, stderr) = mpsc::channel(QUEUE);
@@ -68,9 +69,12 @@ where
         sizes: program_sizes,
         tty: wanted.tty,
     };
-    // Tells clients that wait for a first message that the program is about to run.
-    let first = if wanted.stdout { STDOUT } else { ERROR };
-    writer.lock().await.message(&[&[first]]).await?;
+    // Some v4 clients wait for a first message. v5 clients do not, and kubectl logs a warning when one
+    // arrives before it has registered its streams.
+    if protocol == V4 {
+        let first = if wanted.stdout { STDOUT } else { ERROR };
+        websocket::send(&mut *writer.lock().await, &[&[first]]).await?;
+    }
 
     let ended = async {
         let (exit, out, err) = tokio::join!(
@@ -80,7 +84,7 @@ where
         );
         out.and(err).and(exit)
     };
-    let incoming = take_in(&mut reader, stdin, sizes, &writer);
+    let incoming = take_in(&mut reader, stdin, sizes);
     let exit = tokio::select! {
         exit = ended => exit,
         gone = incoming => return gone,
@@ -88,39 +92,32 @@ where
         never = beat(&writer) => return never,
     };
     let status = status(&exit).to_string();
-    let mut writer = writer.lock().await;
-    writer.message(&[&[ERROR], status.as_bytes()]).await?;
-    writer.close(1000).await
+    let mut writer = writer.into_inner();
+    websocket::send(&mut writer, &[&[ERROR], status.as_bytes()]).await?;
+    websocket::close(writer, reader).await
 }
 
-async fn pass_on<W: AsyncWrite + Unpin>(
+async fn pass_on<S: AsyncRead + AsyncWrite + Unpin>(
     mut from: mpsc::Receiver<Bytes>,
     channel: u8,
-    writer: &Mutex<Writer<W>>,
+    writer: &Mutex<Writer<S>>,
 ) -> Result<()> {
     while let Some(bytes) = from.recv().await {
-        writer.lock().await.message(&[&[channel], &bytes]).await?;
+        for chunk in bytes.chunks(MAX_MESSAGE - 1) {
+            websocket::send(&mut *writer.lock().await, &[&[channel], chunk]).await?;
+        }
     }
     Ok(())
 }
 
 /// Ends when the client has closed the connection.
-async fn take_in<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
-    reader: &mut Reader<R>,
+async fn take_in<S: AsyncRead + AsyncWrite + Unpin>(
+    reader: &mut Reader<S>,
     stdin: mpsc::Sender<Bytes>,
     sizes: mpsc::Sender<Size>,
-    writer: &Mutex<Writer<W>>,
 ) -> Result<()> {
     let mut stdin = Some(stdin);
-    loop {
-        let mut message = match reader.next().await? {
-            Incoming::Message(message) => message,
-            Incoming::Ping(payload) => {
-                writer.lock().await.pong(&payload).await?;
-                continue;
-            }
-            Incoming::Closed => return Ok(()),
-        };
+    while let Some(mut message) = websocket::receive(reader).await? {
         if message.is_empty() {
             continue;
         }
@@ -145,12 +142,13 @@ async fn take_in<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
             _ => {}
         }
     }
+    Ok(())
 }
 
-async fn beat<W: AsyncWrite + Unpin>(writer: &Mutex<Writer<W>>) -> Result<()> {
+async fn beat<S: AsyncRead + AsyncWrite + Unpin>(writer: &Mutex<Writer<S>>) -> Result<()> {
     loop {
         tokio::time::sleep(HEARTBEAT).await;
-        writer.lock().await.pong(&[]).await?;
+        websocket::heartbeat(&mut *writer.lock().await).await?;
     }
 }
 
@@ -209,15 +207,15 @@ mod tests {
         Ok(3)
     }
 
-    #[tokio::test]
-    async fn carries_a_program_to_its_end() {
+    /// All that a client receives in a session with `cat`.
+    async fn session(protocol: &'static str) -> Vec<u8> {
         let (mut client, server) = tokio::io::duplex(1 << 16);
         let wanted = Wanted {
             stdin: true,
             stdout: true,
             ..Wanted::default()
         };
-        let serving = tokio::spawn(serve(server, wanted, cat, std::future::pending()));
+        let serving = tokio::spawn(serve(server, protocol, wanted, cat, std::future::pending()));
         client.write_all(&frame(STDIN, b"hello")).await.unwrap();
         let size = br#"{"Width":80,"Height":24}"#;
         client.write_all(&frame(RESIZE, size)).await.unwrap();
@@ -225,12 +223,21 @@ mod tests {
         let mut seen = Vec::new();
         client.read_to_end(&mut seen).await.unwrap();
         serving.await.unwrap().unwrap();
-        assert_eq!(&seen[..3], [0x82, 1, STDOUT]);
-        assert_eq!(
-            &seen[3..11],
-            [0x82, 6, STDOUT, b'h', b'e', b'l', b'l', b'o']
-        );
-        let rest = String::from_utf8_lossy(&seen[11..]).into_owned();
+        seen
+    }
+
+    #[tokio::test]
+    async fn only_v4_starts_with_an_empty_message() {
+        let v4 = session(V4).await;
+        assert_eq!(v4[..3], [0x82, 1, STDOUT]);
+        assert_eq!(v4[3..], session(V5).await);
+    }
+
+    #[tokio::test]
+    async fn carries_a_program_to_its_end() {
+        let seen = session(V5).await;
+        assert_eq!(&seen[..8], [0x82, 6, STDOUT, b'h', b'e', b'l', b'l', b'o']);
+        let rest = String::from_utf8_lossy(&seen[8..]).into_owned();
         assert!(rest.contains(r#""reason":"ExitCode""#), "{rest}");
         assert!(seen.ends_with(&[0x88, 2, 0x03, 0xe8]));
     }
@@ -244,7 +251,7 @@ mod tests {
             std::future::pending::<Result<i32>>().await
         };
         let wanted = Wanted::default();
-        let serving = tokio::spawn(serve(server, wanted, run, std::future::pending()));
+        let serving = tokio::spawn(serve(server, V5, wanted, run, std::future::pending()));
         drop(client);
         let _ = serving.await.unwrap();
         assert_eq!(gone.recv().await, None);

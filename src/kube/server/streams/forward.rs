@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use crate::object::Object;
 use crate::server::streams::node::{Connection, NodeStreams};
 use crate::server::streams::spdy::{self, Decoder, Encoder, Frame};
-use crate::server::streams::websocket::{Incoming, Reader, Writer};
+use crate::server::streams::websocket::{self, Reader, Writer};
 
 /// The protocol.
 pub(in crate::server) const PROTOCOLS: &[&str] = &["SPDY/3.1+portforward.k8s.io"];
@@ -30,7 +30,7 @@ const QUEUE: usize = 32;
 const PROTOCOL_ERROR: u32 = 1;
 const REFUSED: u32 = 3;
 
-type Sink<W> = Arc<Mutex<(Writer<W>, Encoder)>>;
+type Sink<S> = Arc<Mutex<(Writer<S>, Encoder)>>;
 
 /// Forwards ports of a pod until the client is gone or `valid` ends.
 pub(in crate::server) async fn serve<S>(
@@ -40,11 +40,10 @@ pub(in crate::server) async fn serve<S>(
     valid: impl Future<Output = ()>,
 ) -> Result<()>
 where
-    S: AsyncRead + AsyncWrite + Send + 'static,
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (read, write) = tokio::io::split(io);
-    let reader = Reader::new(tokio::io::BufReader::new(read));
-    let sink = Arc::new(Mutex::new((Writer::new(write), Encoder::new())));
+    let (writer, reader) = websocket::open(io).await;
+    let sink = Arc::new(Mutex::new((writer, Encoder::new())));
     let mut session = Session {
         pod: Arc::new(pod),
         node,
@@ -67,26 +66,18 @@ enum Stream {
     Data { to_pod: Option<mpsc::Sender<Bytes>> },
 }
 
-struct Session<W> {
+struct Session<S> {
     pod: Arc<Object>,
     node: Arc<dyn NodeStreams>,
-    sink: Sink<W>,
+    sink: Sink<S>,
     streams: HashMap<u32, Stream>,
     connections: JoinSet<(u32, u32)>,
 }
 
-impl<W: AsyncWrite + Unpin + Send + 'static> Session<W> {
-    async fn run<R: AsyncRead + Unpin>(&mut self, mut reader: Reader<R>) -> Result<()> {
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Session<S> {
+    async fn run(&mut self, mut reader: Reader<S>) -> Result<()> {
         let mut decoder = Decoder::new();
-        loop {
-            let message = match reader.next().await? {
-                Incoming::Message(message) => message,
-                Incoming::Ping(payload) => {
-                    self.sink.lock().await.0.pong(&payload).await?;
-                    continue;
-                }
-                Incoming::Closed => return Ok(()),
-            };
+        while let Some(message) = websocket::receive(&mut reader).await? {
             decoder.push(&message);
             while let Some(frame) = decoder.next()? {
                 self.frame(frame).await?;
@@ -97,6 +88,7 @@ impl<W: AsyncWrite + Unpin + Send + 'static> Session<W> {
                 self.streams.remove(&data);
             }
         }
+        Ok(())
     }
 
     async fn frame(&mut self, frame: Frame) -> Result<()> {
@@ -188,22 +180,22 @@ impl<W: AsyncWrite + Unpin + Send + 'static> Session<W> {
     async fn reply(&self, stream: u32) -> Result<()> {
         let mut sink = self.sink.lock().await;
         let frame = sink.1.reply(stream)?;
-        sink.0.message(&[&frame]).await
+        websocket::send(&mut sink.0, &[&frame]).await
     }
 
     async fn send(&self, frame: &[u8]) -> Result<()> {
-        self.sink.lock().await.0.message(&[frame]).await
+        websocket::send(&mut self.sink.lock().await.0, &[frame]).await
     }
 }
 
 /// One connection into the pod.
-struct Forwarding<W> {
+struct Forwarding<S> {
     data: u32,
     error: u32,
-    sink: Sink<W>,
+    sink: Sink<S>,
 }
 
-impl<W: AsyncWrite + Unpin> Forwarding<W> {
+impl<S: AsyncRead + AsyncWrite + Unpin> Forwarding<S> {
     async fn run(
         &self,
         node: &dyn NodeStreams,
@@ -257,7 +249,7 @@ impl<W: AsyncWrite + Unpin> Forwarding<W> {
 
     async fn send(&self, stream: u32, bytes: &[u8], is_last: bool) -> Result<()> {
         let frame = spdy::data(stream, bytes, is_last);
-        self.sink.lock().await.0.message(&[&frame]).await
+        websocket::send(&mut self.sink.lock().await.0, &[&frame]).await
     }
 }
 
