@@ -1,117 +1,161 @@
-//! One request of HTTP/1.1 over a connection that is there: whether the answer's code is good.
+//! HTTP probes and hooks: one GET over an open connection, judged by its status code. The body is not read.
 
+use http_body_util::Empty;
+use hyper::Request;
+use hyper::body::Bytes;
+use hyper::client::conn::http1;
+use hyper::header::{ACCEPT, CONNECTION, HOST, USER_AGENT};
+use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::HTTPGetAction;
-use orc_base::{Context, Error, Result};
+use orc_base::{Error, Result};
 use orc_host::sandbox::Connection;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::agent::probe::tls;
 
-/// The most bytes of an answer that are read: its first line is enough.
-const MAX_LINE: usize = 4 << 10;
+/// Maximum number of response headers. hyper limits their total size to about 400 KiB.
+const MAX_HEADERS: usize = 1000;
+/// Characters that a request target cannot contain.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
-/// Sends a GET; anything from 200 to 399 is well.
+/// Sends the request. As with the kubelet, any status from 200 to 399 is a success.
 pub(crate) async fn get(
     mut connection: Box<dyn Connection>,
     get: &HTTPGetAction,
     port: u16,
 ) -> Result<()> {
+    let request = request(get, port)?;
     if get.scheme.as_deref() == Some("HTTPS") {
         connection = tls::over(connection).await?;
     }
-    let request = request(get, port)?;
-    connection.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    let mut buffer = [0; 512];
-    while !answer.contains(&b'\n') && answer.len() < MAX_LINE {
-        match connection
-            .read(&mut buffer)
-            .await
-            .context(|| "read the response")?
-        {
-            0 => break,
-            length => answer.extend_from_slice(&buffer[..length]),
-        }
-    }
-    match code(&answer) {
-        Some(200..=399) => Ok(()),
-        Some(code) => Err(Error::internal(format!(
+    // hyper rejects a response that arrives before it has written the request, and servers such as `nc -l`
+    // send one on accept. So hyper talks to a pipe, and is polled before the relay that fills it.
+    let (near, mut far) = tokio::io::duplex(8 << 10);
+    let relay = async move { tokio::io::copy_bidirectional(&mut far, &mut connection).await };
+    let (mut sender, client) = http1::Builder::new()
+        .title_case_headers(true)
+        .max_headers(MAX_HEADERS)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .ignore_invalid_headers_in_responses(true)
+        .handshake(TokioIo::new(near))
+        .await
+        .map_err(|error| failed(&error))?;
+    let response = sender.send_request(request);
+    let drive = async {
+        // A failure of either ends `response` with an error.
+        let _ = tokio::join!(biased; client, relay);
+        std::future::pending().await
+    };
+    let response = tokio::select! {
+        response = response => response,
+        never = drive => never,
+    };
+    match response.map_err(|error| failed(&error))?.status().as_u16() {
+        200..=399 => Ok(()),
+        code => Err(Error::internal(format!(
             "HTTP probe failed with statuscode: {code}"
         ))),
-        None => Err(Error::invalid("malformed HTTP response")),
     }
 }
 
-/// The request, with the headers of the probe.
-fn request(get: &HTTPGetAction, port: u16) -> Result<String> {
-    let path = match get.path.as_deref().unwrap_or_default() {
-        "" => "/".to_owned(),
-        path if path.starts_with('/') => path.to_owned(),
-        path => format!("/{path}"),
-    };
-    let headers = get.http_headers.iter().flatten();
-    let headers: Vec<(&str, &str)> = headers
-        .map(|header| (header.name.as_str(), header.value.as_str()))
-        .collect();
-    let given = |name: &str| {
-        headers
-            .iter()
-            .any(|(own, _)| own.eq_ignore_ascii_case(name))
-    };
+fn failed(error: &hyper::Error) -> Error {
+    if error.is_parse() {
+        Error::invalid(format!("malformed HTTP response: {error}"))
+    } else {
+        Error::unavailable(format!("HTTP request failed: {error}"))
+    }
+}
+
+/// The probe's own headers replace the defaults of the same name.
+fn request(get: &HTTPGetAction, port: u16) -> Result<Request<Empty<Bytes>>> {
+    let path = get.path.as_deref().unwrap_or_default();
+    let path = utf8_percent_encode(path.strip_prefix('/').unwrap_or(path), ESCAPED);
     let host = get.host.as_deref().filter(|host| !host.is_empty());
     let host = format!("{}:{port}", host.unwrap_or("localhost"));
-    let mut lines = vec![format!("GET {path} HTTP/1.1")];
+    let mut request = Request::get(format!("/{path}")).header(CONNECTION, "close");
+    for header in get.http_headers.iter().flatten() {
+        request = request.header(&header.name, &header.value);
+    }
     for (name, value) in [
-        ("Host", host.as_str()),
-        ("User-Agent", "kube-probe/1.36"),
-        ("Accept", "*/*"),
+        (HOST, host.as_str()),
+        (USER_AGENT, "kube-probe/1.36"),
+        (ACCEPT, "*/*"),
     ] {
-        if !given(name) {
-            lines.push(format!("{name}: {value}"));
+        if request
+            .headers_ref()
+            .is_some_and(|headers| !headers.contains_key(&name))
+        {
+            request = request.header(name, value);
         }
     }
-    lines.push("Connection: close".to_owned());
-    lines.extend(
-        headers
-            .iter()
-            .map(|(name, value)| format!("{name}: {value}")),
-    );
-    let plain = |line: &String| !line.contains(['\r', '\n']);
-    if !lines.iter().all(plain) || path.contains(' ') {
-        return Err(Error::invalid(
-            "invalid probe: the path or a header contains a space or line break",
-        ));
-    }
-    Ok(lines.join("\r\n") + "\r\n\r\n")
-}
-
-/// The code in the first line of an answer.
-fn code(answer: &[u8]) -> Option<u16> {
-    let line = answer.split(|byte| *byte == b'\n').next()?;
-    let line = std::str::from_utf8(line).ok()?;
-    let rest = line.strip_prefix("HTTP/1.")?;
-    rest.split(' ').nth(1)?.trim().parse().ok()
+    let request = request.body(Empty::new());
+    request.map_err(|error| Error::invalid(format!("invalid probe: {error}")))
 }
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::core::v1::HTTPHeader;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
-    #[test]
-    fn asks_as_a_browser_would() {
-        let get = HTTPGetAction {
-            path: Some("ready?x=1".into()),
+    /// Probes a server that responds before it reads. Returns the result and the request.
+    async fn probe(path: &str, accept: &str, response: &str) -> (Result<()>, String) {
+        let action = HTTPGetAction {
+            path: Some(path.into()),
+            http_headers: Some(vec![HTTPHeader {
+                name: "accept".into(),
+                value: accept.into(),
+            }]),
             ..HTTPGetAction::default()
         };
-        let text = request(&get, 80).unwrap();
-        assert!(text.starts_with("GET /ready?x=1 HTTP/1.1\r\nHost: localhost:80\r\n"));
-        let bad = HTTPGetAction {
-            path: Some("/a\r\nX: y".into()),
-            ..HTTPGetAction::default()
-        };
-        assert!(request(&bad, 80).is_err());
-        assert_eq!(code(b"HTTP/1.1 204 No Content\r\n"), Some(204));
-        assert_eq!(code(b"HTTP/1.0 500\r\n"), Some(500));
-        assert_eq!(code(b"SSH-2.0-x\r\n"), None);
+        let (client, mut server) = tokio::io::duplex(1 << 16);
+        server.write_all(response.as_bytes()).await.unwrap();
+        server.shutdown().await.unwrap();
+        let result = get(Box::new(client), &action, 80).await;
+        let mut request = String::new();
+        server.read_to_string(&mut request).await.unwrap();
+        (result, request)
+    }
+
+    #[tokio::test]
+    async fn sends_the_request_of_the_kubelet() {
+        let ok = "HTTP/1.1 200 OK\r\n\r\n";
+        let (_, request) = probe("is ready?x=1%2C", "text/plain", ok).await;
+        assert!(
+            request.starts_with("GET /is%20ready?x=1%2C HTTP/1.1\r\n"),
+            "{request}"
+        );
+        assert!(request.contains("\r\nHost: localhost:80\r\n"));
+        assert!(request.contains("\r\nAccept: text/plain\r\n") && !request.contains("*/*"));
+        let (_, request) = probe("/a\r\nX: y", "a", ok).await;
+        assert!(
+            request.starts_with("GET /a%0D%0AX:%20y HTTP/1.1\r\n"),
+            "{request}"
+        );
+        assert!(probe("", "a\r\nX: y", ok).await.0.is_err());
+    }
+
+    #[tokio::test]
+    async fn judges_by_the_final_status() {
+        for (response, error) in [
+            ("HTTP/1.1 204 No Content\r\n\r\n", ""),
+            ("HTTP/1.0 302 Found\nLocation: /\n\n", ""),
+            (
+                "HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\n\r\n",
+                "",
+            ),
+            ("HTTP/1.0 500\r\n\r\n", "statuscode: 500"),
+            ("SSH-2.0-x\r\n", "malformed HTTP response"),
+            ("", "HTTP request failed"),
+        ] {
+            match probe("", "a", response).await.0 {
+                Ok(()) => assert_eq!(error, "", "{response}"),
+                Err(found) => assert!(
+                    !error.is_empty() && found.to_string().contains(error),
+                    "{response}: {found}"
+                ),
+            }
+        }
     }
 }
