@@ -1,5 +1,7 @@
 //! Addresses of requests, with everything that was named encoded.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
 use crate::convert::filter::Filters;
 use crate::convert::info::{API_VERSION, version_text};
 
@@ -62,21 +64,15 @@ impl Address {
     }
 }
 
-/// Percent encoding of all but RFC 3986's unreserved characters.
+/// Everything except the unreserved characters of RFC 3986, section 2.3.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
 fn encode(text: &str) -> String {
-    use std::fmt::Write;
-    text.bytes()
-        .fold(String::with_capacity(text.len()), |mut encoded, byte| {
-            match byte {
-                b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                    encoded.push(byte.into());
-                }
-                _ => {
-                    let _ = write!(encoded, "%{byte:02X}");
-                }
-            }
-            encoded
-        })
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

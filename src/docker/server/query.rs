@@ -1,6 +1,7 @@
 //! The query of a request, and how parts of an address are written.
 
 use orc_base::{Error, Result};
+use percent_encoding::percent_decode_str;
 
 use crate::convert::filter::Filters;
 
@@ -82,29 +83,13 @@ impl Query {
 
 /// Undoes percent encoding.
 pub(crate) fn decode(text: &str) -> Result<String> {
-    let bytes = text.as_bytes();
-    let mut decoded = Vec::with_capacity(bytes.len());
-    let mut index = 0;
-    while index < bytes.len() {
-        let hex = match bytes[index] {
-            b'%' => bytes.get(index + 1..index + 3).and_then(hex_byte),
-            byte => {
-                decoded.push(byte);
-                index += 1;
-                continue;
-            }
-        };
-        let byte = hex.ok_or_else(|| Error::invalid("invalid percent-encoding in URL"))?;
-        decoded.push(byte);
-        index += 3;
+    // `percent_decode_str` passes malformed escapes through; Go's `net/url` rejects them.
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(Error::invalid("invalid percent-encoding in URL"));
     }
-    String::from_utf8(decoded).map_err(|_| Error::invalid("URL is not valid UTF-8"))
-}
-
-fn hex_byte(digits: &[u8]) -> Option<u8> {
-    let digit = |byte: u8| (byte as char).to_digit(16);
-    let value = digit(digits[0])? * 16 + digit(digits[1])?;
-    u8::try_from(value).ok()
+    String::from_utf8(percent_decode_str(text).collect())
+        .map_err(|_| Error::invalid("URL is not valid UTF-8"))
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! A call as HTTP has it: method, path, query, body. Pure.
 
-use std::fmt::Write as _;
-
 use bytes::Bytes;
 use hyper::Method;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 
 use crate::kind::{ObjectKind, Subresource};
@@ -217,17 +216,15 @@ fn collection(kind: &ObjectKind, namespace: &str) -> String {
     path
 }
 
-/// All but the unreserved characters as bytes in percent notation (RFC 3986, 2.3).
+/// Everything except the unreserved characters of RFC 3986, section 2.3.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
 fn escape(text: &str, out: &mut String) {
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                out.push(byte.into());
-            }
-            // Writing to a string cannot fail.
-            _ => drop(write!(out, "%{byte:02X}")),
-        }
-    }
+    out.extend(utf8_percent_encode(text, ESCAPED));
 }
 
 #[cfg(test)]

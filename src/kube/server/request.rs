@@ -4,6 +4,7 @@
 //! or `..`, is refused here, before anybody asks the store (HAZARDS K3).
 
 use hyper::Method;
+use percent_encoding::percent_decode_str;
 
 use crate::status::{Reason, Result, Status};
 
@@ -200,24 +201,13 @@ fn part(text: &str) -> Result<String> {
 /// Percent-decoding (RFC 3986, section 2.1); `+` is a space in queries.
 fn decode(text: &str, plus: bool) -> Result<String> {
     let bad = || Status::bad_request(format!("invalid URL encoding in {text:?}"));
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        match byte {
-            b'%' => {
-                let mut digit = || {
-                    let digit = rest.next().map(char::from)?;
-                    digit.to_digit(16)
-                };
-                let high = digit().ok_or_else(bad)?;
-                let low = digit().ok_or_else(bad)?;
-                bytes.push((high << 4 | low) as u8);
-            }
-            b'+' if plus => bytes.push(b' '),
-            byte => bytes.push(byte),
-        }
+    // `percent_decode_str` passes malformed escapes through; Go's `net/url` rejects them.
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(bad());
     }
-    String::from_utf8(bytes).map_err(|_| bad())
+    let text = if plus { &text.replace('+', " ") } else { text };
+    String::from_utf8(percent_decode_str(text).collect()).map_err(|_| bad())
 }
 
 #[cfg(test)]
