@@ -89,7 +89,7 @@ pub(crate) fn missing(cache: &Cache, pod: &Pod) -> Option<String> {
 
 /// One task is enough: when some of them fail later, others must still be able to come back.
 fn is_there(cache: &Cache, namespace: &str, awaited: &Awaited<'_>) -> bool {
-    let is_own = |labels: &crate::labels::Labels| {
+    let is_own = |labels: &orc_kube::selector::Labels| {
         labels
             .get(SERVICE)
             .is_some_and(|name| name == awaited.service)

@@ -14,7 +14,6 @@ mod events;
 pub mod extras;
 pub mod id;
 mod informer;
-mod labels;
 pub mod marks;
 pub mod metrics;
 pub mod network;

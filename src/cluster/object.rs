@@ -4,8 +4,7 @@ use k8s_openapi::Metadata;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{self as meta, ObjectMeta, OwnerReference};
 use k8s_openapi::jiff::Timestamp;
 use orc_base::Time;
-
-use crate::labels::Labels;
+use orc_kube::selector::Labels;
 
 static NONE: Labels = Labels::new();
 

@@ -35,7 +35,7 @@ mod quantity;
 pub mod remote;
 mod scale;
 pub mod schema;
-mod selector;
+pub mod selector;
 pub mod server;
 mod status;
 mod stored;
@@ -53,5 +53,5 @@ pub use objects::{
     Written,
 };
 pub use quantity::Quantity;
-pub use selector::{Condition, FieldSelector, LabelSelector};
+pub use selector::{FieldSelector, LabelSelector};
 pub use status::{Reason, Result, Status, success};

@@ -3,9 +3,11 @@
 //! Syntax: <https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#api> and
 //! `k8s.io/apimachinery/pkg/{labels,fields}`.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 use memchr::memmem;
 use orc_base::{Error, Result};
 use serde_json::Value;
@@ -19,13 +21,16 @@ const MAX_BYTES: usize = 64 << 10;
 /// Requirements of a selector, at most.
 const MAX_TERMS: usize = 1000;
 
+/// The labels or annotations of a typed object.
+pub type Labels = BTreeMap<String, String>;
+
 /// What one label must be.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Condition {
+enum Condition<'a> {
     /// One of these.
-    In(Vec<String>),
+    In(Cow<'a, [String]>),
     /// None of these; or not there.
-    NotIn(Vec<String>),
+    NotIn(Cow<'a, [String]>),
     /// There.
     Exists,
     /// Not there.
@@ -36,7 +41,20 @@ pub enum Condition {
     Less(i64),
 }
 
-impl Condition {
+impl<'a> Condition<'a> {
+    /// `None` for an unknown operator, or a comparison with something that is not a number.
+    fn new(operator: &str, values: Cow<'a, [String]>) -> Option<Self> {
+        Some(match operator {
+            "In" => Self::In(values),
+            "NotIn" => Self::NotIn(values),
+            "Exists" => Self::Exists,
+            "DoesNotExist" => Self::DoesNotExist,
+            "Gt" => Self::Greater(values.first()?.parse().ok()?),
+            "Lt" => Self::Less(values.first()?.parse().ok()?),
+            _ => return None,
+        })
+    }
+
     fn holds(&self, value: Option<&str>) -> bool {
         let number = || value.and_then(|v| v.parse::<i64>().ok());
         match self {
@@ -50,9 +68,32 @@ impl Condition {
     }
 }
 
+/// Whether `value` satisfies one requirement of a label or node selector. An invalid requirement matches nothing.
+pub fn holds(operator: &str, value: Option<&str>, values: &[String]) -> bool {
+    Condition::new(operator, values.into()).is_some_and(|condition| condition.holds(value))
+}
+
+/// Whether the selector of a typed object matches `labels`. Does not allocate: the scheduler calls it per pod.
+pub fn matches(selector: &meta::LabelSelector, labels: &Labels) -> bool {
+    let mut pairs = selector.match_labels.iter().flatten();
+    let mut expressions = selector.match_expressions.iter().flatten();
+    pairs.all(|(key, value)| labels.get(key) == Some(value))
+        && expressions.all(|expression| {
+            let value = labels.get(&expression.key).map(String::as_str);
+            let values = expression.values.as_deref().unwrap_or_default();
+            holds(&expression.operator, value, values)
+        })
+}
+
+/// Whether the selector of a typed object has no requirements, and so matches everything.
+pub fn is_empty(selector: &meta::LabelSelector) -> bool {
+    selector.match_labels.iter().all(BTreeMap::is_empty)
+        && selector.match_expressions.iter().all(Vec::is_empty)
+}
+
 /// What labels must be; all of it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct LabelSelector(Vec<(String, Condition)>);
+pub struct LabelSelector(Vec<(String, Condition<'static>)>);
 
 impl LabelSelector {
     /// Reads `a=b,c in (d,e),!f`. `Invalid` when it is none.
@@ -87,7 +128,7 @@ impl LabelSelector {
         if let Some(Value::Object(labels)) = selector.get("matchLabels") {
             for (key, value) in labels {
                 let value = value.as_str().unwrap_or_default().to_owned();
-                terms.push((key.clone(), Condition::In(vec![value])));
+                terms.push((key.clone(), Condition::In(vec![value].into())));
             }
         }
         if let Some(Value::Array(expressions)) = selector.get("matchExpressions") {
@@ -101,7 +142,7 @@ impl LabelSelector {
     /// From a map of labels that must be just so, as a service has.
     pub fn from_labels(labels: &BTreeMap<&str, &str>) -> Self {
         let term = |(key, value): (&&str, &&str)| {
-            let value = Condition::In(vec![(*value).to_owned()]);
+            let value = Condition::In(vec![(*value).to_owned()].into());
             ((*key).to_owned(), value)
         };
         Self(labels.iter().map(term).collect())
@@ -185,7 +226,7 @@ fn split(text: &str, nested: bool) -> Vec<&str> {
     parts
 }
 
-fn requirement(term: &str) -> Result<(String, Condition)> {
+fn requirement(term: &str) -> Result<(String, Condition<'static>)> {
     let wrong = |why: String| Error::invalid(format!("unable to parse requirement: {why}"));
     if let Some(key) = term.strip_prefix('!') {
         return Ok((checked_key(key.trim())?, Condition::DoesNotExist));
@@ -214,9 +255,10 @@ fn requirement(term: &str) -> Result<(String, Condition)> {
         values.dedup();
         return Ok((
             key,
-            match negated {
-                true => Condition::NotIn(values),
-                false => Condition::In(values),
+            if negated {
+                Condition::NotIn(values.into())
+            } else {
+                Condition::In(values.into())
             },
         ));
     }
@@ -225,7 +267,7 @@ fn requirement(term: &str) -> Result<(String, Condition)> {
         text.parse::<i64>()
             .map_err(|_| wrong(format!("values[0]: Invalid value: {text:?}: for 'Gt', 'Lt' operators, the value must be an integer")))
     };
-    let one = |text: &str| checked_value(text.trim()).map(|value| vec![value]);
+    let one = |text: &str| checked_value(text.trim()).map(|value| Cow::from(vec![value]));
     let condition = if let Some(value) = rest.strip_prefix("!=") {
         Condition::NotIn(one(value)?)
     } else if let Some(value) = rest.strip_prefix("==").or(rest.strip_prefix('=')) {
@@ -242,7 +284,7 @@ fn requirement(term: &str) -> Result<(String, Condition)> {
     Ok((key, condition))
 }
 
-fn expressed(expression: &Value) -> Result<(String, Condition)> {
+fn expressed(expression: &Value) -> Result<(String, Condition<'static>)> {
     let text = |name: &str| expression[name].as_str().unwrap_or_default();
     let key = checked_key(text("key"))?;
     let values = || match &expression["values"] {
@@ -252,17 +294,18 @@ fn expressed(expression: &Value) -> Result<(String, Condition)> {
             .collect::<Result<Vec<_>>>(),
         _ => Ok(Vec::new()),
     };
-    let condition = match text("operator") {
-        "In" => Condition::In(values()?),
-        "NotIn" => Condition::NotIn(values()?),
-        "Exists" => Condition::Exists,
-        "DoesNotExist" => Condition::DoesNotExist,
-        other => {
-            return Err(Error::invalid(format!(
-                "{other:?} is not a valid label selector operator"
-            )));
-        }
+    let operator = text("operator");
+    let values = if matches!(operator, "In" | "NotIn") {
+        values()?
+    } else {
+        Vec::new()
     };
+    // Without values this also rejects `Gt` and `Lt`, which only node selectors have.
+    let condition = Condition::new(operator, values.into()).ok_or_else(|| {
+        Error::invalid(format!(
+            "{operator:?} is not a valid label selector operator"
+        ))
+    })?;
     Ok((key, condition))
 }
 
@@ -478,6 +521,38 @@ mod tests {
         assert_eq!(LabelSelector::from_json(None).unwrap(), None);
         let odd = json!({ "matchExpressions": [{ "key": "a", "operator": "Like" }] });
         assert!(LabelSelector::from_json(Some(&odd)).is_err());
+    }
+
+    #[test]
+    fn evaluates_typed_requirements() {
+        let values = ["a".to_owned(), "b".to_owned()];
+        for (operator, value, expected) in [
+            ("In", Some("a"), true),
+            ("In", Some("c"), false),
+            ("In", None, false),
+            ("NotIn", Some("a"), false),
+            ("NotIn", Some("c"), true),
+            ("NotIn", None, true),
+            ("Exists", Some("c"), true),
+            ("Exists", None, false),
+            ("DoesNotExist", None, true),
+            ("DoesNotExist", Some("a"), false),
+            ("Like", Some("a"), false),
+        ] {
+            assert_eq!(
+                holds(operator, value, &values),
+                expected,
+                "{operator} {value:?}"
+            );
+        }
+        let five = ["5".to_owned()];
+        assert!(holds("Gt", Some("6"), &five) && !holds("Gt", Some("5"), &five));
+        assert!(holds("Lt", Some("-1"), &five) && !holds("Lt", Some("many"), &five));
+        assert!(is_empty(&meta::LabelSelector::default()));
+        assert!(super::matches(
+            &meta::LabelSelector::default(),
+            &Labels::new()
+        ));
     }
 
     #[test]

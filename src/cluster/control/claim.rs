@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use k8s_openapi::Resource;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use orc_kube::selector;
 use serde_json::{Value, json};
 
-use crate::labels;
 use crate::object::Facts;
 use crate::operation::{Action, Decision};
 use crate::reference::Ref;
@@ -37,7 +37,7 @@ pub(crate) fn claim<'w, T: Facts + Resource>(
     let mut own = Vec::new();
     for object in candidates {
         let governed = object.is_governed_by(owner.uid());
-        let picked = !labels::is_empty(selector) && labels::matches(selector, object.labels());
+        let picked = !selector::is_empty(selector) && selector::matches(selector, object.labels());
         match (governed, picked) {
             (true, true) => own.push(object),
             (true, false) if !owner.is_leaving() && !object.is_leaving() => {

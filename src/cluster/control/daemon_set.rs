@@ -11,6 +11,7 @@ use std::time::Duration;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Taint, Toleration};
 use orc_base::Time;
+use orc_kube::selector::Labels;
 use serde_json::{Value, json};
 
 use crate::cache::{Cache, Change};
@@ -20,7 +21,6 @@ use crate::control::conditions::difference;
 use crate::control::replica_set::owners_of;
 use crate::control::rollout::{bounds, resolve};
 use crate::control::{names, pods};
-use crate::labels::Labels;
 use crate::marks::is_own;
 use crate::object::Facts;
 use crate::operation::{Action, Decision};

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use orc_base::Time;
+use orc_kube::selector;
 use serde_json::json;
 
 use crate::cache::{Cache, Change};
@@ -17,7 +18,6 @@ use crate::control::Controller;
 use crate::control::claim::{claim, reference};
 use crate::control::conditions::difference;
 use crate::control::{failover, names, pods, slots};
-use crate::labels;
 use crate::marks::{MOVED_FROM, SLOT};
 use crate::object::Facts;
 use crate::operation::{Action, Decision, EventSpec};
@@ -110,9 +110,9 @@ pub(crate) fn owners_of(change: &Change, kind: Kind) -> Vec<Ref> {
     found
 }
 
-fn picks(set: &ReplicaSet, own: &labels::Labels) -> bool {
+fn picks(set: &ReplicaSet, own: &selector::Labels) -> bool {
     let spec = set.spec.as_ref();
-    spec.is_some_and(|spec| labels::matches(&spec.selector, own))
+    spec.is_some_and(|spec| selector::matches(&spec.selector, own))
 }
 
 /// How many replicas are wanted.

@@ -87,7 +87,7 @@ struct Backend<'w> {
     ports: Vec<Value>,
 }
 
-fn picks(service: &Service, labels: &crate::labels::Labels) -> bool {
+fn picks(service: &Service, labels: &orc_kube::selector::Labels) -> bool {
     let selector = service
         .spec
         .as_ref()

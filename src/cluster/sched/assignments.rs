@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use orc_kube::selector::Labels;
 
-use crate::labels::Labels;
 use crate::object::Facts;
 use crate::sched::demand::{Demand, HostPort};
 use crate::sched::peers::Counts;

@@ -11,8 +11,8 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use orc_base::Time;
+use orc_kube::selector::{self, Labels};
 
-use crate::labels::{self, Labels};
 use crate::object::Facts;
 use crate::sched::resources::Resources;
 
@@ -146,9 +146,9 @@ impl Peers {
     pub(crate) fn pick(&self, pod: &Demand, namespace_labels: Option<&Labels>) -> bool {
         let by_label = || {
             let selector = self.namespace_selector.as_ref();
-            matches!((selector, namespace_labels), (Some(s), Some(l)) if labels::matches(s, l))
+            matches!((selector, namespace_labels), (Some(s), Some(l)) if selector::matches(s, l))
         };
-        let selected = |selector| labels::matches(selector, &pod.labels);
+        let selected = |selector| selector::matches(selector, &pod.labels);
         (self.namespaces.contains(&pod.namespace) || by_label())
             && self.selector.as_ref().is_some_and(selected)
     }

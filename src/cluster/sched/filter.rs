@@ -7,8 +7,8 @@
 use std::collections::HashSet;
 
 use k8s_openapi::api::core::v1::{NodeSelectorTerm, Taint, Toleration};
+use orc_kube::selector::{Labels, holds};
 
-use crate::labels::{Labels, holds};
 use crate::sched::assignments::{Assignments, Hot, NodeInfo, Topology};
 use crate::sched::demand::{Demand, HostPort, Peers, Spread};
 use crate::sched::refusal::Refusal;
@@ -432,15 +432,18 @@ pub(crate) fn meets(seat: &NodeInfo, term: &NodeSelectorTerm) -> bool {
 pub(crate) fn term_met(name: &str, labels: &Labels, term: &NodeSelectorTerm) -> bool {
     let expressions = term.match_expressions.as_deref().unwrap_or_default();
     let fields = term.match_fields.as_deref().unwrap_or_default();
-    let values = |values: &Option<Vec<String>>| values.clone().unwrap_or_default();
     !(expressions.is_empty() && fields.is_empty())
         && expressions.iter().all(|e| {
             let value = labels.get(&e.key).map(String::as_str);
-            holds(&e.operator, value, &values(&e.values))
+            holds(&e.operator, value, e.values.as_deref().unwrap_or_default())
         })
         && fields.iter().all(|field| {
             field.key == "metadata.name"
-                && holds(&field.operator, Some(name), &values(&field.values))
+                && holds(
+                    &field.operator,
+                    Some(name),
+                    field.values.as_deref().unwrap_or_default(),
+                )
         })
 }
 

@@ -7,7 +7,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::labels::Labels;
+use orc_kube::selector::Labels;
+
 use crate::sched::demand::{Demand, Peers};
 
 /// By slot: how many.

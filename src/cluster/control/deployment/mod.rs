@@ -10,13 +10,13 @@ mod status;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use orc_base::Time;
+use orc_kube::selector;
 
 use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::claim::claim;
 use crate::control::deployment::sets::Family;
 use crate::control::replica_set::owners_of;
-use crate::labels;
 use crate::object::Facts;
 use crate::operation::Decision;
 use crate::reference::{Kind, Ref};
@@ -41,7 +41,7 @@ impl Controller for Deployments {
                     let all = cache.deployments.inside(namespace);
                     all.filter(|d| {
                         let spec = d.spec.as_ref();
-                        spec.is_some_and(|spec| labels::matches(&spec.selector, set.labels()))
+                        spec.is_some_and(|spec| selector::matches(&spec.selector, set.labels()))
                     })
                     .map(|d| Ref::to::<Deployment>(d.namespace(), d.name()))
                     .collect::<Vec<_>>()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use orc_kube::selector::Labels;
 use serde_json::{Map, Value, json};
 
 use crate::cache::Cache;
@@ -12,7 +13,6 @@ use crate::control::claim::reference;
 use crate::control::replica_set::{DESIRED, wanted};
 use crate::control::rollout::bounds;
 use crate::control::{names, pods};
-use crate::labels::Labels;
 use crate::marks::is_own;
 use crate::object::Facts;
 use crate::operation::{Action, Decision, EventSpec};
