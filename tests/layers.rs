@@ -12,18 +12,19 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("linux", &["base"]),
     ("host", &["base"]),
-    ("image", &["base", "linux"]),
+    ("spec", &["base", "host"]),
+    ("image", &["base", "linux", "spec"]),
     ("runtime", &["base", "linux"]),
     ("net", &["base", "linux"]),
     (
         "engine",
         &["base", "linux", "host", "image", "runtime", "net"],
     ),
-    ("docker", &["base", "host"]),
-    ("compose", &["base", "host"]),
+    ("docker", &["base", "host", "spec"]),
+    ("compose", &["base", "host", "spec"]),
     ("store", &["base"]),
     ("kube", &["base", "store"]),
-    ("cluster", &["base", "host", "kube"]),
+    ("cluster", &["base", "host", "spec", "kube"]),
     (
         "node",
         &[
@@ -53,7 +54,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 const OF_TESTS: &[&str] = &["hostile"];
 
 /// Layers that speak to a machine only through their seams: see their `clippy.toml`.
-const WITHOUT_SYSTEM_CALLS: &[&str] = &["host", "compose", "cluster"];
+const WITHOUT_SYSTEM_CALLS: &[&str] = &["host", "spec", "compose", "cluster"];
 
 fn source() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src")

@@ -3,8 +3,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orc_image::dockerfile::glob::{Glob, split_wildcards};
 use orc_image::dockerfile::ignore::Ignore;
+use orc_spec::glob::{Glob, split_wildcards};
 
 fuzz_target!(|text: &str| {
     let (file, path) = text.split_once('\0').unwrap_or((text, "a/b/c.txt"));

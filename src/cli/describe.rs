@@ -227,10 +227,8 @@ pub(crate) fn image(image: &Image, now: Time, whole: bool) -> Vec<Row> {
 
 /// The name and the tag of a reference.
 pub(crate) fn split_tag(reference: &str) -> (&str, &str) {
-    match reference.rsplit_once(':') {
-        Some((name, tag)) if !tag.contains('/') => (name, tag),
-        _ => (reference, "<none>"),
-    }
+    let (name, tag, _) = orc_spec::reference::split(reference);
+    (name, tag.unwrap_or("<none>"))
 }
 
 /// The usual columns of `network ls`.

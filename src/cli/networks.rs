@@ -70,13 +70,14 @@ pub(crate) struct List {
 impl List {
     async fn run(self, session: &Session) -> Outcome {
         let wanted = filter::named(&self.filter, &["name", "id", "driver", "dangling"])?;
+        let names = wanted.names()?;
         let format = self.format.read()?;
         let mut networks = session.host().await?.list_networks().await?;
         networks.extend(of_cluster(session).await?);
         networks.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
         let shown = networks.iter().filter(|network| {
             wanted.labels_match(&network.spec.labels)
-                && wanted.field_matches("name", |name| network.spec.name.contains(name))
+                && names.matches(&network.spec.name)
                 && wanted.field_matches("id", |id| network.id.starts_with(id))
                 && wanted.field_matches("driver", |driver| network.spec.driver == driver)
                 && wanted.dangling.is_none_or(|dangling| {

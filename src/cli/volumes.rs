@@ -84,13 +84,13 @@ const CLUSTER_COLUMNS: &[Column] = &[
 impl List {
     async fn on_cluster(self, session: &Session) -> Outcome {
         let (wanted, format) = (filter::named(&self.filter, &["name"])?, self.format.read()?);
+        let names = wanted.names()?;
         let cluster = session.membership().await?.volumes().await?;
         let mut copies = cluster.cluster_volumes().await?;
         copies.retain(|copy| {
             let project =
                 (!copy.project.is_empty()).then(|| (PROJECT.to_owned(), copy.project.clone()));
-            wanted.labels_match(&project.into_iter().collect())
-                && wanted.field_matches("name", |name| copy.name.contains(name))
+            wanted.labels_match(&project.into_iter().collect()) && names.matches(&copy.name)
         });
         if self.quiet {
             copies.dedup_by(|a, b| a.name == b.name);
@@ -115,6 +115,7 @@ impl List {
             return self.on_cluster(session).await;
         }
         let wanted = filter::named(&self.filter, &["name", "driver", "dangling"])?;
+        let names = wanted.names()?;
         let format = self.format.read()?;
         let host = session.host().await?;
         let volumes = host.list_volumes().await?;
@@ -124,7 +125,7 @@ impl List {
         };
         let shown = volumes.iter().filter(|volume| {
             wanted.labels_match(&volume.labels)
-                && wanted.field_matches("name", |name| volume.name.contains(name))
+                && names.matches(&volume.name)
                 && wanted.field_matches("driver", |driver| volume.driver == driver)
                 && wanted
                     .dangling

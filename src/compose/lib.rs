@@ -16,7 +16,6 @@ pub mod one_off;
 pub mod output;
 pub mod plan;
 pub mod provider;
-mod reference;
 mod spec;
 pub mod stack;
 pub mod state;

@@ -25,7 +25,6 @@ use crate::model::Project;
 use crate::model::resources::{Network, Volume};
 use crate::model::service::{DeployRestart, Service, Ulimit as Limit};
 use crate::provider::given;
-use crate::spec::notation;
 use crate::state::digest;
 use crate::state::labels;
 
@@ -200,7 +199,7 @@ pub(crate) fn volume(project: &Project, key: &str, volume: &Volume) -> VolumeSpe
 /// one.
 pub(crate) fn restart(service: &Service) -> Result<RestartPolicy> {
     let Some(policy) = deploy_restart(service) else {
-        return notation::restart(service.restart.as_deref().unwrap_or("no"));
+        return orc_spec::restart::parse(service.restart.as_deref().unwrap_or("no"));
     };
     let max_retries = policy.max_attempts;
     Ok(match policy.condition.as_deref() {

@@ -39,7 +39,7 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     (
         "orc run -p web example/busybox:1",
         125,
-        "orc: invalid `-p web`: the container port must be a number or range from 1 to 65535",
+        "orc: invalid `-p web`: invalid containerPort or hostPort: web: use a port from 1 to 65535 or a range",
     ),
     (
         "orc run -v data example/busybox:1",

@@ -10,9 +10,9 @@ use futures_util::{StreamExt, stream};
 use orc_base::{Context, Error, Kind, Result, fs};
 use orc_host::image_build::{ContextSource, DockerfileSource};
 use orc_host::stream::{Bytes, Stream};
+use orc_spec::git::is_remote_context;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::cli::parse::build::is_remote;
 use crate::cli::parse::mount::absolute;
 
 /// The longest Dockerfile or ignore file that is sent along.
@@ -46,7 +46,7 @@ pub(crate) async fn material(
         Some("-") => Some(text_of("Dockerfile", whole(input).await?)?),
         _ => None,
     };
-    if is_remote(context) {
+    if is_remote_context(context) {
         let path = file.map_or_else(DockerfileSource::default, |file| {
             DockerfileSource::Path(file.into())
         });

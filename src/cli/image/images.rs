@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use orc_base::{Error, Kind, Result, Time, units};
 use orc_host::image::{Image, Removal};
+use orc_spec::glob;
 
 use crate::cli::describe;
 use crate::cli::each::each;
@@ -143,10 +144,9 @@ fn matches(wanted: &Named, image: &Image) -> bool {
             .dangling
             .is_none_or(|dangling| dangling == image.tags.is_empty())
         && wanted.field_matches("reference", |pattern| {
-            image
-                .tags
-                .iter()
-                .any(|tag| glob(pattern, tag) || glob(pattern, describe::split_tag(tag).0))
+            image.tags.iter().any(|tag| {
+                glob::matches(pattern, tag) || glob::matches(pattern, describe::split_tag(tag).0)
+            })
         })
 }
 
@@ -168,19 +168,6 @@ fn row_is_named(row: &Row, name: &str) -> bool {
     };
     let repository = field("Repository");
     repository == name || format!("{repository}:{}", field("Tag")) == name
-}
-
-/// `*` is any number of characters but slashes.
-fn glob(pattern: &str, text: &str) -> bool {
-    match pattern.split_once('*') {
-        None => pattern == text,
-        Some((before, after)) => text.strip_prefix(before).is_some_and(|rest| {
-            let end = rest.find('/').unwrap_or(rest.len());
-            (0..=end)
-                .filter(|cut| rest.is_char_boundary(*cut))
-                .any(|cut| glob(after, &rest[cut..]))
-        }),
-    }
 }
 
 /// Show the history of an image
@@ -341,22 +328,6 @@ fn lines(removals: &[Removal]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn globs() {
-        for (pattern, text, matches) in [
-            ("busybox", "busybox", true),
-            ("busy*", "busybox:latest", true),
-            ("*box", "busybox", true),
-            ("a/*", "a/b", true),
-            ("a*", "a/b", false),
-            ("*", "a/b", false),
-            ("*/b", "ä/b", true),
-            ("x*", "busybox", false),
-        ] {
-            assert_eq!(glob(pattern, text), matches, "{pattern} {text}");
-        }
-    }
 
     #[test]
     fn removals() {

@@ -10,14 +10,13 @@ use clap::Args;
 use orc_base::{Context, Error, Result};
 use orc_host::image::Credentials;
 use orc_image::credentials::config_file::{self, Kept};
+use orc_spec::reference::{DEFAULT_REGISTRY, registry_host};
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
 use crate::cli::user_settings;
 use crate::ui::{out, terminal};
 
-/// What `login` asks when no server is named.
-const HUB: &str = "docker.io";
 /// The longest password that is read.
 const MAX_SECRET_BYTES: u64 = 64 << 10;
 
@@ -143,12 +142,8 @@ fn file() -> Result<PathBuf> {
 
 /// A server as it stands in the names of images.
 fn registry(server: Option<&str>) -> String {
-    let server = server.unwrap_or(HUB);
-    let host = server
-        .trim_start_matches("https://")
-        .trim_start_matches("http://");
-    match host.split('/').next().unwrap_or_default() {
-        "" | "index.docker.io" | "registry-1.docker.io" => HUB.into(),
+    match registry_host(server.unwrap_or_default()) {
+        "" => DEFAULT_REGISTRY.into(),
         host => host.into(),
     }
 }

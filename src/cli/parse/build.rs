@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result};
 use orc_host::image_build::ContextSource;
+use orc_spec::git::is_remote_context;
 
 use crate::cli::parse::mount::absolute;
 
@@ -180,27 +181,13 @@ pub(crate) fn place_of(place: &str, directory: &Path) -> Result<ContextSource> {
             "`target:` contexts require buildx bake: use a stage in the Dockerfile instead",
         ));
     }
-    Ok(match is_remote(place) {
+    Ok(match is_remote_context(place) {
         true => ContextSource::Remote(place.into()),
         false => ContextSource::Directory {
             path: absolute(place, directory),
             identity: None,
         },
     })
-}
-
-/// Whether a context is fetched: what BuildKit takes for an address.
-pub(crate) fn is_remote(place: &str) -> bool {
-    [
-        "http://",
-        "https://",
-        "git://",
-        "ssh://",
-        "git@",
-        "github.com/",
-    ]
-    .iter()
-    .any(|prefix| place.starts_with(prefix))
 }
 
 /// `-o DIR`, `-o -`, `-o type=local,dest=DIR` and so on.

@@ -3,6 +3,7 @@
 use orc_base::{Error, Result, Time};
 use orc_host::container::ContainerFilter;
 use orc_host::event::{EventFilter, Subject};
+use orc_spec::name_filter::NameFilter;
 
 /// A pair of `--filter`.
 fn pair(text: &str) -> Result<(&str, &str)> {
@@ -153,6 +154,12 @@ impl Named {
             let found = labels.get(key);
             found.is_some_and(|found| value.as_ref().is_none_or(|value| value == found))
         })
+    }
+
+    /// The `name` filters, as regular expressions.
+    pub(crate) fn names(&self) -> Result<NameFilter> {
+        let fields = self.fields.iter().filter(|(key, _)| key == "name");
+        NameFilter::new(&fields.map(|(_, value)| value).collect::<Vec<_>>())
     }
 
     /// Whether `matches` holds for one of the values given for `key`, or there are none.

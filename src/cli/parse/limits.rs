@@ -86,23 +86,7 @@ pub(crate) fn device(text: &str) -> Result<Device> {
 
 /// `--restart`.
 pub(crate) fn restart(text: &str) -> Result<RestartPolicy> {
-    match text
-        .split_once(':')
-        .map_or((text, None), |(name, count)| (name, Some(count)))
-    {
-        ("no" | "", None) => Ok(RestartPolicy::No),
-        ("always", None) => Ok(RestartPolicy::Always),
-        ("unless-stopped", None) => Ok(RestartPolicy::UnlessStopped),
-        ("on-failure", None) => Ok(RestartPolicy::OnFailure { max_retries: None }),
-        ("on-failure", Some(count)) if count.parse::<u32>().is_ok() => {
-            Ok(RestartPolicy::OnFailure {
-                max_retries: count.parse().ok().filter(|count| *count > 0),
-            })
-        }
-        _ => Err(Error::invalid(format!(
-            "`--restart {text}`: use no, always, unless-stopped or on-failure[:MAX]"
-        ))),
-    }
+    orc_spec::restart::parse(text).context(|| format!("`--restart {text}`"))
 }
 
 /// `--pid`, `--ipc`, `--uts` and `--cgroupns`.
@@ -286,16 +270,6 @@ mod tests {
 
     #[test]
     fn policies() {
-        assert_eq!(
-            restart("on-failure:3").unwrap(),
-            RestartPolicy::OnFailure {
-                max_retries: Some(3)
-            }
-        );
-        assert_eq!(restart("always").unwrap(), RestartPolicy::Always);
-        for bad in ["sometimes", "always:3", "on-failure:x", "on-failure:-1"] {
-            assert!(restart(bad).is_err(), "{bad}");
-        }
         assert_eq!(
             namespace("pid", "container:a").unwrap(),
             NamespaceMode::Container("a".into())

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use orc_base::{Error, Result, units};
+use orc_base::{Context, Error, Result, units};
 use orc_host::container::{Mount, Submounts, VolumesFrom};
+use orc_spec::mount::{PROPAGATIONS, VolumeSpec, file_mode};
 
 /// What one `-v` asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,48 +19,22 @@ pub(crate) enum Volume {
 /// `-v [SOURCE:]TARGET[:OPTIONS]`. A source with a slash is a path (relative to `directory`), and a
 /// missing one is made; anything else is the name of a volume.
 pub(crate) fn volume(text: &str, directory: &Path) -> Result<Volume> {
-    let fail = |why: &str| Error::invalid(format!("invalid `-v {text}`: {why}"));
-    let parts: Vec<&str> = text.split(':').collect();
-    let (source, target, options) = match parts.as_slice() {
-        [target] => ("", *target, ""),
-        [source, target] => (*source, *target, ""),
-        [source, target, options] => (*source, *target, *options),
-        _ => return Err(fail("use [SOURCE:]TARGET[:OPTIONS]")),
-    };
-    if !target.starts_with('/') {
-        return Err(fail("the target must be an absolute path in the container"));
+    let flag = || format!("invalid `-v {text}`");
+    let spec = text.parse::<VolumeSpec>().context(flag)?;
+    if spec.target == "/" {
+        return Err(Error::invalid("the target cannot be `/`").within(flag()));
     }
-    if target == "/" {
-        return Err(fail("the target cannot be `/`"));
+    match spec.source.as_deref() {
+        None => Ok(Volume::Anonymous(spec.target)),
+        Some(path) if is_path(path) => Ok(Volume::Mount(spec.bind(absolute(path, directory)))),
+        Some(name) if name.parse::<orc_base::Name>().is_ok() => {
+            Ok(Volume::Mount(spec.volume(name)))
+        }
+        Some(source) => Err(Error::invalid(format!(
+            "`{source}` is not a path or a valid volume name; for a relative path use `./{source}`"
+        ))
+        .within(flag())),
     }
-    if parts.len() == 1 {
-        return Ok(Volume::Anonymous(target.to_owned()));
-    }
-    if source.is_empty() {
-        return Err(fail("the source is empty"));
-    }
-    let options =
-        Options::parse(options).map_err(|option| fail(&format!("unknown option `{option}`")))?;
-    if !is_path(source) {
-        let name = source.parse::<orc_base::Name>().map_err(|_| fail(&format!("`{source}` is not a path or a valid volume name; for a relative path use `./{source}`")))?;
-        return Ok(Volume::Mount(Mount::Volume {
-            name: name.into(),
-            target: target.to_owned(),
-            read_only: options.read_only,
-            no_copy: options.no_copy,
-            subpath: None,
-            labels: BTreeMap::new(),
-            options: BTreeMap::new(),
-        }));
-    }
-    Ok(Volume::Mount(Mount::Bind {
-        source: absolute(source, directory),
-        target: target.to_owned(),
-        read_only: options.read_only,
-        propagation: options.propagation,
-        create_source: true,
-        submounts: Submounts::Follow,
-    }))
 }
 
 fn is_path(source: &str) -> bool {
@@ -81,59 +56,9 @@ pub(crate) fn absolute(path: &str, directory: &Path) -> PathBuf {
     absolute
 }
 
-#[derive(Default)]
-struct Options {
-    read_only: bool,
-    no_copy: bool,
-    propagation: Option<String>,
-}
-
-impl Options {
-    fn parse(text: &str) -> std::result::Result<Self, String> {
-        let mut options = Self::default();
-        for option in text.split(',').filter(|option| !option.is_empty()) {
-            match option {
-                "ro" | "readonly" => options.read_only = true,
-                "rw" => options.read_only = false,
-                "nocopy" => options.no_copy = true,
-                // Labels of SELinux, which orc does not set, and hints for Docker on other systems.
-                "z" | "Z" | "cached" | "delegated" | "consistent" => {}
-                _ if PROPAGATIONS.contains(&option) => {
-                    options.propagation = Some(option.to_owned());
-                }
-                _ => return Err(option.to_owned()),
-            }
-        }
-        Ok(options)
-    }
-}
-
-const PROPAGATIONS: [&str; 6] = [
-    "private", "rprivate", "shared", "rshared", "slave", "rslave",
-];
-
 /// `--volumes-from CONTAINER[:ro|rw]`.
 pub(crate) fn volumes_from(text: &str) -> Result<VolumesFrom> {
-    let (container, options) = text.split_once(':').unwrap_or((text, ""));
-    let mut read_only = false;
-    let known = options.split(',').all(|option| match option {
-        "ro" => {
-            read_only = true;
-            true
-        }
-        // Labels of SELinux, which orc does not set.
-        "" | "rw" | "z" | "Z" => true,
-        _ => false,
-    });
-    match container.is_empty() || !known {
-        true => Err(Error::invalid(format!(
-            "`--volumes-from {text}`: use CONTAINER, CONTAINER:ro or CONTAINER:rw"
-        ))),
-        false => Ok(VolumesFrom {
-            container: container.to_owned(),
-            read_only,
-        }),
-    }
+    orc_spec::mount::volumes_from(text).context(|| format!("`--volumes-from {text}`"))
 }
 
 /// `--tmpfs TARGET[:OPTIONS]`.
@@ -144,31 +69,7 @@ pub(crate) fn tmpfs(text: &str) -> Result<Mount> {
             "`--tmpfs {text}`: the target must be an absolute path other than `/`"
         )));
     }
-    let (mut size_bytes, mut mode, mut others) = (None, None, Vec::new());
-    for option in options.split(',').filter(|option| !option.is_empty()) {
-        match option.split_once('=') {
-            Some(("size", size)) => size_bytes = Some(units::parse_bytes(size)?),
-            Some(("mode", digits)) => mode = Some(octal(digits)?),
-            _ => others.push(option.to_owned()),
-        }
-    }
-    Ok(Mount::Tmpfs {
-        target: target.to_owned(),
-        size_bytes,
-        mode,
-        options: others,
-    })
-}
-
-fn octal(text: &str) -> Result<u32> {
-    u32::from_str_radix(text, 8)
-        .ok()
-        .filter(|mode| *mode <= 0o7777)
-        .ok_or_else(|| {
-            Error::invalid(format!(
-                "invalid mode `{text}`: use an octal value such as 1777"
-            ))
-        })
+    orc_spec::mount::tmpfs(target, options)
 }
 
 /// `--mount type=…,source=…,target=…,…`; the type is `volume` when it is not said.
@@ -401,7 +302,7 @@ impl Fields {
             }
             "tmpfs-mode" => {
                 only("tmpfs");
-                self.mode = Some(octal(&needed()?).map_err(|error| error.to_string())?);
+                self.mode = Some(file_mode(&needed()?).map_err(|error| error.to_string())?);
             }
             "" => return Err("empty field".into()),
             _ => {
@@ -555,7 +456,7 @@ mod tests {
             size_bytes,
             mode,
             options,
-        } = tmpfs("/run:rw,size=64m,mode=1777").unwrap()
+        } = tmpfs("/run:exec,size=64m,mode=1777").unwrap()
         else {
             panic!("not a tmpfs");
         };
@@ -563,7 +464,7 @@ mod tests {
             (target.as_str(), size_bytes, mode),
             ("/run", Some(64 << 20), Some(0o1777))
         );
-        assert_eq!(options, ["rw"]);
+        assert_eq!(options, ["exec"]);
         for bad in ["", "run", "/", "/run:size=x", "/run:mode=9"] {
             assert!(tmpfs(bad).is_err(), "{bad}");
         }

@@ -44,7 +44,7 @@ pub(crate) fn check(report: &mut Report, tree: &Node, project: &Project) {
                 open_port(report, port, &trail);
                 open = Some(&port.span);
             }
-            let Ok(number) = text_of(port, "published").parse::<u16>() else {
+            let Ok(number @ 1..) = text_of(port, "published").parse::<u16>() else {
                 continue;
             };
             let protocol = text_of(port, "protocol");
@@ -92,7 +92,7 @@ fn is_open(port: &Node) -> bool {
 fn open_port(report: &mut Report, port: &Node, trail: &Trail<'_>) {
     let (published, target) = (text_of(port, "published"), text_of(port, "target"));
     let what = match published.as_str() {
-        "" => format!(
+        "" | "0" => format!(
             "container port {target} is published on an ephemeral port on all host addresses"
         ),
         published => format!("port {published} is published on all host addresses"),

@@ -5,6 +5,7 @@
 //! is what is wrong: it is noted and marked, and what stands beside it is rewritten all the same.
 
 use orc_base::{Kind, Result, spelling, units, words};
+use orc_spec::git::is_remote_context;
 
 use crate::load::context::LoadContext;
 use crate::spec::short;
@@ -76,7 +77,7 @@ impl Rules<'_> {
             Shape::PathOrUrl => {
                 let node = expect_text(node, trail)?;
                 let text = node.text().unwrap_or_default();
-                match short::is_url(text) {
+                match is_remote_context(text) {
                     true => Ok(node),
                     false => {
                         let path = self.paths.resolve(text);

@@ -10,11 +10,11 @@
 use std::path::Path;
 
 use orc_base::Result;
+use orc_spec::git::is_remote_context;
 
 use crate::load::diagnostics::Diagnostics;
 use crate::load::files::{self, Files, real};
 use crate::load::select::Selection;
-use crate::spec::short;
 use crate::yaml::node::{Map, Node, Trail, Value};
 
 /// How many wishes are told.
@@ -103,7 +103,7 @@ impl Fence<'_> {
     fn build(&mut self, build: &Node, trail: &Trail<'_>) -> Result<()> {
         if let Some(context) = build.get("context")
             && let Some(text) = context.text()
-            && !short::is_url(text)
+            && !is_remote_context(text)
         {
             self.path(context, &trail.key("context"))?;
             if let Some(file) = build.get("dockerfile") {

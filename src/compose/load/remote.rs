@@ -9,32 +9,20 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result};
+pub use orc_spec::git::Repository;
+use orc_spec::git::{is_git_context, redact};
 
 /// Longer addresses are refused.
 const MAX_ADDRESS_BYTES: usize = 2_048;
 const ARTIFACT: &str = "oci://";
-/// Named without a scheme, as docker compose takes it.
-const GITHUB: &str = "github.com/";
 
 /// Where something is that is not on this disk.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Address {
     /// A published project: the name that a registry has for it, `localhost:5000/x/y:1`.
     Artifact(String),
-    /// A file or directory in a git repository.
+    /// A file or directory in a git repository. Its path is relative and has no `..`.
     Repository(Repository),
-}
-
-/// A git repository and what of it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Repository {
-    /// What git is given: `https://…`, `http://…`, `ssh://…`, `git://…` or `user@host:path`.
-    pub url: String,
-    /// A branch, a tag, a full name such as `refs/pull/1/head`, or a commit; the default branch when
-    /// absent.
-    pub reference: Option<String>,
-    /// A file or directory in it, relative and without `..`; the whole when absent.
-    pub path: Option<String>,
 }
 
 /// What was fetched: a copy of one version of what an [`Address`] names.
@@ -77,9 +65,8 @@ impl Address {
     ///
     /// When it is an address that nothing can be fetched from.
     pub fn parse(text: &str) -> Result<Option<Self>> {
-        let wrong = |why: &str| Err(Error::invalid(format!("`{}` {why}", shown(text))));
-        let is_address = text.contains("://") || is_short(text) || text.starts_with(GITHUB);
-        if !is_address {
+        let wrong = |why: &str| Err(Error::invalid(format!("`{}` {why}", redact(text))));
+        if !text.contains("://") && !is_git_context(text) {
             return Ok(None);
         }
         if text.len() > MAX_ADDRESS_BYTES {
@@ -94,7 +81,23 @@ impl Address {
                 false => Ok(Some(Self::Artifact(name.to_owned()))),
             };
         }
-        Repository::parse(text).map(|found| Some(Self::Repository(found)))
+        if !is_git_context(text) {
+            return wrong(
+                if text.starts_with("http://") || text.starts_with("https://") {
+                    "is not a Git repository URL (it must end in `.git`): download the file and use its local path"
+                } else {
+                    "has an unsupported scheme: use oci://, https://, http://, ssh:// or git://"
+                },
+            );
+        }
+        let repository: Repository = text.parse()?;
+        let path = repository.path.as_deref().unwrap_or_default();
+        if path.starts_with('/') || path.split('/').any(|part| part == "..") {
+            return wrong(
+                "points outside the repository: use a relative path without `..` after `#ref:`",
+            );
+        }
+        Ok(Some(Self::Repository(repository)))
     }
 
     /// The address as people are shown it: no password.
@@ -112,7 +115,7 @@ impl Address {
                         format!("#{}:{path}", reference.as_deref().unwrap_or_default())
                     }
                 };
-                shown(&repository.url) + &fragment
+                redact(&repository.url) + &fragment
             }
         }
     }
@@ -121,110 +124,10 @@ impl Address {
     pub(crate) fn shown_file(&self, inside: &Path) -> String {
         let whole = match self {
             Self::Artifact(_) => self.shown(),
-            Self::Repository(repository) => shown(&repository.url),
+            Self::Repository(repository) => redact(&repository.url),
         };
         format!("{whole}/{}", inside.display())
     }
-}
-
-impl Repository {
-    fn parse(text: &str) -> Result<Self> {
-        let wrong = |why: &str| Error::invalid(format!("`{}` {why}", shown(text)));
-        let (plain, fragment) = text.split_once('#').unwrap_or((text, ""));
-        let url = match plain.starts_with(GITHUB) {
-            true => format!("https://{plain}"),
-            false => plain.to_owned(),
-        };
-        if let Some((scheme, rest)) = url.split_once("://") {
-            match scheme {
-                "git" | "ssh" => {}
-                "http" | "https" if plain.starts_with(GITHUB) || rest.ends_with(".git") => {}
-                "http" | "https" => {
-                    return Err(wrong(
-                        "is not a Git repository URL (it must end in `.git`): download the file and use its local path",
-                    ));
-                }
-                _ => {
-                    return Err(wrong(
-                        "has an unsupported scheme: use oci://, https://, http://, ssh:// or git://",
-                    ));
-                }
-            }
-            let authority = rest.split('/').next().unwrap_or_default();
-            let host = authority.rsplit('@').next().unwrap_or_default();
-            // ssh(1) would take them for options.
-            if host.is_empty() || host.starts_with('-') || authority.starts_with('-') {
-                return Err(wrong("has no host"));
-            }
-        }
-        let (reference, path) = match fragment.split_once(':') {
-            Some((reference, path)) => (reference, path.trim_end_matches('/')),
-            None => (fragment, ""),
-        };
-        if !is_reference(reference) {
-            return Err(wrong("has an invalid branch, tag or commit after `#`"));
-        }
-        let is_inside = !path.starts_with('/') && path.split('/').all(|part| part != "..");
-        if !is_inside {
-            return Err(wrong(
-                "points outside the repository: use a relative path without `..` after `#ref:`",
-            ));
-        }
-        let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-        Ok(Self {
-            url,
-            reference: some(reference),
-            path: some(path),
-        })
-    }
-}
-
-/// The same without a password, and short enough for a message.
-fn shown(text: &str) -> String {
-    let clean = |text: &str| -> String {
-        let short: String = text.chars().take(200).collect();
-        short.chars().flat_map(printable).collect()
-    };
-    let Some((scheme, rest)) = text.split_once("://") else {
-        return clean(text);
-    };
-    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let hidden = match authority.rsplit_once('@') {
-        Some((who, host)) => match who.split_once(':') {
-            Some((user, _)) => format!("{user}@{host}"),
-            None => authority.to_owned(),
-        },
-        None => authority.to_owned(),
-    };
-    clean(&format!("{scheme}://{hidden}{path}"))
-}
-
-fn printable(c: char) -> impl Iterator<Item = char> {
-    let escaped = c.is_control().then(|| c.escape_default());
-    let plain = (!c.is_control()).then_some(c);
-    escaped.into_iter().flatten().chain(plain)
-}
-
-/// `user@host:path`.
-fn is_short(text: &str) -> bool {
-    let plain = |text: &str| {
-        let mut chars = text.chars();
-        chars.next().is_some_and(|c| c.is_ascii_alphanumeric())
-            && chars.all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
-    };
-    let Some((who, path)) = text.split_once(':') else {
-        return false;
-    };
-    let Some((user, host)) = who.split_once('@') else {
-        return false;
-    };
-    plain(user) && plain(host) && !path.is_empty() && !path.starts_with(['-', ':'])
-}
-
-/// What git would not take for an option, nor for an expression (git-check-ref-format(1)).
-fn is_reference(text: &str) -> bool {
-    let allowed = |c: char| c.is_alphanumeric() || "._/-+@".contains(c);
-    !text.starts_with(['-', '/']) && !text.contains("..") && text.chars().all(allowed)
 }
 
 #[cfg(test)]

@@ -73,13 +73,13 @@ fn address(text: &str) -> Result<()> {
 
 fn service(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
     text(node, "restart", trail, mistakes, |text| {
-        notation::restart(text).map(drop)
+        orc_spec::restart::parse(text).map(drop)
     })?;
     text(node, "container_name", trail, mistakes, |name| {
         name.parse::<Name>().map(drop)
     })?;
     items(node, "expose", trail, mistakes, |text| {
-        notation::exposed(text).map(drop)
+        orc_spec::port::exposed(text).map(drop)
     })?;
     items(node, "tmpfs", trail, mistakes, |text| {
         notation::tmpfs(text).map(drop)

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result};
 use orc_host::image_build::{BuildSpec, ContextSource, DockerfileSource, Secret, SshAgent};
+use orc_spec::git::is_remote_context;
 
 use crate::image_build::{ImageBuild, Overrides};
 use crate::load::files::join;
@@ -15,7 +16,6 @@ use crate::lower::resources::positive;
 use crate::lower::ulimits_of;
 use crate::model::Project;
 use crate::model::service::{Build, Service};
-use crate::spec::short::is_url;
 use crate::state::labels;
 
 /// What to build for `service`, which has a `build` section.
@@ -112,7 +112,7 @@ fn place(project: &Project, text: &str) -> Result<ContextSource> {
             version: version.into(),
         });
     }
-    Ok(match is_url(text) {
+    Ok(match is_remote_context(text) {
         true => ContextSource::Remote(text.into()),
         false => ContextSource::Directory {
             path: text.into(),

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use orc_base::{Error, Result};
+use orc_base::Result;
 use orc_host::network::{Port, PortBinding, Protocol};
+use orc_spec::port;
 
 use crate::model::service::Service;
-use crate::spec::notation;
-use crate::spec::short::ports::range;
 
 /// What is reachable from outside.
 pub(crate) fn bindings(service: &Service) -> Result<Vec<PortBinding>> {
@@ -15,20 +14,14 @@ pub(crate) fn bindings(service: &Service) -> Result<Vec<PortBinding>> {
         .ports
         .iter()
         .map(|port| {
-            let published = port.published.as_deref().filter(|text| !text.is_empty());
             let host_ip = port.host_ip.as_deref().filter(|text| !text.is_empty());
             Ok(PortBinding {
                 port: Port {
                     number: port.target,
                     protocol: protocol(port.protocol.as_deref())?,
                 },
-                host_ip: host_ip
-                    .map(|text| {
-                        text.parse()
-                            .map_err(|_| Error::invalid(format!("invalid ip address: {text}")))
-                    })
-                    .transpose()?,
-                host_ports: published.map(range).transpose()?,
+                host_ip: host_ip.map(port::host_ip).transpose()?,
+                host_ports: port::host_ports(port.published.as_deref().unwrap_or_default())?,
             })
         })
         .collect()
@@ -38,7 +31,7 @@ pub(crate) fn bindings(service: &Service) -> Result<Vec<PortBinding>> {
 pub(crate) fn exposed(service: &Service) -> Result<BTreeSet<Port>> {
     let mut all = BTreeSet::new();
     for text in &service.expose {
-        all.extend(notation::exposed(text)?);
+        all.extend(port::exposed(text)?);
     }
     for binding in bindings(service)? {
         all.insert(binding.port);

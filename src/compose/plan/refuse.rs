@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use orc_base::{Error, Result};
+use orc_spec::port::host_ports;
 
 use crate::model::service::Service;
 use crate::model::{Finding, Project, Severity, Subject};
 use crate::plan::Plan;
-use crate::spec::short::ports::range;
 use crate::yaml::node::{Node, Trail};
 
 /// How many replicas one service may have.
@@ -194,14 +194,14 @@ pub(crate) fn ports(
             continue;
         };
         for (index, port) in service.ports.iter().enumerate() {
-            let Some(published) = port.published.as_deref().filter(|text| !text.is_empty()) else {
+            let published = port.published.as_deref().unwrap_or_default();
+            let Some((first, last)) = host_ports(published)? else {
                 continue;
             };
             let mut refuse = |text: &str| {
                 let text = placed(project, name, Some("ports"), Some(index), text);
                 refusals.add(Error::conflict(text));
             };
-            let (first, last) = range(published)?;
             if u64::from(last - first) + 1 < *count {
                 refuse(&format!(
                     "{count} replicas cannot all publish host port {published}: use a range with a port for each replica, or omit the host port"

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_host::image::Image;
+use orc_spec::port::host_ports;
 
 use crate::model::Project;
 use crate::model::service::{Healthcheck, Service};
 use crate::model::update::UpdateConfig;
 use crate::plan::OnFailure;
-use crate::spec::short::ports::range;
 
 /// How long a replica has to stand when nothing checks its health: Swarm's number.
 const STEADY: Duration = Duration::from_secs(5);
@@ -129,8 +129,8 @@ pub(super) fn obstacle(
 ) -> Option<String> {
     let together = replicas.saturating_add(at_once as u64);
     let port = service.ports.iter().find_map(|port| {
-        let published = port.published.as_deref().filter(|text| !text.is_empty())?;
-        let (first, last) = range(published).ok()?;
+        let published = port.published.as_deref()?;
+        let (first, last) = host_ports(published).ok()??;
         (u64::from(last - first) + 1 < together).then_some(published)
     });
     if let Some(port) = port {

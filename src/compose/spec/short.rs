@@ -7,6 +7,7 @@ pub(crate) mod mounts;
 pub(crate) mod ports;
 
 use orc_base::Result;
+use orc_spec::git::is_remote_context;
 
 use crate::spec::{Paths, is_extension};
 use crate::yaml::node::{Map, Node, Trail, Value};
@@ -386,16 +387,11 @@ pub(crate) fn contexts(node: &mut Node, paths: &Paths<'_>, _: &Trail<'_>) -> Res
     };
     for (_, entry) in map.iter_mut() {
         if let Value::Text(text) = &mut entry.node.value
-            && !is_url(text)
+            && !is_remote_context(text)
             && !text.starts_with("service:")
         {
             *text = paths.resolve(text);
         }
     }
     Ok(())
-}
-
-/// Whether a build context is fetched instead of read.
-pub(crate) fn is_url(text: &str) -> bool {
-    text.contains("://") || text.starts_with("github.com/") || text.starts_with("git@")
 }

@@ -10,11 +10,11 @@ use orc_host::container::{Container, ContainerFilter};
 use orc_host::image::Image;
 use orc_host::network::Network;
 use orc_host::volume::Volume;
+use orc_spec::reference;
 
 use crate::model::Project;
 use crate::model::service::{Condition, Dependency};
 use crate::provider::call::Program;
-use crate::reference;
 use crate::state::labels;
 
 /// What there was when somebody looked.
@@ -51,7 +51,7 @@ impl Observed {
             .flat_map(|(index, image)| {
                 let names = image.tags.iter().chain(&image.digests);
                 names
-                    .map(|name| reference::normal(name))
+                    .map(|name| index_key(name))
                     .chain([image.id.clone()])
                     .map(move |name| (name, index))
                     .collect::<Vec<_>>()
@@ -70,7 +70,7 @@ impl Observed {
 
     /// The local image that `name` (a reference, digest or id) stands for.
     pub fn image(&self, name: &str) -> Option<&Image> {
-        if let Some(index) = self.index.get(&reference::normal(name)) {
+        if let Some(index) = self.index.get(&index_key(name)) {
             return self.images.get(*index);
         }
         let digits = name.trim_start_matches("sha256:");
@@ -200,9 +200,31 @@ pub(crate) fn number(container: &Container) -> u64 {
         .unwrap_or(u64::MAX)
 }
 
+/// The normalized name of an image. A digest identifies the image whatever tag precedes it.
+fn index_key(name: &str) -> String {
+    match reference::split(name) {
+        (name, _, Some(digest)) => reference::normalize(&format!("{name}@{digest}")),
+        _ => reference::normalize(name),
+    }
+}
+
 fn by_name<T>(things: Vec<T>, name: impl Fn(&T) -> String) -> BTreeMap<String, T> {
     things
         .into_iter()
         .map(|thing| (name(&thing), thing))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_digest_overrides_the_tag() {
+        assert_eq!(
+            index_key("redis:7@sha256:ab"),
+            index_key("library/redis@sha256:ab")
+        );
+        assert_ne!(index_key("redis:7"), index_key("redis"));
+    }
 }

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result};
 use orc_host::exec::ExecSpec;
+use orc_spec::git::is_remote_context;
 
 use crate::load::files::join;
 use crate::model::Project;
 use crate::model::develop::{WatchAction, WatchExec, WatchRule};
 use crate::model::service::{Service, ServiceVolume};
-use crate::spec::short::is_url;
 use crate::watch::rule::{Context, Rule};
 
 /// What is watched.
@@ -133,7 +133,10 @@ fn command(project: &Project, exec: &WatchExec) -> ExecSpec {
 /// The context whose ignore file counts: one that is a directory here.
 fn context(service: &Service) -> Option<Context> {
     let build = service.build.as_ref()?;
-    let directory = build.context.as_deref().filter(|text| !is_url(text))?;
+    let directory = build
+        .context
+        .as_deref()
+        .filter(|text| !is_remote_context(text))?;
     Some(Context {
         directory: directory.into(),
         dockerfile: build.dockerfile.clone().unwrap_or("Dockerfile".into()),

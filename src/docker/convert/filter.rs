@@ -9,10 +9,11 @@ use orc_base::{Error, Result, Time};
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::event::{Event, EventFilter};
 use orc_host::network::Port;
+use orc_spec::name_filter::{self, NameFilter};
 use serde::Deserialize;
 
 use crate::convert::unsupported::printable;
-use crate::convert::{event, pattern, time};
+use crate::convert::{event, time};
 
 /// A label that must be there, or must not be; no value matches any.
 pub(crate) type Label = (String, Option<String>);
@@ -158,8 +159,8 @@ pub(crate) fn labelled(labels: &BTreeMap<String, String>, wanted: &Label) -> boo
 /// What the host's own filter cannot say about containers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Further {
-    /// Patterns with anchors; one must fit.
-    pub(crate) names: Vec<String>,
+    /// The name filters, unless all are literals.
+    pub(crate) names: NameFilter,
     /// Made before this container.
     pub(crate) before: Option<String>,
     /// Made after this container.
@@ -183,11 +184,7 @@ impl Further {
         let any = |wanted: &[Port], have: &dyn Fn(&Port) -> bool| {
             wanted.is_empty() || wanted.iter().any(have)
         };
-        (self.names.is_empty()
-            || self
-                .names
-                .iter()
-                .any(|name| pattern::names(name, &container.name)))
+        self.names.matches_container(&container.name)
             && any(&self.published, &|port| {
                 container.published.iter().any(|found| found.port == *port)
             })
@@ -204,19 +201,12 @@ pub(crate) fn containers(
     limit: Option<usize>,
 ) -> Result<(ContainerFilter, Further)> {
     let names = filters.take("name");
-    if let Some(name) = names.iter().find(|name| pattern::is_beyond_anchors(name)) {
-        return Err(Error::unsupported(format!(
-            "invalid filter 'name={name}': the only supported regular expression syntax is ^ and $"
-        )));
-    }
-    let (anchored, plain) = names
-        .into_iter()
-        .partition::<Vec<_>, _>(|name| name.starts_with(['^', '/']) || name.ends_with('$'));
-    // Alternatives: when one has an anchor, the host cannot decide between them.
-    let (mut further_names, mut host_names) = (anchored, plain);
-    if !further_names.is_empty() {
-        further_names.append(&mut host_names);
-    }
+    // The host only searches for substrings, and the patterns are alternatives: it gets all or none.
+    let (host_names, further_names) = if names.iter().all(|name| name_filter::is_literal(name)) {
+        (names, NameFilter::default())
+    } else {
+        (Vec::new(), NameFilter::new(&names)?)
+    };
     let exit_codes = filters
         .take("exited")
         .iter()
@@ -240,7 +230,7 @@ pub(crate) fn containers(
     };
     // No container here is a task of a cluster.
     if filters.take_flag("is-task")? == Some(true) {
-        further.names = vec!["^$".into()];
+        further.names = NameFilter::new(&["^$"])?;
     }
     let filter = ContainerFilter {
         all: all || further.before.is_some() || further.since.is_some(),
@@ -423,7 +413,6 @@ mod tests {
             (r#"{"labell":["a"]}"#, "labell"),
             (r#"{"status":["up"]}"#, "status=up"),
             (r#"{"exited":["x"]}"#, "exited=x"),
-            (r#"{"name":["a|b"]}"#, "name=a|b"),
             (r#"{"is-task":["maybe"]}"#, "is-task"),
         ] {
             let filters = Filters::parse(text).unwrap();
@@ -467,12 +456,15 @@ mod tests {
 
     #[test]
     fn a_limit_counts_what_is_left() {
-        let filters = Filters::parse(r#"{"name":["^/web$","db"]}"#).unwrap();
+        let filters = Filters::parse(r#"{"name":["^/web$|cache","db"]}"#).unwrap();
         let (filter, further) = containers(filters, false, Some(1)).unwrap();
         assert_eq!(
             (filter.limit, filter.all, filter.names.len()),
             (None, true, 0)
         );
-        assert_eq!((further.limit, further.names.len()), (Some(1), 2));
+        assert_eq!(further.limit, Some(1));
+        let matches =
+            ["web", "cache-1", "db-1", "web-1"].map(|name| further.names.matches_container(name));
+        assert_eq!(matches, [true, true, true, false]);
     }
 }

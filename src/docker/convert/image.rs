@@ -168,17 +168,6 @@ pub(crate) fn removal_from_wire(wire: wire::Removal) -> Removal {
     }
 }
 
-/// A reference as people write it: Docker's command line sends `docker.io/library/busybox`.
-pub(crate) fn familiar(reference: &str) -> &str {
-    let bare = ["docker.io/", "index.docker.io/"]
-        .iter()
-        .find_map(|registry| reference.strip_prefix(registry));
-    match bare {
-        Some(bare) => bare.strip_prefix("library/").unwrap_or(bare),
-        None => reference,
-    }
-}
-
 /// Clients write padding or leave it out.
 pub(crate) const TOLERANT: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::URL_SAFE,
@@ -244,16 +233,6 @@ pub(crate) fn account(mut auth: wire::Auth, header: &str) -> Result<Option<Crede
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn familiar_names() {
-        assert_eq!(familiar("docker.io/library/busybox:1"), "busybox:1");
-        assert_eq!(familiar("docker.io/me/app"), "me/app");
-        assert_eq!(
-            familiar("127.0.0.1:5000/library/a"),
-            "127.0.0.1:5000/library/a"
-        );
-    }
 
     #[test]
     fn credentials_come_back() {

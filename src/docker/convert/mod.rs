@@ -21,7 +21,6 @@ pub(crate) mod mount;
 pub(crate) mod namespace;
 pub(crate) mod network;
 pub(crate) mod path;
-pub(crate) mod pattern;
 pub(crate) mod port;
 pub(crate) mod progress;
 pub(crate) mod reference;

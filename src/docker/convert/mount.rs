@@ -3,12 +3,11 @@
 //! `Binds` are the text of `docker run -v`, `Tmpfs` that of `--tmpfs`, `Mounts` the objects of
 //! `--mount`, which can say everything and are what orc's own client sends.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use orc_base::units::parse_bytes;
 use orc_base::{Context, Error, Result};
 use orc_host::container::{Mount, MountKind, MountPoint, Submounts, VolumesFrom};
+use orc_spec::mount::VolumeSpec;
 
 use crate::convert::resources;
 use crate::convert::unsupported::{self, Section};
@@ -237,74 +236,18 @@ pub(crate) enum Bind {
 
 /// Reads `SOURCE:TARGET[:OPTIONS]`, or a path alone.
 pub(crate) fn bind_from_text(text: &str, warnings: &mut Vec<String>) -> Result<Bind> {
-    let malformed = || {
-        Error::invalid(format!(
-            "`HostConfig.Binds`: invalid bind `{text}`: expected SOURCE:TARGET or SOURCE:TARGET:OPTIONS with an absolute target path"
-        ))
-    };
-    let parts: Vec<&str> = text.split(':').collect();
-    let (source, target, options) = match parts[..] {
-        [target] if target.starts_with('/') => return Ok(Bind::Anonymous(target.into())),
-        [source, target] => (source, target, ""),
-        [source, target, options] => (source, target, options),
-        _ => return Err(malformed()),
-    };
-    if source.is_empty() || !target.starts_with('/') {
-        return Err(malformed());
+    let spec = text.parse::<VolumeSpec>();
+    let spec = spec.context(|| format!("`HostConfig.Binds`: invalid bind `{text}`"))?;
+    if spec.relabel {
+        warnings.push(format!(
+            "`HostConfig.Binds`: `{text}`: SELinux labels are not supported and were ignored"
+        ));
     }
-    let options = bind_options(options, text, warnings)?;
-    Ok(Bind::Mount(if source.starts_with('/') {
-        Mount::Bind {
-            source: source.into(),
-            target: target.into(),
-            read_only: options.read_only,
-            propagation: options.propagation,
-            create_source: true,
-            submounts: Submounts::Follow,
-        }
-    } else {
-        Mount::Volume {
-            name: source.into(),
-            target: target.into(),
-            read_only: options.read_only,
-            no_copy: options.no_copy,
-            subpath: None,
-            labels: BTreeMap::new(),
-            options: BTreeMap::new(),
-        }
-    }))
-}
-
-#[derive(Default)]
-struct BindFlags {
-    read_only: bool,
-    no_copy: bool,
-    propagation: Option<String>,
-}
-
-fn bind_options(text: &str, bind: &str, warnings: &mut Vec<String>) -> Result<BindFlags> {
-    let mut flags = BindFlags::default();
-    for option in text.split(',').filter(|option| !option.is_empty()) {
-        match option {
-            "ro" | "readonly" => flags.read_only = true,
-            "rw" => flags.read_only = false,
-            "nocopy" => flags.no_copy = true,
-            "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => {
-                flags.propagation = Some(option.into());
-            }
-            // Hints for Docker on other systems; they change nothing on Linux.
-            "consistent" | "cached" | "delegated" => {}
-            "z" | "Z" => warnings.push(format!(
-                "`HostConfig.Binds`: `{bind}`: SELinux labels are not supported and were ignored"
-            )),
-            _ => {
-                return Err(Error::invalid(format!(
-                    "`HostConfig.Binds`: `{bind}`: unknown mount option `{option}`"
-                )));
-            }
-        }
-    }
-    Ok(flags)
+    Ok(match spec.source.as_deref() {
+        None => Bind::Anonymous(spec.target),
+        Some(path) if path.starts_with('/') => Bind::Mount(spec.bind(path.into())),
+        Some(name) => Bind::Mount(spec.volume(name)),
+    })
 }
 
 /// One of `HostConfig.VolumesFrom`: `db`, `db:ro`.
@@ -317,57 +260,13 @@ pub(crate) fn from_to_wire(from: &VolumesFrom) -> String {
 
 /// The inverse of [`from_to_wire`]; Docker's other modes change nothing on Linux without SELinux.
 pub(crate) fn from_from_wire(text: &str) -> Result<VolumesFrom> {
-    let (container, mode) = text.split_once(':').unwrap_or((text, ""));
-    let read_only = match mode {
-        "" | "rw" | "z" | "Z" | "rw,z" | "rw,Z" => false,
-        "ro" | "ro,z" | "ro,Z" => true,
-        _ => {
-            return Err(Error::invalid(format!(
-                "`HostConfig.VolumesFrom`: invalid value `{text}`: use CONTAINER, CONTAINER:ro or CONTAINER:rw"
-            )));
-        }
-    };
-    match container {
-        "" => Err(Error::invalid(
-            "`HostConfig.VolumesFrom` requires a container name",
-        )),
-        container => Ok(VolumesFrom {
-            container: container.into(),
-            read_only,
-        }),
-    }
+    orc_spec::mount::volumes_from(text)
+        .context(|| format!("`HostConfig.VolumesFrom`: invalid value `{text}`"))
 }
 
 /// One of `HostConfig.Tmpfs`: `size=64m,mode=1777,noexec`.
 pub(crate) fn tmpfs_from_text(target: &str, text: &str) -> Result<Mount> {
-    let mut size_bytes = None;
-    let mut mode = None;
-    let mut options = Vec::new();
-    for option in text.split(',').filter(|option| !option.is_empty()) {
-        let named = || format!("`HostConfig.Tmpfs` at `{target}`: `{option}`");
-        match option.split_once('=') {
-            Some(("size", size)) if !size.ends_with('%') => {
-                size_bytes = Some(parse_bytes(size).context(named)?);
-            }
-            Some(("mode", bits)) => {
-                let bits = u32::from_str_radix(bits, 8)
-                    .ok()
-                    .filter(|bits| *bits <= 0o7777);
-                mode = Some(bits.ok_or_else(|| {
-                    Error::invalid("invalid mode: expected an octal value such as 1777")
-                        .within(named())
-                })?);
-            }
-            _ if option == "rw" => {}
-            _ => options.push(option.to_owned()),
-        }
-    }
-    Ok(Mount::Tmpfs {
-        target: target.into(),
-        size_bytes: size_bytes.filter(|size| *size > 0),
-        mode,
-        options,
-    })
+    orc_spec::mount::tmpfs(target, text).context(|| format!("`HostConfig.Tmpfs` at `{target}`"))
 }
 
 /// `Binds` and `Mounts` of an inspected container: what `docker run -v PATH:PATH` asks for is shown
@@ -460,6 +359,8 @@ pub(crate) fn tmpfs_from_wire_map(tmpfs: &Ordered<String>) -> Result<Vec<Mount>>
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     fn bind(text: &str) -> Result<Bind> {
@@ -504,21 +405,6 @@ mod tests {
         let mut warnings = Vec::new();
         bind_from_text("/a:/b:Z", &mut warnings).unwrap();
         assert!(warnings[0].contains("SELinux"), "{warnings:?}");
-    }
-
-    #[test]
-    fn tmpfs_options_are_read() {
-        assert_eq!(
-            tmpfs_from_text("/run", "rw,noexec,size=64m,mode=1700,uid=5").unwrap(),
-            Mount::Tmpfs {
-                target: "/run".into(),
-                size_bytes: Some(64 << 20),
-                mode: Some(0o1700),
-                options: vec!["noexec".into(), "uid=5".into()],
-            }
-        );
-        assert!(tmpfs_from_text("/run", "mode=999").is_err());
-        assert!(tmpfs_from_text("/run", "size=much").is_err());
     }
 
     #[test]

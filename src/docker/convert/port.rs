@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use orc_base::{Context, Error, Result};
 use orc_host::network::{Port, PortBinding, PublishedPort};
+use orc_spec::port::host_ports;
 
 use crate::wire::host_config as wire;
 use crate::wire::json::Ordered;
@@ -50,22 +51,8 @@ fn binding_from_wire(port: Port, place: &wire::PortBinding) -> Result<PortBindin
     Ok(PortBinding {
         port,
         host_ip,
-        host_ports: host_ports(&place.host_port)?,
+        host_ports: host_ports(&place.host_port).context(|| "`HostPort`")?,
     })
-}
-
-/// Empty and 0 are any free port.
-fn host_ports(text: &str) -> Result<Option<(u16, u16)>> {
-    if text.is_empty() || text == "0" {
-        return Ok(None);
-    }
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    match (first.parse::<u16>(), last.parse::<u16>()) {
-        (Ok(first), Ok(last)) if 0 < first && first <= last => Ok(Some((first, last))),
-        _ => Err(Error::invalid(format!(
-            "`HostPort`: invalid value `{text}`: expected a port or a range such as 8000-8010"
-        ))),
-    }
 }
 
 /// `NetworkSettings.Ports`: what is published, and `null` for what is only exposed.

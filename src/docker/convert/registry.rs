@@ -6,12 +6,10 @@ use orc_base::{Error, Result};
 use orc_host::image::Credentials;
 use orc_host::proxy::Proxies;
 use orc_host::registry::{Found, ServeSpec, ServeTls};
+use orc_spec::reference::{DEFAULT_REGISTRY, registry_host};
 
 use crate::convert::image;
 use crate::wire;
-
-/// Where Docker's clients say they log in to the Hub.
-const HUB: &str = "docker.io";
 
 /// The header with a client's proxy settings: base64url of JSON, like `X-Registry-Auth`.
 pub(crate) const PROXY_HEADER: &str = "x-orc-proxy";
@@ -63,11 +61,8 @@ pub(crate) fn login_to_wire(
 
 /// `https://index.docker.io/v1/` and other URLs as the registry of a name.
 fn server(address: &str) -> String {
-    let host = address
-        .trim_start_matches("https://")
-        .trim_start_matches("http://");
-    match host.split('/').next().unwrap_or_default() {
-        "" | "index.docker.io" | "registry-1.docker.io" => HUB.into(),
+    match registry_host(address) {
+        "" => DEFAULT_REGISTRY.into(),
         host => host.into(),
     }
 }

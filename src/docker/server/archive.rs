@@ -4,9 +4,9 @@ use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use orc_base::{Error, Result};
 use orc_host::archive::{CommitSpec, PathStat, WriteOptions};
+use orc_spec::reference::familiar;
 
 use crate::convert::archive::{self, PATH_STAT};
-use crate::convert::image::familiar;
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
 use crate::wire::archive as wire;

@@ -3,9 +3,10 @@
 use hyper::StatusCode;
 use orc_base::{Error, Result, Time};
 use orc_host::image::Image;
+use orc_spec::{glob, reference};
 
 use crate::convert::filter::{self, Filters, Label};
-use crate::convert::{image, pattern};
+use crate::convert::image;
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
 
@@ -87,19 +88,10 @@ impl Wanted {
     }
 
     fn refers(&self, name: &str) -> bool {
-        let repository = repository(name);
+        let (repository, ..) = reference::split(name);
         self.references
             .iter()
-            .any(|wanted| pattern::fits(wanted, name) || pattern::fits(wanted, repository))
-    }
-}
-
-/// A reference without its tag and digest.
-fn repository(name: &str) -> &str {
-    let name = name.split('@').next().unwrap_or(name);
-    match name.rsplit_once(':') {
-        Some((repository, tag)) if !tag.contains('/') => repository,
-        _ => name,
+            .any(|wanted| glob::matches(wanted, name) || glob::matches(wanted, repository))
     }
 }
 
@@ -117,7 +109,7 @@ pub(crate) async fn history(call: Call) -> Result<Reply> {
 
 /// `POST /images/{..}/tag`
 pub(crate) async fn tag(call: Call) -> Result<Reply> {
-    let repo = image::familiar(call.query.needed("repo")?);
+    let repo = reference::familiar(call.query.needed("repo")?);
     let reference = match call.query.get("tag") {
         Some(tag) => format!("{repo}:{tag}"),
         None => repo.into(),
@@ -139,19 +131,4 @@ pub(crate) async fn remove(call: Call) -> Result<Reply> {
         .await?;
     let rows: Vec<_> = removed.iter().map(image::removal_to_wire).collect();
     reply::ok(&rows)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn repositories() {
-        assert_eq!(repository("busybox:latest"), "busybox");
-        assert_eq!(repository("127.0.0.1:5000/a/b"), "127.0.0.1:5000/a/b");
-        assert_eq!(
-            repository("127.0.0.1:5000/a/b:v1@sha256:00"),
-            "127.0.0.1:5000/a/b"
-        );
-    }
 }

@@ -4,10 +4,11 @@ use hyper::StatusCode;
 use orc_base::{Error, Kind, Result};
 use orc_host::network::{EndpointSpec, Network};
 use orc_host::swarm;
+use orc_spec::name_filter::NameFilter;
 
 use crate::convert::filter::{self, Filters, Label};
 use crate::convert::unsupported::{self, Section};
-use crate::convert::{endpoint, network, pattern};
+use crate::convert::{endpoint, network};
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
 use crate::wire::network as wire;
@@ -60,7 +61,7 @@ async fn overlays(call: &Call) -> Result<Vec<Network>> {
 }
 
 struct Wanted {
-    names: Vec<String>,
+    names: NameFilter,
     ids: Vec<String>,
     drivers: Vec<String>,
     labels: Vec<Label>,
@@ -72,7 +73,7 @@ struct Wanted {
 impl Wanted {
     fn of(mut filters: Filters) -> Result<Self> {
         let wanted = Self {
-            names: filters.take("name"),
+            names: NameFilter::new(&filters.take("name"))?,
             ids: filters.take("id"),
             drivers: filters.take("driver"),
             labels: filters.take_labels("label"),
@@ -97,7 +98,7 @@ impl Wanted {
             true => "builtin",
             false => "custom",
         };
-        filter::any(&self.names, |name| pattern::names(name, &spec.name))
+        self.names.matches(&spec.name)
             && filter::any(&self.ids, |id| network.id.starts_with(id))
             && filter::any(&self.drivers, |driver| driver == spec.driver)
             && filter::any(&self.scopes, |scope| scope == network::scope(network))

@@ -9,8 +9,9 @@ use orc_base::{Error, Result};
 use orc_host::Host;
 use orc_host::image::{Credentials, ImportSource, ImportTar, Progress};
 use orc_host::stream::Stream;
+use orc_spec::reference::familiar;
 
-use crate::convert::image::{auth_from_header, familiar};
+use crate::convert::image::auth_from_header;
 use crate::convert::progress::{self, Style};
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};

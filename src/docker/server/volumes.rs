@@ -6,9 +6,10 @@ use hyper::StatusCode;
 use orc_base::Result;
 use orc_host::container::ContainerFilter;
 use orc_host::volume::Volume;
+use orc_spec::name_filter::NameFilter;
 
 use crate::convert::filter::{self, Filters, Label};
-use crate::convert::{pattern, volume};
+use crate::convert::volume;
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
 use crate::wire::volume as wire;
@@ -34,7 +35,7 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
 }
 
 struct Wanted {
-    names: Vec<String>,
+    names: NameFilter,
     drivers: Vec<String>,
     labels: Vec<Label>,
     dangling: Option<bool>,
@@ -43,7 +44,7 @@ struct Wanted {
 impl Wanted {
     fn of(mut filters: Filters) -> Result<Self> {
         let wanted = Self {
-            names: filters.take("name"),
+            names: NameFilter::new(&filters.take("name"))?,
             drivers: filters.take("driver"),
             labels: filters.take_labels("label"),
             dangling: filters.take_flag("dangling")?,
@@ -53,11 +54,7 @@ impl Wanted {
     }
 
     fn matches(&self, volume: &Volume) -> bool {
-        (self.names.is_empty()
-            || self
-                .names
-                .iter()
-                .any(|name| pattern::names(name, &volume.name)))
+        self.names.matches(&volume.name)
             && (self.drivers.is_empty() || self.drivers.contains(&volume.driver))
             && self
                 .labels

@@ -1,13 +1,15 @@
 //! Text from outside never panics a reader, whatever it is.
 
 use bytes::BytesMut;
+use orc_spec::glob;
+use orc_spec::name_filter::NameFilter;
 use proptest::prelude::*;
 use tokio_util::codec::Decoder;
 
 use crate::convert::filter::{self, Filters};
 use crate::convert::image::auth_from_header;
 use crate::convert::mount::{bind_from_text, tmpfs_from_text};
-use crate::convert::{create, path, pattern, time};
+use crate::convert::{create, path, time};
 use crate::server::query::Query;
 use crate::server::route::{find, split_version};
 use crate::server::routes::ROUTES;
@@ -44,8 +46,8 @@ proptest! {
         let _ = auth_from_header(&text);
         let _ = bind_from_text(&text, &mut Vec::new());
         let _ = tmpfs_from_text("/t", &text);
-        let _ = pattern::fits(&text, &other);
-        let _ = pattern::names(&text, &other);
+        let _ = glob::matches(&text, &other);
+        let _ = NameFilter::new(&[&text]).map(|filter| filter.matches(&other));
         let _ = split_version(&text);
         let _ = find(&ROUTES, "GET", &text);
         if let Ok(filters) = Filters::parse(&text) {

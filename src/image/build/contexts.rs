@@ -66,7 +66,7 @@ pub(crate) async fn open(
             let opened = take(shared, archive).await;
             opened.context(|| "read the build context archive")
         }
-        ContextSource::Remote(url) if git::is_repository(url) => {
+        ContextSource::Remote(url) if orc_spec::git::is_git_context(url) => {
             let directory = shared.place.directory("repository")?;
             let tree =
                 git::check_out(url, None, true, &directory, &shared.http.config.proxies).await;

@@ -13,6 +13,7 @@ use tokio::process::Command;
 
 use orc_base::{Error, Kind, Result, fs};
 use orc_linux::root::Root;
+use orc_spec::git::Repository;
 
 use crate::registry::proxy::Proxies;
 
@@ -21,25 +22,6 @@ const PROGRAMS: [&str; 3] = ["/usr/bin/git", "/usr/local/bin/git", "/bin/git"];
 const PATIENCE: Duration = Duration::from_secs(15 * 60);
 /// How much of what git says is shown.
 const MAX_WORDS: usize = 500;
-
-/// A repository and what of it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Repository {
-    url: String,
-    reference: Option<String>,
-    directory: Option<String>,
-}
-
-/// Whether a context that someone names is a repository: what ends in `.git`, and what only git knows.
-pub(crate) fn is_repository(text: &str) -> bool {
-    let plain = text.split('#').next().unwrap_or_default();
-    match scheme(plain) {
-        Some("git" | "ssh") => true,
-        Some("http" | "https") => plain.trim_end_matches('/').ends_with(".git"),
-        Some(_) => false,
-        None => is_short(plain),
-    }
-}
 
 /// The same without a password, and short enough for a message.
 pub(crate) fn shown(url: &str) -> String {
@@ -55,7 +37,7 @@ pub(crate) async fn check_out(
     directory: &Path,
     proxies: &Proxies,
 ) -> Result<PathBuf> {
-    let repository = Repository::parse(url)?;
+    let repository = parse(url)?;
     let git = Git::new(directory, proxies.clone())?;
     git.run(&["init", "--quiet"]).await?;
     let wanted = repository.reference.as_deref().unwrap_or("HEAD");
@@ -72,7 +54,7 @@ pub(crate) async fn check_out(
     if !keep_git_dir {
         root.remove_all(".git")?;
     }
-    let Some(inside) = &repository.directory else {
+    let Some(inside) = &repository.path else {
         return Ok(git.tree);
     };
     let found = root.canonical(inside).map_err(|error| match error.kind() {
@@ -88,70 +70,19 @@ pub(crate) async fn check_out(
     }
 }
 
-impl Repository {
-    fn parse(text: &str) -> Result<Self> {
-        let wrong = |why: &str| Error::invalid(format!("`{}` {why}", shown(text)));
-        let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
-        match scheme(url) {
-            Some("git" | "ssh" | "http" | "https") => {
-                let parsed = reqwest::Url::parse(url).map_err(|error| wrong(&error.to_string()))?;
-                let host = parsed.host_str().unwrap_or_default();
-                if host.is_empty() || host.starts_with('-') || parsed.username().starts_with('-') {
-                    return Err(wrong("has no valid host"));
-                }
-            }
-            Some(_) => {
-                return Err(wrong(
-                    "has an unsupported scheme: expected https, http, ssh or git",
-                ));
-            }
-            None if is_short(url) => {}
-            None => return Err(wrong("is not a Git repository URL")),
+/// Parses a repository and checks its host again after URL decoding.
+fn parse(text: &str) -> Result<Repository> {
+    let repository: Repository = text.parse()?;
+    if repository.url.contains("://") {
+        let invalid = |why: &str| Error::invalid(format!("`{}` {why}", shown(text)));
+        let url =
+            reqwest::Url::parse(&repository.url).map_err(|error| invalid(&error.to_string()))?;
+        let host = url.host_str().unwrap_or_default();
+        if host.is_empty() || host.starts_with('-') || url.username().starts_with('-') {
+            return Err(invalid("has no valid host"));
         }
-        let strange = |c: char| c.is_control() || c.is_whitespace();
-        if url.contains(strange) {
-            return Err(wrong("contains whitespace or control characters"));
-        }
-        let (reference, directory) = match fragment.split_once(':') {
-            Some((reference, directory)) => (reference, Some(directory)),
-            None => (fragment, None),
-        };
-        if !is_reference(reference) {
-            return Err(wrong("has an invalid branch, tag or commit"));
-        }
-        let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-        Ok(Self {
-            url: url.to_owned(),
-            reference: some(reference),
-            directory: directory.and_then(some),
-        })
     }
-}
-
-fn scheme(text: &str) -> Option<&str> {
-    text.split_once("://").map(|(scheme, _)| scheme)
-}
-
-/// `user@host:path`.
-fn is_short(text: &str) -> bool {
-    let Some((who, path)) = text.split_once(':') else {
-        return false;
-    };
-    let Some((user, host)) = who.split_once('@') else {
-        return false;
-    };
-    let plain = |text: &str| {
-        let mut chars = text.chars();
-        chars.next().is_some_and(|c| c.is_ascii_alphanumeric())
-            && chars.all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
-    };
-    plain(user) && plain(host) && !path.is_empty() && !path.starts_with(['-', ':'])
-}
-
-/// What git would not take for an option, nor for an expression (git-check-ref-format(1)).
-fn is_reference(text: &str) -> bool {
-    let allowed = |c: char| c.is_alphanumeric() || "._/-+@".contains(c);
-    !text.starts_with(['-', '/']) && !text.contains("..") && text.chars().all(allowed)
+    Ok(repository)
 }
 
 struct Git {
@@ -255,42 +186,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_repositories_from_other_addresses() {
-        for text in [
-            "https://example.com/a/b.git",
-            "https://example.com/a/b.git#main:sub",
-            "git://example.com/x",
-            "ssh://git@example.com/x",
-            "git@example.com:a/b.git",
-        ] {
-            assert!(is_repository(text), "{text}");
-            Repository::parse(text).unwrap();
+    fn rejects_hosts_that_decode_to_options() {
+        assert!(parse("https://example.com/x.git").is_ok());
+        for text in ["https://%2dx/y.git", "ssh://[-x]/y"] {
+            assert!(parse(text).is_err(), "{text}");
         }
-        for text in ["https://example.com/a.tar.gz", "file:///x.git", ".", "a:b"] {
-            assert!(!is_repository(text), "{text}");
-        }
-    }
-
-    #[test]
-    fn nothing_becomes_an_option_or_a_program() {
-        for text in [
-            "ext::sh -c touch% /tmp/x.git",
-            "--upload-pack=touch /tmp/x",
-            "-oProxyCommand=x@host:path",
-            "ssh://-oProxyCommand=x/path",
-            "git@-oProxyCommand=x:path",
-            "git@host:-x",
-            "git@host::ext",
-            "https://example.com/x.git#--upload-pack=x",
-            "https://example.com/x.git#a..b",
-            "https://example.com/x.git#a b",
-            "https://example.com/x.git#$(x)",
-            "https://example.com/ x.git",
-            "file:///etc/x.git",
-        ] {
-            assert!(Repository::parse(text).is_err(), "{text}");
-        }
-        let parsed = Repository::parse("https://h/x.git#v1:../../etc").unwrap();
-        assert_eq!(parsed.directory.as_deref(), Some("../../etc"));
     }
 }

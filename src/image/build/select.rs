@@ -11,12 +11,12 @@
 use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Kind, Result};
+use orc_spec::glob::Glob;
 
 use crate::build::copy::Picked;
 use crate::build::place::base;
 use crate::build::stop::Stop;
 use crate::build::view::{Found, Keep, View, left_by, relative};
-use crate::dockerfile::glob::Glob;
 use crate::dockerfile::ignore::Ignore;
 
 /// How sources are looked for.

@@ -346,14 +346,7 @@ fn same_registry(key: &str, registry: &str) -> bool {
 
 /// The registry that a key stands for: keys are hosts or URLs, and Docker Hub has several.
 fn registry_of(key: &str) -> String {
-    let bare = key
-        .trim_start_matches("https://")
-        .trim_start_matches("http://");
-    let host = bare.split('/').next().unwrap_or(bare).to_ascii_lowercase();
-    match host.as_str() {
-        "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY.to_owned(),
-        _ => host,
-    }
+    orc_spec::reference::registry_host(&key.to_ascii_lowercase()).to_owned()
 }
 
 /// What a helper is asked for, and the key of a new entry.

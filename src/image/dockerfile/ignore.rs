@@ -5,8 +5,8 @@
 //! relative to the context, with `/` between their parts.
 
 use orc_base::{Context, Error, Result};
+use orc_spec::glob::Glob;
 
-use crate::dockerfile::glob::Glob;
 use crate::dockerfile::paths;
 
 /// The most bytes an ignore file may have.

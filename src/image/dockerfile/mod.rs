@@ -22,7 +22,6 @@ pub mod checks;
 pub mod environment;
 pub mod expand;
 mod flags;
-pub mod glob;
 pub(crate) mod heredoc;
 pub mod ignore;
 mod instructions;

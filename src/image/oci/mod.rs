@@ -1,8 +1,8 @@
 //! The OCI image formats, as checked types.
 
 pub mod config;
-pub mod digest;
 pub(crate) mod go_json;
 pub mod manifest;
 pub mod platform;
-pub mod reference;
+
+pub use orc_spec::{digest, reference};

@@ -151,7 +151,7 @@ fn published(service: &Service, port: &Port, notes: &mut Notes) -> Option<u16> {
         notes.service(name, key, &text);
     }
     match port.published.as_deref() {
-        None | Some("") => Some(port.target),
+        None | Some("" | "0") => Some(port.target),
         Some(text) => {
             let first = text.split('-').next().unwrap_or_default();
             if text.contains('-') {

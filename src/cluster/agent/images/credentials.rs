@@ -5,9 +5,9 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use orc_host::image::Credentials;
+use orc_spec::reference::{registry_host, resolve_registry};
 use serde_json::Value;
 
-use crate::agent::images::name::registry_of;
 use crate::agent::lower::given::Data;
 
 /// The accounts for the registry of an image, in the order of the secrets.
@@ -15,29 +15,17 @@ pub(crate) fn credentials<'s>(
     secrets: impl Iterator<Item = &'s Data>,
     image: &str,
 ) -> Vec<Credentials> {
-    let registry = registry_of(image);
+    let registry = registry_host(resolve_registry(image).0);
     let mut found = Vec::new();
     for secret in secrets {
         let parse = |key: &str| serde_json::from_slice::<Value>(secret.0.get(key)?).ok();
         let new = parse(".dockerconfigjson").map(|file| file["auths"].clone());
         let accounts = new.or_else(|| parse(".dockercfg")).unwrap_or_default();
         let accounts = accounts.as_object().into_iter().flatten();
-        let theirs = accounts.filter(|(server, _)| host(server) == registry);
+        let theirs = accounts.filter(|(server, _)| registry_host(server) == registry);
         found.extend(theirs.filter_map(|(_, account)| read(account)));
     }
     found
-}
-
-/// The registry that an entry is for: `https://index.docker.io/v1/` is `docker.io`.
-fn host(server: &str) -> &str {
-    let bare = server
-        .strip_prefix("https://")
-        .or_else(|| server.strip_prefix("http://"))
-        .unwrap_or(server);
-    match bare.split('/').next().unwrap_or(bare) {
-        "index.docker.io" | "registry-1.docker.io" => "docker.io",
-        host => host,
-    }
 }
 
 fn read(account: &Value) -> Option<Credentials> {

@@ -1,8 +1,7 @@
 //! Images of pods: from this machine, from another node, or from a registry.
 //!
-//! `source` decides where to ask, `credentials` as whom, `pull` asks; `name` is how references are compared.
+//! `source` decides where to ask, `credentials` as whom, `pull` asks.
 
 pub(crate) mod credentials;
-pub(crate) mod name;
 pub(crate) mod pull;
 pub(crate) mod source;

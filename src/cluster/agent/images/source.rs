@@ -5,8 +5,7 @@
 
 use orc_base::{Error, Result};
 use orc_host::image::Image;
-
-use crate::agent::images::name::full;
+use orc_spec::reference::normalize;
 
 /// Somebody who may have an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,10 +28,10 @@ pub(crate) fn sources(
     here: Option<&Image>,
     others: &Others,
 ) -> Result<Vec<Source>> {
-    let name = full(wanted);
+    let name = normalize(wanted);
     let theirs = others.iter().filter_map(|(node, images)| {
         let mut images = images.iter();
-        let found = images.find(|names| names.iter().any(|one| full(one) == name))?;
+        let found = images.find(|names| names.iter().any(|one| normalize(one) == name))?;
         Some((node, found.iter().any(|one| one.contains('@'))))
     });
     let theirs: Vec<(&String, bool)> = theirs.collect();

@@ -1,6 +1,7 @@
 //! Mounts and devices: `[source:]target[:options]`.
 
 use orc_base::Result;
+use orc_spec::mount::PROPAGATIONS;
 
 use crate::spec::short::int;
 use crate::spec::{Paths, is_windows_absolute};
@@ -84,7 +85,7 @@ fn apply_options(map: &mut Map, options: &str, is_bind: bool, place: &Node) {
             "ro" => map.set("read_only", Node::new(true, &place.span)),
             "nocopy" => nest(map, "volume", "nocopy", Value::Bool(true), place),
             "z" | "Z" if is_bind => nest(map, "bind", "selinux", option.into(), place),
-            "shared" | "rshared" | "slave" | "rslave" | "private" | "rprivate" if is_bind => {
+            _ if is_bind && PROPAGATIONS.contains(&option) => {
                 nest(map, "bind", "propagation", option.into(), place);
             }
             // `rw`, `cached`, `consistent`, `delegated` and unknown words change nothing, as in

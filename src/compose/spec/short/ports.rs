@@ -1,8 +1,7 @@
 //! Published ports: `[address:]published:target[/protocol]`, with ranges on either side.
 
-use std::net::IpAddr;
-
 use orc_base::{Error, Result};
+use orc_spec::port::{self, PortSpec};
 
 use crate::spec::{Paths, text_of};
 use crate::yaml::node::{Map, Node, Trail, Value};
@@ -25,11 +24,11 @@ pub(crate) fn spread(node: Node, trail: &Trail<'_>) -> Result<Vec<Node>> {
             ));
         }
     };
-    let ports = parse(&text).map_err(|error| trail.error(&node.span, error))?;
+    let ports = long_forms(&text, &node).map_err(|error| trail.error(&node.span, error))?;
     Ok(ports
         .into_iter()
-        .map(|port| Node {
-            value: port.into_map(&node).into(),
+        .map(|map| Node {
+            value: map.into(),
             span: node.span.clone(),
             mark: node.mark,
         })
@@ -49,13 +48,14 @@ pub(crate) fn finish(node: &mut Node, _: &Paths<'_>, trail: &Trail<'_>) -> Resul
     if let Some(published) = map.get("published").filter(|node| node.text().is_some()) {
         let text = published.text().unwrap_or_default();
         if !text.is_empty() && !text.contains('$') {
-            range(text).map_err(|error| trail.key("published").error(&published.span, error))?;
+            port::host_ports(text)
+                .map_err(|error| trail.key("published").error(&published.span, error))?;
         }
     }
     if let Some(ip) = map.get("host_ip").filter(|node| node.text().is_some()) {
         let text = ip.text().unwrap_or_default();
         if !text.is_empty() && !text.contains('$') {
-            address(text).map_err(|error| trail.key("host_ip").error(&ip.span, error))?;
+            port::host_ip(text).map_err(|error| trail.key("host_ip").error(&ip.span, error))?;
         }
     }
     let span = node.span.clone();
@@ -81,160 +81,51 @@ pub(crate) fn identity(node: &Node) -> String {
     )
 }
 
-#[derive(Debug, PartialEq, Eq)]
-struct Short {
-    host_ip: Option<String>,
-    published: Option<String>,
-    target: u16,
-    protocol: String,
-}
-
-impl Short {
-    fn into_map(self, place: &Node) -> Map {
-        let mut map = Map::default();
-        let text = |text: &str| Node::new(text, &place.span);
-        map.set("mode", text("ingress"));
-        map.set("target", Node::new(i128::from(self.target), &place.span));
-        map.set("protocol", text(&self.protocol));
-        if let Some(published) = &self.published {
-            map.set("published", text(published));
-        }
-        if let Some(host_ip) = &self.host_ip {
-            map.set("host_ip", text(host_ip));
-        }
-        map
-    }
-}
-
-fn parse(text: &str) -> Result<Vec<Short>> {
-    let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let protocol = protocol.to_ascii_lowercase();
-    if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
-        return Err(Error::invalid(format!(
-            "`{text}`: invalid proto: {protocol}"
-        )));
-    }
-    let (left, target) = match ports.rsplit_once(':') {
-        Some((left, target)) => (Some(left), target),
-        None => (None, ports),
-    };
-    if target.is_empty() {
-        return Err(Error::invalid(format!("`{text}`: no port specified")));
-    }
-    let (host_ip, published) = match left {
-        None => (None, None),
-        Some(left) => match left.rsplit_once(':') {
-            Some((ip, published)) => (Some(address(ip)?), non_empty(published)),
-            None => (None, non_empty(left)),
-        },
-    };
-    let (first, last) = range(target)?;
-    let count = usize::from(last - first) + 1;
-    if count > MAX_PORTS {
+/// The long syntax of each container port in `text`.
+fn long_forms(text: &str, node: &Node) -> Result<Vec<Map>> {
+    let spec: PortSpec = text.parse()?;
+    if spec.mappings().len() > MAX_PORTS {
         return Err(Error::exhausted(format!(
             "`{text}`: too many ports (limit {MAX_PORTS}): with `network_mode: host`, ports need not be published"
         )));
     }
-    let published = match published {
-        None => vec![None; count],
-        Some(published) => {
-            let (low, high) = range(published)?;
-            match usize::from(high - low) + 1 {
-                same if same == count => (low..=high).map(|port| Some(port.to_string())).collect(),
-                _ if count == 1 => vec![Some(published.to_owned())],
-                _ => {
-                    return Err(Error::invalid(format!(
-                        "`{text}`: invalid ranges specified for container and host ports"
-                    )));
-                }
-            }
+    let string = |text: &str| Node::new(text, &node.span);
+    let maps = spec.mappings().map(|(target, published)| {
+        let mut map = Map::default();
+        map.set("mode", string("ingress"));
+        map.set("target", Node::new(i128::from(target), &node.span));
+        map.set("protocol", string(spec.protocol()));
+        match published {
+            Some((low, high)) if low == high => map.set("published", string(&low.to_string())),
+            Some((low, high)) => map.set("published", string(&format!("{low}-{high}"))),
+            None => {}
         }
-    };
-    Ok((first..=last)
-        .zip(published)
-        .map(|(target, published)| Short {
-            host_ip: host_ip.clone(),
-            published,
-            target,
-            protocol: protocol.clone(),
-        })
-        .collect())
-}
-
-fn non_empty(text: &str) -> Option<&str> {
-    (!text.is_empty()).then_some(text)
-}
-
-/// An address, brackets of IPv6 taken off.
-fn address(text: &str) -> Result<String> {
-    let bare = text
-        .strip_prefix('[')
-        .and_then(|inner| inner.strip_suffix(']'))
-        .unwrap_or(text);
-    match bare.parse::<IpAddr>() {
-        Ok(_) => Ok(bare.to_owned()),
-        Err(_) => Err(Error::invalid(format!("invalid ip address: {bare}"))),
-    }
-}
-
-/// One port, or the first and the last of several.
-pub(crate) fn range(text: &str) -> Result<(u16, u16)> {
-    let port = |part: &str| match part.trim().parse::<u16>() {
-        Ok(0) | Err(_) => Err(Error::invalid(format!(
-            "invalid containerPort or hostPort: {text}: use a port from 1 to 65535 or a range"
-        ))),
-        Ok(port) => Ok(port),
-    };
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    match (port(first)?, port(last)?) {
-        (first, last) if first <= last => Ok((first, last)),
-        _ => Err(Error::invalid(format!("invalid port range: {text}"))),
-    }
+        if let Some(host_ip) = spec.host_ip() {
+            map.set("host_ip", string(host_ip));
+        }
+        map
+    });
+    Ok(maps.collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn check(text: &str) -> Vec<String> {
-        parse(text)
-            .unwrap()
-            .into_iter()
-            .map(|port| {
-                format!(
-                    "{}|{}|{}/{}",
-                    port.host_ip.unwrap_or_default(),
-                    port.published.unwrap_or_default(),
-                    port.target,
-                    port.protocol
-                )
-            })
-            .collect()
-    }
-
     #[test]
-    fn every_form() {
-        for (text, ports) in [
-            ("3000", vec!["||3000/tcp"]),
-            ("8000:80", vec!["|8000|80/tcp"]),
-            ("53:53/UDP", vec!["|53|53/udp"]),
-            ("127.0.0.1:8001:80", vec!["127.0.0.1|8001|80/tcp"]),
-            ("127.0.0.1::80", vec!["127.0.0.1||80/tcp"]),
-            ("[::1]:80:81", vec!["::1|80|81/tcp"]),
-            ("5000-5010:80", vec!["|5000-5010|80/tcp"]),
-            ("1-2:3-4", vec!["|1|3/tcp", "|2|4/tcp"]),
-            ("7-8", vec!["||7/tcp", "||8/tcp"]),
+    fn short_forms_become_long() {
+        for (text, expected) in [
+            ("3000", vec!["::3000/tcp"]),
+            ("0:80", vec![":0:80/tcp"]),
+            ("53:53/UDP", vec![":53:53/udp"]),
+            ("127.0.0.1::80/sctp", vec!["127.0.0.1::80/sctp"]),
+            ("[::0]:80:81", vec!["::0:80:81/tcp"]),
+            ("5000-5010:80", vec![":5000-5010:80/tcp"]),
+            ("1-2:3-4", vec![":1:3/tcp", ":2:4/tcp"]),
         ] {
-            assert_eq!(check(text), ports, "{text}");
-        }
-    }
-
-    #[test]
-    fn refusals() {
-        for bad in [
-            "", ":", "0", "65536", "a:80", "80:a", "1-2:3-5", "9-1", "x:1:2", "80/icmp", "1:2:3:4",
-        ] {
-            assert!(parse(bad).is_err(), "{bad}");
+            let node = Node::new(text, &Node::default().span);
+            let ports = spread(node, &Trail::ROOT).unwrap();
+            assert_eq!(ports.iter().map(identity).collect::<Vec<_>>(), expected);
         }
     }
 }

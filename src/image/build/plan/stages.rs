@@ -444,31 +444,11 @@ fn taken_by_mount(raw: &RawMount) -> Option<Option<&str>> {
 
 /// Whether a source of `ADD` is a download or a repository.
 pub(crate) fn is_remote(source: &str) -> bool {
-    is_url(source) || is_git(source)
+    is_url(source) || orc_spec::git::is_git_source(source)
 }
 
 fn is_url(source: &str) -> bool {
     source.starts_with("http://") || source.starts_with("https://")
-}
-
-/// `git://…`, `ssh://…`, `git@host:path`, and `https://….git`.
-pub(crate) fn is_git(source: &str) -> bool {
-    if source.starts_with("git://") || source.starts_with("ssh://") {
-        return true;
-    }
-    if is_url(source) {
-        let path = source.split(['#', '?']).next().unwrap_or_default();
-        return path.ends_with(".git");
-    }
-    let Some((user, rest)) = source.split_once('@') else {
-        return false;
-    };
-    let word = |text: &str, more: &str| {
-        let fine = |c: char| c.is_ascii_alphanumeric() || more.contains(c);
-        !text.is_empty() && text.chars().all(fine)
-    };
-    let host = rest.split_once(':').map(|(host, _)| host);
-    word(user, "-_") && host.is_some_and(|host| word(host, "-."))
 }
 
 /// A path of a tree: absolute and clean, whatever `..` is in it.

@@ -1,14 +1,15 @@
 //! Makes the step of a `COPY` or an `ADD`.
 
 use orc_base::{Error, Result};
+use orc_spec::git::is_git_source;
+use orc_spec::glob::Glob;
 
 use crate::build::chmod::Chmod;
 use crate::build::graph::{Copy, CopyFrom, InlineFile, Op, Source};
-use crate::build::plan::stages::{Origin, from_root, is_git, is_remote};
+use crate::build::plan::stages::{Origin, from_root, is_remote};
 use crate::build::plan::walk::{State, Walk};
 use crate::dockerfile::ast::{Location, Transfer};
 use crate::dockerfile::checks::Rule;
-use crate::dockerfile::glob::Glob;
 use crate::dockerfile::ignore::Ignore;
 use crate::dockerfile::paths;
 use crate::oci::digest::Digest;
@@ -77,7 +78,7 @@ fn check_checksum(transfer: &Transfer, checksum: &str) -> Result<()> {
     let ([source], true) = (&transfer.sources[..], transfer.heredocs.is_empty()) else {
         return Err(Error::invalid("--checksum requires exactly one source"));
     };
-    if is_git(source) {
+    if is_git_source(source) {
         let hex = checksum.bytes().all(|byte| byte.is_ascii_hexdigit());
         let length = (7..=64).contains(&checksum.len());
         return match hex && length {
@@ -130,7 +131,7 @@ fn tree(
 fn sources(transfer: &Transfer, add: bool, tree: Option<usize>) -> Vec<CopyFrom> {
     let mut from: Vec<CopyFrom> = Vec::new();
     for source in &transfer.sources {
-        if add && is_git(source) {
+        if add && is_git_source(source) {
             from.push(CopyFrom::Git {
                 url: source.clone(),
                 checksum: transfer.checksum.clone(),

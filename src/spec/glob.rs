@@ -140,6 +140,11 @@ impl Glob {
     }
 }
 
+/// Go's `path.Match`, as used by the `reference` filter of images. An invalid pattern matches nothing.
+pub fn matches(pattern: &str, text: &str) -> bool {
+    Glob::parse(pattern).is_ok_and(|glob| glob.matches(text))
+}
+
 /// Whether a text has characters that make it a pattern.
 pub fn has_wildcards(text: &str) -> bool {
     let mut chars = text.chars();
@@ -288,6 +293,25 @@ mod tests {
             "[]a]", "[-]", "[x-]", "[-x]", "[", "[^", "[^bc", "a[", "[a-b-c]", "a\\",
         ] {
             assert!(Glob::parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn image_reference_filters() {
+        for (pattern, text, expected) in [
+            ("busybox", "busybox:latest", false),
+            ("busy*", "busybox:latest", true),
+            ("*", "a/b", false),
+            ("*/b", "ä/b", true),
+            ("b?x:[0-9]*", "box:12", true),
+            ("b?x:[^0-9]*", "box:12", false),
+            // In Go, only `^` negates a class.
+            ("[!a]", "b", false),
+            ("", "", true),
+            ("", "a", false),
+            ("[", "a", false),
+        ] {
+            assert_eq!(matches(pattern, text), expected, "{pattern} {text}");
         }
     }
 

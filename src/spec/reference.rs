@@ -4,6 +4,9 @@
 //! are checked, so they can stand in a URL; none of them ever becomes a path on disk. `Display` is the
 //! canonical text, [`Reference::familiar`] the short one that Docker prints. Says nothing about whether
 //! such an image exists.
+//!
+//! The free functions apply the same rules to unvalidated text, such as an image ID or a name that
+//! the engine will check later.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use orc_base::{Error, Result};
 
-use crate::oci::digest::Digest;
+use crate::digest::Digest;
 
 /// The registry of names that do not say one.
 pub const DEFAULT_REGISTRY: &str = "docker.io";
@@ -76,19 +79,7 @@ impl Reference {
 
     /// [`Self::name`] as Docker prints it: `busybox`, `localhost:5000/a/b`.
     pub fn familiar_name(&self) -> String {
-        if *self.registry != *DEFAULT_REGISTRY {
-            return self.name();
-        }
-        let short = self
-            .repository
-            .strip_prefix(OFFICIAL)
-            .filter(|rest| !rest.contains('/'));
-        let short = short.unwrap_or(&self.repository);
-        // A first part that looks like a host would be read back as one.
-        match split_registry(short) {
-            (None, _) => short.into(),
-            (Some(_), _) => self.name(),
-        }
+        familiar(&self.name()).to_owned()
     }
 
     /// The whole reference as Docker prints it: `busybox:latest`.
@@ -156,22 +147,15 @@ fn parse(text: &str) -> std::result::Result<Reference, String> {
         ),
         None => (text, None),
     };
-    let (registry, path) = split_registry(rest);
+    let (registry, path) = resolve_registry(rest);
     let (path, tag) = match path.split_once(':') {
         Some((path, tag)) => (path, Some(tag)),
         None => (path, None),
     };
-    let registry = match registry {
-        None | Some("index.docker.io") => DEFAULT_REGISTRY,
-        Some(registry) => registry,
-    };
     check_registry(registry)?;
     check_repository(path)?;
     tag.map(check_tag).transpose()?;
-    let repository = match registry == DEFAULT_REGISTRY && !path.contains('/') {
-        true => format!("{OFFICIAL}{path}"),
-        false => path.to_owned(),
-    };
+    let repository = format!("{}{path}", implied_namespace(registry, path));
     if repository.len() > MAX_REPOSITORY {
         return Err(format!(
             "repository name must not exceed {MAX_REPOSITORY} characters"
@@ -187,6 +171,77 @@ fn parse(text: &str) -> std::result::Result<Reference, String> {
         tag: tag.map(Into::into),
         digest,
     })
+}
+
+/// Splits `name[:tag][@digest]` into its three parts.
+pub fn split(text: &str) -> (&str, Option<&str>, Option<&str>) {
+    let (rest, digest) = match text.split_once('@') {
+        Some((rest, digest)) => (rest, Some(digest)),
+        None => (text, None),
+    };
+    match rest.rsplit_once(':') {
+        Some((name, tag)) if !tag.contains('/') => (name, Some(tag), digest),
+        _ => (rest, None, digest),
+    }
+}
+
+/// Adds the default registry, namespace and tag, so that names can be compared. An image ID
+/// (`sha256:…`) is returned unchanged.
+pub fn normalize(text: &str) -> String {
+    if text.starts_with("sha256:") {
+        return text.to_owned();
+    }
+    let (registry, path) = resolve_registry(text);
+    let namespace = implied_namespace(registry, path);
+    match split(path) {
+        (_, None, None) => format!("{registry}/{namespace}{path}:{DEFAULT_TAG}"),
+        _ => format!("{registry}/{namespace}{path}"),
+    }
+}
+
+/// Removes the default registry and namespace, as Docker does when it prints a name.
+pub fn familiar(text: &str) -> &str {
+    let (DEFAULT_REGISTRY, path) = resolve_registry(text) else {
+        return text;
+    };
+    let official = path
+        .strip_prefix(OFFICIAL)
+        .filter(|rest| !rest.contains('/'));
+    let short = official.unwrap_or(path);
+    // A first component that looks like a host would be parsed as one.
+    if split_registry(short).0.is_some() {
+        text
+    } else {
+        short
+    }
+}
+
+/// Splits a name into its registry, which defaults to Docker Hub, and the rest.
+pub fn resolve_registry(text: &str) -> (&str, &str) {
+    match split_registry(text) {
+        (None | Some("index.docker.io"), path) => (DEFAULT_REGISTRY, path),
+        (Some(registry), path) => (registry, path),
+    }
+}
+
+/// The registry of a login address or a `config.json` key, which can be a host or a URL. All of Docker
+/// Hub's hosts give [`DEFAULT_REGISTRY`].
+pub fn registry_host(server: &str) -> &str {
+    let bare = server
+        .trim_start_matches("https://")
+        .trim_start_matches("http://");
+    match bare.split('/').next().unwrap_or(bare) {
+        "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY,
+        host => host,
+    }
+}
+
+fn implied_namespace(registry: &str, path: &str) -> &'static str {
+    if registry == DEFAULT_REGISTRY && !path.contains('/') {
+        OFFICIAL
+    } else {
+        ""
+    }
 }
 
 /// Takes the part before the first slash for a host when it could not be part of a repository:
@@ -289,11 +344,12 @@ fn check_tag(tag: &str) -> std::result::Result<(), String> {
         && tag
             .bytes()
             .all(|byte| word(byte) || matches!(byte, b'.' | b'-'));
-    match valid {
-        true => Ok(()),
-        false => Err(format!(
+    if valid {
+        Ok(())
+    } else {
+        Err(format!(
             "a tag must contain only letters, digits, `_`, `.` and `-`, must not start with `.` or `-`, and must not exceed {MAX_TAG} characters"
-        )),
+        ))
     }
 }
 
@@ -404,6 +460,7 @@ mod tests {
         ] {
             let reference = Reference::parse(text).unwrap();
             assert_eq!(reference.to_string(), canonical, "{text}");
+            assert_eq!(normalize(text), canonical, "{text}");
             assert_eq!(reference.familiar(), familiar, "{text}");
             assert_eq!(Reference::parse(&reference.familiar()).unwrap(), reference);
             assert_eq!(Reference::parse(canonical).unwrap(), reference);
@@ -417,6 +474,33 @@ mod tests {
         assert_eq!(both.tag(), Some("tag"));
         assert_eq!(both.version(), &digest[1..]);
         assert_eq!(both.to_string(), format!("localhost:5000/a/b:tag{digest}"));
+    }
+
+    #[test]
+    fn handles_unvalidated_names() {
+        for (text, normalized) in [
+            ("org/app@sha256:1", "docker.io/org/app@sha256:1"),
+            ("redis:7@sha256:1", "docker.io/library/redis:7@sha256:1"),
+            ("reg:5000/app", "reg:5000/app:latest"),
+            ("registry-1.docker.io/a", "registry-1.docker.io/a:latest"),
+            ("sha256:12", "sha256:12"),
+        ] {
+            assert_eq!(normalize(text), normalized);
+        }
+        for (text, short) in [
+            ("docker.io/library/busybox:1", "busybox:1"),
+            ("index.docker.io/me/app", "me/app"),
+            ("docker.io/library/a/b", "library/a/b"),
+            ("docker.io/a.b/c", "docker.io/a.b/c"),
+            ("127.0.0.1:5000/library/a", "127.0.0.1:5000/library/a"),
+        ] {
+            assert_eq!(familiar(text), short);
+        }
+        assert_eq!(split("reg:5000/a/b"), ("reg:5000/a/b", None, None));
+        assert_eq!(
+            split("reg:5000/a:v1@sha256:0"),
+            ("reg:5000/a", Some("v1"), Some("sha256:0"))
+        );
     }
 
     #[test]
