@@ -15,8 +15,6 @@ mod daemon;
 mod nss;
 mod storage;
 
-use orc_ui as ui;
-
 fn main() {
     let words: Vec<std::ffi::OsString> = std::env::args_os().collect();
     if words.get(1).is_some_and(|word| word == "launcher") {

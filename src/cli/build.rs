@@ -25,9 +25,9 @@ use crate::cli::parse::build::{self as parse, Output, SecretFrom};
 use crate::cli::parse::mount::absolute;
 use crate::cli::parse::{env, limits, network};
 use crate::cli::session::Session;
-use crate::ui::build::Display;
-use crate::ui::out;
-use crate::ui::progress::{Mode, TICK};
+use orc_ui::build::Display;
+use orc_ui::out;
+use orc_ui::progress::{Mode, TICK};
 
 impl Build {
     /// Builds, prints the id when `quiet`, and does what the outputs ask for.

@@ -26,7 +26,7 @@ use crate::cli::swarm::{self, nodes, why};
 use crate::cli::system::daemon::Daemon;
 use crate::cli::system::{self, doctor};
 use crate::cli::{groups, help, inspect, lab, networks, usage, volumes};
-use crate::ui::{error, out};
+use orc_ui::{error, out};
 
 /// A container engine with built-in Compose, Swarm and Kubernetes
 #[derive(Debug, Parser)]

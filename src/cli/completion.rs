@@ -6,7 +6,7 @@ use clap::{Args, Command, ValueEnum};
 use orc_base::Context;
 
 use crate::cli::failure::{OK, Outcome};
-use crate::ui::out;
+use orc_ui::out;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \

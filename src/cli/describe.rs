@@ -8,8 +8,8 @@ use orc_host::image::Image;
 use orc_host::network::{Network, PublishedPort};
 use orc_host::volume::Volume;
 
-use crate::ui::format::{Column, Row};
-use crate::ui::table::ellipsis;
+use orc_ui::format::{Column, Row};
+use orc_ui::table::ellipsis;
 
 /// The usual columns of `ps`.
 pub(crate) const CONTAINERS: &[Column] = &[

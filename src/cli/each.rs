@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use orc_base::Result;
 
 use crate::cli::failure::{Failure, OK, Outcome};
-use crate::ui::{error, out};
+use orc_ui::{error, out};
 
 /// Does `deed` for each name. Prints what each returns, and each error; fails when one failed.
 pub(crate) async fn each<F>(names: &[String], deed: impl Fn(String) -> F) -> Outcome

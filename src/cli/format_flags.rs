@@ -3,7 +3,7 @@
 use clap::Args;
 use orc_base::Result;
 
-use crate::ui::format::Format;
+use orc_ui::format::Format;
 
 /// How the rows are printed.
 #[derive(Debug, Clone, Default, Args)]

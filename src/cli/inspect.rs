@@ -14,8 +14,8 @@ use crate::cli::failure::{Failure, OK, Outcome};
 use crate::cli::image::platform::PlatformFlag;
 use crate::cli::networks;
 use crate::cli::session::Session;
-use crate::ui::template::Node;
-use crate::ui::{error, escape, out, render, template, terminal};
+use orc_ui::template::Node;
+use orc_ui::{error, escape, out, render, template, terminal};
 
 /// What kind of thing a name is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

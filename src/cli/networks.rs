@@ -14,7 +14,7 @@ use crate::cli::inspect;
 use crate::cli::parse::{env, filter, network};
 use crate::cli::session::Session;
 use crate::cli::system::prune;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Manage networks
 #[derive(Debug, Subcommand)]

@@ -17,9 +17,9 @@ use orc_project::remote::fetcher::Fetcher;
 use crate::cli::compose::settings::Settings;
 use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::session::Session;
-use crate::ui::color::Ansi;
-use crate::ui::progress::Mode;
-use crate::ui::{error, out, status};
+use orc_ui::color::Ansi;
+use orc_ui::progress::Mode;
+use orc_ui::{error, out, status};
 
 /// More of a Compose file on standard input is not read.
 const MAX_STDIN_BYTES: u64 = 8 << 20;

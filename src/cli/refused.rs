@@ -31,6 +31,22 @@ const COMMANDS: &[(&str, &str)] = &[
     ("volume update", CLUSTER_VOLUMES),
 ];
 
+/// The commands of the buildx plugin that `orc builder` lacks.
+const BUILDX: &[&str] = &[
+    "bake",
+    "create",
+    "dial-stdio",
+    "du",
+    "history",
+    "imagetools",
+    "inspect",
+    "ls",
+    "rm",
+    "stop",
+    "use",
+    "version",
+];
+
 /// Flags: the commands that have them, what they are called, and why they are refused.
 const FLAGS: &[(&[&str], &[&str], &str)] = &[
     (&[""], &["--config"], "set DOCKER_CONFIG to the directory"),
@@ -233,6 +249,12 @@ const OTHER_NAMES: &[(&str, &str)] = &[
 
 /// Why there is no such command; `words` are those of a command line, without `orc`.
 pub(crate) fn command(words: &str) -> Option<&'static str> {
+    let buildx = words
+        .strip_prefix("builder ")
+        .or(words.strip_prefix("buildx "));
+    if buildx.is_some_and(|verb| BUILDX.contains(&verb)) {
+        return Some("orc has one built-in builder, with the commands `build` and `prune`");
+    }
     COMMANDS
         .iter()
         .find(|(name, _)| *name == words)

@@ -17,7 +17,7 @@ use orc_host::swarm::{
 use crate::cli::container::run::read_file;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Between two looks at a root certificate on its way.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(500);

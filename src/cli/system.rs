@@ -14,8 +14,8 @@ use serde_json::json;
 use crate::cli::connect;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::format::{Format, Row};
-use crate::ui::{escape, out};
+use orc_ui::format::{Format, Row};
+use orc_ui::{escape, out};
 
 /// Manage disk usage, storage checks and the systemd service
 #[derive(Debug, Subcommand)]

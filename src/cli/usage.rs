@@ -7,7 +7,7 @@ use clap::{ArgAction, Command, Error, FromArgMatches};
 use orc_base::spelling;
 
 use crate::cli::refused;
-use crate::ui::error;
+use orc_ui::error;
 
 /// Docker's exit code for wrong flags.
 const WRONG_FLAGS: u8 = 125;

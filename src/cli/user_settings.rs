@@ -18,7 +18,7 @@ use orc_image::credentials::config_file::{ClientConfig, default_file};
 use orc_image::oci::reference::Reference;
 
 use crate::cli::build::base_images;
-use crate::ui::out;
+use orc_ui::out;
 
 /// How many credential helpers run at once for a build.
 const MAX_LOOKUPS: usize = 8;

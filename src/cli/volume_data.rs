@@ -12,7 +12,7 @@ use orc_host::swarm::volumes::{ClusterVolume, MoveEvent, VolumeState};
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::image::transfer;
 use crate::cli::session::Session;
-use crate::ui::{escape, out, terminal};
+use orc_ui::{escape, out, terminal};
 
 /// Write a volume's contents to a tar archive
 #[derive(Debug, Args)]

@@ -16,8 +16,8 @@ use crate::cli::parse::{env, filter};
 use crate::cli::session::Session;
 use crate::cli::system::prune;
 use crate::cli::volume_data;
-use crate::ui::format::{Column, Row};
-use crate::ui::out;
+use orc_ui::format::{Column, Row};
+use orc_ui::out;
 
 /// Manage volumes
 #[derive(Debug, Subcommand)]

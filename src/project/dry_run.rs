@@ -6,6 +6,7 @@
 use orc_compose::plan::Plan;
 use orc_ui::progress::Mode;
 use orc_ui::{escape, out, terminal};
+use rustix::fs::fstat;
 
 /// What stands before each line of docker compose's progress when nothing is done.
 const PREFIX: &str = " DRY-RUN MODE - ";
@@ -14,15 +15,23 @@ const PREFIX: &str = " DRY-RUN MODE - ";
 pub(crate) fn show(plan: &Plan, mode: Mode) {
     let steps = plan.to_string();
     let text = escape::text(&steps);
-    out::bytes(text.as_bytes());
     let plain = match mode {
         Mode::Plain => true,
         Mode::Auto => !terminal::stderr_is_terminal(),
         Mode::Tty | Mode::Json | Mode::Quiet => false,
     };
+    if !plain || !streams_are_one_file() {
+        out::bytes(text.as_bytes());
+    }
     if plain {
         text.lines().for_each(|line| out::note(&prefixed(line)));
     }
+}
+
+/// As after `2>&1`, where the reader would get each step twice.
+fn streams_are_one_file() -> bool {
+    let (stdout, stderr) = (fstat(std::io::stdout()), fstat(std::io::stderr()));
+    matches!((stdout, stderr), (Ok(a), Ok(b)) if (a.st_dev, a.st_ino) == (b.st_dev, b.st_ino))
 }
 
 fn prefixed(step: &str) -> String {

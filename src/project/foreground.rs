@@ -15,6 +15,7 @@ use orc_host::container::{Container, ContainerFilter};
 use orc_host::stream::LogOptions;
 use orc_ui::color::Ansi;
 use orc_ui::prefix::Prefixes;
+use orc_ui::progress::Mode;
 use orc_ui::{escape, out};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -318,17 +319,25 @@ impl<'a> Foreground<'a> {
             services: services.clone(),
             timeout: self.up.timeout,
         });
-        let plan = self.work.plan(&goal).await?;
+        // Containers still print, and a live display would leave a stale frame above each line.
+        let mut work = Work {
+            host: self.work.host.clone(),
+            ..*self.work
+        };
+        if matches!(work.options.progress, Mode::Auto | Mode::Tty) {
+            work.options.progress = Mode::Plain;
+        }
+        let plan = work.plan(&goal).await?;
         tokio::select! {
-            stopped = stop_and_show(self.work, &plan, follower) => return stopped,
+            stopped = stop_and_show(&work, &plan, follower) => return stopped,
             () = self.signals.next() => {}
         }
         let goal = Goal::Kill(Kill {
             services,
             ..Kill::default()
         });
-        let plan = self.work.plan(&goal).await?;
-        self.work.carry_out(&plan, "kill").await
+        let plan = work.plan(&goal).await?;
+        work.carry_out(&plan, "kill").await
     }
 
     async fn code_of_service(&self) -> Result<Option<i32>> {

@@ -66,6 +66,11 @@ impl Line {
         }
     }
 
+    /// Whether this is a step on `subject` that succeeded.
+    pub(crate) fn is_done_with(&self, subject: &str) -> bool {
+        matches!(self.end, Some((Ended::Well, _))) && self.subject == subject
+    }
+
     /// Takes in what happened.
     pub(crate) fn take(&mut self, event: OperationEvent, now: Instant) {
         let elapsed = now.duration_since(self.began);

@@ -58,6 +58,21 @@ struct State {
     builds: BTreeMap<usize, Plain>,
 }
 
+impl State {
+    /// Each subject has one line: a container that was created and then started shows only the start.
+    fn take(&mut self, event: OperationEvent, now: Instant) {
+        let id = event.id;
+        let line = self
+            .lines
+            .entry(id)
+            .or_insert_with(|| Line::new(&event.subject, now));
+        let subject = event.subject.clone();
+        line.take(event, now);
+        self.lines
+            .retain(|other, line| *other == id || !line.is_done_with(&subject));
+    }
+}
+
 impl Progress {
     /// A display for `what`, the verb in the header.
     pub fn new(mode: Mode, ansi: Ansi, what: &str) -> Self {
@@ -93,6 +108,22 @@ impl Progress {
         });
     }
 
+    /// Ends the live line of a transfer. The other modes have printed its last status already.
+    pub fn end_transfer(&self, subject: &str, succeeded: bool) {
+        if self.mode == Mode::Tty {
+            self.live(OperationEvent {
+                id: 0,
+                subject: subject.to_owned(),
+                text: "Done".to_owned(),
+                phase: if succeeded {
+                    Phase::Done
+                } else {
+                    Phase::Failed(String::new())
+                },
+            });
+        }
+    }
+
     /// Draws the final state.
     pub fn finish(&self) {
         if self.mode == Mode::Tty {
@@ -117,11 +148,7 @@ impl Progress {
             self.erase(&mut state);
             status::line(&said(service, line));
         }
-        let line = state
-            .lines
-            .entry(event.id)
-            .or_insert_with(|| Line::new(&event.subject, Instant::now()));
-        line.take(event, Instant::now());
+        state.take(event, Instant::now());
         self.draw(&mut state, false);
     }
 
@@ -287,5 +314,34 @@ impl Observer for Progress {
             (Mode::Quiet, _) => {}
             (Mode::Plain | Mode::Auto, _) => self.plain(&event),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_step_replaces_the_finished_one_of_its_subject() {
+        let mut state = State::default();
+        for (id, subject, phase) in [
+            (0, "Container a", Phase::Done),
+            (1, "Container b", Phase::Failed(String::new())),
+            (2, "Container c", Phase::Done),
+            (3, "Container a", Phase::Started),
+            (4, "Container b", Phase::Started),
+        ] {
+            let (subject, text) = (subject.to_owned(), String::new());
+            state.take(
+                OperationEvent {
+                    id,
+                    subject,
+                    text,
+                    phase,
+                },
+                Instant::now(),
+            );
+        }
+        assert_eq!(Vec::from_iter(state.lines.into_keys()), [1, 2, 3, 4]);
     }
 }

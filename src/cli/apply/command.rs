@@ -18,9 +18,9 @@ use serde_json::json;
 use crate::cli::cluster::reach::ClusterFlags;
 use crate::cli::failure::{Failure, OK, Outcome, or_interrupted};
 use crate::cli::session::Session;
-use crate::ui::color::Ansi;
-use crate::ui::progress::{Mode, Progress};
-use crate::ui::{error, out};
+use orc_ui::color::Ansi;
+use orc_ui::progress::{Mode, Progress};
+use orc_ui::{error, out};
 
 /// Dry-run modes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -11,7 +11,7 @@ use crate::cli::apply::command::FileFlags;
 use crate::cli::cluster::reach::ClusterFlags;
 use crate::cli::failure::{Failure, OK, Outcome, or_interrupted};
 use crate::cli::session::Session;
-use crate::ui::{error, out};
+use orc_ui::{error, out};
 
 /// Delete the Kubernetes objects defined in manifests
 #[derive(Debug, Clone, Args)]

@@ -5,7 +5,7 @@
 use clap::Args;
 
 use crate::cli::image::trust::TrustFlag;
-use crate::ui::progress::Mode;
+use orc_ui::progress::Mode;
 
 /// Build an image from a Dockerfile
 #[derive(Debug, Default, Clone, Args)]

@@ -14,7 +14,7 @@ use tokio_util::io::StreamReader;
 use crate::cli::image::pull::follow;
 use crate::cli::image::transfer::save;
 use crate::cli::parse::build::{Output, Target};
-use crate::ui::progress::Mode;
+use orc_ui::progress::Mode;
 
 /// Does what one output asks for.
 pub(crate) async fn carry_out(

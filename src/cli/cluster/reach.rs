@@ -14,7 +14,7 @@ use orc_base::Result;
 use orc_host::swarm::LocalState;
 
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Cluster selection flags.
 #[derive(Debug, Clone, Default, Args)]

@@ -13,7 +13,7 @@ use crate::cli::compose::watch::Watch;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::{escape, out};
+use orc_ui::{escape, out};
 
 /// Run experimental Docker Compose commands
 #[derive(Debug, Subcommand)]

@@ -17,8 +17,8 @@ use crate::cli::describe;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::format::{Column, Format, Row};
-use crate::ui::{escape, out};
+use orc_ui::format::{Column, Format, Row};
+use orc_ui::{escape, out};
 
 /// Convert the project to other formats
 #[derive(Debug, Subcommand)]

@@ -15,8 +15,8 @@ use crate::cli::image::pull::follow;
 use crate::cli::parse::{build as parse, env};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::out;
-use crate::ui::progress::Mode;
+use orc_ui::out;
+use orc_ui::progress::Mode;
 
 /// Build the project's images
 #[derive(Debug, Args)]

@@ -15,8 +15,8 @@ use orc_project::pin::pinned;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::out;
-use crate::ui::table::Table;
+use orc_ui::out;
+use orc_ui::table::Table;
 
 /// Output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

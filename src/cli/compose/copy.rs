@@ -17,7 +17,7 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::copy::{self as word, End};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Copy files between a service container and the local filesystem
 #[derive(Debug, Args)]

@@ -11,7 +11,7 @@ use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::cli::stacks::remove::{down, until_gone};
-use crate::ui::progress::Progress;
+use orc_ui::progress::Progress;
 
 /// Which images to remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

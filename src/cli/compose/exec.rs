@@ -15,7 +15,7 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::detach::DetachKeys;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::terminal;
+use orc_ui::terminal;
 
 /// Run a command in a running service container
 #[derive(Debug, Args)]

@@ -7,7 +7,7 @@ use orc_compose::output::render::document;
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// More containers are not put into one file.
 const MAX_CONTAINERS: usize = 1_000;

@@ -8,7 +8,7 @@ use orc_compose::graph::{self, Picture};
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
-use crate::ui::{escape, out};
+use orc_ui::{escape, out};
 
 /// Graph formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]

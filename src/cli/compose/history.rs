@@ -10,8 +10,8 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::format_flags::FormatFlags;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::format::{Column, Format, Row};
-use crate::ui::{escape, out};
+use orc_ui::format::{Column, Format, Row};
+use orc_ui::{escape, out};
 
 /// Show the project's revision history, with the Compose file and images of each revision
 #[derive(Debug, Args)]

@@ -5,7 +5,7 @@ use orc_compose::lint;
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
-use crate::ui::{escape, out};
+use orc_ui::{escape, out};
 
 /// The exit code when there is something to say; errors have the same one, as they are no less.
 const REMARKS: u8 = 1;

@@ -20,8 +20,8 @@ use crate::cli::parse::filter;
 use crate::cli::project::ProjectFlags;
 use crate::cli::service::tasks::TaskFlags;
 use crate::cli::session::Session;
-use crate::ui::format::{Column, Format, Row};
-use crate::ui::out;
+use orc_ui::format::{Column, Format, Row};
+use orc_ui::out;
 
 /// List the project's containers
 #[derive(Debug, Args)]
@@ -219,7 +219,7 @@ impl Ls {
         if self.quiet {
             projects
                 .keys()
-                .for_each(|name| out::line(&crate::ui::escape::line(name)));
+                .for_each(|name| out::line(&orc_ui::escape::line(name)));
             return Ok(OK);
         }
         let rows: Vec<Row> = projects

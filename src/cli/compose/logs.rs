@@ -19,9 +19,9 @@ use crate::cli::container::target;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::color::Ansi;
-use crate::ui::out;
-use crate::ui::prefix::Prefixes;
+use orc_ui::color::Ansi;
+use orc_ui::out;
+use orc_ui::prefix::Prefixes;
 
 /// Show container logs
 #[derive(Debug, Default, Args)]

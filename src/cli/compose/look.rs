@@ -21,7 +21,7 @@ use crate::cli::failure::{OK, Outcome, exit_code};
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::{escape, out, prefix};
+use orc_ui::{escape, out, prefix};
 
 /// Show the processes running in the project's containers
 #[derive(Debug, Args)]

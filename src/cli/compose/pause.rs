@@ -13,8 +13,8 @@ use orc_project::names;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::out;
-use crate::ui::progress::Progress;
+use orc_ui::out;
+use orc_ui::progress::Progress;
 
 /// Pause the project's containers
 #[derive(Debug, Args)]

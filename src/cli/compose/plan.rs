@@ -13,7 +13,7 @@ use crate::cli::compose::up::MakeFlags;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::{escape, out};
+use orc_ui::{escape, out};
 
 /// The exit code when there is something to do.
 const TO_DO: u8 = 2;

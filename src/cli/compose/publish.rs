@@ -21,8 +21,8 @@ use orc_project::transfer::{images, push};
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::prompt;
-use crate::ui::{escape, out, terminal};
+use orc_ui::prompt;
+use orc_ui::{escape, out, terminal};
 
 /// OCI image specification versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

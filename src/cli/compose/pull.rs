@@ -11,8 +11,8 @@ use crate::cli::compose::up::Pull as When;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::out;
-use crate::ui::progress::Mode;
+use orc_ui::out;
+use orc_ui::progress::Mode;
 
 /// Pull the project's images
 #[derive(Debug, Args)]

@@ -6,8 +6,8 @@ use orc_project::transfer::{images, push};
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::out;
-use crate::ui::progress::Mode;
+use orc_ui::out;
+use orc_ui::progress::Mode;
 
 /// Push the images that the project builds
 #[derive(Debug, Args)]

@@ -13,7 +13,7 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Roll back to the Compose file and image digests of a previous revision
 #[derive(Debug, Args)]

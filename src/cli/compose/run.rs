@@ -24,7 +24,7 @@ use crate::cli::parse::{mount, port};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::cli::stacks;
-use crate::ui::{out, terminal};
+use orc_ui::{out, terminal};
 
 /// Run a one-off command in a new service container
 #[derive(Debug, Args)]
@@ -170,7 +170,7 @@ impl Run {
             return Err(Error::invalid("a service is required").into());
         };
         if self.quiet || self.quiet_build {
-            flags.progress = crate::ui::progress::Mode::Quiet;
+            flags.progress = orc_ui::progress::Mode::Quiet;
         }
         let named = std::slice::from_ref(service);
         let project = flags.load_to_make(session, named, false).await?;

@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use orc_base::{Error, Result};
 use orc_compose::load::{self, LoadOptions};
 
-use crate::ui::status::is_yes;
+use orc_ui::status::is_yes;
 
 /// What `.env` says and the environment does not.
 #[derive(Debug, Clone, Default)]
@@ -76,7 +76,7 @@ impl From<&[(&str, &str)]> for Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ui::color::Ansi;
+    use orc_ui::color::Ansi;
 
     #[test]
     fn each_kind_of_value() {

@@ -28,7 +28,7 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::copy::End;
 use crate::cli::parse::detach::DetachKeys;
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// What marks such an image: docker compose's label and its value.
 const LABEL: (&str, &str) = ("com.docker.compose.bridge", "transformation");

@@ -29,10 +29,10 @@ use crate::cli::failure::{Failure, INTERRUPTED, OK, Outcome, exit_code, or_inter
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::color::Ansi;
-use crate::ui::out;
-use crate::ui::prefix::Prefixes;
-use crate::ui::progress::Mode;
+use orc_ui::color::Ansi;
+use orc_ui::out;
+use orc_ui::prefix::Prefixes;
+use orc_ui::progress::Mode;
 
 /// Image pull policies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -12,7 +12,7 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::prompt;
+use orc_ui::prompt;
 
 /// Brings the project to a goal.
 async fn reach(
@@ -171,7 +171,7 @@ impl Rm {
         let _lock = work.lock(session).await?;
         let plan = work.plan(&goal).await?;
         if plan.is_empty() {
-            crate::ui::out::note("No stopped containers");
+            orc_ui::out::note("No stopped containers");
             return Ok(OK);
         }
         let what = format!("This will remove containers of project {}.", project.name);

@@ -18,7 +18,7 @@ use crate::cli::compose::provide::provided;
 use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::{escape, out};
+use orc_ui::{escape, out};
 
 /// Start the project and watch its files for changes, as configured in `develop.watch`
 #[derive(Debug, Clone, Args)]

@@ -10,7 +10,7 @@ use orc_host::archive::{ChangeKind, CommitSpec};
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::image::transfer::save;
 use crate::cli::session::Session;
-use crate::ui::{escape, out, terminal};
+use orc_ui::{escape, out, terminal};
 
 /// Create an image from a container's changes
 #[derive(Debug, Args)]

@@ -23,8 +23,8 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::image::transfer::pieces;
 use crate::cli::parse::copy::{self, End, Is, Source, Target};
 use crate::cli::session::Session;
-use crate::ui::out;
 use orc_engine::tar_stream::tar_stream;
+use orc_ui::out;
 
 /// `S_IFMT` and two of its values (inode(7)).
 const KIND: u32 = 0o170_000;

@@ -13,7 +13,7 @@ use crate::cli::parse::detach::DetachKeys;
 use crate::cli::parse::env;
 use crate::cli::project::ServiceFlags;
 use crate::cli::session::Session;
-use crate::ui::terminal;
+use orc_ui::terminal;
 
 /// Run a command in a running container
 #[derive(Debug, Args)]

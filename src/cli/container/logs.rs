@@ -12,7 +12,7 @@ use crate::cli::container::target::{self, Target};
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::{ProjectFlags, ServiceFlags};
 use crate::cli::session::Session;
-use crate::ui::{out, prefix};
+use orc_ui::{out, prefix};
 
 /// Show the logs of a container
 #[derive(Debug, Args)]

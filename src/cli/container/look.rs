@@ -10,9 +10,9 @@ use serde_json::json;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::{filter, time};
 use crate::cli::session::Session;
-use crate::ui::format::{Format, Row};
-use crate::ui::table::Table;
-use crate::ui::{escape, out, prefix};
+use orc_ui::format::{Format, Row};
+use orc_ui::table::Table;
+use orc_ui::{escape, out, prefix};
 
 /// List the processes running in a container
 #[derive(Debug, Args)]

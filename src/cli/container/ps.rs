@@ -11,7 +11,7 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::format_flags::FormatFlags;
 use crate::cli::parse::filter;
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// List containers
 #[derive(Debug, Args)]

@@ -20,8 +20,8 @@ use crate::cli::image::pull;
 use crate::cli::parse::detach::DetachKeys;
 use crate::cli::parse::env::MAX_FILE_BYTES;
 use crate::cli::session::Session;
-use crate::ui::out;
-use crate::ui::progress::Mode;
+use orc_ui::out;
+use orc_ui::progress::Mode;
 
 /// What `--attach` takes.
 const STREAMS: [&str; 6] = ["stdin", "stdout", "stderr", "STDIN", "STDOUT", "STDERR"];
@@ -192,7 +192,7 @@ pub(crate) async fn create(
                     orc_image::oci::reference::Reference::parse(&spec.image)?;
                     out::note(&format!(
                         "image {} not found locally: pulling it",
-                        crate::ui::escape::line(&spec.image)
+                        orc_ui::escape::line(&spec.image)
                     ));
                     if let Err(error) = fetch().await {
                         return Err(with_nearest(host, &spec.image, error).await);

@@ -16,8 +16,8 @@ use orc_host::stats::Stats as Used;
 use crate::cli::describe;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::format::{Column, Format, Row};
-use crate::ui::{out, terminal};
+use orc_ui::format::{Column, Format, Row};
+use orc_ui::{out, terminal};
 
 /// Between two looks.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -11,7 +11,7 @@ use crate::cli::failure::Outcome;
 use crate::cli::parse::limits;
 use crate::cli::project::ServiceFlags;
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Update the resource limits and restart policy of containers
 #[derive(Debug, Args)]

@@ -15,9 +15,9 @@ use crate::cli::image::platform::PlatformFlag;
 use crate::cli::parse::filter::{self, Named};
 use crate::cli::parse::time;
 use crate::cli::session::Session;
-use crate::ui::format::{Column, Format, Row};
-use crate::ui::out;
-use crate::ui::table::ellipsis;
+use orc_ui::format::{Column, Format, Row};
+use orc_ui::out;
+use orc_ui::table::ellipsis;
 
 /// List images
 #[derive(Debug, Args)]

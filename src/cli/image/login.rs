@@ -15,7 +15,7 @@ use orc_spec::reference::{DEFAULT_REGISTRY, registry_host};
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
 use crate::cli::user_settings;
-use crate::ui::{out, terminal};
+use orc_ui::{out, terminal};
 
 /// The longest password that is read.
 const MAX_SECRET_BYTES: u64 = 64 << 10;

@@ -7,8 +7,8 @@ use orc_host::stream::Stream;
 
 use futures_util::StreamExt;
 
-use crate::ui::color::Ansi;
-use crate::ui::progress::{Mode, Progress, TICK};
+use orc_ui::color::Ansi;
+use orc_ui::progress::{Mode, Progress, TICK};
 
 /// What a transfer said at its end.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -57,6 +57,7 @@ pub(crate) async fn follow(
             _ = clock.tick() => display.tick(),
         }
     };
+    display.end_transfer(subject, result.is_ok());
     display.finish();
     result
 }

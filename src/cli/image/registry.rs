@@ -10,7 +10,7 @@ use orc_host::registry::{ServeEvent, ServeSpec, ServeTls};
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::{escape, out};
+use orc_ui::{escape, out};
 
 /// The longest file of certificates or keys.
 const MAX_PEM_BYTES: u64 = 1 << 20;

@@ -19,8 +19,8 @@ use crate::cli::image::platform::PlatformFlag;
 use crate::cli::image::pull::{self, follow};
 use crate::cli::image::trust::TrustFlag;
 use crate::cli::session::Session;
-use crate::ui::progress::Mode;
-use crate::ui::{escape, out, terminal};
+use orc_ui::progress::Mode;
+use orc_ui::{escape, out, terminal};
 
 /// How much of an archive is read at once.
 const PIECE_BYTES: usize = 256 << 10;

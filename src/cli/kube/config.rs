@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::cli::cluster::reach::ClusterFlags;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Print the cluster's kubeconfig, or merge it into your own
 #[derive(Debug, Args)]

@@ -13,7 +13,7 @@ use orc_lab::{kind, target};
 
 use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Create a lab: start its nodes and join them into a cluster
 ///

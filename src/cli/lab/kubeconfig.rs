@@ -5,7 +5,7 @@ use orc_lab::kubeconfig;
 use orc_lab::record::Shelf;
 
 use crate::cli::failure::{OK, Outcome};
-use crate::ui::out;
+use orc_ui::out;
 
 /// Print the kubeconfig of the lab's cluster
 #[derive(Debug, Args)]

@@ -9,8 +9,8 @@ use orc_lab::target;
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::format_flags::FormatFlags;
-use crate::ui::format::{Column, Row};
-use crate::ui::out;
+use orc_ui::format::{Column, Row};
+use orc_ui::out;
 
 const COLUMNS: &[Column] = &[
     ("LAB", "Lab"),

@@ -7,7 +7,7 @@ use orc_lab::record::{Node, Shelf};
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Load images from the host into lab nodes
 #[derive(Debug, Args)]

@@ -15,7 +15,7 @@ use orc_lab::record::Shelf;
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Said when somebody types `orc lab` and nothing else.
 const EXPLANATION: &str = "\

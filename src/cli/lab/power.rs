@@ -6,7 +6,7 @@ use orc_lab::record::Shelf;
 use orc_lab::site::open;
 
 use crate::cli::failure::{OK, Outcome};
-use crate::ui::out;
+use orc_ui::out;
 
 /// Kill nodes, simulating a power failure
 ///

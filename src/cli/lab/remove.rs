@@ -7,7 +7,7 @@ use orc_lab::site::Site;
 use orc_lab::target;
 
 use crate::cli::failure::{OK, Outcome};
-use crate::ui::out;
+use orc_ui::out;
 
 /// Remove labs and all their data
 #[derive(Debug, Args)]

@@ -16,7 +16,7 @@ use crate::cli::service::logs::Logs;
 use crate::cli::service::tasks::Ps;
 use crate::cli::service::{pretty, show};
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Manage services on the cluster
 #[derive(Debug, Subcommand)]

@@ -15,7 +15,7 @@ use crate::cli::service::lists::{Lists, Removals, as_added};
 use crate::cli::service::{edit, spec};
 use crate::cli::session::Session;
 use crate::cli::stacks::empty_volumes::EmptyVolumes;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Whether the command waits for the service.
 #[derive(Debug, Default, Clone, Copy, Args)]

@@ -11,8 +11,8 @@ use crate::cli::describe::short_id;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::service::show::Names;
 use crate::cli::session::Session;
-use crate::ui::out;
-use crate::ui::prefix::timestamp;
+use orc_ui::out;
+use orc_ui::prefix::timestamp;
 
 /// Show the logs of a service or task
 #[derive(Debug, Args)]

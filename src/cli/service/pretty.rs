@@ -5,7 +5,7 @@ use orc_host::container::{NetworkMode, Resources};
 use orc_host::network::Network;
 use orc_host::swarm::{Service, ServiceMode, SourceFile, UpdatePolicy};
 
-use crate::ui::outline::Outline;
+use orc_ui::outline::Outline;
 
 /// What is known of a service, in the order of Docker's own page.
 pub(crate) fn service(service: &Service, networks: &[Network]) -> String {

@@ -8,8 +8,8 @@ use orc_base::Time;
 use orc_host::swarm::{Node, Service, ServiceMode, ServicePort, Task};
 
 use crate::cli::describe::{ago, short_id};
-use crate::ui::format::{Column, Row};
-use crate::ui::table::ellipsis;
+use orc_ui::format::{Column, Row};
+use orc_ui::table::ellipsis;
 
 /// The usual columns of `service ls`.
 pub(crate) const SERVICES: &[Column] = &[

@@ -9,7 +9,7 @@ use crate::cli::format_flags::FormatFlags;
 use crate::cli::parse::filter;
 use crate::cli::service::show::{self, Names};
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Filter and output flags.
 #[derive(Debug, Default, Clone, Args)]

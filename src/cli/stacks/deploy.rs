@@ -16,8 +16,8 @@ use crate::cli::image::registry_auth::RegistryAuth;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::cli::stacks::empty_volumes::EmptyVolumes;
-use crate::ui::out;
-use crate::ui::progress::Mode;
+use orc_ui::out;
+use orc_ui::progress::Mode;
 
 /// When to resolve image tags to digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

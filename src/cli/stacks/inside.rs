@@ -9,7 +9,7 @@ use crate::cli::failure::{OK, Outcome};
 use crate::cli::service::command::List;
 use crate::cli::service::tasks::TaskFlags;
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// List the tasks of a stack
 #[derive(Debug, Args)]

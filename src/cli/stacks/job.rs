@@ -14,7 +14,7 @@ use crate::cli::container::start::{Attaching, attach};
 use crate::cli::failure::{INTERRUPTED, OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Between two looks at the task.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(50);

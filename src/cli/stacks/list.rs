@@ -7,7 +7,7 @@ use orc_compose::stack::deploy::stack_of;
 
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::format::{Column, Format, Row};
+use orc_ui::format::{Column, Format, Row};
 
 const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services")];
 

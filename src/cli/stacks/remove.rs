@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use crate::cli::failure::{Failure, OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::color::Ansi;
-use crate::ui::error;
-use crate::ui::progress::{Mode, Progress};
+use orc_ui::color::Ansi;
+use orc_ui::error;
+use orc_ui::progress::{Mode, Progress};
 
 /// Between two looks at the tasks that are to end.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);

@@ -13,9 +13,9 @@ use crate::cli::service::show::capital;
 use crate::cli::service::tasks::TaskFlags;
 use crate::cli::session::Session;
 use crate::cli::swarm::Takes;
-use crate::ui::format::{Column, Format, Row};
-use crate::ui::out;
-use crate::ui::outline::Outline;
+use orc_ui::format::{Column, Format, Row};
+use orc_ui::out;
+use orc_ui::outline::Outline;
 
 /// Docker's name for the node that a command runs on.
 const SELF: &str = "self";

@@ -16,8 +16,8 @@ use tokio::io::AsyncReadExt as _;
 use crate::cli::container::run::read_file;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::out;
-use crate::ui::prompt;
+use orc_ui::out;
+use orc_ui::prompt;
 
 /// Bytes that are read at once.
 const PIECE: usize = 256 << 10;

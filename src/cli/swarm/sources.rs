@@ -12,9 +12,9 @@ use crate::cli::format_flags::FormatFlags;
 use crate::cli::inspect::{InspectFlags, One};
 use crate::cli::parse::{env, filter};
 use crate::cli::session::Session;
-use crate::ui::format::{Column, Row};
-use crate::ui::out;
-use crate::ui::outline::Outline;
+use orc_ui::format::{Column, Row};
+use orc_ui::out;
+use orc_ui::outline::Outline;
 
 /// More than any cluster takes of one.
 const MAX_BYTES: u64 = 2 << 20;

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::cli::cluster::reach::ClusterFlags;
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::out;
+use orc_ui::out;
 
 /// Explain a pod's placement, or why it is not running
 #[derive(Debug, Args)]

@@ -10,7 +10,7 @@ use crate::cli::connect;
 use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::failure::{Failure, OK, Outcome};
 use crate::daemon::{self, Mode, install};
-use crate::ui::out;
+use orc_ui::out;
 
 /// Run, stop, restart or query the daemon
 #[derive(Debug, Args)]

@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 use crate::cli::describe;
 use crate::cli::failure::{Failure, OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::format::{Column, Format, Row};
-use crate::ui::{escape, out};
+use orc_ui::format::{Column, Format, Row};
+use orc_ui::{escape, out};
 
 /// Show disk usage of images, containers, volumes and the build cache
 #[derive(Debug, Args)]

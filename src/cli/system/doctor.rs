@@ -11,7 +11,7 @@ use orc_project::ufw;
 
 use crate::cli::failure::{Failure, OK, Outcome};
 use crate::cli::session::Session;
-use crate::ui::{escape, out};
+use orc_ui::{escape, out};
 
 /// Check that this host can run containers, and print the fix if not
 #[derive(Debug, Args)]

@@ -7,7 +7,7 @@ use crate::cli::connect;
 use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::failure::{OK, Outcome};
 use crate::daemon::{self, config};
-use crate::ui::out;
+use orc_ui::out;
 
 pub(crate) async fn install(place: &DaemonEndpoint) -> Outcome {
     refuse_flags(place)?;

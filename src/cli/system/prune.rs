@@ -13,8 +13,8 @@ use orc_host::unused::{Prunable, Prune, PruneFilter, Pruned};
 use crate::cli::failure::{OK, Outcome};
 use crate::cli::parse::time;
 use crate::cli::session::Session;
-use crate::ui::out;
-use crate::ui::prompt;
+use orc_ui::out;
+use orc_ui::prompt;
 
 /// What all of them ask.
 #[derive(Debug, Args)]
