@@ -14,11 +14,12 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("host", &["base"]),
     ("spec", &["base", "host"]),
     ("image", &["base", "linux", "spec"]),
+    ("build", &["base", "linux", "spec", "image"]),
     ("runtime", &["base", "linux"]),
     ("net", &["base", "linux"]),
     (
         "engine",
-        &["base", "linux", "host", "image", "runtime", "net"],
+        &["base", "linux", "host", "image", "build", "runtime", "net"],
     ),
     ("docker", &["base", "host", "spec"]),
     ("compose", &["base", "host", "spec"]),
@@ -45,7 +46,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "project",
         &[
-            "apply", "base", "compose", "docker", "engine", "host", "image", "ui",
+            "apply", "base", "build", "compose", "docker", "engine", "host", "image", "ui",
         ],
     ),
 ];

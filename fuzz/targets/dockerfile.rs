@@ -3,13 +3,13 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orc_image::build::graph::Bases;
-use orc_image::build::plan::make::{plan, wanted};
-use orc_image::build::plan::options::PlanOptions;
+use orc_build::graph::Bases;
+use orc_build::plan::make::{plan, wanted};
+use orc_build::plan::options::PlanOptions;
 use orc_image::oci::config::ConfigFile;
-use orc_image::dockerfile::ast::Dockerfile;
-use orc_image::dockerfile::environment::Environment;
-use orc_image::dockerfile::expand::Expander;
+use orc_build::dockerfile::ast::Dockerfile;
+use orc_build::dockerfile::environment::Environment;
+use orc_build::dockerfile::expand::Expander;
 use orc_image::oci::platform::Platform;
 
 /// Triggers of bases may want more bases; these have none, so once more is enough.

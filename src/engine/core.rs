@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use orc_base::task::Tasks;
 use orc_base::{Clock, Error, Id, Result, Time};
+use orc_build::builder::Builder;
 use orc_host::cluster::ClusterNetwork;
 use orc_host::container::LogConfig;
 use orc_host::event::Subject;
@@ -40,6 +41,8 @@ pub(crate) struct Core {
     pub clock: Arc<dyn Clock>,
     /// From a name to a directory.
     pub images: Images,
+    /// Builds images from Dockerfiles.
+    pub builder: Builder,
     /// From a directory to a process.
     pub runtime: Runtime,
     /// From a process to its peers.

@@ -9,6 +9,7 @@ use orc_base::clock::SystemClock;
 use orc_base::dirs::Dirs;
 use orc_base::task::Tasks;
 use orc_base::{Clock, Context, Error, Result};
+use orc_build::builder::Builder;
 use orc_host::cluster::ClusterNetwork;
 use orc_host::container::LogConfig;
 use orc_host::container::RemoveOptions;
@@ -133,9 +134,11 @@ impl Engine {
         }
         let (directory, mut registries) = (dirs.images(), options.registries);
         registries.proxies = registries.proxies.or(&Proxies::from_env());
-        let images = blocking(move || Images::open(&directory, registries, options.unpack_limits))
-            .await
-            .context(|| "open the image store")?;
+        let open = move || {
+            let images = Images::open(&directory, registries, options.unpack_limits)?;
+            Ok((images, Builder::open(&directory)?))
+        };
+        let (images, builder) = blocking(open).await.context(|| "open the image store")?;
         if let Some(bytes) = options.build_cache_limit {
             images.cache_limit(bytes);
         }
@@ -171,6 +174,7 @@ impl Engine {
             tasks: Mutex::new(Some(Arc::new(Tasks::default()))),
             store,
             images,
+            builder,
             runtime,
             net,
             wishes,

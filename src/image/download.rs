@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use orc_base::{Context, Error, Result};
 
-use crate::build::fetch;
+use crate::fetch;
 use crate::registry::config::RegistryConfig;
 use crate::registry::http::Http;
 use crate::registry::proxy::Proxies;

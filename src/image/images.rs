@@ -20,12 +20,8 @@ use crate::archive::import::{self, ImportOptions};
 use crate::archive::load::{self, Loaded};
 use crate::archive::pipe;
 use crate::archive::save::Saving;
-use crate::build::builder::{Builder, Call};
-use crate::build::contexts::ContextArchive;
-use crate::build::fetch;
-use crate::build::request::{BuildOptions, Events};
-use crate::build::runner::StepRunner;
 use crate::credentials::Credentials;
+use crate::fetch;
 use crate::image::{Image, Removal};
 use crate::oci::digest::Digest;
 use crate::oci::reference::Reference;
@@ -57,7 +53,6 @@ pub struct Images(Arc<Inner>, Arc<Http>);
 struct Inner {
     store: Store,
     snapshots: Snapshots,
-    builder: Builder,
 }
 
 impl fmt::Debug for Images {
@@ -88,12 +83,17 @@ impl Images {
         let inner = Inner {
             store,
             snapshots: Snapshots::open(&directory.join("snapshots"))?,
-            builder: Builder::open(&directory.join("builds"))?,
         };
         Ok(Self(Arc::new(inner), Arc::new(http)))
     }
 
-    fn http(&self) -> &Arc<Http> {
+    /// The underlying store.
+    pub fn store(&self) -> &Store {
+        &self.0.store
+    }
+
+    /// The HTTP clients, with the proxies of this handle.
+    pub fn http(&self) -> &Arc<Http> {
         &self.1
     }
 
@@ -262,26 +262,6 @@ impl Images {
     /// How many bytes may be kept for builds when none runs; zero is no limit.
     pub fn cache_limit(&self, bytes: u64) {
         self.0.store.cache_limit(bytes);
-    }
-
-    /// Builds an image from a Dockerfile. `archive` is the one of [`ContextSource::Archive`]. A check
-    /// makes no image. Dropping the future ends the build, and nothing of its steps is left.
-    ///
-    /// [`ContextSource::Archive`]: crate::build::request::ContextSource::Archive
-    pub async fn build(
-        &self,
-        options: BuildOptions,
-        archive: Option<ContextArchive>,
-        runner: Arc<dyn StepRunner>,
-        events: Arc<dyn Events>,
-    ) -> Result<Option<Image>> {
-        let call = Call {
-            options,
-            archive,
-            runner,
-            events,
-        };
-        self.0.builder.build(self.http(), &self.0.store, call).await
     }
 
     /// All images, newest first.

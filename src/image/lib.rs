@@ -6,10 +6,9 @@
 //! knows registries, tar and compression; it knows nothing of containers but their ids.
 
 pub mod archive;
-pub mod build;
 pub mod credentials;
-pub mod dockerfile;
 pub mod download;
+pub mod fetch;
 #[cfg(test)]
 mod format_tests;
 pub mod image;

@@ -31,7 +31,7 @@ mod inspect;
 pub mod layers;
 pub mod partial;
 pub(crate) mod rebuild;
-pub(crate) mod removal;
+pub mod removal;
 pub(crate) mod reserve;
 pub mod snapshot;
 #[cfg(test)]
@@ -547,7 +547,7 @@ impl Ingest {
     }
 
     /// Says that nothing is left of it, or only what an image needs.
-    pub(crate) fn settle(&self) {
+    pub fn settle(&self) {
         self.guard.settled.store(true, Ordering::Relaxed);
     }
 }

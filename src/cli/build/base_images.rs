@@ -1,11 +1,11 @@
 //! The images that a build will pull or push, as far as the client can tell.
 
 use orc_base::fs;
+use orc_build::dockerfile::ast::Dockerfile;
+use orc_build::graph::Source;
+use orc_build::plan::make;
+use orc_build::plan::options::PlanOptions;
 use orc_host::image_build::{BuildSpec, ContextSource, DockerfileSource};
-use orc_image::build::graph::Source;
-use orc_image::build::plan::make;
-use orc_image::build::plan::options::PlanOptions;
-use orc_image::dockerfile::ast::Dockerfile;
 use orc_image::oci::platform::Platform;
 
 use crate::cli::parse::build as parse;

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt};
 use orc_base::{Context, Error, Kind, Name, Result};
+use orc_build::contexts;
+use orc_build::dockerfile::ignore::{self, Ignore};
 use orc_docker::Client;
 use orc_docker::storage::{StagingDirectory, Storage};
 use orc_host::image_build::{BuildEvent, BuildRequest, BuildSpec, ContextSource, DockerfileSource};
 use orc_host::stream::Stream;
 use orc_image::archive::files::{self, Named};
-use orc_image::build::contexts;
-use orc_image::dockerfile::ignore::{self, Ignore};
 use orc_linux::root::Root;
 
 use crate::cli::build::output::unpack;

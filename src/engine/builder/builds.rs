@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures_util::stream;
 use orc_base::{Error, Result};
+use orc_build::contexts::ContextArchive;
+use orc_build::request::{self as image, BuildOptions, Events};
 use orc_host::event::Subject;
 use orc_host::image_build::{self as host, BuildRequest, BuildSpec};
 use orc_host::stream::{Output, Stream};
-use orc_image::build::contexts::ContextArchive;
-use orc_image::build::request::{self as image, BuildOptions, Events};
 use orc_image::images::Images;
 use orc_image::oci::reference::Reference;
 use tokio::sync::mpsc;
@@ -73,7 +73,7 @@ async fn carry_through(
     let ending = core.builds.ending();
     let steps = Arc::new(Steps::new(core.clone(), settings));
     let built = tokio::select! {
-        built = images.build(options, archive, steps.clone(), teller.clone()) => built,
+        built = core.builder.build(&images, options, archive, steps.clone(), teller.clone()) => built,
         () = teller.events.closed() => {
             steps.cancel().await;
             return;

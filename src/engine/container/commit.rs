@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use orc_base::{Context, Result};
+use orc_build::dockerfile::apply::apply_changes;
 use orc_host::archive::{ChangeKind, CommitSpec, PathChange};
 use orc_host::container::Mount;
 use orc_host::image::Healthcheck;
 use orc_image::archive::commit::CommitOptions;
-use orc_image::dockerfile::apply::apply_changes;
 use orc_image::oci::config::{self, ImageConfig};
 use orc_image::oci::digest::Digest;
 use orc_image::oci::reference::Reference;

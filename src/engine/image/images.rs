@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use orc_base::{Error, Result};
+use orc_build::dockerfile::apply::apply_changes;
 use orc_host::container::Mount;
 use orc_host::event::Subject;
 use orc_host::image::{self as host, Credentials, ImportSource, ImportTar, Removal};
@@ -82,13 +83,14 @@ pub(crate) fn import(core: &Arc<Core>, source: ImportSource) -> Result<Stream<ho
         .filter(|text| !text.is_empty())
         .map(Reference::parse)
         .transpose()?;
-    let options = ImportOptions {
-        reference,
-        changes: source.changes,
-        message: source.message,
-    };
     let (core, images) = (core.clone(), core.request_images());
     Ok(transfer(move |progress| async move {
+        let mut options = ImportOptions {
+            reference,
+            config: ImageConfig::default(),
+            message: source.message,
+        };
+        apply_changes(&mut options.config, &source.changes)?;
         let image = match source.tar {
             ImportTar::Sent(tar) => core.images.import(reader(tar), options).await?,
             ImportTar::Remote(url) => images.import_url(&url, options, progress.as_ref()).await?,

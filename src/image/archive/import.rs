@@ -5,7 +5,6 @@ use std::io::Read;
 use orc_base::{Context, Result, Time};
 
 use crate::archive::intake;
-use crate::dockerfile::apply::apply_changes;
 use crate::image::Image;
 use crate::oci::config::{ConfigFile, History, ImageConfig};
 use crate::oci::digest::Digest;
@@ -19,8 +18,8 @@ use crate::store::{Commit, Ingest};
 pub struct ImportOptions {
     /// The name of the image; nameless without one.
     pub reference: Option<Reference>,
-    /// Instructions of a Dockerfile for its config: `CMD ["sh"]`, `ENV A=b`.
-    pub changes: Vec<String>,
+    /// The config of the image.
+    pub config: ImageConfig,
     /// A word about it for its history.
     pub message: Option<String>,
 }
@@ -33,12 +32,10 @@ pub(crate) fn import(
     now: Time,
 ) -> Result<Image> {
     // Before the archive is read: a typing error should not cost a gigabyte.
-    let mut config = ImageConfig::default();
-    apply_changes(&mut config, &options.changes)?;
-    config.check()?;
+    options.config.check()?;
     let layer = intake::take(ingest, tar).context(|| "import the archive")?;
     let message = options.message.as_deref();
-    let file = describe(config, layer.diff_id, message, now);
+    let file = describe(options.config.clone(), layer.diff_id, message, now);
     keep(ingest, &file, layer.blob, options.reference.as_ref())
 }
 
@@ -90,70 +87,4 @@ fn keep(
             blobs: &[blob],
         },
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    fn changed(lines: &[&str]) -> ImageConfig {
-        let mut config = ImageConfig::default();
-        apply_changes(&mut config, lines).unwrap();
-        config
-    }
-
-    #[test]
-    fn all_instructions() {
-        let config = changed(&[
-            r#"CMD ["sh", "-c", "echo hi"]"#,
-            "entrypoint /run me",
-            "ENV A=1 B=\"two words\" C=x\\ y",
-            "ENV A 3 4",
-            "EXPOSE 80 53/UDP 8000-8001",
-            "LABEL a=b \"c d\"=e",
-            "USER 1000:1000",
-            "VOLUME /data /more",
-            r#"VOLUME ["/with space"]"#,
-            "WORKDIR /a",
-            "WORKDIR b/../c",
-            "ONBUILD RUN x",
-            "HEALTHCHECK --interval=5s --retries=2 CMD curl -f http://localhost/",
-            "STOPSIGNAL SIGQUIT",
-        ]);
-        assert_eq!(config.cmd.unwrap(), ["sh", "-c", "echo hi"]);
-        assert_eq!(config.entrypoint.unwrap(), ["/bin/sh", "-c", "/run me"]);
-        assert_eq!(config.env, ["A=3 4", "B=two words", "C=x y"]);
-        assert_eq!(
-            config.exposed_ports,
-            ["53/udp", "80/tcp", "8000/tcp", "8001/tcp"]
-        );
-        assert_eq!(config.labels["c d"], "e");
-        assert_eq!(config.volumes, ["/data", "/more", "/with space"]);
-        assert_eq!((&*config.user, &*config.working_dir), ("1000:1000", "/a/c"));
-        assert_eq!(config.on_build, ["RUN x"]);
-        assert_eq!(config.stop_signal.as_deref(), Some("SIGQUIT"));
-        let check = config.healthcheck.unwrap();
-        assert_eq!(check.test, ["CMD-SHELL", "curl -f http://localhost/"]);
-        assert_eq!(check.interval, Some(Duration::from_secs(5)));
-        assert_eq!((check.retries, check.timeout), (Some(2), None));
-    }
-
-    #[test]
-    fn other_forms() {
-        let config = changed(&[
-            r#"SHELL ["/bin/bash", "-c"]"#,
-            "CMD echo",
-            r#"HEALTHCHECK --start-period=1m CMD ["true"]"#,
-            "WORKDIR x",
-        ]);
-        assert_eq!(config.cmd.unwrap(), ["/bin/bash", "-c", "echo"]);
-        let check = config.healthcheck.unwrap();
-        assert_eq!(check.test, ["CMD", "true"]);
-        assert_eq!(check.start_period, Some(Duration::from_secs(60)));
-        assert_eq!(config.working_dir, "/x");
-        let none = changed(&["HEALTHCHECK NONE"]).healthcheck.unwrap();
-        assert_eq!(none.test, ["NONE"]);
-    }
 }

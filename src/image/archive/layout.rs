@@ -13,13 +13,16 @@ use crate::oci::reference::Reference;
 
 pub(crate) const DOCKER_MANIFEST: &str = "manifest.json";
 pub(crate) const DOCKER_REPOSITORIES: &str = "repositories";
-pub(crate) const OCI_INDEX: &str = "index.json";
-pub(crate) const OCI_LAYOUT: &str = "oci-layout";
-pub(crate) const OCI_LAYOUT_TEXT: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
+/// File name of the index of an OCI layout.
+pub const OCI_INDEX: &str = "index.json";
+/// File name of the marker of an OCI layout.
+pub const OCI_LAYOUT: &str = "oci-layout";
+/// Contents of [`OCI_LAYOUT`].
+pub const OCI_LAYOUT_TEXT: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
 /// The full name of an image, as containerd and Docker annotate it.
 pub(crate) const FULL_NAME: &str = "io.containerd.image.name";
 /// By the specification a tag; some tools write a full name.
-pub(crate) const REF_NAME: &str = "org.opencontainers.image.ref.name";
+pub const REF_NAME: &str = "org.opencontainers.image.ref.name";
 
 /// One image in Docker's `manifest.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,32 +41,40 @@ pub(crate) type Repositories = BTreeMap<String, BTreeMap<String, String>>;
 /// `index.json` as it is written.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Index {
-    pub(crate) schema_version: u32,
-    pub(crate) media_type: &'static str,
-    pub(crate) manifests: Vec<Named>,
+pub struct Index {
+    /// Always 2.
+    pub schema_version: u32,
+    /// The media type of an OCI index.
+    pub media_type: &'static str,
+    /// The images in the layout.
+    pub manifests: Vec<Named>,
 }
 
 /// An entry of `index.json` with its names.
 #[derive(Debug, Clone, Serialize)]
-pub(crate) struct Named {
+pub struct Named {
+    /// Points to the manifest.
     #[serde(flatten)]
-    pub(crate) descriptor: Descriptor,
+    pub descriptor: Descriptor,
+    /// The image name and tag.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) annotations: BTreeMap<&'static str, String>,
+    pub annotations: BTreeMap<&'static str, String>,
 }
 
 /// The annotations of `index.json`, which say what the images are called.
 #[derive(Debug, Default, Deserialize)]
-pub(crate) struct Annotated {
+pub struct Annotated {
+    /// In the order of the index.
     #[serde(default)]
-    pub(crate) manifests: Vec<Annotations>,
+    pub manifests: Vec<Annotations>,
 }
 
+/// The annotations of one entry of `index.json`.
 #[derive(Debug, Default, Deserialize)]
-pub(crate) struct Annotations {
+pub struct Annotations {
+    /// Absent or `null` for an unnamed image.
     #[serde(default)]
-    pub(crate) annotations: Option<BTreeMap<String, String>>,
+    pub annotations: Option<BTreeMap<String, String>>,
 }
 
 impl Annotations {
@@ -79,7 +90,7 @@ impl Annotations {
 }
 
 /// Where a blob is in an archive.
-pub(crate) fn blob_path(digest: &Digest) -> String {
+pub fn blob_path(digest: &Digest) -> String {
     format!("blobs/{}/{}", digest.algorithm().name(), digest.hex())
 }
 

@@ -8,9 +8,9 @@ pub mod commit;
 pub mod files;
 pub mod import;
 pub(crate) mod intake;
-pub(crate) mod layout;
+pub mod layout;
 pub mod load;
-pub(crate) mod pipe;
+pub mod pipe;
 pub mod save;
 pub mod volume;
 

@@ -27,7 +27,7 @@ enum Item {
 }
 
 /// Runs `work` on a thread where blocking is fine.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let joined = tokio::task::spawn_blocking(work).await;
@@ -35,7 +35,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 /// Runs `work` on a thread with what `source` gives, and reports what it sends.
-pub(crate) async fn feed<T: Send + 'static>(
+pub async fn feed<T: Send + 'static>(
     source: impl AsyncRead + Unpin,
     progress: &dyn Progress,
     work: impl FnOnce(PipeReader, Reports) -> Result<T> + Send + 'static,
@@ -83,7 +83,7 @@ async fn pump(mut source: impl AsyncRead + Unpin, items: mpsc::Sender<Item>) {
 }
 
 /// The working thread's end of [`feed`].
-pub(crate) struct PipeReader {
+pub struct PipeReader {
     queue: mpsc::Receiver<Item>,
     current: Bytes,
     ended: bool,

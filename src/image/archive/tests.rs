@@ -14,6 +14,7 @@ use crate::archive::import::ImportOptions;
 use crate::archive::load::Loaded;
 use crate::image::Image;
 use crate::images::Images;
+use crate::oci::config::ImageConfig;
 use crate::oci::digest::Digest;
 use crate::oci::reference::Reference;
 use crate::progress::{Phase, Progress, ProgressEvent, Silent};
@@ -37,10 +38,13 @@ fn open(directory: &Path) -> Images {
     Images::open_with(directory, RegistryConfig::default(), Durability::Process).unwrap()
 }
 
-fn named(name: &str, changes: &[&str]) -> ImportOptions {
+fn named(name: &str, cmd: &[&str]) -> ImportOptions {
     ImportOptions {
         reference: Some(Reference::parse(name).unwrap()),
-        changes: changes.iter().map(|change| (*change).into()).collect(),
+        config: ImageConfig {
+            cmd: (!cmd.is_empty()).then(|| cmd.iter().map(|word| (*word).into()).collect()),
+            ..ImageConfig::default()
+        },
         message: None,
     }
 }
@@ -149,7 +153,8 @@ fn old_docker(names: &[&str]) -> Tape {
 #[tokio::test]
 async fn a_root_file_system_becomes_an_image() {
     let bench = bench();
-    let options = named("app:1", &["CMD [\"sh\"]", "ENV A=b"]);
+    let mut options = named("app:1", &["sh"]);
+    options.config.env = vec!["A=b".into()];
     let image = bench.images.import(&rootfs()[..], options).await.unwrap();
     assert_eq!(image.config.cmd.as_deref().unwrap(), ["sh"]);
     assert_eq!(image.config.env, ["A=b"]);
@@ -209,9 +214,9 @@ async fn a_bad_import_leaves_nothing() {
     let bench = bench();
     // Refused before a byte is read: reading this source would never end.
     let endless = tokio::io::repeat(0);
-    let import = bench.images.import(endless, named("app", &["RUN x"]));
+    let import = bench.images.import(endless, named("app", &["a\0b"]));
     let error = import.await.unwrap_err().to_string();
-    assert!(error.contains("`RUN x`"), "{error}");
+    assert!(error.contains("NUL byte"), "{error}");
 }
 
 #[tokio::test]
@@ -607,7 +612,7 @@ async fn an_address_is_imported() {
     let recorder = Recorder::default();
     let imported = bench
         .images
-        .import_url(&url, named("web:1", &["CMD [\"x\"]"]), &recorder);
+        .import_url(&url, named("web:1", &["x"]), &recorder);
     let image = imported.await.unwrap();
     assert_eq!(image.config.cmd.as_deref(), Some(&["x".to_owned()][..]));
     let comment = &image.history[0].comment;

@@ -156,7 +156,7 @@ fn not_valid(error: &serde_json::Error) -> Error {
 
 impl ImageConfig {
     /// Refuses what no process could be started with.
-    pub(crate) fn check(&self) -> Result<()> {
+    pub fn check(&self) -> Result<()> {
         let lists = [Some(&self.env), self.entrypoint.as_ref(), self.cmd.as_ref()];
         let more = [
             Some(&self.volumes),

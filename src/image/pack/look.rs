@@ -77,7 +77,7 @@ pub(super) fn open_file(parent: BorrowedFd<'_>, name: &CStr) -> Result<Option<(F
 }
 
 /// The extended attributes that an archive keeps, in the order of their names.
-pub(crate) fn xattrs(file: BorrowedFd<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+pub fn xattrs(file: BorrowedFd<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
     let mut names = names(file)?;
     if let Some(mark) = names.iter().find(|one| ELSEWHERE.contains(&&one[..])) {
         return Err(Error::unsupported(format!(
@@ -156,7 +156,7 @@ pub(crate) fn xattr(file: BorrowedFd<'_>, name: &[u8]) -> Result<Option<Vec<u8>>
 }
 
 /// Where the bytes of a file of `size` are. The kernel tells holes without reading them (lseek(2)).
-pub(crate) fn map(file: &File, size: u64) -> Result<Map> {
+pub fn map(file: &File, size: u64) -> Result<Map> {
     let mut pieces = Vec::new();
     let mut at = 0;
     while at < size {

@@ -15,11 +15,11 @@ mod entries;
 pub(crate) mod exact;
 pub mod layer;
 pub mod leftovers;
-pub(crate) mod look;
+pub mod look;
 pub mod manifest;
 mod tar_writer;
 pub mod tree;
-pub(crate) mod walk;
+pub mod walk;
 
 #[cfg(test)]
 mod tests;

@@ -20,29 +20,29 @@ const MAX_DEPTH: usize = 512;
 const MAX_NAMES: usize = 4_000_000;
 
 /// What the walk met.
-pub(crate) struct Met<'w> {
+pub struct Met<'w> {
     /// Where it is, seen from the beginning.
-    pub(crate) path: &'w Path,
+    pub path: &'w Path,
     /// The open directory that holds it.
-    pub(crate) parent: BorrowedFd<'w>,
+    pub parent: BorrowedFd<'w>,
     /// Its name there.
-    pub(crate) name: &'w CStr,
+    pub name: &'w CStr,
     /// What it is.
-    pub(crate) stat: &'w Stat,
+    pub stat: &'w Stat,
     /// The directory itself, open, when it is one.
-    pub(crate) directory: Option<BorrowedFd<'w>>,
+    pub directory: Option<BorrowedFd<'w>>,
 }
 
 impl Met<'_> {
     /// What kind of file it is.
-    pub(crate) fn kind(&self) -> FileType {
+    pub fn kind(&self) -> FileType {
         FileType::from_raw_mode(self.stat.st_mode)
     }
 }
 
 /// What comes of one meeting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Next {
+pub enum Next {
     /// Go on, into it when it is a directory.
     Enter,
     /// Go on, past it.
@@ -50,7 +50,7 @@ pub(crate) enum Next {
 }
 
 /// Who is told.
-pub(crate) trait Visitor {
+pub trait Visitor {
     /// Something is there. Directories come before what is in them.
     fn meet(&mut self, met: &Met<'_>) -> Result<Next>;
 
@@ -67,7 +67,7 @@ struct Level {
 }
 
 /// Tells `visitor` all that is below `root`; the root itself is not met.
-pub(crate) fn walk(root: BorrowedFd<'_>, visitor: &mut dyn Visitor) -> Result<()> {
+pub fn walk(root: BorrowedFd<'_>, visitor: &mut dyn Visitor) -> Result<()> {
     walk_below(root, Path::new(""), visitor)
 }
 

@@ -71,8 +71,9 @@ pub(crate) struct Answer {
 
 /// The clients behind all requests. Each is built when it is first needed.
 #[derive(Debug)]
-pub(crate) struct Http {
-    pub(crate) config: RegistryConfig,
+pub struct Http {
+    /// Registry, TLS and proxy settings.
+    pub config: RegistryConfig,
     pub(crate) realms: Realms,
     clients: Mutex<HashMap<Route, Client>>,
 }

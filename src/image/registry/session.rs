@@ -43,14 +43,16 @@ const MIRROR_TRIES: u32 = 2;
 
 /// What is wanted of a repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
+pub enum Access {
+    /// Read access.
     Pull,
+    /// Read and write access.
     Push,
 }
 
 /// One repository of one registry, and of its mirrors.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub struct Session {
     http: Http,
     repository: String,
     /// The mirrors in their order, and the registry itself last.
@@ -143,7 +145,7 @@ impl Session {
     /// Finds out how the registry of `reference` is reached, or one of its mirrors when the repository is
     /// only read. `more` are repositories on it that are read as well. Without `credentials` they are
     /// looked up when the registry asks for some.
-    pub(crate) async fn open(
+    pub async fn open(
         http: &Http,
         reference: &Reference,
         access: Access,

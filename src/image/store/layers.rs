@@ -48,16 +48,16 @@ pub struct Layers {
     directory: Arc<Path>,
     flights: Arc<Flights<Digest>>,
     /// The bounds of every archive that this store unpacks.
-    pub(crate) limits: Limits,
+    pub limits: Limits,
 }
 
 /// What is remembered of a layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Facts {
+pub struct Facts {
     /// Bytes of its files.
     pub(crate) size_bytes: u64,
     /// Whether it says what the root directory is like.
-    pub(crate) has_root: bool,
+    pub has_root: bool,
 }
 
 /// A layer that is unpacked, and whose diff id was compared, but that nobody sees yet. It is removed
@@ -120,7 +120,7 @@ impl Layers {
     /// A layer that comes twice counts where it is topmost: there it covers all it has below, and
     /// overlayfs stacks no directory twice. Below a layer whose root is opaque nothing is seen:
     /// overlayfs asks the directories in a root for that, but not the root itself.
-    pub(crate) fn stack(&self, diff_ids: &[Digest]) -> Vec<PathBuf> {
+    pub fn stack(&self, diff_ids: &[Digest]) -> Vec<PathBuf> {
         let mut lowers: Vec<PathBuf> = Vec::new();
         for path in diff_ids.iter().rev().map(|diff_id| self.path(diff_id)) {
             let hides_all = is_opaque(&path);
@@ -285,7 +285,8 @@ impl Layers {
         }
     }
 
-    pub(crate) fn facts(&self, diff_id: &Digest) -> Result<Facts> {
+    /// The recorded metadata of an unpacked layer.
+    pub fn facts(&self, diff_id: &Digest) -> Result<Facts> {
         let path = self.directory.join(diff_id.hex()).join("facts.json");
         fs::read_json(&path, MAX_FACTS_BYTES).map_err(|error| match error.kind() {
             Kind::NotFound => Error::not_found(format!("layer {diff_id} is not unpacked")),

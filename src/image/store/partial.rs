@@ -192,7 +192,8 @@ impl Incoming {
             .is_some_and(|name| name.starts_with(INCOMING))
     }
 
-    pub(crate) fn digest(&self) -> Digest {
+    /// The digest of the bytes written so far.
+    pub fn digest(&self) -> Digest {
         self.hasher.clone().finish()
     }
 

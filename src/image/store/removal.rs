@@ -18,7 +18,7 @@ use orc_base::{Context, Error, Kind, Result, id};
 const MAX_OPEN: usize = 32;
 
 /// Removes the file, link or tree at `path`, which is ours; fine when it is gone already.
-pub(crate) fn remove_tree(path: &Path) -> Result<()> {
+pub fn remove_tree(path: &Path) -> Result<()> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(Error::invalid(format!(
             "path `{}` has no file name",

@@ -29,12 +29,17 @@ use crate::transfer::relay::Line;
 use crate::unpack::unpacker::{self, Unpacking, Work};
 
 /// A layer to be brought here.
-pub(crate) struct Layer {
-    pub(crate) session: Arc<Session>,
-    pub(crate) ingest: Ingest,
-    pub(crate) blob: Descriptor,
-    pub(crate) diff_id: Digest,
-    pub(crate) line: Arc<Line>,
+pub struct Layer {
+    /// The repository to download from.
+    pub session: Arc<Session>,
+    /// Protects the layer from garbage collection.
+    pub ingest: Ingest,
+    /// The compressed blob.
+    pub blob: Descriptor,
+    /// The digest of the uncompressed archive.
+    pub diff_id: Digest,
+    /// Receives progress.
+    pub line: Arc<Line>,
 }
 
 /// Why one pass failed.
@@ -55,7 +60,7 @@ impl From<Error> for Spoilt {
 
 impl Layer {
     /// Brings it here, once `lanes` lets it.
-    pub(crate) async fn bring(self, lanes: &Semaphore) -> Result<()> {
+    pub async fn bring(self, lanes: &Semaphore) -> Result<()> {
         if self.is_here() {
             self.line.phase(Phase::AlreadyExists);
             return Ok(());

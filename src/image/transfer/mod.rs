@@ -9,12 +9,12 @@ pub mod artifact;
 pub mod documents;
 pub(crate) mod download;
 pub mod flight;
-pub(crate) mod layer;
+pub mod layer;
 pub mod pull;
-pub(crate) mod push;
+pub mod push;
 pub(crate) mod refetch;
-pub(crate) mod relay;
-pub(crate) mod resolve;
+pub mod relay;
+pub mod resolve;
 pub(crate) mod tail;
 
 #[cfg(test)]

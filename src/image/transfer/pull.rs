@@ -43,7 +43,7 @@ pub struct PullOptions {
 }
 
 /// Brings an image here, and makes it visible once all of it is.
-pub(crate) async fn pull(
+pub async fn pull(
     http: &Arc<Http>,
     store: &Store,
     reference: &Reference,

@@ -31,15 +31,15 @@ const TICK: Duration = Duration::from_millis(100);
 
 /// What to push, and where.
 #[derive(Debug, Clone)]
-pub(crate) struct Push<'a> {
+pub struct Push<'a> {
     /// The name it gets; its tag counts.
-    pub(crate) reference: &'a Reference,
+    pub reference: &'a Reference,
     /// The image's manifest.
-    pub(crate) manifest: &'a Digest,
+    pub manifest: &'a Digest,
     /// Names under which registries are known to have the image's blobs.
-    pub(crate) known: &'a [Reference],
+    pub known: &'a [Reference],
     /// The account; without one it is looked up when the registry asks.
-    pub(crate) credentials: Option<Credentials>,
+    pub credentials: Option<Credentials>,
 }
 
 /// The manifest as the registry has it now.
@@ -52,7 +52,7 @@ pub struct Pushed {
 }
 
 /// Pushes the blobs, then the manifest. What came of it is for the caller to say.
-pub(crate) async fn push(
+pub async fn push(
     http: &Arc<Http>,
     content: &Content,
     push: Push<'_>,

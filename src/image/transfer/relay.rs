@@ -18,7 +18,7 @@ use crate::progress::{Phase, Progress, ProgressEvent};
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Where the tasks send.
-pub(crate) type Reports = mpsc::UnboundedSender<ProgressEvent>;
+pub type Reports = mpsc::UnboundedSender<ProgressEvent>;
 
 /// Waits for all tasks and reports what they send. The first error ends them all.
 pub(crate) async fn run<T: 'static>(
@@ -49,7 +49,7 @@ pub(crate) async fn run<T: 'static>(
 
 /// One layer's side: sends its phases, and its byte counts now and then.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub struct Line {
     layer: String,
     reports: Reports,
     start: Instant,
@@ -58,7 +58,8 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    pub(crate) fn new(layer: &str, reports: &Reports) -> Self {
+    /// Reports the progress of `layer` to `reports`.
+    pub fn new(layer: &str, reports: &Reports) -> Self {
         Self {
             layer: layer.to_owned(),
             reports: reports.clone(),

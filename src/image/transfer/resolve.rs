@@ -19,21 +19,25 @@ use crate::store::content::Content;
 
 /// What a name leads to.
 #[derive(Debug, Clone)]
-pub(crate) struct Resolved {
+pub struct Resolved {
     /// What the name itself stands for: an index's digest or the manifest's.
-    pub(crate) target: Digest,
-    /// The manifest's digest and bytes.
-    pub(crate) digest: Digest,
-    pub(crate) bytes: Bytes,
-    pub(crate) manifest: Manifest,
-    pub(crate) config: ConfigFile,
-    pub(crate) config_bytes: Bytes,
+    pub target: Digest,
+    /// The manifest's digest.
+    pub digest: Digest,
+    /// The manifest as received.
+    pub bytes: Bytes,
+    /// The parsed manifest.
+    pub manifest: Manifest,
+    /// The parsed image config.
+    pub config: ConfigFile,
+    /// The image config as received.
+    pub config_bytes: Bytes,
     /// What the image is for, when that is not what was wanted.
-    pub(crate) mismatch: Option<Platform>,
+    pub mismatch: Option<Platform>,
 }
 
 /// Finds the image. `platform` is what the user insists on; none is this machine's.
-pub(crate) async fn resolve(
+pub async fn resolve(
     session: &Session,
     store: &Store,
     reference: &Reference,

@@ -125,7 +125,7 @@ pub(crate) fn restore_xattrs(
 
 /// Sets the extended attributes that are kept, and the access ACL. ACLs are unpacked but never packed:
 /// those of a build context or of the data root name users of the host.
-pub(crate) fn set_xattrs(file: BorrowedFd<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) -> Result<()> {
+pub fn set_xattrs(file: BorrowedFd<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) -> Result<()> {
     xattrs
         .iter()
         .filter(|(name, _)| is_kept(name) || name == ACCESS_ACL)

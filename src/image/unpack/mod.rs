@@ -4,8 +4,9 @@
 //! (with `header`, `pax`, `sparse`), `path` decides where an entry may go, `tree` puts it there (with
 //! `parents`, `born`, `contents`, `attributes`), and `layer` runs them. All bounds are in `limits`.
 
-pub(crate) mod attributes;
+pub mod attributes;
 pub(crate) mod born;
+pub mod build_input;
 pub mod compression;
 pub mod contents;
 pub mod entry;

@@ -211,7 +211,7 @@ fn read_start(source: &mut impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// Reads until `buffer` is full or the source ends.
-pub(crate) fn read_full(source: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
+pub fn read_full(source: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while filled < buffer.len() {
         match source.read(&mut buffer[filled..]) {
@@ -268,7 +268,7 @@ fn corrupt(why: io::Error, compression: Compression) -> Error {
 }
 
 /// An error of ours that went through `std::io` comes out as it was.
-pub(crate) fn error(error: io::Error) -> Error {
+pub fn error(error: io::Error) -> Error {
     match inner(&error) {
         Some(inner) => inner.clone(),
         None => error.into(),

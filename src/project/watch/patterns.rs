@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Kind, Result, fs};
+use orc_build::dockerfile::ignore::{self, Ignore};
 use orc_compose::watch::rule::Rule;
-use orc_image::dockerfile::ignore::{self, Ignore};
 
 /// What nobody wants sent: Git's directory, and what JetBrains' editors, Emacs and Vim write beside a
 /// file while they save it. The same as docker compose's.

@@ -17,8 +17,6 @@ use orc_linux::root::Root;
 
 use crate::archive::files::{self, Files};
 use crate::archive::import::ImportOptions;
-use crate::build::archive;
-use crate::build::stop::Stop;
 use crate::image::Image;
 use crate::images::Images;
 use crate::oci::digest::Digest;
@@ -30,6 +28,7 @@ use crate::store::layers::Layers;
 use crate::store::removal;
 use crate::testing::tape;
 use crate::transfer::pull::PullOptions;
+use crate::unpack::build_input;
 use crate::unpack::compression::Compression;
 use crate::unpack::limits::Limits;
 use crate::unpack::stream::Watch;
@@ -385,13 +384,7 @@ fn build(machine: &Machine, streams: &[Vec<u8>]) -> Result<Vec<PathBuf>> {
     std::fs::create_dir(&directory)?;
     let open = std::fs::File::open(&directory)?;
     for stream in streams {
-        archive::unpack(
-            &stream[..],
-            &open,
-            None,
-            Limits::default(),
-            &Stop::default(),
-        )?;
+        build_input::unpack(&stream[..], &open, None, Limits::default(), &|| Ok(()))?;
     }
     Ok(vec![directory])
 }

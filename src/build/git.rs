@@ -1,0 +1,195 @@
+//! Sources in git repositories, fetched by the `git` of this machine.
+//!
+//! Only a `git` at a trusted place is run, with an environment of ours: no configuration of users, no
+//! hooks, no prompts, no protocol but the four that repositories are fetched by, and no word that could
+//! be an option. Submodules are not fetched. What was checked out is foreign: it is read like any other
+//! context, and a subdirectory is looked up inside of it.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::process::Command;
+
+use orc_base::{Error, Kind, Result, fs};
+use orc_linux::root::Root;
+use orc_spec::git::Repository;
+
+use orc_image::registry::proxy::Proxies;
+
+/// Where a `git` may be.
+const PROGRAMS: [&str; 3] = ["/usr/bin/git", "/usr/local/bin/git", "/bin/git"];
+const PATIENCE: Duration = Duration::from_secs(15 * 60);
+/// How much of what git says is shown.
+const MAX_WORDS: usize = 500;
+
+/// The same without a password, and short enough for a message.
+pub(crate) fn shown(url: &str) -> String {
+    orc_image::fetch::shown(url)
+}
+
+/// Checks out what `url` (`https://…/x.git#ref:directory`) names below `directory`, which is ours and
+/// empty, and says where it is.
+pub(crate) async fn check_out(
+    url: &str,
+    commit: Option<&str>,
+    keep_git_dir: bool,
+    directory: &Path,
+    proxies: &Proxies,
+) -> Result<PathBuf> {
+    let repository = parse(url)?;
+    let git = Git::new(directory, proxies.clone())?;
+    git.run(&["init", "--quiet"]).await?;
+    let wanted = repository.reference.as_deref().unwrap_or("HEAD");
+    let head = git.fetch(&repository.url, wanted).await?;
+    if let Some(commit) = commit
+        && !(commit.len() >= 7 && head.starts_with(commit))
+    {
+        return Err(Error::invalid(format!(
+            "expected checksum to match {commit}, got {head}"
+        )));
+    }
+    git.run(&["checkout", "--quiet", "--detach", &head]).await?;
+    let root = Root::open(&git.tree)?;
+    if !keep_git_dir {
+        root.remove_all(".git")?;
+    }
+    let Some(inside) = &repository.path else {
+        return Ok(git.tree);
+    };
+    let found = root.canonical(inside).map_err(|error| match error.kind() {
+        Kind::NotFound => {
+            Error::not_found(format!("directory `{inside}` not found in the repository"))
+        }
+        _ => error,
+    })?;
+    let tree = git.tree.join(crate::view::relative(&found));
+    match tree.is_dir() {
+        true => Ok(tree),
+        false => Err(Error::invalid(format!("`{inside}` is not a directory"))),
+    }
+}
+
+/// Parses a repository and checks its host again after URL decoding.
+fn parse(text: &str) -> Result<Repository> {
+    let repository: Repository = text.parse()?;
+    if repository.url.contains("://") {
+        let invalid = |why: &str| Error::invalid(format!("`{}` {why}", shown(text)));
+        let url =
+            reqwest::Url::parse(&repository.url).map_err(|error| invalid(&error.to_string()))?;
+        let host = url.host_str().unwrap_or_default();
+        if host.is_empty() || host.starts_with('-') || url.username().starts_with('-') {
+            return Err(invalid("has no valid host"));
+        }
+    }
+    Ok(repository)
+}
+
+struct Git {
+    program: &'static Path,
+    /// Where the files go.
+    tree: PathBuf,
+    /// An empty home.
+    home: PathBuf,
+    proxies: Proxies,
+}
+
+impl Git {
+    fn new(directory: &Path, proxies: Proxies) -> Result<Self> {
+        let mut programs = PROGRAMS.iter().map(Path::new);
+        let program = programs.find(|path| path.is_file()).ok_or_else(|| {
+            Error::unsupported(format!(
+                "git not found (tried {}): install it, or use an archive",
+                PROGRAMS.join(", ")
+            ))
+        })?;
+        let (tree, home) = (directory.join("tree"), directory.join("home"));
+        fs::create_dir_all(&tree, 0o755)?;
+        fs::create_dir_all(&home, 0o700)?;
+        Ok(Self {
+            program,
+            tree,
+            home,
+            proxies,
+        })
+    }
+
+    /// Fetches only what is asked for, and all when the server does not give a commit alone. Returns
+    /// the commit.
+    async fn fetch(&self, url: &str, reference: &str) -> Result<String> {
+        let quiet = ["fetch", "--quiet", "--no-tags", "--no-recurse-submodules"];
+        let alone = [&quiet[..], &["--depth=1", "--", url, reference]].concat();
+        let Err(error) = self.run(&alone).await else {
+            return self.commit("FETCH_HEAD").await;
+        };
+        let is_commit = reference.len() >= 7 && reference.bytes().all(|b| b.is_ascii_hexdigit());
+        if !is_commit {
+            return Err(error);
+        }
+        let all = "+refs/*:refs/remotes/all/*";
+        self.run(&[&quiet[..], &["--", url, all]].concat()).await?;
+        self.commit(reference).await
+    }
+
+    async fn commit(&self, name: &str) -> Result<String> {
+        let name = format!("{name}^{{commit}}");
+        let commit = self
+            .run(&["rev-parse", "--verify", "--quiet", &name])
+            .await?;
+        Ok(commit.trim().to_owned())
+    }
+
+    async fn run(&self, words: &[&str]) -> Result<String> {
+        // curl takes `*` only as the whole list, and does not exempt loopback by itself.
+        let no_proxy = match self.proxies.no_proxy.as_str() {
+            "*" => "*".to_owned(),
+            list => format!("localhost,127.0.0.1,::1,{list}"),
+        };
+        let mut command = Command::new(self.program);
+        command
+            .args(["-c", "core.hooksPath=/dev/null"])
+            .args(["-c", "core.fsmonitor=false"])
+            .args(["-c", "protocol.allow=never"])
+            .args(words)
+            .current_dir(&self.tree)
+            .env_clear()
+            .env("PATH", "/usr/local/bin:/usr/bin:/bin")
+            .env("HOME", &self.home)
+            .env("GIT_CONFIG_NOSYSTEM", "1")
+            .env("GIT_TERMINAL_PROMPT", "0")
+            .env("GIT_ALLOW_PROTOCOL", "https:http:ssh:git")
+            .env("GIT_SSH_COMMAND", "ssh -o BatchMode=yes")
+            .env("http_proxy", &self.proxies.http_proxy)
+            .env("https_proxy", &self.proxies.https_proxy)
+            .env("no_proxy", no_proxy.trim_end_matches(','))
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+        if let Some(socket) = std::env::var_os("SSH_AUTH_SOCK") {
+            command.env("SSH_AUTH_SOCK", socket);
+        }
+        let output = tokio::time::timeout(PATIENCE, command.output()).await;
+        let output = output.map_err(|_| {
+            Error::timeout(format!("git timed out after {}s", PATIENCE.as_secs()))
+        })??;
+        if output.status.success() {
+            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        }
+        let words = String::from_utf8_lossy(&output.stderr);
+        let words = words.trim().replace('\n', "; ");
+        let words: String = words.chars().take(MAX_WORDS).collect();
+        Err(Error::unavailable(format!("git: {words}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_hosts_that_decode_to_options() {
+        assert!(parse("https://example.com/x.git").is_ok());
+        for text in ["https://%2dx/y.git", "ssh://[-x]/y"] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+    }
+}

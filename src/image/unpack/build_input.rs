@@ -1,0 +1,96 @@
+//! Archives that become files: the context that comes with a request, and what `ADD` unpacks.
+//!
+//! Through the one hardened reader (`unpack`), which decides where an entry may go. Here an archive is
+//! no layer: a name that means a whiteout in one is refused, because it could not be in the image.
+
+use std::fs::File;
+use std::io::{BufReader, Read, Seek};
+use std::os::fd::{AsFd, AsRawFd};
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+
+use orc_base::{Context, Error, Result};
+
+use crate::unpack::compression::{Compression, MAGIC_BYTES};
+use crate::unpack::entry::Entry;
+use crate::unpack::limits::Limits;
+use crate::unpack::path::{self, EntryPath};
+use crate::unpack::stream::{self, Watch, read_full};
+use crate::unpack::tar::Reader;
+use crate::unpack::tree::Tree;
+
+/// Unpacks the tar archive `source`, compressed or not, into the open directory, for `owner` instead
+/// of the archive's if there is one. Calls `check_cancelled` before each entry. Blocks.
+pub fn unpack(
+    source: impl Read + Send,
+    directory: impl AsFd,
+    owner: Option<(u32, u32)>,
+    limits: Limits,
+    check_cancelled: &(dyn Fn() -> Result<()> + Sync),
+) -> Result<()> {
+    let watch = Watch::default();
+    let directory = PathBuf::from(format!("/proc/self/fd/{}", directory.as_fd().as_raw_fd()));
+    stream::with_uncompressed(source, &limits, &watch, |stream| {
+        let mut reader = Reader::new(stream);
+        let mut tree = Tree::new(&directory, limits)?.reporting_holes(&watch);
+        while let Some(mut entry) = reader.next_entry()? {
+            check_cancelled()?;
+            check(&entry)?;
+            tree.arrived(watch.taken.load(Ordering::Relaxed));
+            if let Some((uid, gid)) = owner {
+                (entry.uid, entry.gid) = (uid, gid);
+            }
+            tree.put(&entry, &mut |sink| reader.data(sink))?;
+        }
+        if !reader.has_end_marker() {
+            return Err(Error::invalid(
+                "missing end-of-archive marker: the archive is truncated",
+            ));
+        }
+        tree.finish()
+    })?;
+    Ok(())
+}
+
+fn check(entry: &Entry) -> Result<()> {
+    match path::place(&entry.name) {
+        Ok(
+            EntryPath::Whiteout(_)
+            | EntryPath::Opaque(_)
+            | EntryPath::AufsLink(_)
+            | EntryPath::Ignored,
+        ) => Err(Error::invalid(format!(
+            "archive entry {}: names starting with `.wh.` are reserved for whiteouts",
+            path::shown(&entry.name)
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a file is a tar archive, compressed or not: whether it has a first entry.
+pub fn is_archive(mut file: &File) -> Result<bool> {
+    let mut start = vec![0; MAGIC_BYTES];
+    let count = read_full(&mut file, &mut start)?;
+    start.truncate(count);
+    let Ok(compression) = Compression::detect(&start) else {
+        return Ok(false);
+    };
+    file.rewind()?;
+    let first = |stream: &mut dyn Read| -> Result<bool> {
+        // One header and what may belong to it.
+        let stream = BufReader::new(stream.take(4 << 20));
+        Ok(matches!(Reader::new(stream).next_entry(), Ok(Some(_))))
+    };
+    let decoder = compression.decoder(BufReader::new(file));
+    let mut decoder = decoder.context(|| "detect the archive format")?;
+    let is_archive = first(&mut decoder)?;
+    drop(decoder);
+    file.rewind()?;
+    Ok(is_archive)
+}
+
+/// Whether bytes begin like something that is unpacked rather than read as text.
+pub fn begins_like_an_archive(bytes: &[u8]) -> bool {
+    let compressed = !matches!(Compression::detect(bytes), Ok(Compression::None));
+    compressed || bytes.get(257..262) == Some(b"ustar")
+}
