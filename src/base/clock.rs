@@ -7,6 +7,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use jiff::Timestamp;
+use jiff::civil::{self, Date};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::error::{Error, Result};
@@ -113,22 +115,9 @@ fn nanos(duration: Duration) -> i64 {
 /// RFC 3339 in UTC with nine digits of fraction, trailing zeros dropped as Go's `RFC3339Nano` does.
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let secs = self.secs();
-        let (year, month, day) = civil_from_days(secs.div_euclid(86_400));
-        let of_day = secs.rem_euclid(86_400);
-        write!(
-            f,
-            "{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}",
-            of_day / 3600,
-            of_day / 60 % 60,
-            of_day % 60
-        )?;
-        let fraction = self.0.rem_euclid(1_000_000_000);
-        if fraction > 0 {
-            let digits = format!("{fraction:09}");
-            write!(f, ".{}", digits.trim_end_matches('0'))?;
-        }
-        f.write_str("Z")
+        // Every `i64` is within the range of `Timestamp`.
+        let timestamp = Timestamp::from_nanosecond(self.0.into()).map_err(|_| fmt::Error)?;
+        write!(f, "{timestamp}")
     }
 }
 
@@ -146,6 +135,8 @@ impl FromStr for Time {
     }
 }
 
+/// More lenient than jiff's parser: February 30 and second 60 carry over, and a fraction may have
+/// any number of digits.
 fn parse(text: &str) -> Option<Time> {
     let (date, rest) = text.split_at_checked(10)?;
     let mut date = date.split('-').map(digits);
@@ -178,16 +169,12 @@ fn parse(text: &str) -> Option<Time> {
             sign * (hours * 3600 + minutes * 60)
         }
     };
-    let in_range = (1..=12).contains(&month)
-        && (1..=31).contains(&day)
-        && hour < 24
-        && minute < 60
-        && second <= 60;
-    if !in_range || !(1..=9999).contains(&year) {
+    if !(1..=31).contains(&day) || hour >= 24 || minute >= 60 || second > 60 {
         return None;
     }
-    let secs =
-        days_from_civil(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second - offset;
+    let month = Date::new(year.try_into().ok()?, month.try_into().ok()?, 1).ok()?;
+    let month = month.duration_since(civil::date(1970, 1, 1)).as_secs();
+    let secs = month + (day - 1) * 86_400 + hour * 3600 + minute * 60 + second - offset;
     Some(Time(
         secs.checked_mul(1_000_000_000)?.checked_add(fraction)?,
     ))
@@ -197,33 +184,6 @@ fn parse(text: &str) -> Option<Time> {
 fn digits(text: &str) -> Option<i64> {
     let plain = !text.is_empty() && text.len() <= 9 && text.bytes().all(|b| b.is_ascii_digit());
     plain.then(|| text.parse().ok())?
-}
-
-/// Days since 1970 of a date in the proleptic Gregorian calendar
-/// (<https://howardhinnant.github.io/date_algorithms.html#days_from_civil>).
-fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let of_era = year.rem_euclid(400);
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
-}
-
-/// The inverse of [`days_from_civil`].
-fn civil_from_days(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let of_era = days.rem_euclid(146_097);
-    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 {
-        shifted + 3
-    } else {
-        shifted - 9
-    };
-    (year + era * 400 + i64::from(month <= 2), month, day)
 }
 
 impl Serialize for Time {
@@ -274,6 +234,29 @@ mod tests {
             "+026-01-01T00:00:00Z",
         ] {
             assert!(bad.parse::<Time>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn formats_the_whole_range() {
+        for (nanos, text) in [
+            (i64::MIN, "1677-09-21T00:12:43.145224192Z"),
+            (-500_000_000, "1969-12-31T23:59:59.5Z"),
+            (10, "1970-01-01T00:00:00.00000001Z"),
+            (i64::MAX, "2262-04-11T23:47:16.854775807Z"),
+        ] {
+            assert_eq!(Time(nanos).to_string(), text);
+        }
+    }
+
+    #[test]
+    fn parses_leniently() {
+        for (text, expected) in [
+            ("2026-02-30T00:00:00Z", "2026-03-02T00:00:00Z"),
+            ("2016-12-31 23:59:60z", "2017-01-01T00:00:00Z"),
+            ("2026-01-01T00:00:00.1000000009Z", "2026-01-01T00:00:00.1Z"),
+        ] {
+            assert_eq!(text.parse::<Time>().unwrap().to_string(), expected);
         }
     }
 

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Context, Result};
 use crate::id::Id;
-use crate::seal::crc32;
 
 /// The data root of a daemon that was given none.
 pub const DATA_ROOT: &str = "/var/lib/orc";
@@ -55,7 +54,10 @@ impl Dirs {
     pub fn tag(&self) -> String {
         match self.run == Path::new(RUN_ROOT) {
             true => "orc".to_owned(),
-            false => format!("orc_{:08x}", crc32(self.run.as_os_str().as_bytes())),
+            false => format!(
+                "orc_{:08x}",
+                crc32fast::hash(self.run.as_os_str().as_bytes())
+            ),
         }
     }
 

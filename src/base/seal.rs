@@ -13,7 +13,7 @@ pub(crate) const LENGTH: usize = MARK.len() + DIGITS + 1;
 
 /// Adds the line.
 pub(crate) fn seal(mut text: Vec<u8>) -> Vec<u8> {
-    let sum = crc32(&text);
+    let sum = crc32fast::hash(&text);
     text.extend_from_slice(MARK);
     text.extend_from_slice(format!("{sum:08x}\n").as_bytes());
     text
@@ -28,37 +28,10 @@ pub(crate) fn open(bytes: &[u8]) -> Result<&[u8]> {
     let Some(digits) = line.strip_prefix(MARK) else {
         return Ok(bytes);
     };
-    match digits == format!("{:08x}\n", crc32(text)).as_bytes() {
+    match digits == format!("{:08x}\n", crc32fast::hash(text)).as_bytes() {
         true => Ok(text),
         false => Err(Error::invalid("file is corrupt: checksum mismatch")),
     }
-}
-
-pub(crate) fn crc32(bytes: &[u8]) -> u32 {
-    !bytes.iter().fold(!0, |sum, byte| {
-        TABLE[usize::from(sum as u8 ^ byte)] ^ (sum >> 8)
-    })
-}
-
-static TABLE: [u32; 256] = table();
-
-const fn table() -> [u32; 256] {
-    let mut table = [0; 256];
-    let mut index = 0;
-    while index < 256 {
-        let mut value = index as u32;
-        let mut bit = 0;
-        while bit < 8 {
-            value = match value & 1 {
-                1 => 0xedb8_8320 ^ (value >> 1),
-                _ => value >> 1,
-            };
-            bit += 1;
-        }
-        table[index] = value;
-        index += 1;
-    }
-    table
 }
 
 #[cfg(test)]
@@ -91,6 +64,6 @@ mod tests {
 
     #[test]
     fn is_the_checksum_that_others_compute() {
-        assert_eq!(crc32(b"123456789"), 0xcbf4_3926);
+        assert_eq!(crc32fast::hash(b"123456789"), 0xcbf4_3926);
     }
 }
