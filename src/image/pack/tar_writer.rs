@@ -7,6 +7,8 @@
 
 use std::io::Write;
 
+use tar::EntryType;
+
 use orc_base::{Context, Result};
 
 use crate::unpack::entry::Device;
@@ -83,13 +85,13 @@ impl<'o> TarWriter<'o> {
         };
         let records = records(header, size);
         if !records.is_empty() {
-            let name = b"PaxHeaders.0/entry";
-            let block = block(name, b"", b'x', b"", &Fields::plain(records.len() as u64));
-            self.raw(&block)?;
+            let size = records.len() as u64;
+            let extension = new_header(EntryType::XHeader, b"PaxHeaders.0/entry", size);
+            self.raw(&with_checksum(extension))?;
             self.raw(&records)?;
             self.pad(records.len() as u64)?;
         }
-        self.raw(&ustar(header, size))?;
+        self.raw(&with_checksum(ustar(header, size).context(written)?))?;
         self.raw(&table)?;
         self.expected = size - table.len() as u64;
         self.padding = padding(size);
@@ -214,6 +216,8 @@ fn records(header: &Header, size: u64) -> Vec<u8> {
 }
 
 /// One record: its own length in decimal, the key and the value.
+///
+/// `tar::Builder::append_pax_extensions` only takes UTF-8 keys, which xattr names need not be.
 fn record(records: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     let rest = key.len() + value.len() + " =\n".len();
     let mut length = rest;
@@ -238,93 +242,79 @@ fn split(name: &[u8]) -> Option<(&[u8], &[u8])> {
     (1..name.len() - 1).rev().find(fits).map(cut)
 }
 
-/// The numbers of a header.
-struct Fields {
-    mode: u32,
-    uid: u32,
-    gid: u32,
-    size: u64,
-    mtime: i64,
-    device: Device,
-}
-
-impl Fields {
-    fn plain(size: u64) -> Self {
-        Self {
-            mode: 0o644,
-            uid: 0,
-            gid: 0,
-            size,
-            mtime: 0,
-            device: NO_DEVICE,
+/// The ustar header of an entry. Names that do not fit are truncated and numbers are zero: the
+/// preceding PAX records have them.
+fn ustar(header: &Header, size: u64) -> std::io::Result<tar::Header> {
+    let entry_type = match header.kind {
+        Kind::File(_) | Kind::Sparse(_) => EntryType::Regular,
+        Kind::HardLink(_) => EntryType::Link,
+        Kind::Symlink(_) => EntryType::Symlink,
+        Kind::Char(_) => EntryType::Char,
+        Kind::Block(_) => EntryType::Block,
+        Kind::Directory => EntryType::Directory,
+        Kind::Fifo => EntryType::Fifo,
+    };
+    let name: &[u8] = match header.kind {
+        Kind::Sparse(_) => b"GNUSparseFile.0/entry",
+        _ => &header.name,
+    };
+    let or_zero = |value: u64, max: u64| if value <= max { value } else { 0 };
+    let mut ustar = new_header(entry_type, name, or_zero(size, MAX_LARGE));
+    ustar.set_mode(header.mode);
+    ustar.set_uid(or_zero(header.uid.into(), MAX_SMALL));
+    ustar.set_gid(or_zero(header.gid.into(), MAX_SMALL));
+    ustar.set_mtime(or_zero(header.mtime.try_into().unwrap_or(0), MAX_LARGE));
+    match &header.kind {
+        Kind::HardLink(target) | Kind::Symlink(target) => {
+            copy_truncated(&mut ustar.as_old_mut().linkname, target);
         }
+        Kind::Char(device) | Kind::Block(device) => {
+            ustar.set_device_major(device.major)?;
+            ustar.set_device_minor(device.minor)?;
+        }
+        _ => {}
     }
+    Ok(ustar)
 }
 
-const NO_DEVICE: Device = Device { major: 0, minor: 0 };
-
-fn ustar(header: &Header, size: u64) -> [u8; BLOCK] {
-    let (kind, link, device) = match &header.kind {
-        Kind::File(_) | Kind::Sparse(_) => (b'0', &b""[..], NO_DEVICE),
-        Kind::HardLink(target) => (b'1', &target[..], NO_DEVICE),
-        Kind::Symlink(target) => (b'2', &target[..], NO_DEVICE),
-        Kind::Char(device) => (b'3', &b""[..], *device),
-        Kind::Block(device) => (b'4', &b""[..], *device),
-        Kind::Directory => (b'5', &b""[..], NO_DEVICE),
-        Kind::Fifo => (b'6', &b""[..], NO_DEVICE),
-    };
-    // A name that does not fit stands in the records before; what is here is cut off.
-    let (prefix, name) = match &header.kind {
-        Kind::Sparse(_) => (&b""[..], &b"GNUSparseFile.0/entry"[..]),
-        _ => split(&header.name).unwrap_or((b"", &header.name)),
-    };
-    let fields = Fields {
-        mode: header.mode,
-        uid: header.uid,
-        gid: header.gid,
-        size,
-        mtime: header.mtime,
-        device,
-    };
-    block(name, prefix, kind, link, &fields)
+/// A header owned by root, with mode 0644 and mtime 0.
+fn new_header(entry_type: EntryType, name: &[u8], size: u64) -> tar::Header {
+    let mut header = tar::Header::new_ustar();
+    header.set_entry_type(entry_type);
+    header.set_size(size);
+    header.set_mode(0o644);
+    header.set_uid(0);
+    header.set_gid(0);
+    if let Some(fields) = header.as_ustar_mut() {
+        // `set_path` would normalize the name, for example by removing `./`.
+        let (prefix, name) = split(name).unwrap_or((b"", name));
+        copy_truncated(&mut fields.prefix, prefix);
+        copy_truncated(&mut fields.name, name);
+        fields.set_device_major(0);
+        fields.set_device_minor(0);
+    }
+    header
 }
 
-fn block(name: &[u8], prefix: &[u8], kind: u8, link: &[u8], fields: &Fields) -> [u8; BLOCK] {
-    let mut block = [0; BLOCK];
-    let mut text = |at: usize, limit: usize, bytes: &[u8]| {
-        let count = bytes.len().min(limit);
-        block[at..at + count].copy_from_slice(&bytes[..count]);
-    };
-    text(0, NAME, name);
-    text(157, NAME, link);
-    text(257, 8, b"ustar\x0000");
-    text(345, PREFIX, prefix);
-    text(100, 8, &octal(u64::from(fields.mode), 7));
-    text(108, 8, &octal(u64::from(fields.uid), 7));
-    text(116, 8, &octal(u64::from(fields.gid), 7));
-    text(124, 12, &octal(fields.size, 11));
-    let mtime = u64::try_from(fields.mtime).unwrap_or(0);
-    text(136, 12, &octal(mtime, 11));
-    text(329, 8, &octal(u64::from(fields.device.major), 7));
-    text(337, 8, &octal(u64::from(fields.device.minor), 7));
-    text(156, 1, &[kind]);
-    let spaces = 8 * u64::from(b' ');
-    let sum = block.iter().map(|byte| u64::from(*byte)).sum::<u64>() + spaces;
-    let sum = octal(sum, 6);
-    block[148..154].copy_from_slice(&sum);
-    block[154..156].copy_from_slice(b"\0 ");
-    block
+fn copy_truncated(field: &mut [u8], bytes: &[u8]) {
+    let count = bytes.len().min(field.len());
+    field[..count].copy_from_slice(&bytes[..count]);
 }
 
-/// So many octal digits; zero for what they cannot hold, which then stands in a record.
-fn octal(value: u64, digits: usize) -> Vec<u8> {
-    let fits = value < 1 << (3 * digits);
-    format!("{:0digits$o}", if fits { value } else { 0 }).into_bytes()
+/// The checksum is six digits, NUL and a space, as GNU tar and Go write it. The `tar` crate's seven
+/// digits would change every layer digest.
+fn with_checksum(mut header: tar::Header) -> [u8; BLOCK] {
+    header.set_cksum();
+    let checksum = &mut header.as_old_mut().cksum;
+    checksum.rotate_left(1);
+    checksum[7] = b' ';
+    *header.as_bytes()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::oci::digest::Digest;
     use crate::unpack::entry::{Entry, EntryKind};
     use crate::unpack::tar::Reader;
 
@@ -416,6 +406,50 @@ mod tests {
                 }
             }
         }
+    }
+
+    /// Layer digests depend on these bytes.
+    #[test]
+    fn output_is_stable() {
+        let device = Device { major: 1, minor: 3 };
+        let piece = Piece {
+            offset: 4096,
+            length: 3,
+        };
+        let kinds = [
+            (Kind::File(3), &b"abc"[..]),
+            (
+                Kind::Sparse(Map::new(1 << 40, vec![piece], 3).unwrap()),
+                b"abc",
+            ),
+            (Kind::Directory, b""),
+            (Kind::Symlink(b"./a//b".into()), b""),
+            (Kind::HardLink(vec![0xff; 101]), b""),
+            (Kind::Char(device), b""),
+            (Kind::Block(device), b""),
+            (Kind::Fifo, b""),
+        ];
+        let prefixed = format!("{}/{}", "p".repeat(150), "n".repeat(100));
+        let mut bytes = Vec::new();
+        for (kind, data) in kinds {
+            for name in ["./a", &prefixed, &"x".repeat(250)] {
+                let mut entry = header(name, kind.clone());
+                bytes.extend(written(&entry, data));
+                (entry.uid, entry.gid, entry.mode) = (2_097_152, 2_097_151, 0o7777);
+                (entry.mtime, entry.nanos) = (-5, 7);
+                entry.xattrs = vec![(b"user.\xff".into(), b"\n\0".into())];
+                bytes.extend(written(&entry, data));
+            }
+        }
+        let huge = Header {
+            mtime: 1 << 33,
+            ..header("huge", Kind::File(1 << 33))
+        };
+        TarWriter::new(&mut bytes).header(&huge).unwrap();
+        assert_eq!(
+            Digest::of(&bytes).hex(),
+            "6e5041e569e7440afd53c3f2196d36d1858c1a5cd9ade33840d0199a17bbb67f"
+        );
     }
 
     #[test]
