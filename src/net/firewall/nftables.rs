@@ -5,11 +5,12 @@
 use std::fmt;
 use std::net::Ipv4Addr;
 
+use ipnet::IpNet;
 use orc_base::{Context, Result};
 
 use crate::firewall::listing::JUMP_DEPTH;
 use crate::firewall::policy::{HOOKS, Match, Wanted, comment, is_orc_table};
-use crate::firewall::ruleset::{Cidr, Family, Field, Frame, HookPoint, Statement, Verdict};
+use crate::firewall::ruleset::{Family, Field, Frame, HookPoint, Statement, Verdict};
 use crate::kernel::netlink::{CREATE, Message, Request, attribute, attributes, text};
 use crate::kernel::nft::{self, APPEND, NEW_RULE, Nft, SUBSYSTEM};
 
@@ -128,11 +129,7 @@ impl Chain {
 
     fn statements(&self, condition: Match<'_>) -> Vec<Statement> {
         let host = |field, address: Ipv4Addr| {
-            let host = Cidr {
-                address: address.into(),
-                prefix: 32,
-                last: address.into(),
-            };
+            let host = IpNet::V4(address.into());
             let ipv4 = (self.family == Family::Inet).then_some(Statement::Carries(Frame::Ip));
             ipv4.into_iter()
                 .chain([Statement::Within(field, host)])

@@ -21,13 +21,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
+use ipnet::IpNet;
 use orc_base::Id;
 
 use crate::addressing::address::Subnet;
 use crate::cluster::overlay::Overlay;
 use crate::firewall::ruleset::{
-    Chain, Cidr, Elements, Family, Field, Frame, HookKind, HookPoint, Icmp6, MapTo, Rule, Ruleset,
-    Set, Statement, Table, Type, Value, Verdict,
+    Chain, Elements, Family, Field, Frame, HookKind, HookPoint, Icmp6, MapTo, Rule, Ruleset, Set,
+    Statement, Table, Type, Value, Verdict,
 };
 use crate::model::{Endpoint, Network, Protocol, Sandbox};
 
@@ -91,7 +92,7 @@ struct Side {
     address: Type,
     source: Field,
     destination: Field,
-    subnet: fn(&Network) -> Option<Cidr>,
+    subnet: fn(&Network) -> Option<IpNet>,
     /// Where a container's published ports lead.
     primary: fn(&Sandbox) -> Option<IpAddr>,
 }
@@ -120,14 +121,11 @@ impl Side {
     }
 
     /// The addresses of this host that are on no wire.
-    fn loopback(&self) -> Cidr {
-        match self.is_ipv6() {
-            true => Cidr {
-                address: Ipv6Addr::LOCALHOST.into(),
-                prefix: 128,
-                last: Ipv6Addr::LOCALHOST.into(),
-            },
-            false => LOOPBACK.into(),
+    fn loopback(&self) -> IpNet {
+        if self.is_ipv6() {
+            IpNet::V6(Ipv6Addr::LOCALHOST.into())
+        } else {
+            LOOPBACK.into()
         }
     }
 }

@@ -8,6 +8,8 @@ use std::borrow::Cow;
 use std::fmt;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
 use crate::addressing::address::{Address, Mac, Subnet};
 use crate::model::Protocol;
 
@@ -73,28 +75,14 @@ pub(crate) enum MapTo {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Elements {
     Keys(Vec<Vec<Value>>),
-    Subnets(Vec<Cidr>),
+    Subnets(Vec<IpNet>),
     Verdicts(Vec<(Vec<Value>, Verdict)>),
     Data(Vec<(Vec<Value>, Vec<Value>)>),
 }
 
-/// A subnet of either family.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Cidr {
-    /// Its lowest address.
-    pub(crate) address: IpAddr,
-    pub(crate) prefix: u8,
-    /// Its highest address.
-    pub(crate) last: IpAddr,
-}
-
-impl<A: Address> From<Subnet<A>> for Cidr {
+impl<A: Address> From<Subnet<A>> for IpNet {
     fn from(subnet: Subnet<A>) -> Self {
-        Self {
-            address: subnet.address().into(),
-            prefix: subnet.prefix(),
-            last: subnet.last().into(),
-        }
+        Self::new_assert(subnet.address().into(), subnet.prefix())
     }
 }
 
@@ -215,9 +203,9 @@ pub(crate) enum Statement {
     /// It leaves by this interface.
     OutBy(String),
     /// An address field is in the subnet.
-    Within(Field, Cidr),
+    Within(Field, IpNet),
     /// An address field is not in the subnet.
-    NotWithin(Field, Cidr),
+    NotWithin(Field, IpNet),
     /// It is a message of ICMPv6, whose fields may be looked at from here on.
     IsIcmp6,
     /// The frame carries this.
@@ -366,7 +354,7 @@ impl Elements {
         let key = |key: &Vec<Value>| joined(key, " . ");
         match self {
             Self::Keys(keys) => keys.iter().map(key).collect(),
-            Self::Subnets(subnets) => subnets.iter().map(Cidr::to_string).collect(),
+            Self::Subnets(subnets) => subnets.iter().map(IpNet::to_string).collect(),
             Self::Verdicts(pairs) => pairs
                 .iter()
                 .map(|(from, to)| format!("{} : {to}", key(from)))
@@ -526,12 +514,6 @@ impl fmt::Display for Icmp6 {
             Self::NeighbourAdvertisement => "nd-neighbor-advert",
             Self::Redirect => "nd-redirect",
         })
-    }
-}
-
-impl fmt::Display for Cidr {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix)
     }
 }
 

@@ -338,12 +338,7 @@ impl Socket {
         }
     }
 
-    /// The payloads of all messages that answer a request for all of `kind`.
-    pub(crate) fn dump(&mut self, kind: u16, fixed: &[u8]) -> Result<Vec<Vec<u8>>> {
-        self.dump_with(&Message::new(kind, 0).fixed(fixed))
-    }
-
-    /// The same for a request with attributes.
+    /// The payloads of all messages that answer a dump request.
     pub(crate) fn dump_with(&mut self, request: &Message) -> Result<Vec<Vec<u8>>> {
         self.dump_matching(request, &|_| true)
     }

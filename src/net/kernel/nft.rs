@@ -6,13 +6,14 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use orc_base::{Error, Kind, Result};
 use rustix::io::Errno;
 use rustix::net::netlink::NETFILTER;
 
 use crate::firewall::ruleset::{
-    By, Chain, Cidr, Elements, Family, Field, Frame, HookKind, MapTo, Ruleset, Set, Statement,
-    Table, Type, Value, Verdict,
+    By, Chain, Elements, Family, Field, Frame, HookKind, MapTo, Ruleset, Set, Statement, Table,
+    Type, Value, Verdict,
 };
 use crate::kernel::netlink::{ACK, CREATE, Message, Request, Socket};
 use crate::model::Protocol;
@@ -308,7 +309,7 @@ fn encode(elements: &Elements) -> Vec<Element<'_>> {
 }
 
 /// Each subnet is where it begins and where it has ended; the last address of all has no end.
-fn intervals(subnets: &[Cidr]) -> Vec<Element<'static>> {
+fn intervals(subnets: &[IpNet]) -> Vec<Element<'static>> {
     let at = |key: IpAddr, ends_interval| Element {
         key: octets(key),
         ends_interval,
@@ -316,8 +317,8 @@ fn intervals(subnets: &[Cidr]) -> Vec<Element<'static>> {
     };
     let mut out = Vec::new();
     for subnet in subnets {
-        out.push(at(subnet.address, false));
-        if let Some(end) = after(subnet.last) {
+        out.push(at(subnet.network(), false));
+        if let Some(end) = after(subnet.broadcast()) {
             out.push(at(end, true));
         }
     }
@@ -618,10 +619,10 @@ fn set_port(list: &mut Message, protocol: Protocol, field: Field, port: u16) {
     });
 }
 
-fn within(list: &mut Message, field: Field, subnet: &Cidr, operator: u32) {
-    let address = octets(subnet.address);
+fn within(list: &mut Message, field: Field, subnet: &IpNet, operator: u32) {
+    let address = octets(subnet.network());
     load(list, &[field]);
-    and(list, &mask(subnet.prefix, address.len()));
+    and(list, &mask(subnet.prefix_len(), address.len()));
     compare(list, operator, &address);
 }
 

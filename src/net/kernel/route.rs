@@ -1,90 +1,36 @@
 //! Links, addresses and routes of one network namespace, by rtnetlink (rtnetlink(7)).
 //!
 //! Knows the kernel's objects, not ours: who owns a link is told by its alias and judged elsewhere.
+//!
+//! Replies are decoded one attribute at a time, and only the attributes in use. The whole-message
+//! parsers of `netlink-packet-route` fail on any attribute they do not understand, which would hide
+//! the links and routes of other kernel versions and of VPN drivers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
+use netlink_packet_core::{Emitable, NlaBuffer, NlasIterator, Parseable, ParseableParametrized};
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::address::{
+    AddressAttribute, AddressHeader, AddressHeaderFlags, AddressMessage,
+};
+use netlink_packet_route::link::{
+    InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind, InfoVeth, InfoVxlan,
+    LinkAttribute, LinkFlags, LinkHeader, LinkInfo, LinkMessage,
+};
+use netlink_packet_route::neighbour::{
+    NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage,
+    NeighbourState,
+};
+use netlink_packet_route::route::{
+    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteLwEnCapType, RouteMessage,
+    RouteProtocol, RouteType,
+};
 use orc_base::{Context, Error, Result};
 use rustix::io::Errno;
 
 use crate::addressing::address::{Address, Mac, Subnet};
 use crate::kernel::netlink::{self, CREATE_NEW, CREATE_OR_REPLACE, Message, Request, Socket};
-
-/// Types of messages.
-const NEW_LINK: u16 = 16;
-const DELETE_LINK: u16 = 17;
-const GET_LINK: u16 = 18;
-const NEW_ADDRESS: u16 = 20;
-const DELETE_ADDRESS: u16 = 21;
-const GET_ADDRESS: u16 = 22;
-const NEW_ROUTE: u16 = 24;
-const DELETE_ROUTE: u16 = 25;
-const GET_ROUTE: u16 = 26;
-const NEW_NEIGHBOUR: u16 = 28;
-const DELETE_NEIGHBOUR: u16 = 29;
-const GET_NEIGHBOUR: u16 = 30;
-
-/// Attributes of links, `IFLA_*`.
-mod link {
-    pub(crate) const ADDRESS: u16 = 1;
-    pub(crate) const IFNAME: u16 = 3;
-    pub(crate) const MTU: u16 = 4;
-    pub(crate) const MASTER: u16 = 10;
-    pub(crate) const LINKINFO: u16 = 18;
-    pub(crate) const IFALIAS: u16 = 20;
-    pub(crate) const GROUP: u16 = 27;
-    pub(crate) const NET_NS_FD: u16 = 28;
-    pub(crate) const INFO_KIND: u16 = 1;
-    pub(crate) const INFO_DATA: u16 = 2;
-    pub(crate) const INFO_SLAVE_KIND: u16 = 4;
-    pub(crate) const INFO_SLAVE_DATA: u16 = 5;
-    /// `IFLA_BRPORT_MODE`: a frame may leave by the port it came in.
-    pub(crate) const PORT_HAIRPIN: u16 = 4;
-    /// `IFLA_BRPORT_ISOLATED`: no frame goes from it to another such port. Linux 4.18.
-    pub(crate) const PORT_ISOLATED: u16 = 33;
-    /// `VETH_INFO_PEER`.
-    pub(crate) const VETH_PEER: u16 = 1;
-    pub(crate) const VXLAN_ID: u16 = 1;
-    pub(crate) const VXLAN_LOCAL: u16 = 4;
-    pub(crate) const VXLAN_LEARNING: u16 = 7;
-    pub(crate) const VXLAN_PORT: u16 = 15;
-    /// `IFF_UP`.
-    pub(crate) const UP: u32 = 1;
-}
-
-/// Attributes of addresses, `IFA_*`, and routes, `RTA_*`.
-const IFA_ADDRESS: u16 = 1;
-const IFA_LOCAL: u16 = 2;
-const IFA_BROADCAST: u16 = 4;
-const RTA_DST: u16 = 1;
-const RTA_OIF: u16 = 4;
-const RTA_GATEWAY: u16 = 5;
-
-/// Attributes of neighbours, `NDA_*`.
-const NDA_DST: u16 = 1;
-const NDA_LLADDR: u16 = 2;
-/// `NUD_PERMANENT`: never asked for.
-const PERMANENT: u16 = 0x80;
-/// `NTF_SELF`: an entry of the interface itself, not of its bridge.
-const OF_INTERFACE: u8 = 0x02;
-/// `RTNH_F_ONLINK`: the gateway is on the wire whatever its address is.
-const GATEWAY_ON_LINK: u32 = 4;
-
-/// `IFA_F_NODAD`: an address is good at once, not after a second of asking whether another has it.
-/// Ours are given once and held by the rules.
-const NO_DUPLICATE_DETECTION: u8 = 0x02;
-
-const AF_INET: u8 = 2;
-const AF_INET6: u8 = 10;
-/// Neighbours by hardware address: to where frames for it go.
-const AF_BRIDGE: u8 = 7;
-/// The main routing table, `RT_TABLE_MAIN`.
-const MAIN_TABLE: u8 = 254;
-/// `RT_TABLE_LOCAL`: the host's own and broadcast addresses.
-const LOCAL_TABLE: u8 = 255;
-/// `RTN_THROW`: exempts a subnet from a policy routing table.
-const THROW: u8 = 9;
 
 /// A link as the kernel lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -183,13 +129,12 @@ impl Routes {
     }
 
     pub(crate) fn links(&mut self) -> Result<Vec<Link>> {
-        let items = self.0.dump(GET_LINK, &link_header(0, 0))?;
+        let items = self.dump(libc::RTM_GETLINK, &LinkHeader::default())?;
         Ok(items.iter().filter_map(|item| parse_link(item)).collect())
     }
 
     pub(crate) fn link(&mut self, name: &str) -> Result<Option<Link>> {
-        let mut message = Message::new(GET_LINK, 0).fixed(&link_header(0, 0));
-        message.put_str(link::IFNAME, name);
+        let message = encode(libc::RTM_GETLINK, 0, &named_link(name, []));
         let answer = self
             .0
             .get(message)
@@ -206,8 +151,12 @@ impl Routes {
     /// All addresses: the link that has it, and the length of its subnet's prefix on that link.
     pub(crate) fn addresses(&mut self) -> Result<Vec<(u32, IpAddr, u8)>> {
         let mut all = Vec::new();
-        for family in [AF_INET, AF_INET6] {
-            let items = self.0.dump(GET_ADDRESS, &[family, 0, 0, 0, 0, 0, 0, 0])?;
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let header = AddressHeader {
+                family,
+                ..AddressHeader::default()
+            };
+            let items = self.dump(libc::RTM_GETADDR, &header)?;
             all.extend(items.iter().filter_map(|item| parse_address(item)));
         }
         Ok(all)
@@ -215,12 +164,12 @@ impl Routes {
 
     /// The IPv4 routes of all tables, without the default route.
     pub(crate) fn routes(&mut self) -> Result<Vec<RouteTo>> {
-        self.routes_of(AF_INET, address4)
+        self.routes_of(AddressFamily::Inet)
     }
 
     /// The IPv6 routes of all tables, without the default route and those of single wires.
     pub(crate) fn routes6(&mut self) -> Result<Vec<RouteTo<Ipv6Addr>>> {
-        let mut routes = self.routes_of(AF_INET6, address6)?;
+        let mut routes = self.routes_of::<Ipv6Addr>(AddressFamily::Inet6)?;
         routes.retain(|route| {
             let to = route.subnet.address();
             !to.is_unicast_link_local() && !to.is_multicast() && !to.is_loopback()
@@ -230,61 +179,95 @@ impl Routes {
 
     /// Who is on the wire of a link, as far as that was written and not learnt.
     pub(crate) fn neighbours(&mut self, link: u32) -> Result<Vec<(IpAddr, Mac)>> {
-        let items = self
-            .0
-            .dump(GET_NEIGHBOUR, &neighbour_header(AF_INET, 0, 0, 0))?;
-        let all = items.iter().filter_map(|item| parse_neighbour(item, link));
-        Ok(all.filter_map(|(to, mac)| Some((to, mac?))).collect())
+        self.permanent_neighbours(AddressFamily::Inet, link)
     }
 
     /// Where a VXLAN sends the frames for a hardware address.
     pub(crate) fn forwards(&mut self, link: u32) -> Result<Vec<(Mac, Ipv4Addr)>> {
-        let items = self
-            .0
-            .dump(GET_NEIGHBOUR, &neighbour_header(AF_BRIDGE, 0, 0, 0))?;
-        let all = items.iter().filter_map(|item| parse_neighbour(item, link));
-        let known = all.filter_map(|(to, mac)| match to {
-            IpAddr::V4(to) => Some((mac?, to)),
+        let all = self.permanent_neighbours(AddressFamily::Bridge, link)?;
+        let known = all.into_iter().filter_map(|(to, mac)| match to {
+            IpAddr::V4(to) => Some((mac, to)),
             IpAddr::V6(_) => None,
         });
         Ok(known.collect())
     }
 
-    fn routes_of<A: Address>(
+    fn permanent_neighbours(
         &mut self,
-        family: u8,
-        address: impl Fn(&[u8]) -> Option<A>,
-    ) -> Result<Vec<RouteTo<A>>> {
-        let mut fixed = [0; 12];
-        fixed[0] = family;
-        let items = self.0.dump(GET_ROUTE, &fixed)?;
-        let routes = items.iter().filter(|item| item.first() == Some(&family));
-        Ok(routes
-            .filter_map(|item| parse_route(item, &address))
+        family: AddressFamily,
+        link: u32,
+    ) -> Result<Vec<(IpAddr, Mac)>> {
+        let header = NeighbourHeader {
+            family,
+            ..NeighbourHeader::default()
+        };
+        let items = self.dump(libc::RTM_GETNEIGH, &header)?;
+        Ok(items
+            .iter()
+            .filter_map(|item| parse_neighbour(item, link))
             .collect())
+    }
+
+    fn routes_of<A: Address>(&mut self, address_family: AddressFamily) -> Result<Vec<RouteTo<A>>> {
+        let header = RouteHeader {
+            address_family,
+            ..RouteHeader::default()
+        };
+        let items = self.dump(libc::RTM_GETROUTE, &header)?;
+        Ok(items
+            .iter()
+            .filter_map(|item| parse_route(item, address_family))
+            .collect())
+    }
+
+    fn dump(&mut self, kind: u16, header: &impl Emitable) -> Result<Vec<Vec<u8>>> {
+        self.0.dump_with(&encode(kind, 0, header))
     }
 }
 
-/// `struct ifinfomsg`: the fields beside these two are zero.
-fn link_header(index: u32, flags: u32) -> [u8; 16] {
-    let mut bytes = [0; 16];
-    bytes[4..8].copy_from_slice(&index.to_ne_bytes());
-    bytes[8..12].copy_from_slice(&flags.to_ne_bytes());
-    bytes[12..16].copy_from_slice(&flags.to_ne_bytes());
-    bytes
+fn encode(kind: u16, flags: u16, payload: &impl Emitable) -> Message {
+    let mut bytes = vec![0; payload.buffer_len()];
+    payload.emit(&mut bytes);
+    Message::new(kind, flags).fixed(&bytes)
+}
+
+fn named_link(name: &str, attributes: impl IntoIterator<Item = LinkAttribute>) -> LinkMessage {
+    let mut link = LinkMessage::default();
+    link.attributes.push(LinkAttribute::IfName(name.into()));
+    link.attributes.extend(attributes);
+    link
+}
+
+fn create_link(name: &str, mtu: u32, attribute: LinkAttribute, info: Vec<LinkInfo>) -> Message {
+    let attributes = [
+        LinkAttribute::Mtu(mtu),
+        attribute,
+        LinkAttribute::LinkInfo(info),
+    ];
+    encode(libc::RTM_NEWLINK, CREATE_NEW, &named_link(name, attributes))
+}
+
+fn set_link(name: &str, attribute: LinkAttribute) -> Message {
+    encode(libc::RTM_NEWLINK, 0, &named_link(name, [attribute]))
+}
+
+fn set_bridge_port(name: &str, option: InfoBridgePort) -> Message {
+    let info = vec![
+        LinkInfo::PortKind(InfoPortKind::Bridge),
+        LinkInfo::PortData(InfoPortData::BridgePort(vec![option])),
+    ];
+    set_link(name, LinkAttribute::LinkInfo(info))
+}
+
+fn link_address(mac: Mac) -> LinkAttribute {
+    LinkAttribute::Address(mac.octets().into())
 }
 
 /// Makes a bridge, down. Its hardware address is fixed, or it would change with its ports and the
 /// containers would go on sending to the old one.
 pub(crate) fn create_bridge(name: &str, mac: Mac, mtu: u32) -> Request {
-    let mut message = Message::new(NEW_LINK, CREATE_NEW).fixed(&link_header(0, 0));
-    message
-        .put_str(link::IFNAME, name)
-        .put_u32(link::MTU, mtu)
-        .put(link::ADDRESS, &mac.octets())
-        .nest(link::LINKINFO, |info| {
-            info.put_str(link::INFO_KIND, "bridge");
-        });
+    let info = vec![LinkInfo::Kind(InfoKind::Bridge)];
+    let message = create_link(name, mtu, link_address(mac), info);
     Request::new(format!("create bridge {name}"), message)
 }
 
@@ -292,90 +275,61 @@ pub(crate) fn create_bridge(name: &str, mac: Mac, mtu: u32) -> Request {
 /// there takes 0.3 ms; to be moved there, 20. (The kernel refuses to set the inner end up before
 /// the outer one is there.)
 pub(crate) fn create_veth(name: &str, bridge: u32, mtu: u32, inside: &Inside<'_>) -> Request {
-    let mut message = Message::new(NEW_LINK, CREATE_NEW).fixed(&link_header(0, 0));
-    message
-        .put_str(link::IFNAME, name)
-        .put_u32(link::MTU, mtu)
-        .put_u32(link::MASTER, bridge)
-        .nest(link::LINKINFO, |info| {
-            info.put_str(link::INFO_KIND, "veth")
-                .nest(link::INFO_DATA, |data| {
-                    data.nest(link::VETH_PEER, |peer| {
-                        peer.raw(&link_header(0, 0));
-                        peer.put_str(link::IFNAME, inside.name)
-                            .put_u32(link::MTU, mtu)
-                            .put(link::ADDRESS, &inside.mac.octets())
-                            .put_u32(
-                                link::NET_NS_FD,
-                                inside.namespace.as_raw_fd().cast_unsigned(),
-                            );
-                    });
-                });
-        });
+    let peer = [
+        LinkAttribute::Mtu(mtu),
+        link_address(inside.mac),
+        LinkAttribute::NetNsFd(inside.namespace.as_raw_fd()),
+    ];
+    let peer = InfoVeth::Peer(named_link(inside.name, peer));
+    let info = vec![
+        LinkInfo::Kind(InfoKind::Veth),
+        LinkInfo::Data(InfoData::Veth(peer)),
+    ];
+    let message = create_link(name, mtu, LinkAttribute::Controller(bridge), info);
     Request::new(format!("create interface {name}"), message)
 }
 
 /// Makes one end of a VXLAN, down, that learns nothing from what it hears.
 pub(crate) fn create_vxlan(name: &str, tunnel: &Tunnel) -> Request {
-    let mut message = Message::new(NEW_LINK, CREATE_NEW).fixed(&link_header(0, 0));
-    message
-        .put_str(link::IFNAME, name)
-        .put_u32(link::MTU, tunnel.mtu)
-        .put(link::ADDRESS, &tunnel.mac.octets())
-        .nest(link::LINKINFO, |info| {
-            info.put_str(link::INFO_KIND, "vxlan")
-                .nest(link::INFO_DATA, |data| {
-                    data.put_u32(link::VXLAN_ID, tunnel.vni)
-                        .put(link::VXLAN_LOCAL, &tunnel.address.octets())
-                        .put(link::VXLAN_LEARNING, &[0])
-                        .put(link::VXLAN_PORT, &tunnel.port.to_be_bytes());
-                });
-        });
+    let data = InfoData::Vxlan(vec![
+        InfoVxlan::Id(tunnel.vni),
+        InfoVxlan::Local(tunnel.address),
+        InfoVxlan::Learning(false),
+        InfoVxlan::Port(tunnel.port),
+    ]);
+    let info = vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(data)];
+    let message = create_link(name, tunnel.mtu, link_address(tunnel.mac), info);
     Request::new(format!("create interface {name}"), message)
 }
 
 /// Says how large a packet of a link may be.
 pub(crate) fn set_mtu(name: &str, mtu: u32) -> Request {
-    let mut message = Message::new(NEW_LINK, 0).fixed(&link_header(0, 0));
-    message.put_str(link::IFNAME, name).put_u32(link::MTU, mtu);
+    let message = set_link(name, LinkAttribute::Mtu(mtu));
     Request::new(format!("set MTU of interface {name}"), message)
+}
+
+/// Gives a link another hardware address.
+pub(crate) fn set_mac(name: &str, mac: Mac) -> Request {
+    let message = set_link(name, link_address(mac));
+    Request::new(format!("set MAC address of interface {name}"), message)
 }
 
 /// Says whose link it is. The kernel takes no alias when a link is made.
 pub(crate) fn tag(name: &str, owner: &str) -> Request {
-    let mut message = Message::new(NEW_LINK, 0).fixed(&link_header(0, 0));
-    message
-        .put_str(link::IFNAME, name)
-        .put(link::IFALIAS, owner.as_bytes());
+    let message = set_link(name, LinkAttribute::IfAlias(owner.into()));
     Request::new(format!("set alias of interface {name}"), message)
 }
 
 /// Lets a container reach itself by a published port: with br_netfilter the answer leaves by the
 /// port the question came in.
 pub(crate) fn set_hairpin(name: &str) -> Request {
-    let mut message = Message::new(NEW_LINK, 0).fixed(&link_header(0, 0));
-    message
-        .put_str(link::IFNAME, name)
-        .nest(link::LINKINFO, |info| {
-            info.put_str(link::INFO_SLAVE_KIND, "bridge")
-                .nest(link::INFO_SLAVE_DATA, |data| {
-                    data.put(link::PORT_HAIRPIN, &[1]);
-                });
-        });
+    let message = set_bridge_port(name, InfoBridgePort::HairpinMode(true));
     Request::new(format!("enable hairpin mode on interface {name}"), message)
 }
 
-/// Keeps the ports of a bridge that are so from each other.
+/// Blocks traffic to the other isolated ports of the bridge. Requires Linux 4.18.
 pub(crate) fn set_isolated(name: &str) -> Request {
-    let mut message = Message::new(NEW_LINK, 0).fixed(&link_header(0, 0));
-    message
-        .put_str(link::IFNAME, name)
-        .nest(link::LINKINFO, |info| {
-            info.put_str(link::INFO_SLAVE_KIND, "bridge")
-                .nest(link::INFO_SLAVE_DATA, |data| {
-                    data.put(link::PORT_ISOLATED, &[1]);
-                });
-        });
+    let message = set_bridge_port(name, InfoBridgePort::Isolated(true));
     Request::new(
         format!("enable port isolation on interface {name}"),
         message,
@@ -384,249 +338,294 @@ pub(crate) fn set_isolated(name: &str) -> Request {
 
 /// Makes `name` a port of a bridge.
 pub(crate) fn set_master(name: &str, bridge: u32) -> Request {
-    let mut message = Message::new(NEW_LINK, 0).fixed(&link_header(0, 0));
-    message
-        .put_str(link::IFNAME, name)
-        .put_u32(link::MASTER, bridge);
+    let message = set_link(name, LinkAttribute::Controller(bridge));
     Request::new(format!("attach interface {name} to its bridge"), message)
 }
 
 pub(crate) fn set_up(name: &str) -> Request {
-    let mut message = Message::new(NEW_LINK, 0).fixed(&link_header(0, link::UP));
-    message.put_str(link::IFNAME, name);
+    let mut link = named_link(name, []);
+    link.header.flags = LinkFlags::Up;
+    link.header.change_mask = LinkFlags::Up;
+    let message = encode(libc::RTM_NEWLINK, 0, &link);
     Request::new(format!("set interface {name} up"), message)
 }
 
 /// Puts a link into a group, by which many are deleted at once.
 fn set_group(index: u32, group: u32) -> Request {
-    let mut message = Message::new(NEW_LINK, 0).fixed(&link_header(index, 0));
-    message.put_u32(link::GROUP, group);
+    let message = group_message(libc::RTM_NEWLINK, index, group);
     Request::new(format!("set group of interface {index}"), message)
 }
 
 /// Deletes all links of a group.
 fn delete_group(group: u32) -> Request {
-    let mut message = Message::new(DELETE_LINK, 0).fixed(&link_header(0, 0));
-    message.put_u32(link::GROUP, group);
+    let message = group_message(libc::RTM_DELLINK, 0, group);
     Request::new("delete interfaces", message)
+}
+
+fn group_message(kind: u16, index: u32, group: u32) -> Message {
+    let mut link = LinkMessage::default();
+    link.header.index = index;
+    link.attributes.push(LinkAttribute::Group(group));
+    encode(kind, 0, &link)
 }
 
 /// Gives a link an address and the route to its subnet; fine when it has it already.
 pub(crate) fn add_address(index: u32, address: impl Into<IpAddr>, prefix: u8) -> Request {
     let address = address.into();
-    let flags = match address {
-        IpAddr::V4(_) => 0,
-        IpAddr::V6(_) => NO_DUPLICATE_DETECTION,
-    };
-    let [a, b, c, d] = index.to_ne_bytes();
-    let fixed = [family(address), prefix, flags, 0, a, b, c, d];
-    let mut message = Message::new(NEW_ADDRESS, CREATE_OR_REPLACE).fixed(&fixed);
-    put_address(&mut message, IFA_LOCAL, address);
-    put_address(&mut message, IFA_ADDRESS, address);
-    if let IpAddr::V4(address) = address
-        && let Ok(subnet) = Subnet::of(address, prefix)
-        && prefix < 31
-    {
-        message.put(IFA_BROADCAST, &subnet.last().octets());
+    let mut message = address_message(index, address, prefix);
+    message.attributes.push(AddressAttribute::Address(address));
+    match address {
+        IpAddr::V4(address) => {
+            if let Ok(subnet) = Subnet::of(address, prefix)
+                && prefix < 31
+            {
+                message
+                    .attributes
+                    .push(AddressAttribute::Broadcast(subnet.last()));
+            }
+        }
+        // Duplicate address detection takes a second, and IPAM already guarantees uniqueness.
+        IpAddr::V6(_) => message.header.flags = AddressHeaderFlags::Nodad,
     }
+    let message = encode(libc::RTM_NEWADDR, CREATE_OR_REPLACE, &message);
     Request::new(format!("add address {address}/{prefix}"), message)
-}
-
-/// Sends everything of its family without a better route by `gateway`, and by no other.
-pub(crate) fn add_default_route(index: u32, gateway: impl Into<IpAddr>) -> Request {
-    let gateway = gateway.into();
-    // rtmsg: family, prefix lengths, TOS, table, RTPROT_BOOT, RT_SCOPE_UNIVERSE, RTN_UNICAST.
-    let fixed = [family(gateway), 0, 0, 0, MAIN_TABLE, 3, 0, 1, 0, 0, 0, 0];
-    let mut message = Message::new(NEW_ROUTE, CREATE_OR_REPLACE).fixed(&fixed);
-    put_address(&mut message, RTA_GATEWAY, gateway);
-    message.put_u32(RTA_OIF, index);
-    Request::new(format!("add default route via {gateway}"), message)
-}
-
-/// Sends what is for a subnet to a router on the wire of a link.
-pub(crate) fn add_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> Request {
-    let message = route_message(NEW_ROUTE, CREATE_OR_REPLACE, index, to, gateway);
-    Request::new(format!("add route to {to} via {gateway}"), message)
-}
-
-/// No longer does.
-pub(crate) fn delete_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> Request {
-    let message = route_message(DELETE_ROUTE, 0, index, to, gateway);
-    Request::new(format!("delete route to {to} via {gateway}"), message)
-}
-
-fn route_message(kind: u16, flags: u16, index: u32, to: Subnet, gateway: Ipv4Addr) -> Message {
-    // As for the default route, and its flags.
-    let mut fixed = [AF_INET, to.prefix(), 0, 0, MAIN_TABLE, 3, 0, 1, 0, 0, 0, 0];
-    fixed[8..].copy_from_slice(&GATEWAY_ON_LINK.to_ne_bytes());
-    let mut message = Message::new(kind, flags).fixed(&fixed);
-    put_address(&mut message, RTA_DST, to.address().into());
-    put_address(&mut message, RTA_GATEWAY, gateway.into());
-    message.put_u32(RTA_OIF, index);
-    message
-}
-
-/// Says who has an address on the wire of a link, so that nobody has to be asked.
-pub(crate) fn add_neighbour(index: u32, address: impl Into<IpAddr>, mac: Mac) -> Request {
-    let address = address.into();
-    let header = neighbour_header(family(address), index, PERMANENT, 0);
-    let mut message = Message::new(NEW_NEIGHBOUR, CREATE_OR_REPLACE).fixed(&header);
-    put_address(&mut message, NDA_DST, address);
-    message.put(NDA_LLADDR, &mac.octets());
-    Request::new(format!("add neighbour {address}"), message)
-}
-
-/// No longer says it.
-pub(crate) fn delete_neighbour(index: u32, address: Ipv4Addr) -> Request {
-    let header = neighbour_header(AF_INET, index, 0, 0);
-    let mut message = Message::new(DELETE_NEIGHBOUR, 0).fixed(&header);
-    put_address(&mut message, NDA_DST, address.into());
-    Request::new(format!("delete neighbour {address}"), message)
-}
-
-/// Says to which host a VXLAN sends the frames for a hardware address.
-pub(crate) fn add_forward(index: u32, mac: Mac, host: Ipv4Addr) -> Request {
-    let message = forward_message(NEW_NEIGHBOUR, CREATE_OR_REPLACE, index, mac, host);
-    Request::new(format!("add FDB entry for {mac} via {host}"), message)
-}
-
-/// No longer says it.
-pub(crate) fn delete_forward(index: u32, mac: Mac, host: Ipv4Addr) -> Request {
-    let message = forward_message(DELETE_NEIGHBOUR, 0, index, mac, host);
-    Request::new(format!("delete FDB entry for {mac} via {host}"), message)
-}
-
-fn forward_message(kind: u16, flags: u16, index: u32, mac: Mac, host: Ipv4Addr) -> Message {
-    let header = neighbour_header(AF_BRIDGE, index, PERMANENT, OF_INTERFACE);
-    let mut message = Message::new(kind, flags).fixed(&header);
-    put_address(&mut message, NDA_DST, host.into());
-    message.put(NDA_LLADDR, &mac.octets());
-    message
-}
-
-/// `struct ndmsg`: the fields beside these are zero.
-fn neighbour_header(family: u8, index: u32, state: u16, flags: u8) -> [u8; 12] {
-    let mut bytes = [0; 12];
-    bytes[0] = family;
-    bytes[4..8].copy_from_slice(&index.to_ne_bytes());
-    bytes[8..10].copy_from_slice(&state.to_ne_bytes());
-    bytes[10] = flags;
-    bytes
-}
-
-fn family(address: IpAddr) -> u8 {
-    match address {
-        IpAddr::V4(_) => AF_INET,
-        IpAddr::V6(_) => AF_INET6,
-    }
-}
-
-fn put_address(message: &mut Message, kind: u16, address: IpAddr) {
-    match address {
-        IpAddr::V4(address) => message.put(kind, &address.octets()),
-        IpAddr::V6(address) => message.put(kind, &address.octets()),
-    };
 }
 
 /// Takes an address away, and the route to its subnet.
 pub(crate) fn delete_address(index: u32, address: impl Into<IpAddr>, prefix: u8) -> Request {
     let address = address.into();
-    let [a, b, c, d] = index.to_ne_bytes();
-    let fixed = [family(address), prefix, 0, 0, a, b, c, d];
-    let mut message = Message::new(DELETE_ADDRESS, 0).fixed(&fixed);
-    put_address(&mut message, IFA_LOCAL, address);
+    let message = encode(
+        libc::RTM_DELADDR,
+        0,
+        &address_message(index, address, prefix),
+    );
     Request::new(format!("delete address {address}/{prefix}"), message)
 }
 
-/// Gives a link another hardware address.
-pub(crate) fn set_mac(name: &str, mac: Mac) -> Request {
-    let mut message = Message::new(NEW_LINK, 0).fixed(&link_header(0, 0));
+fn address_message(index: u32, address: IpAddr, prefix: u8) -> AddressMessage {
+    let mut message = AddressMessage::default();
+    message.header.family = family(address);
+    message.header.prefix_len = prefix;
+    message.header.index = index;
+    message.attributes.push(AddressAttribute::Local(address));
     message
-        .put_str(link::IFNAME, name)
-        .put(link::ADDRESS, &mac.octets());
-    Request::new(format!("set MAC address of interface {name}"), message)
 }
 
-fn parse_link(bytes: &[u8]) -> Option<Link> {
-    let mut found = Link {
-        index: netlink::u32_at(bytes, 4)?,
-        up: netlink::u32_at(bytes, 8)? & link::UP != 0,
+/// Sends everything of its family without a better route by `gateway`, and by no other.
+pub(crate) fn add_default_route(index: u32, gateway: impl Into<IpAddr>) -> Request {
+    let gateway = gateway.into();
+    let message = encode(
+        libc::RTM_NEWROUTE,
+        CREATE_OR_REPLACE,
+        &route_via(index, gateway),
+    );
+    Request::new(format!("add default route via {gateway}"), message)
+}
+
+/// Sends what is for a subnet to a router on the wire of a link.
+pub(crate) fn add_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> Request {
+    let route = onlink_route(index, to, gateway);
+    let message = encode(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &route);
+    Request::new(format!("add route to {to} via {gateway}"), message)
+}
+
+pub(crate) fn delete_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> Request {
+    let message = encode(libc::RTM_DELROUTE, 0, &onlink_route(index, to, gateway));
+    Request::new(format!("delete route to {to} via {gateway}"), message)
+}
+
+fn route_via(index: u32, gateway: IpAddr) -> RouteMessage {
+    let mut route = RouteMessage::default();
+    route.header.address_family = family(gateway);
+    route.header.table = RouteHeader::RT_TABLE_MAIN;
+    route.header.protocol = RouteProtocol::Boot;
+    route.header.kind = RouteType::Unicast;
+    route.attributes = vec![
+        RouteAttribute::Gateway(gateway.into()),
+        RouteAttribute::Oif(index),
+    ];
+    route
+}
+
+fn onlink_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> RouteMessage {
+    let mut route = route_via(index, gateway.into());
+    route.header.destination_prefix_length = to.prefix();
+    route.header.flags = RouteFlags::Onlink;
+    route
+        .attributes
+        .push(RouteAttribute::Destination(to.address().into()));
+    route
+}
+
+/// Says who has an address on the wire of a link, so that nobody has to be asked.
+pub(crate) fn add_neighbour(index: u32, address: impl Into<IpAddr>, mac: Mac) -> Request {
+    let address = address.into();
+    let entry = neighbour(index, address, Some(mac));
+    let message = encode(libc::RTM_NEWNEIGH, CREATE_OR_REPLACE, &entry);
+    Request::new(format!("add neighbour {address}"), message)
+}
+
+pub(crate) fn delete_neighbour(index: u32, address: Ipv4Addr) -> Request {
+    let message = encode(
+        libc::RTM_DELNEIGH,
+        0,
+        &neighbour(index, address.into(), None),
+    );
+    Request::new(format!("delete neighbour {address}"), message)
+}
+
+/// Says to which host a VXLAN sends the frames for a hardware address.
+pub(crate) fn add_forward(index: u32, mac: Mac, host: Ipv4Addr) -> Request {
+    let message = encode(
+        libc::RTM_NEWNEIGH,
+        CREATE_OR_REPLACE,
+        &fdb_entry(index, mac, host),
+    );
+    Request::new(format!("add FDB entry for {mac} via {host}"), message)
+}
+
+pub(crate) fn delete_forward(index: u32, mac: Mac, host: Ipv4Addr) -> Request {
+    let message = encode(libc::RTM_DELNEIGH, 0, &fdb_entry(index, mac, host));
+    Request::new(format!("delete FDB entry for {mac} via {host}"), message)
+}
+
+fn neighbour(index: u32, address: IpAddr, mac: Option<Mac>) -> NeighbourMessage {
+    let mut entry = NeighbourMessage::default();
+    entry.header.family = family(address);
+    entry.header.ifindex = index;
+    entry.header.state = NeighbourState::Permanent;
+    entry.attributes = vec![NeighbourAttribute::Destination(address.into())];
+    let mac = mac.map(|mac| NeighbourAttribute::LinkLayerAddress(mac.octets().into()));
+    entry.attributes.extend(mac);
+    entry
+}
+
+fn fdb_entry(index: u32, mac: Mac, host: Ipv4Addr) -> NeighbourMessage {
+    let mut entry = neighbour(index, host.into(), Some(mac));
+    entry.header.family = AddressFamily::Bridge;
+    // `NTF_SELF`: the FDB of the VXLAN device, not that of its bridge.
+    entry.header.flags = NeighbourFlags::Own;
+    entry
+}
+
+fn family(address: IpAddr) -> AddressFamily {
+    match address {
+        IpAddr::V4(_) => AddressFamily::Inet,
+        IpAddr::V6(_) => AddressFamily::Inet6,
+    }
+}
+
+/// The first attribute of type `kind` in `bytes`, undecoded.
+fn find(bytes: &[u8], kind: u16) -> Option<NlaBuffer<&[u8]>> {
+    NlasIterator::new(bytes)
+        .flatten()
+        .find(|attribute| attribute.kind() == kind)
+}
+
+pub(crate) fn parse_link(bytes: &[u8]) -> Option<Link> {
+    let header = LinkHeader::parse(bytes).ok()?;
+    let mut link = Link {
+        index: header.index,
+        up: header.flags.contains(LinkFlags::Up),
         ..Link::default()
     };
-    for (kind, value) in netlink::attributes(bytes.get(16..)?) {
-        match kind {
-            link::IFNAME => found.name = netlink::text(value),
-            link::IFALIAS => found.alias = Some(netlink::text(value)),
-            link::MASTER => found.master = netlink::u32_at(value, 0),
-            link::MTU => found.mtu = netlink::u32_at(value, 0)?,
-            link::LINKINFO => {
-                found.kind = netlink::attribute(value, link::INFO_KIND).map(netlink::text);
+    for attribute in NlasIterator::new(bytes.get(header.buffer_len()..)?).flatten() {
+        match attribute.kind() {
+            // Names and aliases need not be UTF-8.
+            libc::IFLA_IFNAME => link.name = netlink::text(attribute.value()),
+            libc::IFLA_IFALIAS => link.alias = Some(netlink::text(attribute.value())),
+            libc::IFLA_LINKINFO => {
+                let kind = find(attribute.value(), libc::IFLA_INFO_KIND);
+                link.kind = kind.map(|kind| netlink::text(kind.value()));
+            }
+            libc::IFLA_MASTER | libc::IFLA_MTU => {
+                match LinkAttribute::parse_with_param(&attribute, header.interface_family) {
+                    Ok(LinkAttribute::Controller(index)) => link.master = Some(index),
+                    Ok(LinkAttribute::Mtu(mtu)) => link.mtu = mtu,
+                    _ => {}
+                }
             }
             _ => {}
         }
     }
-    Some(found)
+    Some(link)
 }
 
 fn parse_address(bytes: &[u8]) -> Option<(u32, IpAddr, u8)> {
-    let index = netlink::u32_at(bytes, 4)?;
-    let attributes = bytes.get(8..)?;
-    let local = netlink::attribute(attributes, IFA_LOCAL)
-        .or_else(|| netlink::attribute(attributes, IFA_ADDRESS))?;
-    let address = address4(local)
-        .map(IpAddr::V4)
-        .or_else(|| address6(local).map(IpAddr::V6))?;
-    Some((index, address, *bytes.get(1)?))
+    let header = AddressHeader::parse(bytes).ok()?;
+    let attributes = bytes.get(header.buffer_len()..)?;
+    // On a point-to-point link, `IFA_ADDRESS` is the peer.
+    let local =
+        find(attributes, libc::IFA_LOCAL).or_else(|| find(attributes, libc::IFA_ADDRESS))?;
+    match AddressAttribute::parse(&local).ok()? {
+        AddressAttribute::Local(address) | AddressAttribute::Address(address) => {
+            Some((header.index, address, header.prefix_len))
+        }
+        _ => None,
+    }
 }
 
-fn parse_route<A: Address>(
-    bytes: &[u8],
-    address: impl Fn(&[u8]) -> Option<A>,
-) -> Option<RouteTo<A>> {
-    let (prefix, table) = (*bytes.get(1)?, *bytes.get(4)?);
-    let attributes = bytes.get(12..)?;
-    if table == LOCAL_TABLE || *bytes.get(7)? == THROW || prefix == 0 {
+/// Skips default routes, the local table and `throw` routes, which only exempt a subnet from a policy
+/// routing table. `family` must be that of `A`.
+fn parse_route<A: Address>(bytes: &[u8], family: AddressFamily) -> Option<RouteTo<A>> {
+    let header = RouteHeader::parse(bytes).ok()?;
+    let prefix = header.destination_prefix_length;
+    if header.address_family != family
+        || header.table == libc::RT_TABLE_LOCAL
+        || header.kind == RouteType::Throw
+        || prefix == 0
+    {
         return None;
     }
-    let to = address(netlink::attribute(attributes, RTA_DST)?)?;
-    let link = netlink::attribute(attributes, RTA_OIF)
-        .and_then(|value| netlink::u32_at(value, 0))
-        .unwrap_or(0);
+    let attributes = bytes.get(header.buffer_len()..)?;
+    let decode = |kind| {
+        let context = (family, header.kind, RouteLwEnCapType::None);
+        RouteAttribute::parse_with_param(&find(attributes, kind)?, context).ok()
+    };
+    let address = |kind| match decode(kind)? {
+        RouteAttribute::Destination(address) | RouteAttribute::Gateway(address) => match address {
+            RouteAddress::Inet(address) => Some(A::from_number(address.number())),
+            RouteAddress::Inet6(address) => Some(A::from_number(address.number())),
+            _ => None,
+        },
+        _ => None,
+    };
     Some(RouteTo {
-        subnet: Subnet::of(to, prefix).ok()?,
-        link,
-        gateway: netlink::attribute(attributes, RTA_GATEWAY).and_then(&address),
-        main_table: table == MAIN_TABLE,
+        subnet: Subnet::of(address(libc::RTA_DST)?, prefix).ok()?,
+        link: match decode(libc::RTA_OIF) {
+            Some(RouteAttribute::Oif(index)) => index,
+            _ => 0,
+        },
+        gateway: address(libc::RTA_GATEWAY),
+        main_table: header.table == RouteHeader::RT_TABLE_MAIN,
     })
 }
 
-/// A permanent entry of `link`: an address, and the hardware address beside it.
-fn parse_neighbour(bytes: &[u8], link: u32) -> Option<(IpAddr, Option<Mac>)> {
-    let state = u16::from_ne_bytes([*bytes.get(8)?, *bytes.get(9)?]);
-    if netlink::u32_at(bytes, 4)? != link || state & PERMANENT == 0 {
+/// A permanent IPv4 entry of `link`, from the neighbour table or the FDB.
+fn parse_neighbour(bytes: &[u8], link: u32) -> Option<(IpAddr, Mac)> {
+    let header = NeighbourHeader::parse(bytes).ok()?;
+    // The state is a bit mask.
+    if header.ifindex != link || u16::from(header.state) & libc::NUD_PERMANENT == 0 {
         return None;
     }
-    let attributes = bytes.get(12..)?;
-    let address = netlink::attribute(attributes, NDA_DST)?;
-    let address = address4(address)
-        .map(IpAddr::V4)
-        .or_else(|| address6(address).map(IpAddr::V6))?;
-    let mac = netlink::attribute(attributes, NDA_LLADDR)
-        .and_then(|octets| <[u8; 6]>::try_from(octets).ok())
-        .and_then(Mac::from_octets);
-    Some((address, mac))
-}
-
-fn address4(value: &[u8]) -> Option<Ipv4Addr> {
-    <[u8; 4]>::try_from(value).ok().map(Ipv4Addr::from)
-}
-
-fn address6(value: &[u8]) -> Option<Ipv6Addr> {
-    <[u8; 16]>::try_from(value).ok().map(Ipv6Addr::from)
+    let attributes = bytes.get(header.buffer_len()..)?;
+    // The header of an FDB entry says `AF_BRIDGE`, not the family of its destination.
+    let decode = |kind| {
+        NeighbourAttribute::parse_with_param(&find(attributes, kind)?, AddressFamily::Inet).ok()
+    };
+    match (decode(libc::NDA_DST)?, decode(libc::NDA_LLADDR)?) {
+        (
+            NeighbourAttribute::Destination(NeighbourAddress::Inet(address)),
+            NeighbourAttribute::LinkLayerAddress(mac),
+        ) => Some((address.into(), Mac::from_octets(mac.try_into().ok()?)?)),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use netlink_packet_core::DefaultNla;
+
     use super::*;
 
     #[test]
@@ -642,11 +641,59 @@ mod tests {
         assert!(routes.addresses().unwrap().contains(&loopback));
     }
 
+    fn emitted(message: &impl Emitable) -> Vec<u8> {
+        let mut bytes = vec![0; message.buffer_len()];
+        message.emit(&mut bytes);
+        bytes
+    }
+
+    #[test]
+    fn undecodable_attributes_do_not_hide_a_link() {
+        let info = vec![
+            LinkInfo::Kind(InfoKind::Vxlan),
+            LinkInfo::Other(DefaultNla::new(libc::IFLA_INFO_DATA, vec![0xff; 3])),
+        ];
+        let attributes = [
+            LinkAttribute::Other(DefaultNla::new(libc::IFLA_TXQLEN, vec![1])),
+            LinkAttribute::Other(DefaultNla::new(libc::IFLA_IFALIAS, b"a\xff\0".into())),
+            LinkAttribute::LinkInfo(info),
+            LinkAttribute::Mtu(1280),
+        ];
+        let bytes = emitted(&named_link("vpn0", attributes));
+        assert!(LinkMessage::parse(&bytes[..]).is_err());
+        let expected = Link {
+            name: "vpn0".into(),
+            alias: Some("a\u{fffd}".into()),
+            kind: Some("vxlan".into()),
+            mtu: 1280,
+            ..Link::default()
+        };
+        assert_eq!(parse_link(&bytes), Some(expected));
+    }
+
+    #[test]
+    fn undecodable_attributes_do_not_hide_a_route() {
+        let (subnet, gateway) = ("10.8.0.0/24".parse().unwrap(), Ipv4Addr::new(10, 0, 0, 1));
+        let mut route = onlink_route(7, subnet, gateway);
+        let malformed = DefaultNla::new(libc::RTA_PRIORITY, vec![1]);
+        route.attributes.insert(0, RouteAttribute::Other(malformed));
+        let bytes = emitted(&route);
+        assert!(RouteMessage::parse(&bytes[..]).is_err());
+        let expected = RouteTo {
+            subnet,
+            link: 7,
+            gateway: Some(gateway),
+            main_table: true,
+        };
+        assert_eq!(parse_route(&bytes, AddressFamily::Inet), Some(expected));
+    }
+
     proptest::proptest! {
         #[test]
         fn any_bytes_are_read_without_panic(bytes: Vec<u8>) {
             let _ = (parse_link(&bytes), parse_address(&bytes));
-            let _ = (parse_route(&bytes, address4), parse_route(&bytes, address6));
+            let _ = parse_route::<Ipv4Addr>(&bytes, AddressFamily::Inet);
+            let _ = parse_route::<Ipv6Addr>(&bytes, AddressFamily::Inet6);
             let _ = parse_neighbour(&bytes, 0);
         }
     }

@@ -9,17 +9,12 @@ use rustix::net::netlink::NETFILTER;
 
 use crate::kernel::netlink::{self, Socket};
 use crate::kernel::nft::SUBSYSTEM;
+use crate::kernel::route;
 
 /// `1 << (NFNLGRP_NFTABLES - 1)`: who changes what.
 const GROUP_NFTABLES: u32 = 1 << 6;
 /// `RTMGRP_LINK`: links that come, change and go.
 const GROUP_LINK: u32 = 1;
-/// `RTM_DELLINK`.
-const DELETE_LINK: u16 = 17;
-/// `IFLA_IFNAME`.
-const LINK_NAME: u16 = 3;
-/// `struct ifinfomsg`; its first byte is the family, `AF_BRIDGE` when a port leaves a bridge.
-const LINK_HEADER: usize = 16;
 /// The end of a transaction, which is about no table.
 const NEW_GENERATION: u16 = SUBSYSTEM | 15;
 /// Later message types are about sets and objects, which tools such as fail2ban change all the time.
@@ -134,10 +129,9 @@ fn table_of(message: &netlink::Received<'_>) -> Option<String> {
 
 /// The name of the link that a message says is gone.
 fn removed_link(message: &netlink::Received<'_>) -> Option<String> {
-    let header = message.payload.first()?;
-    if message.kind != DELETE_LINK || *header != 0 {
+    // The first byte is the family: `AF_BRIDGE` means that a port only left its bridge.
+    if message.kind != libc::RTM_DELLINK || *message.payload.first()? != 0 {
         return None;
     }
-    let name = netlink::attribute(message.payload.get(LINK_HEADER..)?, LINK_NAME)?;
-    Some(netlink::text(name))
+    Some(route::parse_link(message.payload)?.name)
 }
