@@ -37,10 +37,19 @@ pub(super) fn write_lines(path: &Path, lines: &[String]) -> Result<()> {
 pub(super) fn read_file(path: &Path) -> Result<String> {
     let read = || {
         let mut bytes = Vec::with_capacity(USUAL_FILE);
-        std::fs::File::open(path)?
-            .take(MAX_FILE)
-            .read_to_end(&mut bytes)?;
+        let file = std::fs::File::open(path);
+        let length = file.and_then(|file| file.take(MAX_FILE).read_to_end(&mut bytes));
+        length.map_err(removed_as_not_found)?;
         Ok::<_, std::io::Error>(String::from_utf8_lossy(&bytes).into_owned())
     };
     read().context(|| format!("read {}", path.display()))
+}
+
+/// A cgroup that is removed while one of its files is open fails with `ENODEV` instead of `ENOENT`.
+fn removed_as_not_found(error: std::io::Error) -> std::io::Error {
+    if error.raw_os_error() == Some(libc::ENODEV) {
+        std::io::Error::from_raw_os_error(libc::ENOENT)
+    } else {
+        error
+    }
 }
