@@ -10,22 +10,25 @@ logs=${CARGO_TARGET_DIR:-target}/test-logs
 # A rolling update gives every node one second to stop using a pod, which an overloaded host does not grant.
 alone=e2e::cluster::promises::updates::lose_no_request
 
-# lane NAME THREADS CARGO_ARGUMENT...
+# lane NAME THREADS COMMAND...
 lane() {
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$2} "${cargo_test[@]}" "${@:3}" 2>&1 | tee "$logs/$1.log"
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$2} "${@:3}" 2>&1 | tee "$logs/$1.log"
 }
 
 "${cargo_test[@]}" --no-run || exit
 rm -rf "$logs" && mkdir -p "$logs" || exit
 status=0
-lane unit "$(nproc)" -- --skip=e2e:: &
-lane e2e $(($(nproc) + 2)) --test orc -- e2e:: --skip="$alone" || status=1
+# Some of these compare the mount table before and after, which the other lane must not change.
+lane unit "$(nproc)" unshare --mount "${cargo_test[@]}" -- --skip=e2e:: &
+lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc -- e2e:: --skip="$alone" || status=1
 wait $! || status=1
-lane alone 1 --test orc -- "$alone" || status=1
+lane alone 1 "${cargo_test[@]}" --test orc -- "$alone" || status=1
 
 grep --no-filename --only-matching 'SKIPPED .*' "$logs"/*.log
 if [ "$status" != 0 ]; then
     sed --separate --quiet '/^failures:$/,/^test result:/p' "$logs"/*.log
+    # The engine's and the runtime's own harnesses print a panic just before the result.
+    grep --no-filename -A4 "^thread 'main' .*panicked" "$logs"/*.log | cut -c-1000
     grep --no-filename -E '\.\.\. FAILED|^error' "$logs"/*.log
 fi
 exit "$status"
