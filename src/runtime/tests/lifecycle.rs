@@ -86,6 +86,8 @@ async fn a_terminal_is_a_terminal(bed: Bed) {
     };
     let monitor = bed.start(&spec).await;
     let mut typed = std::fs::File::from(monitor.stdin().await.unwrap().unwrap());
+    // The terminal echoes input at once, which would land between the lines above.
+    bed.output_has(&spec, "err").await;
     typed.write_all(b"hello\r").unwrap();
     bed.output_has(&spec, "ready").await;
     monitor.resize(40, 100).unwrap();
