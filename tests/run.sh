@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs all tests. The end-to-end tests often wait, so the other tests run beside them.
+# Runs all tests. The end-to-end tests often wait, so the unit tests run beside them.
 # The output ends with the skipped tests and with the details of every failure.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
@@ -18,10 +18,11 @@ lane() {
 "${cargo_test[@]}" --no-run || exit
 rm -rf "$logs" && mkdir -p "$logs" || exit
 status=0
-# Some of these compare the mount table before and after, which the other lane must not change.
-lane unit "$(nproc)" unshare --mount "${cargo_test[@]}" -- --skip=e2e:: &
+lane unit "$(nproc)" "${cargo_test[@]}" --lib --bins &
 lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc -- e2e:: --skip="$alone" || status=1
 wait $! || status=1
+# The crates' integration tests compare the mount table before and after, so nothing may run beside them.
+lane integration $(($(nproc) + 2)) "${cargo_test[@]}" --test '*' -- --skip=e2e:: || status=1
 lane alone 1 "${cargo_test[@]}" --test orc -- "$alone" || status=1
 
 grep --no-filename --only-matching 'SKIPPED .*' "$logs"/*.log
