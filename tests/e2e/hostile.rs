@@ -376,7 +376,7 @@ fn nothing_gets_out_of_any_reader() {
     before.is_back(&host.lab);
 }
 
-/// HAZARDS U8: what layers hold (set-id programs of strangers) is nothing for users of this machine.
+/// What layers hold (set-id programs of strangers) is nothing for users of this machine.
 #[test]
 fn users_of_the_machine_see_nothing_below_the_roots() {
     let lab = Lab::with_busybox("nobody");
@@ -427,7 +427,7 @@ fn users_of_the_machine_see_nothing_below_the_roots() {
     lab.orc_line("rm -f c").ok();
 }
 
-/// HAZARDS U10: a volume starts with what the image has at its path, and with nothing of this machine.
+/// A volume starts with what the image has at its path, and with nothing of this machine.
 #[test]
 fn volumes_copy_nothing_from_outside() {
     use orc_hostile::entry::{Entry, archive};

@@ -1,4 +1,4 @@
-//! Links and names that lead elsewhere lead nowhere (HAZARDS B1, B4).
+//! Links and names that lead elsewhere lead nowhere.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, symlink};

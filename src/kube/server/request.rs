@@ -1,7 +1,7 @@
 //! What a request is about, from its method, path and query. Pure.
 //!
 //! A path is taken apart before it is decoded, and a part that decodes to something with a slash, to `.`
-//! or `..`, is refused here, before anybody asks the store (HAZARDS K3).
+//! or `..`, is refused here, before anybody asks the store.
 
 use hyper::Method;
 use percent_encoding::percent_decode_str;

@@ -25,7 +25,7 @@ use crate::status::{Reason, Result, Status};
 /// How long a watch lasts when the client does not say: between once and twice this, so that not all of
 /// them come back at once.
 const LIFE: Duration = Duration::from_secs(1800);
-/// How often it is asked whether the client may still watch (HAZARDS K13: thirty seconds at most).
+/// How often it is asked whether the client may still watch.
 const RECHECK: Duration = Duration::from_secs(20);
 
 /// Begins a watch. 429 when there are too many.

@@ -1,4 +1,4 @@
-//! What a container with the default profile cannot do (HAZARDS R1, R2, R7 to R16, R24).
+//! What a container with the default profile cannot do.
 
 use orc_runtime::capability::{Capability, Set};
 use orc_runtime::spec::Seccomp;

@@ -1,4 +1,4 @@
-//! Roots that try to lead out, and what is mounted into them (HAZARDS R3 to R8, R20, R22).
+//! Roots that try to lead out, and what is mounted into them.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Containers' files looked at from outside, running and stopped (HAZARDS D1 to D3).
+//! Containers' files looked at from outside, running and stopped.
 
 use std::os::fd::AsFd;
 use std::os::unix::fs::symlink;

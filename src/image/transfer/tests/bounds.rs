@@ -1,4 +1,4 @@
-//! Bodies without an end, and other things without a bound (HAZARDS G8, U5's cousins on the wire).
+//! Bodies without an end, and other things without a bound.
 
 use orc_base::Kind;
 

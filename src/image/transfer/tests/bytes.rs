@@ -1,4 +1,4 @@
-//! Bytes that are not what was announced (HAZARDS G1, G2, G7, G12).
+//! Bytes that are not what was announced.
 
 use orc_base::Kind;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Secrets and requests go where they belong and nowhere else (HAZARDS G3, G5, G9).
+//! Secrets and requests go where they belong and nowhere else.
 
 use orc_base::Kind;
 

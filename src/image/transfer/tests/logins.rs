@@ -1,4 +1,4 @@
-//! Who is shown which secret, and how often (HAZARDS G3, G4, G10).
+//! Who is shown which secret, and how often.
 
 use orc_base::Kind;
 

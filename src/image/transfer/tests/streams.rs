@@ -1,5 +1,4 @@
-//! Layers that are unpacked while they arrive: however the bytes come, and whatever they are
-//! (HAZARDS U9, U12, G1, F11, F15).
+//! Layers that are unpacked while they arrive: however the bytes come, and whatever they are.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Connections that break, stall and flap (HAZARDS G10, F15).
+//! Connections that break, stall and flap.
 
 use std::ffi::CString;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Configs that are wrong in every way, in images that are right otherwise (HAZARDS U11): through a
+//! Configs that are wrong in every way, in images that are right otherwise: through a
 //! pull and through a load.
 
 use orc_base::Result;
