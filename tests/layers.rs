@@ -46,7 +46,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "project",
         &[
-            "apply", "base", "build", "compose", "docker", "engine", "host", "image", "ui",
+            "apply", "base", "build", "cluster", "kube", "spec", "compose", "docker", "engine",
+            "host", "image", "ui",
         ],
     ),
 ];

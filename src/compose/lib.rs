@@ -10,7 +10,7 @@ pub mod graph;
 pub mod image_build;
 pub mod lint;
 pub mod load;
-mod lower;
+pub mod lower;
 pub mod model;
 pub mod one_off;
 pub mod output;

@@ -5,7 +5,7 @@
 pub(crate) mod builds;
 pub(crate) mod endpoints;
 pub(crate) mod grants;
-pub(crate) mod hooks;
+pub mod hooks;
 mod mounts;
 pub(crate) mod ports;
 mod resources;

@@ -37,7 +37,7 @@ fn kubectl_reads_what_a_project_becomes() {
     assert!(
         converted
             .stderr
-            .contains("services.web.ulimits: ignored: determined by the node"),
+            .contains("services.web.ulimits: ignored: Kubernetes has no equivalent"),
         "{converted}"
     );
     let built = fine(lab.sh(&directory, "kubectl kustomize out"));

@@ -121,8 +121,8 @@ impl Convert {
             out::warning(warning);
         }
         if flags.dry_run {
-            for object in &bundle.objects {
-                out::bytes(document(&object.json)?.as_bytes());
+            for (_, object) in &bundle.objects {
+                out::bytes(document(object)?.as_bytes());
                 out::line("---");
             }
             return Ok(OK);

@@ -92,11 +92,7 @@ fn is_nothing(hooks: &Hooks) -> bool {
 impl Extras {
     /// What is left of a container's spec. `Unsupported` names what no task can have.
     pub fn left_of(container: &str, rest: &ContainerSpec) -> Result<Self> {
-        let (rest, nothing) = (fields(rest)?, fields(&ContainerSpec::default())?);
-        let left: Map<String, Value> = rest
-            .into_iter()
-            .filter(|(field, value)| nothing.get(field) != Some(value))
-            .collect();
+        let left = non_default(rest)?;
         if let Some(field) = left.keys().find(|field| !FIELDS.contains(&field.as_str())) {
             let field = field.replace('_', " ");
             return Err(Error::unsupported(format!(
@@ -167,7 +163,14 @@ impl Extras {
     }
 }
 
-fn fields(spec: &ContainerSpec) -> Result<Map<String, Value>> {
+/// The fields of a struct that differ from their defaults.
+pub(crate) fn non_default<T: Serialize + Default>(spec: &T) -> Result<Map<String, Value>> {
+    let (mut all, defaults) = (fields(spec)?, fields(&T::default())?);
+    all.retain(|field, value| defaults.get(field) != Some(value));
+    Ok(all)
+}
+
+fn fields(spec: &impl Serialize) -> Result<Map<String, Value>> {
     match serde_json::to_value(spec)? {
         Value::Object(fields) => Ok(fields),
         _ => Err(Error::internal("the container spec is not a JSON object")),

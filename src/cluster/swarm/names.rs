@@ -63,23 +63,21 @@ impl NamespacedName {
     }
 }
 
-/// The nearest name that Kubernetes takes for anything: lower case letters, digits and hyphens, with a
-/// letter first.
-pub(crate) fn label(text: &str) -> String {
-    let plain: String = text
-        .chars()
-        .map(|c| match c.to_ascii_lowercase() {
-            c if c.is_ascii_alphanumeric() => c,
-            _ => '-',
-        })
-        .collect();
-    let plain = plain.trim_matches('-');
-    let letter = match plain.starts_with(|c: char| c.is_ascii_digit()) {
-        true => format!("n{plain}"),
-        false => plain.to_owned(),
-    };
-    let cut = letter.chars().take(LONGEST).collect::<String>();
+/// The nearest RFC 1123 label: lower-case letters, digits and inner hyphens. It may be empty.
+pub fn dns_label(text: &str) -> String {
+    let plain = text.to_ascii_lowercase();
+    let plain = plain.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let cut: String = plain.trim_matches('-').chars().take(LONGEST).collect();
     cut.trim_end_matches('-').to_owned()
+}
+
+/// The nearest RFC 1035 label, which starts with a letter and is a valid name for every kind.
+pub(crate) fn label(text: &str) -> String {
+    let plain = dns_label(text);
+    if plain.starts_with(|c: char| c.is_ascii_digit()) {
+        return dns_label(&format!("n{plain}"));
+    }
+    plain
 }
 
 /// What Docker's users call a workload, whoever made it.

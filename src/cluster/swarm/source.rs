@@ -77,18 +77,20 @@ pub(crate) fn object(kind: SourceKind, spec: &SourceSpec) -> Result<Object> {
     let mut object = Object::new(&row.api_version(), row.kind, &place.namespace, &place.name);
     object.set(&["metadata", "annotations", NAME], spec.name.as_str());
     label(&mut object, &spec.labels)?;
-    let encoded = || json!({ spec.name.as_str(): BASE64_STANDARD.encode(bytes) });
-    match (kind, std::str::from_utf8(bytes)) {
-        (SourceKind::Secret, _) => {
-            object.set(&["type"], "Opaque");
-            object.set(&["data"], encoded());
-        }
-        (SourceKind::Config, Ok(text)) => {
-            object.set(&["data"], json!({ spec.name.as_str(): text }));
-        }
-        (SourceKind::Config, Err(_)) => object.set(&["binaryData"], encoded()),
-    }
+    set_data(&mut object, &spec.name, bytes);
     Ok(object)
+}
+
+/// Stores the content of a Secret or ConfigMap under one key.
+pub fn set_data(object: &mut Object, key: &str, bytes: &[u8]) {
+    match std::str::from_utf8(bytes) {
+        _ if object.kind() == "Secret" => {
+            object.set(&["type"], "Opaque");
+            object.set(&["data", key], BASE64_STANDARD.encode(bytes));
+        }
+        Ok(text) => object.set(&["data", key], text),
+        Err(_) => object.set(&["binaryData", key], BASE64_STANDARD.encode(bytes)),
+    }
 }
 
 /// Docker's rule, which is also that of keys.

@@ -11,7 +11,7 @@ use orc_host::exec::ExecSpec;
 use orc_host::image::Healthcheck;
 
 use crate::model::Project;
-use crate::model::service::{Hook, PreStart, Service};
+use crate::model::service::{Hook, PreStart};
 use crate::state::labels;
 
 /// The process of a hook.
@@ -28,13 +28,8 @@ pub(crate) fn process(project: &Project, hook: &Hook) -> ExecSpec {
     }
 }
 
-/// The container that runs before `service` starts, made from one of the service's own.
-pub(crate) fn before_start(
-    project: &Project,
-    service: &Service,
-    hook: &PreStart,
-    own: ContainerSpec,
-) -> ContainerSpec {
+/// The container that runs before a service starts, made from one of the service's own.
+pub fn before_start(project: &Project, hook: &PreStart, own: ContainerSpec) -> ContainerSpec {
     let image = hook.image.clone().unwrap_or_else(|| own.image.clone());
     let same_image = image == own.image;
     let mut spec = ContainerSpec {
@@ -72,7 +67,6 @@ pub(crate) fn before_start(
     spec.labels.insert(labels::ONE_OFF.into(), "True".into());
     spec.labels.insert(labels::HOOK.into(), "pre_start".into());
     spec.labels.remove(labels::IMAGE);
-    debug_assert_eq!(spec.labels.get(labels::SERVICE), Some(&service.name));
     spec
 }
 

@@ -99,7 +99,7 @@ fn run(
             first_container: what.first_container,
         },
     )?;
-    let spec = Box::new(hooks::before_start(project, service, hook, own));
+    let spec = Box::new(hooks::before_start(project, hook, own));
     let mut add = |action, after| plan.add(Some(&service.name), action, cause.as_str(), after);
     let create = Action::CreateContainer {
         name: name.clone(),

@@ -1,379 +1,289 @@
-//! All objects of a project, in the order in which they are made.
+//! All objects of an exported project, each after those it needs.
+//!
+//! Object names, selectors and whether a Service is headless must stay the same between releases: Kubernetes
+//! cannot change them in place.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use orc_base::{Error, Result};
+use orc_cluster::swarm::lower::export::{self, compose_name};
+use orc_cluster::swarm::lower::notes::Warnings;
+use orc_cluster::swarm::names::dns_label;
+use orc_cluster::swarm::source::set_data;
+use orc_compose::lower::hooks::before_start;
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
-use orc_compose::output::render::{Format, render};
 use orc_compose::stack::contents::Contents;
+use orc_compose::stack::lower::Given;
 use orc_compose::state::labels;
-use orc_host::container::Content;
-use serde_json::{Map, Value, json};
+use orc_host::container::Mount;
+use orc_host::swarm::{ServiceMode, ServiceSpec, SourceKind};
+use orc_kube::Object;
+use serde_json::{Value, json};
 
-use crate::kubernetes::mounts::{self, Names};
-use crate::kubernetes::names::{self, label};
-use crate::kubernetes::notes::Notes;
-use crate::kubernetes::sources;
-use crate::kubernetes::workload::{Wanted, workload};
-use crate::kubernetes::{policies, ports, unmeant};
+use crate::kubernetes::network::{self, Ports};
+use crate::kubernetes::portable::portable;
 
-/// How much a claim of a volume asks for: a Compose file does not say.
-const CLAIM: &str = "1Gi";
+/// The storage that a claim requests: a Compose file has no size.
+const CLAIM_SIZE: &str = "1Gi";
 
-/// What a project is in Kubernetes.
+/// A converted project.
 #[derive(Debug)]
 pub struct Bundle {
-    /// Each after what it needs.
-    pub objects: Vec<Object>,
-    /// What is not as the file says, each with its key.
+    /// The objects, each with a file name without extension, such as `web-deployment`.
+    pub objects: Vec<(String, Value)>,
+    /// What differs from the Compose file, each with its key.
     pub warnings: Vec<String>,
 }
 
-/// One object.
-#[derive(Debug)]
-pub struct Object {
-    /// What it may be called as a file: `web-deployment`.
-    pub stem: String,
-    /// The whole.
-    pub json: Value,
-}
-
-/// The objects of the services that are on and of all that they use.
+/// Converts the enabled services and all that they use.
 pub fn lower(project: &Project, contents: &Contents) -> Result<Bundle> {
-    let namespace = label(&project.name);
-    let services: BTreeMap<&String, &Service> = project
-        .services
-        .iter()
-        .filter(|(_, service)| service.provider.is_none())
-        .collect();
-    let names = sources_of(project)?;
-    let mut lowering = Lowering {
+    let mut all = Builder {
         project,
-        namespace,
-        services: names::labels("service", services.keys().copied())?,
-        names,
-        facts: facts(project)?,
-        notes: Notes::default(),
+        sources: BTreeMap::new(),
+        warnings: Warnings::default(),
         objects: Vec::new(),
     };
-    lowering.namespace();
-    lowering.sources(contents);
-    lowering.claims(&services);
-    lowering.networks();
-    for service in services.values() {
-        lowering.service(service);
+    let portable = portable(project, &mut all.warnings)?;
+    let images = &BTreeMap::new();
+    let stack = orc_compose::stack::lower::lower(&portable, Given { contents, images })?;
+    stack
+        .warnings
+        .iter()
+        .for_each(|text| all.warnings.say(text));
+    let metadata =
+        json!({ "name": dns_label(&project.name), "labels": { labels::PROJECT: project.name } });
+    let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": metadata });
+    all.objects.push(("0-namespace".into(), namespace));
+    all.sources(contents)?;
+    all.claims(&portable, &stack.services)?;
+    for key in network::isolated(project) {
+        let name = format!("{}-network", dns_label(key));
+        all.policy(&name, network::network_policy(key))?;
     }
-    for service in project
-        .services
-        .values()
-        .filter(|one| one.provider.is_some())
-    {
-        let text = "ignored: providers do not run in a cluster";
-        lowering.notes.service(&service.name, "provider", text);
+    for spec in &stack.services {
+        all.service(spec)?;
     }
-    distinct(&lowering.objects)?;
     Ok(Bundle {
-        objects: lowering.objects,
-        warnings: lowering.notes.into_sentences(),
+        objects: all.objects,
+        warnings: all.warnings.into_sentences(),
     })
 }
 
-/// The names of what pods mount. What is there already has the name that it has.
-fn sources_of(project: &Project) -> Result<Names> {
-    let mut names = Names {
-        volumes: names::labels("volume", project.volumes.keys())?,
-        configs: names::labels("config", project.configs.keys())?,
-        secrets: names::labels("secret", project.secrets.keys())?,
-    };
-    for (key, volume) in project.volumes.iter().filter(|(_, one)| one.external) {
-        names.volumes.insert(key.clone(), label(&volume.name));
-    }
-    for (all, sources) in [
-        (&mut names.configs, &project.configs),
-        (&mut names.secrets, &project.secrets),
-    ] {
-        for (key, source) in sources.iter().filter(|(_, one)| one.external) {
-            let name = source.name.as_ref().unwrap_or(key);
-            all.insert(key.clone(), label(name));
-        }
-    }
-    Ok(names)
+struct Builder<'a> {
+    project: &'a Project,
+    /// The object name and data key of each secret and config.
+    sources: BTreeMap<(SourceKind, String), (String, String)>,
+    warnings: Warnings,
+    objects: Vec<(String, Value)>,
 }
 
-/// The services in their canonical form.
-fn facts(project: &Project) -> Result<Value> {
-    let text = render(project, Format::Json, &[], false)?;
-    let whole: Value = serde_json::from_str(&text)
-        .map_err(|error| Error::internal(format!("parse the rendered project: {error}")))?;
-    Ok(whole["services"].clone())
-}
-
-/// Refuses two objects of one kind and name: a service `web-published` beside what `web` publishes.
-fn distinct(objects: &[Object]) -> Result<()> {
-    let mut seen = BTreeSet::new();
-    let mut stems = BTreeSet::new();
-    for object in objects {
-        let (kind, name) = (&object.json["kind"], &object.json["metadata"]["name"]);
-        let is_new = seen.insert((kind.to_string(), name.to_string()));
-        if !is_new || !stems.insert(&object.stem) {
+impl Builder<'_> {
+    fn add(&mut self, mut object: Object, name: &str, owner: Option<(&str, &str)>) -> Result<()> {
+        let kind = object.kind().to_owned();
+        let stem = match kind.as_str() {
+            "ConfigMap" => format!("{name}-config"),
+            "NetworkPolicy" => format!("{name}-policy"),
+            "PersistentVolumeClaim" => format!("{name}-claim"),
+            kind => format!("{name}-{}", kind.to_lowercase()),
+        };
+        if self.has(&stem) {
             return Err(Error::conflict(format!(
-                "two objects would both become {} {} in Kubernetes: rename one",
-                kind.as_str().unwrap_or_default(),
-                name.as_str().unwrap_or_default()
+                "two objects would both become {kind} {name} in Kubernetes: rename one"
             )));
         }
-    }
-    Ok(())
-}
-
-struct Lowering<'a> {
-    project: &'a Project,
-    namespace: String,
-    /// The services' names in Kubernetes.
-    services: BTreeMap<String, String>,
-    names: Names,
-    facts: Value,
-    notes: Notes,
-    objects: Vec<Object>,
-}
-
-impl Lowering<'_> {
-    fn add(&mut self, stem: String, json: Value) {
-        self.objects.push(Object { stem, json });
-    }
-
-    /// `metadata` of an object of the project, with further labels.
-    fn metadata(&self, name: &str, more: &[(&str, &str)]) -> Value {
-        let mut all = Map::new();
-        all.insert(labels::PROJECT.into(), json!(self.project.name));
-        all.extend(
-            more.iter()
-                .map(|(key, value)| ((*key).to_owned(), json!(value))),
-        );
-        json!({"name": name, "namespace": self.namespace, "labels": all})
-    }
-
-    fn namespace(&mut self) {
-        let name = self.namespace.clone();
-        let json = json!({
-            "apiVersion": "v1",
-            "kind": "Namespace",
-            "metadata": {"name": name, "labels": {labels::PROJECT: self.project.name}},
-        });
-        self.add("0-namespace".into(), json);
-    }
-
-    fn sources(&mut self, contents: &Contents) {
-        let of_project = |all: &BTreeMap<String, String>, key: &str| all.get(key).cloned();
-        for (key, content) in &contents.configs {
-            let Some(name) = of_project(&self.names.configs, key) else {
-                continue;
-            };
-            let fields = sources::config(&mounts::label_of_file(key), &content.0);
-            self.source("ConfigMap", &name, "config", fields);
+        object.set(&["metadata", "name"], name);
+        object.set(&["metadata", "namespace"], dns_label(&self.project.name));
+        for (key, value) in owner
+            .into_iter()
+            .chain([(labels::PROJECT, &*self.project.name)])
+        {
+            object.set(&["metadata", "labels", key], value);
         }
-        for (key, content) in &contents.secrets {
-            let Some(name) = of_project(&self.names.secrets, key) else {
-                continue;
-            };
-            let fields = sources::secret(&mounts::label_of_file(key), &content.0);
-            self.source("Secret", &name, "secret", fields);
-        }
-        let external = |kind: &str, known: &BTreeMap<String, Content>, key: &String| {
-            (!known.contains_key(key)).then(|| format!("{kind}.{key}"))
-        };
-        let configs = self.project.configs.keys();
-        let configs = configs.filter_map(|key| external("configs", &contents.configs, key));
-        let secrets = self.project.secrets.keys();
-        let secrets = secrets.filter_map(|key| external("secrets", &contents.secrets, key));
-        for key in configs.chain(secrets).collect::<Vec<_>>() {
-            self.notes.say(
-                &key,
-                "must be created in the cluster, with the file name as its data key",
-            );
-        }
+        self.objects.push((stem, object.into_value()));
+        Ok(())
     }
 
-    fn source(&mut self, kind: &str, name: &str, stem: &str, fields: Map<String, Value>) {
-        let mut json = json!({
-            "apiVersion": "v1",
-            "kind": kind,
-            "metadata": self.metadata(name, &[]),
-        });
-        for (key, value) in fields {
-            json[key] = value;
-        }
-        self.add(format!("{name}-{stem}"), json);
+    fn has(&self, stem: &str) -> bool {
+        self.objects.iter().any(|(other, _)| other == stem)
     }
 
-    /// Claims of the volumes that are used and not there already.
-    fn claims(&mut self, services: &BTreeMap<&String, &Service>) {
-        let users = |key: &str| -> u64 {
-            let mounts = |service: &&&Service| {
-                let mut volumes = service.volumes.iter();
-                volumes.any(|one| one.kind == "volume" && one.source.as_deref() == Some(key))
+    fn policy(&mut self, name: &str, spec: Value) -> Result<()> {
+        let policy = object("networking.k8s.io/v1", "NetworkPolicy", spec);
+        self.add(policy, name, None)
+    }
+
+    fn sources(&mut self, contents: &Contents) -> Result<()> {
+        let project = self.project;
+        for (kind, all, contents) in [
+            (SourceKind::Config, &project.configs, &contents.configs),
+            (SourceKind::Secret, &project.secrets, &contents.secrets),
+        ] {
+            let (section, object_kind) = match kind {
+                SourceKind::Config => ("configs", "ConfigMap"),
+                SourceKind::Secret => ("secrets", "Secret"),
             };
-            let users = services.values().filter(mounts);
-            users
-                .map(|service| match service.mode() {
-                    // One on each node.
-                    "global" => 2,
-                    _ => service.replicas(),
-                })
-                .sum()
-        };
-        for (key, volume) in &self.project.volumes {
-            let (Some(name), users) = (self.names.volumes.get(key).cloned(), users(key)) else {
-                continue;
-            };
-            if users == 0 {
+            for (key, source) in all {
+                let external = source.name.as_ref().filter(|_| source.external);
+                let name = dns_label(external.unwrap_or(key));
+                if let Some(content) = contents.get(key) {
+                    let mut object = Object::new("v1", object_kind, "", &name);
+                    set_data(&mut object, key, &content.0);
+                    self.add(object, &name, None)?;
+                } else {
+                    self.warnings.say(format!(
+                        "{section}.{key}: {object_kind} {name} must already exist, with the data key {key}"
+                    ));
+                }
+                self.sources
+                    .insert((kind, key.clone()), (name, key.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    fn claims(&mut self, portable: &Project, services: &[ServiceSpec]) -> Result<()> {
+        for (key, volume) in &portable.volumes {
+            let (mut pods, mut populated) = (0_u64, false);
+            for spec in services {
+                let mounts = spec.containers().flat_map(|task| &task.container.mounts);
+                let mounts = mounts.filter_map(|mount| match mount {
+                    Mount::Volume { name, no_copy, .. } if *name == volume.name => Some(!no_copy),
+                    _ => None,
+                });
+                let Some(copies) = mounts.max() else { continue };
+                populated |= copies;
+                pods = pods.saturating_add(match spec.mode {
+                    ServiceMode::Replicated(count) => count,
+                    ServiceMode::ReplicatedJob { concurrent, .. } => concurrent,
+                    ServiceMode::Global => 2,
+                    ServiceMode::GlobalJob => 1,
+                });
+            }
+            let mut warn = |text: &str| self.warnings.say(format!("volumes.{key}: {text}"));
+            if pods == 0 {
                 continue;
             }
             if volume.external {
-                let text = format!("PersistentVolumeClaim {name} must already exist");
-                self.notes.say(&format!("volumes.{key}"), &text);
+                warn(&format!(
+                    "PersistentVolumeClaim {} must already exist",
+                    volume.name
+                ));
                 continue;
             }
-            let mode = match users {
-                1 => "ReadWriteOnce",
-                _ => "ReadWriteMany",
-            };
-            let text = format!("requests {CLAIM} of storage: the Compose file specifies no size");
-            self.notes.say(&format!("volumes.{key}"), &text);
+            warn(&format!(
+                "requests {CLAIM_SIZE} of storage: the Compose file specifies no size"
+            ));
+            if populated {
+                warn("starts empty: Kubernetes does not populate volumes from the image");
+            }
             if !volume.driver_opts.is_empty() {
-                let key = format!("volumes.{key}.driver_opts");
-                self.notes
-                    .say(&key, "ignored: determined by the cluster's storage class");
+                warn("driver_opts is ignored: the storage class determines them");
             }
-            let json = json!({
-                "apiVersion": "v1",
-                "kind": "PersistentVolumeClaim",
-                "metadata": self.metadata(&name, &[(labels::VOLUME, key)]),
-                "spec": {"accessModes": [mode], "resources": {"requests": {"storage": CLAIM}}},
-            });
-            self.add(format!("{name}-claim"), json);
+            let mode = if pods == 1 {
+                "ReadWriteOnce"
+            } else {
+                "ReadWriteMany"
+            };
+            let spec = json!({ "accessModes": [mode], "resources": { "requests": { "storage": CLAIM_SIZE } } });
+            let claim = object("v1", "PersistentVolumeClaim", spec);
+            self.add(claim, &volume.name, Some((labels::VOLUME, key)))?;
         }
+        Ok(())
     }
 
-    fn networks(&mut self) {
-        let used: BTreeSet<String> = self
-            .project
-            .services
-            .values()
-            .flat_map(|service| service.networks.keys().cloned())
-            .collect();
-        for key in &used {
-            let network = self.project.networks.get(key);
-            if network
-                .is_some_and(|network| network.ipam.is_some() || !network.driver_opts.is_empty())
-            {
-                let text = "IPAM and driver options are ignored: the cluster manages networking";
-                self.notes.say(&format!("networks.{key}"), text);
-            }
-            if policies::are_needed(self.project) {
-                let name = format!("{}-network", label(key));
-                self.policy(&name, &policies::network(key));
-            }
-        }
-    }
-
-    fn policy(&mut self, name: &str, spec: &Value) {
-        let json = json!({
-            "apiVersion": "networking.k8s.io/v1",
-            "kind": "NetworkPolicy",
-            "metadata": self.metadata(name, &[]),
-            "spec": spec,
-        });
-        self.add(format!("{name}-policy"), json);
-    }
-
-    fn service(&mut self, service: &Service) {
-        let name = self.services[&service.name].clone();
-        if name != service.name {
-            let text = format!("renamed to {name}: the original is not a valid Kubernetes name");
-            self.notes.say(&format!("services.{}", service.name), &text);
-        }
-        let selector = json!({
-            labels::PROJECT: self.project.name,
-            labels::SERVICE: service.name,
-        });
-        let facts = self.facts[&service.name].clone();
-        unmeant::tell(&service.name, &facts, &mut self.notes);
-        let wanted = Wanted {
-            project: self.project,
-            service,
-            name: &name,
-            selector: &selector,
-            names: &self.names,
-            facts: &facts,
-        };
-        let made = workload(&wanted, &mut self.notes);
-        let own = [(labels::SERVICE, service.name.as_str())];
-        let json = json!({
-            "apiVersion": made.api,
-            "kind": made.kind,
-            "metadata": self.metadata(&name, &own),
-            "spec": made.spec,
-        });
-        self.add(format!("{name}-{}", made.kind.to_lowercase()), json);
-        self.reach(service, &name, &selector, &facts);
-        if policies::are_needed(self.project) {
-            if let Some(spec) = policies::published(service, &selector, &mut self.notes) {
-                self.policy(&format!("{name}-published"), &spec);
-            }
-            if let Some(spec) = policies::internal(self.project, service, &selector) {
-                self.policy(&format!("{name}-internal"), &spec);
-            }
-        }
-    }
-
-    /// The names under which a service is found, and what it publishes.
-    fn reach(&mut self, service: &Service, name: &str, selector: &Value, facts: &Value) {
-        let dnsrr = facts["deploy"]["endpoint_mode"] == "dnsrr";
-        let inside = ports::inside(service, selector, dnsrr);
-        for found_by in self.found_by(service, name) {
-            let own = [(labels::SERVICE, service.name.as_str())];
-            let json = json!({
-                "apiVersion": "v1",
-                "kind": "Service",
-                "metadata": self.metadata(&found_by, &own),
-                "spec": inside,
-            });
-            self.add(format!("{found_by}-service"), json);
-        }
-        if let Some(spec) = ports::outside(service, selector, &mut self.notes) {
-            let published = format!("{name}-published");
-            let own = [(labels::SERVICE, service.name.as_str())];
-            let json = json!({
-                "apiVersion": "v1",
-                "kind": "Service",
-                "metadata": self.metadata(&published, &own),
-                "spec": spec,
-            });
-            self.add(format!("{published}-service"), json);
-        }
-    }
-
-    /// The service's own name, and aliases that nobody else has.
-    fn found_by(&mut self, service: &Service, name: &str) -> BTreeSet<String> {
-        let mut all = BTreeSet::from([name.to_owned()]);
-        let places = service.networks.values().flatten();
-        for alias in places.flat_map(|place| &place.aliases) {
-            let found_by = label(alias);
-            let is_service = self.services.values().any(|other| *other == found_by);
-            let taken = self.objects.iter().any(|object| {
-                object.json["kind"] == "Service" && object.json["metadata"]["name"] == *found_by
-            });
-            if found_by != *alias || (found_by != name && (is_service || taken)) {
+    fn service(&mut self, spec: &ServiceSpec) -> Result<()> {
+        let project = self.project;
+        let service = &project.services[compose_name(spec, &spec.name)];
+        let (name, owner) = (
+            dns_label(&service.name),
+            Some((labels::SERVICE, &*service.name)),
+        );
+        let selector = &json!({ labels::PROJECT: project.name, labels::SERVICE: service.name });
+        let ports = Ports::of(service, spec, &mut self.warnings)?;
+        let workload = self.workload(service, spec, selector, &ports)?;
+        self.add(workload, &name, owner)?;
+        let internal = object("v1", "Service", ports.internal_service(spec, selector));
+        self.add(internal.clone(), &name, owner)?;
+        let networks = spec.task.container.networks.iter();
+        let mut aliases: Vec<&String> = networks.flat_map(|one| &one.aliases).collect();
+        aliases.sort();
+        aliases.dedup();
+        for alias in aliases.into_iter().filter(|alias| **alias != name) {
+            let is_service = project.services.keys().any(|key| dns_label(key) == *alias);
+            if dns_label(alias) != *alias || is_service || self.has(&format!("{alias}-service")) {
                 let text = format!(
                     "alias {alias} is ignored: it is not a valid Service name or is already in use"
                 );
-                self.notes.service(&service.name, "networks", &text);
-                continue;
+                self.warnings.service(&service.name, "networks", &text);
+            } else {
+                self.add(internal.clone(), alias, owner)?;
             }
-            all.insert(found_by);
         }
-        all
+        let published = format!("{name}-published");
+        if let Some(spec) = ports.load_balancer(selector) {
+            self.add(object("v1", "Service", spec), &published, owner)?;
+        }
+        let is_isolated = !network::isolated(project).is_empty();
+        if let Some(spec) = ports.ingress_policy(selector).filter(|_| is_isolated) {
+            self.policy(&published, spec)?;
+        }
+        if let Some(spec) = network::egress_policy(project, service, selector) {
+            self.policy(&format!("{name}-internal"), spec)?;
+        }
+        Ok(())
     }
+
+    fn workload(
+        &mut self,
+        service: &Service,
+        spec: &ServiceSpec,
+        selector: &Value,
+        ports: &Ports,
+    ) -> Result<Object> {
+        let project = self.project;
+        let init = |hook| before_start(project, hook, spec.task.container.clone());
+        let options = export::Options {
+            selector,
+            sources: &self.sources,
+            init: service.pre_start.iter().map(init).collect(),
+        };
+        let mut workload = export::workload(spec, options, &mut self.warnings)?.into_value();
+        for (key, value) in service.deploy.iter().flat_map(|deploy| &deploy.labels) {
+            if orc_kube::names::qualified(key).is_empty() {
+                workload["metadata"]["annotations"][key] = json!(value);
+            } else {
+                let text = format!("`{key}` is ignored: not a valid Kubernetes annotation key");
+                self.warnings.service(&service.name, "deploy.labels", &text);
+            }
+        }
+        let template = &mut workload["spec"]["template"];
+        if !network::isolated(project).is_empty() {
+            for key in service.networks.keys() {
+                template["metadata"]["labels"][network::member_label(key)] = "true".into();
+            }
+        }
+        let containers = &mut template["spec"]["containers"];
+        let ports = ports.of_container();
+        if !ports.is_empty() {
+            containers[0]["ports"] = ports.into();
+        }
+        let sidecars = spec.task.beside.iter();
+        let sidecars = sidecars.map(|one| &project.services[compose_name(spec, &one.name)]);
+        for (index, service) in std::iter::once(service).chain(sidecars).enumerate() {
+            containers[index]["imagePullPolicy"] = match service.pull_policy.as_deref() {
+                Some("always") => "Always".into(),
+                Some("never") => "Never".into(),
+                Some("missing" | "if_not_present") => "IfNotPresent".into(),
+                _ => continue,
+            };
+        }
+        Object::from_value(workload)
+    }
+}
+
+fn object(api_version: &str, kind: &str, spec: Value) -> Object {
+    let mut object = Object::new(api_version, kind, "", "");
+    object.set(&["spec"], spec);
+    object
 }

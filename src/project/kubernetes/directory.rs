@@ -15,7 +15,9 @@ use serde_json::{Value, json};
 use crate::kubernetes::bundle::Bundle;
 
 /// The first line of each file.
-const HEADER: &str = "# Made by `orc compose bridge convert`; the next time takes it away.\n";
+const HEADER: &str = "# Made by `orc compose bridge convert`; overwritten when it runs again.\n";
+/// The part of it that all releases share.
+const MARKER: &str = "# Made by `orc compose bridge convert`;";
 /// The list of the files.
 const LIST: &str = "kustomization.yaml";
 
@@ -26,7 +28,7 @@ pub fn write(bundle: &Bundle, directory: &Path) -> Result<usize> {
     let names: Vec<String> = bundle
         .objects
         .iter()
-        .map(|object| format!("{}.yaml", object.stem))
+        .map(|(stem, _)| format!("{stem}.yaml"))
         .collect();
     let list = json!({
         "apiVersion": "kustomize.config.k8s.io/v1beta1",
@@ -35,8 +37,8 @@ pub fn write(bundle: &Bundle, directory: &Path) -> Result<usize> {
     });
     // The list comes first: what is listed is known to be of this command.
     put(directory, LIST, &list)?;
-    for (name, object) in names.iter().zip(&bundle.objects) {
-        put(directory, name, &object.json)?;
+    for (name, (_, object)) in names.iter().zip(&bundle.objects) {
+        put(directory, name, object)?;
     }
     Ok(bundle.objects.len())
 }
@@ -75,22 +77,18 @@ fn clear(directory: &Path) -> Result<()> {
 
 /// Whether a file begins as all files of this command do.
 fn is_own(path: &Path) -> bool {
-    let mut begin = vec![0; HEADER.len()];
+    let mut begin = vec![0; MARKER.len()];
     let is_file = fs::symlink_metadata(path).is_ok_and(|found| found.is_file());
     let read = || fs::File::open(path)?.read_exact(&mut begin);
-    is_file && { read }().is_ok() && begin == HEADER.as_bytes()
+    is_file && { read }().is_ok() && begin == MARKER.as_bytes()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kubernetes::bundle::Object;
 
     fn bundle(stems: &[&str]) -> Bundle {
-        let object = |stem: &&str| Object {
-            stem: (*stem).to_owned(),
-            json: json!({"kind": "Namespace"}),
-        };
+        let object = |stem: &&str| ((*stem).to_owned(), json!({"kind": "Namespace"}));
         Bundle {
             objects: stems.iter().map(object).collect(),
             warnings: Vec::new(),

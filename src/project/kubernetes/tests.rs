@@ -51,8 +51,8 @@ fn result(text: &str, whole: bool) -> String {
     let warnings: String = warnings.map(|text| format!("warning: {text}\n")).collect();
     let objects = bundle.objects.into_iter();
     let objects: Vec<String> = objects
-        .filter(|object| whole || object.json["kind"] != "Namespace")
-        .map(|object| format!("--- {}\n{}", object.stem, shown(object.json, whole)))
+        .filter(|(_, object)| whole || object["kind"] != "Namespace")
+        .map(|(stem, object)| format!("--- {stem}\n{}", shown(object, whole)))
         .collect();
     warnings + &objects.concat()
 }
@@ -119,10 +119,62 @@ fn kubernetes_understands_every_object() {
         bundle
             .objects
             .iter()
-            .for_each(|object| is_understood(&object.json));
+            .for_each(|(_, object)| is_understood(object));
         count += bundle.objects.len();
     }
     assert!(count > 50, "{count}");
+}
+
+#[test]
+fn every_key_without_an_equivalent_is_named_in_a_warning() {
+    for (key, value) in [
+        ("annotations", "{a: b}"),
+        ("blkio_config", "{weight: 10}"),
+        ("cgroup", "host"),
+        ("cgroup_parent", "a"),
+        ("cpu_count", "1"),
+        ("cpu_percent", "1"),
+        ("cpu_period", "100000"),
+        ("cpu_quota", "1000"),
+        ("cpu_rt_period", "1000"),
+        ("cpu_rt_runtime", "100"),
+        ("cpu_shares", "2"),
+        ("cpuset", "'0'"),
+        ("credential_spec", "{file: a}"),
+        ("device_cgroup_rules", "['c 1:3 r']"),
+        ("devices", "[/dev/fuse]"),
+        ("domainname", "example.org"),
+        ("gpus", "all"),
+        ("ipc", "'container:a'"),
+        ("isolation", "hyperv"),
+        ("logging", "{driver: none}"),
+        ("mac_address", "'02:00:00:00:00:01'"),
+        ("mem_swappiness", "1"),
+        ("memswap_limit", "-1"),
+        ("network_mode", "none"),
+        ("network_mode", "'container:a'"),
+        ("oom_kill_disable", "true"),
+        ("oom_score_adj", "1"),
+        ("pids_limit", "9"),
+        ("runtime", "nvidia"),
+        ("stop_signal", "SIGINT"),
+        ("storage_opt", "{size: 1G}"),
+        ("ulimits", "{nofile: 9}"),
+        ("use_api_socket", "true"),
+        ("userns_mode", "keep-id"),
+        ("uts", "host"),
+        ("volumes_from", "['container:a']"),
+    ] {
+        let found = result(
+            &format!("name: demo\nservices: {{a: {{image: x, {key}: {value}}}}}"),
+            false,
+        );
+        let warning = format!("services.a.{key}: ");
+        assert!(
+            found.contains(&warning) && found.contains("--- a-deployment"),
+            "{key}: {found}"
+        );
+    }
 }
 
 #[test]

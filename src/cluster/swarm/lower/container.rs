@@ -30,7 +30,7 @@ pub(super) fn put(all: &mut Map<String, Value>, field: &str, value: Option<Value
     }
 }
 
-fn some(items: Vec<Value>) -> Option<Value> {
+pub(super) fn listed(items: Vec<Value>) -> Option<Value> {
     (!items.is_empty()).then(|| items.into())
 }
 
@@ -52,7 +52,7 @@ pub(super) fn container(name: &str, left: &mut Left) -> Map<String, Value> {
         "workingDir",
         left.working_dir.take().map(Value::from),
     );
-    put(&mut all, "env", some(environment(left)));
+    put(&mut all, "env", listed(environment(left)));
     put(&mut all, "tty", yes(&mut left.tty));
     put(&mut all, "stdin", yes(&mut left.open_stdin));
     put(&mut all, "stdinOnce", yes(&mut left.stdin_once));
@@ -82,7 +82,7 @@ fn words(words: &mut Option<Vec<String>>) -> Option<Value> {
     Some(words.iter().map(|word| literal(word)).collect())
 }
 
-fn literal(text: &str) -> String {
+pub(super) fn literal(text: &str) -> String {
     text.replace("$(", "$$(")
 }
 
@@ -150,7 +150,7 @@ fn security(left: &mut Left) -> Option<Value> {
         put(
             &mut capabilities,
             field,
-            some(names.map(Value::from).collect()),
+            listed(names.map(Value::from).collect()),
         );
     }
     if !capabilities.is_empty() {
@@ -268,14 +268,14 @@ fn host_aliases(left: &mut Left) -> Option<Value> {
     }
     let aliases = by_address.iter();
     let aliases = aliases.map(|(address, names)| json!({ "ip": address, "hostnames": names }));
-    some(aliases.collect())
+    listed(aliases.collect())
 }
 
 /// Beside the cluster's own: names of other services have to be found.
 fn dns(left: &mut Left) -> Option<Value> {
     let mut all = Map::new();
     let texts = |texts: &mut Vec<String>| {
-        some(std::mem::take(texts).into_iter().map(Value::from).collect())
+        listed(std::mem::take(texts).into_iter().map(Value::from).collect())
     };
     put(&mut all, "nameservers", texts(&mut left.dns));
     put(&mut all, "searches", texts(&mut left.dns_search));
@@ -287,7 +287,7 @@ fn dns(left: &mut Left) -> Option<Value> {
     put(
         &mut all,
         "options",
-        some(options.into_iter().map(option).collect()),
+        listed(options.into_iter().map(option).collect()),
     );
     (!all.is_empty()).then(|| all.into())
 }
@@ -302,11 +302,11 @@ fn pod_security(left: &mut Left) -> Option<Value> {
     put(
         &mut all,
         "supplementalGroups",
-        some(groups.map(Value::from).collect()),
+        listed(groups.map(Value::from).collect()),
     );
     let sysctls = std::mem::take(&mut left.sysctls).into_iter();
     let sysctls = sysctls.map(|(name, value)| json!({ "name": name, "value": value }));
-    put(&mut all, "sysctls", some(sysctls.collect()));
+    put(&mut all, "sysctls", listed(sysctls.collect()));
     (!all.is_empty()).then(|| all.into())
 }
 

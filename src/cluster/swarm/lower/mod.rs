@@ -9,11 +9,12 @@
 //! a sentence.
 
 mod container;
+pub mod export;
 mod mounts;
-mod notes;
+pub mod notes;
 pub(crate) mod place;
 pub(crate) mod policy;
-mod ports;
+pub mod ports;
 mod template;
 
 use std::collections::BTreeSet;

@@ -136,14 +136,14 @@ fn is_plain(source: &Path) -> bool {
     text.is_some_and(|text| source.is_absolute() && !asks(text) && !up(text))
 }
 
-fn place(target: &str, read_only: bool) -> Value {
+pub(super) fn place(target: &str, read_only: bool) -> Value {
     match read_only {
         true => json!({ "mountPath": target, "readOnly": true }),
         false => json!({ "mountPath": target }),
     }
 }
 
-fn memory(bytes: Option<u64>) -> Value {
+pub(super) fn memory(bytes: Option<u64>) -> Value {
     let mut directory = json!({ "medium": "Memory" });
     if let Some(bytes) = bytes.filter(|bytes| *bytes > 0) {
         directory["sizeLimit"] = bytes.to_string().into();

@@ -2,19 +2,24 @@
 
 /// Sentences, each once.
 #[derive(Debug, Default)]
-pub(crate) struct Warnings(Vec<String>);
+pub struct Warnings(Vec<String>);
 
 impl Warnings {
     /// Adds a sentence, unless it was said.
-    pub(crate) fn say(&mut self, sentence: impl Into<String>) {
+    pub fn say(&mut self, sentence: impl Into<String>) {
         let sentence = sentence.into();
         if !self.0.contains(&sentence) {
             self.0.push(sentence);
         }
     }
 
+    /// Adds a warning about a key of a Compose service.
+    pub fn service(&mut self, service: &str, key: &str, text: &str) {
+        self.say(format!("services.{service}.{key}: {text}"));
+    }
+
     /// The sentences in order.
-    pub(crate) fn into_sentences(self) -> Vec<String> {
+    pub fn into_sentences(self) -> Vec<String> {
         self.0
     }
 }

@@ -38,13 +38,13 @@ pub(crate) fn affinity(task: &TaskSpec, nodes: &BTreeMap<String, String>) -> Res
     })))
 }
 
-enum Term {
+pub(super) enum Term {
     Label(Value),
     Name(Value),
 }
 
 /// `node.labels.zone == a`, `node.role != manager`.
-fn constraint(text: &str, nodes: &BTreeMap<String, String>) -> Result<Term> {
+pub(super) fn constraint(text: &str, nodes: &BTreeMap<String, String>) -> Result<Term> {
     let wrong = |why: &str| Error::invalid(format!("invalid constraint `{text}`: {why}"));
     let (left, value, is) = match (text.split_once("=="), text.split_once("!=")) {
         (Some((left, value)), _) => (left.trim(), value.trim(), true),

@@ -17,7 +17,7 @@ const LONGEST: usize = 63;
 const PUBLISHED: &str = "-published";
 
 /// What the Service of a service's published ports is called.
-pub(crate) fn published(service: &str) -> String {
+pub fn published(service: &str) -> String {
     let own: String = service.chars().take(LONGEST - PUBLISHED.len()).collect();
     format!("{}{PUBLISHED}", own.trim_end_matches('-'))
 }

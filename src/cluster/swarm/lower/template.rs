@@ -10,34 +10,87 @@ use serde_json::{Map, Value, json};
 
 use crate::after;
 use crate::extras::Extras;
-use crate::extras::facts::{Facts, of_service};
+use crate::extras::facts::of_service;
 use crate::marks::{AFTER, AT_MOST_ONE, ENDS, EXTRAS, FORCED, ITERATION, OF_TASKS};
 use crate::swarm::identity::Identity;
 use crate::swarm::known::Known;
-use crate::swarm::lower::container::{self, Left, put};
+use crate::swarm::lower::container::{self, Left, listed, put};
 use crate::swarm::lower::mounts::Mounts;
 use crate::swarm::lower::notes::Warnings;
 use crate::swarm::lower::{place, ports};
 use crate::swarm::names::NamespacedName;
 
-/// The template of a service's pods.
+/// The pod template of a service on an orc cluster.
 pub(super) fn template(
     spec: &ServiceSpec,
     me: &Identity,
     known: &Known,
     notes: &mut Warnings,
 ) -> Result<Value> {
+    let spec = &expand_templates(spec, me)?;
+    let (mut pod, mut main, sidecars) = pod(spec, me, known, notes)?;
+    put(
+        &mut main.said,
+        "ports",
+        listed(ports::of_container(spec, notes)),
+    );
+    let mut containers = vec![main.said.clone()];
+    let mut extras = main.extras_of_pod(spec, me)?;
+    extras.networks = networks(spec, known)?;
+    for (one, part) in spec.task.beside.iter().zip(sidecars) {
+        containers.push(part.said.clone());
+        let name = |service| NamespacedName::of(service, &spec.labels).map(|it| it.name);
+        let after = one.after.iter().map(|(service, healthy)| {
+            if *service == me.name {
+                return Ok((me.container.clone(), *healthy));
+            }
+            name(service).map(|name| (name, *healthy))
+        });
+        extras.beside.push(Extras {
+            service: Some(one.name.clone()),
+            after: after.collect::<Result<_>>()?,
+            ..part.extras(&name(&one.name)?, &one.task)?
+        });
+    }
+    pod.insert("containers".into(), json!(containers));
+    let annotations = annotations(spec, me, &extras)?;
+    Ok(json!({
+        "metadata": { "labels": me.selector, "annotations": annotations },
+        "spec": pod,
+    }))
+}
+
+/// Expands the `{{.Service.…}}` placeholders. Those of the task are expanded on its node.
+fn expand_templates(spec: &ServiceSpec, me: &Identity) -> Result<ServiceSpec> {
+    let facts = of_service(&me.id, &me.name, &spec.labels);
+    let mut spec = spec.clone();
+    container::fill_all(&mut spec.task.container, &facts)?;
+    for sidecar in &mut spec.task.beside {
+        container::fill_all(&mut sidecar.task.container, &facts)?;
+    }
+    Ok(spec)
+}
+
+/// The pod spec without `containers`, the main container and the sidecars: all that standard fields express.
+pub(super) fn pod(
+    spec: &ServiceSpec,
+    me: &Identity,
+    known: &Known,
+    notes: &mut Warnings,
+) -> Result<(Map<String, Value>, Part, Vec<Part>)> {
     let task = &spec.task;
     if spec.mode.is_job() && !task.beside.is_empty() {
         return Err(Error::unsupported(
             "jobs cannot have sidecars: the job would never complete",
         ));
     }
-    let facts = of_service(&me.id, &me.name, &spec.labels);
-    let mut volumes = Vec::new();
-    let mut left = asked(task, &facts)?;
-    leave_places(&mut left, known, notes)?;
     let together = || spec.containers().map(|one| &one.container);
+    if together().any(|one| one.image.is_empty()) {
+        return Err(Error::invalid("the service has no image"));
+    }
+    let mut volumes = Vec::new();
+    let mut left = task.container.clone();
+    leave_places(&mut left, known, notes)?;
     left.stop_timeout = together()
         .map(|one| one.stop_timeout.unwrap_or(STOP_TIMEOUT))
         .max();
@@ -53,35 +106,14 @@ pub(super) fn template(
         pod.insert("shareProcessNamespace".into(), true.into());
     }
     let mut main = Part::of(&me.container, task, left, known, &mut volumes)?;
-    put(
-        &mut main.said,
-        "ports",
-        listed(ports::of_container(spec, notes)),
-    );
     restarts(spec, &mut main.said, &mut pod);
-    let mut containers = vec![main.said.clone()];
-    let mut extras = main.extras_of_pod(spec, me)?;
-    extras.networks = networks(spec, known)?;
+    let mut sidecars = Vec::new();
     for one in &task.beside {
-        let mut left = asked(&one.task, &facts)?;
+        let mut left = one.task.container.clone();
         container::share(&mut left);
         let name = NamespacedName::of(&one.name, &spec.labels)?.name;
-        let part = Part::of(&name, &one.task, left, known, &mut volumes)?;
-        containers.push(part.said.clone());
-        let after = one.after.iter().map(|(service, healthy)| {
-            let name = match *service == me.name {
-                true => me.container.clone(),
-                false => NamespacedName::of(service, &spec.labels)?.name,
-            };
-            Ok((name, *healthy))
-        });
-        extras.beside.push(Extras {
-            service: Some(one.name.clone()),
-            after: after.collect::<Result<_>>()?,
-            ..part.extras(&name, &one.task)?
-        });
+        sidecars.push(Part::of(&name, &one.task, left, known, &mut volumes)?);
     }
-    pod.insert("containers".into(), json!(containers));
     put(&mut pod, "volumes", listed(volumes));
     put(&mut pod, "affinity", place::affinity(task, &known.nodes)?);
     let selector = json!({ "matchLabels": me.selector });
@@ -90,31 +122,17 @@ pub(super) fn template(
     let registry = me.registry.as_ref();
     let registry = registry.map(|name| json!([{ "name": name }]));
     put(&mut pod, "imagePullSecrets", registry);
-    let annotations = annotations(spec, me, &extras)?;
-    Ok(json!({
-        "metadata": { "labels": me.selector, "annotations": annotations },
-        "spec": pod,
-    }))
-}
-
-/// What is asked of a container, with what its templates want to know of the service.
-fn asked(task: &TaskSpec, facts: &Facts) -> Result<Left> {
-    if task.container.image.is_empty() {
-        return Err(Error::invalid("the service has no image"));
-    }
-    let mut left = task.container.clone();
-    container::fill_all(&mut left, facts)?;
-    Ok(left)
+    Ok((pod, main, sidecars))
 }
 
 /// A container of the pods.
-struct Part {
+pub(super) struct Part {
     /// As the pods say it.
-    said: Map<String, Value>,
+    pub(super) said: Map<String, Value>,
     /// What they have no words for.
-    left: Left,
+    pub(super) left: Left,
     /// Who owns the files that it is given.
-    owners: BTreeMap<String, (u32, u32)>,
+    pub(super) owners: BTreeMap<String, (u32, u32)>,
 }
 
 impl Part {
@@ -170,10 +188,6 @@ impl Part {
             ..extras
         })
     }
-}
-
-fn listed(items: Vec<Value>) -> Option<Value> {
-    (!items.is_empty()).then(|| items.into())
 }
 
 /// The networks of the tasks, and whether they are internal.
