@@ -84,7 +84,7 @@ pub(crate) fn missing(cache: &Cache, pod: &Pod) -> Option<String> {
         .filter(|one| !is_there(cache, pod.namespace(), one))
         .map(|one| one.to_string())
         .collect();
-    (!open.is_empty()).then(|| format!("waits for {}", open.join(" and ")))
+    (!open.is_empty()).then(|| format!("waiting for {}", open.join(" and ")))
 }
 
 /// One task is enough: when some of them fail later, others must still be able to come back.
@@ -159,7 +159,7 @@ mod tests {
         let running = json!({"phase": "Running"});
         assert_eq!(
             missing(&cache(&[("Pod", object("db", &running))]), &web).unwrap(),
-            "waits for shop_db to be healthy and shop_migrate to complete successfully and shop_cache to start"
+            "waiting for shop_db to be healthy and shop_migrate to complete successfully and shop_cache to start"
         );
         let mut all = vec![
             ("Pod", object("db", &condition("Ready"))),
@@ -167,7 +167,7 @@ mod tests {
         ];
         assert_eq!(
             missing(&cache(&all), &web).unwrap(),
-            "waits for shop_cache to start"
+            "waiting for shop_cache to start"
         );
         all.push(("Pod", object("cache", &running)));
         assert_eq!(missing(&cache(&all), &web), None);

@@ -120,7 +120,7 @@ fn waits(cache: &Cache, book: &mut Assignments, pod: &Pod) -> String {
         return format!(" for scheduler {name}, which is not part of orc");
     }
     match after::missing(cache, pod) {
-        Some(missing) => missing.trim_start_matches("waits").to_owned(),
+        Some(missing) => missing.trim_start_matches("waiting").to_owned(),
         None => match demand(cache, pod) {
             Ok(demand) => format!(": {}", why::explain(book, &demand)),
             Err(why) => format!(": {why}"),

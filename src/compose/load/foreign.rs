@@ -176,7 +176,7 @@ pub(crate) fn wishes(
             let real = text(node, "name");
             wishes.add(
                 &format!("network {name}"),
-                &format!("the network {real}, which is another's"),
+                &format!("the network {real}, which is outside the project"),
             );
         }
     }
@@ -194,7 +194,7 @@ pub(crate) fn wishes(
     let more = wishes.told.len().saturating_sub(MAX_TOLD);
     wishes.told.truncate(MAX_TOLD);
     if more > 0 {
-        wishes.told.push(format!("and {more} things more"));
+        wishes.told.push(format!("and {more} more requests"));
     }
     wishes.told
 }
@@ -229,7 +229,7 @@ impl Wishes<'_> {
         }
         for key in ["privileged", "use_api_socket"] {
             if is_foreign(node.get(key)) && is_true(node.get(key)) {
-                self.add(&who, &format!("all of this machine (`{key}`)"));
+                self.add(&who, &format!("full access to the host (`{key}`)"));
             }
         }
         for (key, nothing) in WORDS {
@@ -267,7 +267,7 @@ impl Wishes<'_> {
             let program = kind.text().unwrap_or_default();
             self.add(
                 &who,
-                &format!("a program of this machine (`provider: {program}`)"),
+                &format!("runs a program on the host (`provider: {program}`)"),
             );
         }
         for key in ["post_start", "pre_stop"] {
@@ -276,7 +276,10 @@ impl Wishes<'_> {
                 is_foreign(flag) && is_true(flag)
             };
             if items(node.get(key)).any(privileged) {
-                self.add(&who, &format!("all of this machine (`{key}`, privileged)"));
+                self.add(
+                    &who,
+                    &format!("full access to the host (`{key}`, privileged)"),
+                );
             }
         }
         if let Some(build) = node.get("build") {
@@ -297,23 +300,21 @@ impl Wishes<'_> {
         if origin.holds(&real) {
             return;
         }
-        let how = match is_true(item.get("read_only")) {
-            true => "read",
-            false => "read and written",
+        let how = if is_true(item.get("read_only")) {
+            "read-only"
+        } else {
+            "read-write"
         };
         let target = text(item, "target");
         self.add(
             who,
-            &format!(
-                "{} of this machine, to be {how} at {target}",
-                real.display()
-            ),
+            &format!("{} on the host, mounted {how} at {target}", real.display()),
         );
     }
 
     fn build(&mut self, who: &str, build: &Node) {
         if is_foreign(build.get("privileged")) && is_true(build.get("privileged")) {
-            self.add(who, "all of this machine (`build.privileged`)");
+            self.add(who, "full access to the host (`build.privileged`)");
         }
         if text(build, "network") == "host" && is_foreign(build.get("network")) {
             self.add(who, "`build.network: host`");
@@ -337,7 +338,10 @@ impl Wishes<'_> {
         let named = is_foreign(name) && text(node, "name") != own;
         if external || named {
             let real = text(node, "name");
-            self.add(&who, &format!("the volume {real}, which may be another's"));
+            self.add(
+                &who,
+                &format!("the volume {real}, which may belong to another project"),
+            );
         }
         let device = node.at(&["driver_opts", "device"]);
         if is_foreign(device) {

@@ -324,7 +324,7 @@ fn links_lead_nowhere_else() {
         .wishes;
     assert_eq!(
         wishes,
-        ["service a: /etc/new of this machine, to be read and written at /n"]
+        ["service a: /etc/new on the host, mounted read-write at /n"]
     );
     // The `.env` of an included repository.
     let options = LoadOptions {
@@ -409,20 +409,20 @@ configs: {c: {content: harmless}}
     let project = loaded(text).unwrap().project;
     let expected = [
         "the project: the values of the variables ARG, TAG, TOKEN",
-        "service a: /var/run/docker.sock of this machine, to be read at /s",
-        "service a: all of this machine (`privileged`)",
-        "service a: all of this machine (`use_api_socket`)",
+        "service a: /var/run/docker.sock on the host, mounted read-only at /s",
+        "service a: full access to the host (`privileged`)",
+        "service a: full access to the host (`use_api_socket`)",
         "service a: `network_mode: host`",
         "service a: `pid: host`",
         "service a: `cap_add: SYS_ADMIN`",
         "service a: `security_opt: seccomp=unconfined`",
         "service a: the device /dev/kvm",
         "service a: the volumes of the container other",
-        "service a: all of this machine (`post_start`, privileged)",
+        "service a: full access to the host (`post_start`, privileged)",
         "service b: `build.network: host`",
         "service b: your SSH keys (`build.ssh: default`)",
-        "volume v: the volume theirs, which may be another's",
-        "volume w: the volume named, which may be another's",
+        "volume v: the volume theirs, which may belong to another project",
+        "volume w: the volume named, which may belong to another project",
         "volume x: `driver_opts.device: /srv`",
         "secret s: the value of the variable SECRET",
     ];
@@ -498,7 +498,7 @@ fn programs_of_this_machine_are_told() {
     assert_eq!(foreign.programs, ["evil"]);
     assert_eq!(
         foreign.wishes,
-        ["service a: a program of this machine (`provider: evil`)"]
+        ["service a: runs a program on the host (`provider: evil`)"]
     );
     let own = read(&[("compose.yaml", text)], &options()).unwrap();
     assert!(own.project.foreign.programs.is_empty());

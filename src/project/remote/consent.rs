@@ -63,10 +63,38 @@ pub fn refuse_programs(place: &impl Endpoint, project: &Project) -> Result<()> {
     }
 }
 
+/// Each phrase of a request, and its wording in release 0.1.0. Stored consents are named by a hash of the latter.
+const STORED_WORDING: [(&str, &str); 7] = [
+    ("full access to the host (", "all of this machine ("),
+    (
+        "runs a program on the host (",
+        "a program of this machine (",
+    ),
+    (", which is outside the project", ", which is another's"),
+    (
+        ", which may belong to another project",
+        ", which may be another's",
+    ),
+    (
+        " on the host, mounted read-write at ",
+        " of this machine, to be read and written at ",
+    ),
+    (
+        " on the host, mounted read-only at ",
+        " of this machine, to be read at ",
+    ),
+    (" more requests", " things more"),
+];
+
 /// The same for the same versions and wishes.
 fn fingerprint(foreign: &Foreign) -> String {
-    let all = [foreign.sources.as_slice(), &foreign.wishes].concat();
-    let digest = Digest::of(all.join("\0").as_bytes());
+    let mut all = [foreign.sources.as_slice(), &foreign.wishes]
+        .concat()
+        .join("\0");
+    for (shown, stored) in STORED_WORDING {
+        all = all.replace(shown, stored);
+    }
+    let digest = Digest::of(all.as_bytes());
     digest.as_str().replace(':', "-")
 }
 
@@ -97,6 +125,14 @@ mod tests {
         assert_eq!(one, fingerprint(&foreign("oci://x (1)", "a")));
         assert_ne!(one, fingerprint(&foreign("oci://x (2)", "a")));
         assert_ne!(one, fingerprint(&foreign("oci://x (1)", "b")));
+        // The SHA-256 of the text that release 0.1.0 showed for this request.
+        assert_eq!(
+            fingerprint(&foreign(
+                "oci://x (1)",
+                "service a: full access to the host (`privileged`)"
+            )),
+            "sha256-781c90eba94fdf9f00e23c0ce0beb117f16e79f65e20d8c61f20a863ecaa29e2"
+        );
         let told = told(&foreign(
             "oci://x (1)",
             "service a: /\u{1b}[2J of this machine",

@@ -306,12 +306,12 @@ async fn tasks_wait_for_what_they_depend_on() {
     assert_eq!(
         town.tasks("shop_web").await,
         [
-            "1 Pending web:1: waits for shop_db to be healthy and shop_migrate to complete successfully"
+            "1 Pending web:1: waiting for shop_db to be healthy and shop_migrate to complete successfully"
         ]
     );
     assert_eq!(
         town.tasks("shop_migrate").await,
-        ["1 Pending ends: waits for shop_db to be healthy"]
+        ["1 Pending ends: waiting for shop_db to be healthy"]
     );
     town.update("shop_db", |spec| spec.task.container.image = "db:1".into())
         .await;
