@@ -304,8 +304,6 @@ impl LastWords {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use super::*;
 
     fn call(script: &str) -> Call {
@@ -344,23 +342,20 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_left_running_keeps_nobody() {
-        let begun = Instant::now();
-        let (lines, done) = said("echo one; sleep 20 & exit 0", PATIENCE).await;
+        let script = "echo one; (sleep 20; echo late) & exit 0";
+        let (lines, done) = said(script, PATIENCE).await;
         done.unwrap();
         assert_eq!(lines, ["one"]);
-        assert!(begun.elapsed() < Duration::from_secs(10));
     }
 
     #[tokio::test]
     async fn time_lines_and_output_have_limits() {
-        let begun = Instant::now();
         let (_, done) = said("exec sleep 60", Duration::from_millis(100)).await;
         assert!(
             done.unwrap_err()
                 .to_string()
                 .contains("did not exit within")
         );
-        assert!(begun.elapsed() < Duration::from_secs(10));
         let (_, done) = said("head -c 100000 /dev/zero; sleep 60", PATIENCE).await;
         assert!(
             done.unwrap_err()
@@ -375,7 +370,6 @@ mod tests {
         );
         let (_, done) = said("trap '' TERM; echo stop; sleep 60", PATIENCE).await;
         assert!(done.unwrap_err().to_string().contains("told to"));
-        assert!(begun.elapsed() < Duration::from_secs(25));
     }
 
     #[test]

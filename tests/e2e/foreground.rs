@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::lab::{Lab, until};
 
@@ -16,7 +16,7 @@ services:
   deaf:
     image: example/busybox:1
     command: sh -c \"trap '' TERM; echo deaf is here; while :; do sleep 1; done\"
-    stop_grace_period: 60s
+    stop_grace_period: 1h
     profiles: [deaf]
 ";
 
@@ -82,7 +82,6 @@ fn a_second_ctrl_c_kills() {
     let mut up = lab.spawn(["sh", "-c", &script]);
     let lines = lines(&mut up);
     wait_for(&lines, "deaf is here");
-    let start = Instant::now();
     interrupt(&up);
     std::thread::sleep(Duration::from_millis(500));
     assert!(
@@ -90,11 +89,9 @@ fn a_second_ctrl_c_kills() {
         "it waits for the deaf one"
     );
     interrupt(&up);
-    up.wait().expect("its end");
-    assert!(
-        start.elapsed() < Duration::from_secs(40),
-        "it waited for the grace period"
-    );
+    until("an exit before the grace period ends", || {
+        up.try_wait().expect("its state")
+    });
     assert_eq!(lab.orc(["ps", "-q"]).ok(), "");
     lab.sh(&project, "orc compose --profile deaf down").ok();
 }

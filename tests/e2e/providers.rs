@@ -162,9 +162,11 @@ fn a_provider_that_fails_or_lasts_leaves_nothing() {
     // Whoever cannot wait interrupts it, with all that it has started.
     let slow = "#!/bin/sh\n[ \"$2\" = metadata ] && exit\nsleep 999 &\necho $! >pid\nwait\n";
     program(&cloud, slow);
-    let begun = Instant::now();
-    let interrupted = orc("timeout -s INT 2 orc up -d");
-    assert!(begun.elapsed() < Duration::from_secs(20));
+    let interrupted = orc("timeout -s INT -k 60 2 orc up -d");
+    assert_ne!(
+        interrupted.code, 137,
+        "it ignored the signal: {interrupted}"
+    );
     assert_ne!(interrupted.code, 0, "{interrupted}");
     let pid = std::fs::read_to_string(directory.join("pid")).expect("it began");
     let deadline = Instant::now() + Duration::from_secs(10);

@@ -242,10 +242,7 @@ printf '{{"mediaType":"application/vnd.docker.compose.file+yaml","digest":"%s","
     config("mounts").ok();
     let line = "orc compose -f oci://localhost:5001/mounts:1 up -d </dev/null";
     let refused = lab.sh(&user, line).refused();
-    assert!(
-        refused.contains("service a: /etc of this machine"),
-        "{refused}"
-    );
+    assert!(refused.contains("service a: /etc on the host"), "{refused}");
 
     // A program of this machine is not even asked what it takes.
     let script = "#!/bin/sh\necho \"$@\" >>\"$(dirname \"$0\")/ran\"\n";

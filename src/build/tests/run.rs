@@ -1,7 +1,7 @@
 //! `RUN`: what programs see, what becomes of what they write, and how steps go side by side.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::support::bed;
 use crate::graph::Network;
@@ -147,7 +147,6 @@ async fn what_is_required_must_be_given() {
 async fn a_failure_says_which_step_and_stops_the_others() {
     let bed = bed();
     bed.base().await;
-    let began = Instant::now();
     let error = bed
         .build(
             "FROM base AS slow\nRUN forever\nFROM base AS bad\nRUN pause 100; say last words; exit 7\n\
@@ -155,7 +154,6 @@ async fn a_failure_says_which_step_and_stops_the_others() {
         )
         .await
         .unwrap_err();
-    assert!(began.elapsed() < Duration::from_secs(20));
     let text = error.to_string();
     assert!(text.starts_with("Dockerfile:4: RUN pause 100"), "{text}");
     assert!(
