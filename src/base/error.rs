@@ -210,6 +210,12 @@ fn plain(error: &std::io::Error) -> String {
     }
 }
 
+/// Shortens and escapes untrusted text for an error message.
+pub fn excerpt(text: &str) -> String {
+    let start = text.chars().take(80);
+    start.flat_map(char::escape_default).collect()
+}
+
 /// Adds a level of context to a failed result.
 pub trait Context<T> {
     /// `context` is only built when there is an error.

@@ -15,6 +15,7 @@ pub mod name;
 mod random_name;
 mod seal;
 pub mod spelling;
+pub mod subnet;
 pub mod task;
 pub mod units;
 pub mod words;

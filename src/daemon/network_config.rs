@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
+use orc_base::subnet::Subnet;
 use orc_base::{Error, Result};
-use orc_net::addressing::address::Subnet;
 use orc_net::addressing::pools::{BridgeAddress, Pool};
 use orc_net::dns::resolv::{Nameserver, check_word};
 use orc_net::model::check_mtu;

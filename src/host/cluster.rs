@@ -3,11 +3,9 @@
 //! Complete and decided: whoever gets a [`ClusterNetwork`] makes it so and forgets the one before. IPv4
 //! only, as the cluster's networks are.
 
-use std::fmt;
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::str::FromStr;
 
-use orc_base::{Error, Result};
+use orc_base::subnet::Subnet;
 use serde::{Deserialize, Serialize};
 
 use crate::network::Protocol;
@@ -120,105 +118,4 @@ pub struct HostName {
     pub address: Ipv4Addr,
     /// What it is called within the service, when it has a name there.
     pub name: Option<String>,
-}
-
-/// IPv4 addresses that begin alike, `10.244.3.0/24`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Subnet {
-    address: Ipv4Addr,
-    prefix: u8,
-}
-
-impl Subnet {
-    /// Whether `address` is in it.
-    pub fn contains(self, address: Ipv4Addr) -> bool {
-        address.to_bits() & self.mask() == self.address.to_bits()
-    }
-
-    /// Whether all of `other` is in it.
-    pub fn covers(self, other: Self) -> bool {
-        self.prefix <= other.prefix && self.contains(other.address)
-    }
-
-    /// Whether it shares an address with `other`.
-    pub fn overlaps(self, other: Self) -> bool {
-        self.covers(other) || other.covers(self)
-    }
-
-    fn mask(self) -> u32 {
-        u32::MAX
-            .checked_shl(32 - u32::from(self.prefix))
-            .unwrap_or(0)
-    }
-}
-
-impl FromStr for Subnet {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self> {
-        let parse = || {
-            let (address, prefix) = text.split_once('/')?;
-            let subnet = Self {
-                address: address.parse().ok()?,
-                prefix: prefix.parse().ok().filter(|prefix| *prefix <= 32)?,
-            };
-            subnet.contains(subnet.address).then_some(subnet)
-        };
-        parse().ok_or_else(|| {
-            let shown: String = text
-                .chars()
-                .take(64)
-                .flat_map(char::escape_default)
-                .collect();
-            Error::invalid(format!(
-                "invalid IPv4 subnet `{shown}`: use CIDR notation such as 10.244.3.0/24"
-            ))
-        })
-    }
-}
-
-impl TryFrom<String> for Subnet {
-    type Error = Error;
-
-    fn try_from(text: String) -> Result<Self> {
-        text.parse()
-    }
-}
-
-impl From<Subnet> for String {
-    fn from(subnet: Subnet) -> Self {
-        subnet.to_string()
-    }
-}
-
-impl fmt::Display for Subnet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn subnets() {
-        let subnet = |text: &str| text.parse::<Subnet>().unwrap();
-        let all = subnet("10.244.0.0/16");
-        assert!(all.covers(subnet("10.244.7.0/24")) && !subnet("10.244.7.0/24").covers(all));
-        assert!(!all.overlaps(subnet("10.96.0.0/16")) && subnet("0.0.0.0/0").covers(all));
-        assert!(subnet("10.0.0.1/32").contains(Ipv4Addr::new(10, 0, 0, 1)));
-        assert_eq!(all.to_string(), "10.244.0.0/16");
-        for bad in [
-            "",
-            "10.0.0.0",
-            "10.0.0.1/24",
-            "10.0.0.0/33",
-            "fd00::/64",
-            "x/8",
-        ] {
-            assert!(bad.parse::<Subnet>().is_err(), "{bad}");
-        }
-    }
 }

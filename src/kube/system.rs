@@ -31,7 +31,7 @@ pub async fn begin(objects: &dyn Objects, settings: &Settings, port: u16) -> Res
     service.set(
         &["spec"],
         json!({
-            "clusterIP": settings.first_address().to_string(),
+            "clusterIP": settings.service_network.first_host().to_string(),
             "ports": [{ "name": "https", "port": 443, "targetPort": port }],
         }),
     );

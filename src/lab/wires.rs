@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use orc_base::subnet::Subnet;
 use orc_base::{Error, Name, Result};
-use orc_net::addressing::address::Subnet;
 use orc_net::addressing::pools::Pool;
 use orc_net::cluster::partition::Cut;
 use orc_net::model::{

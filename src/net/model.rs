@@ -8,10 +8,11 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
+use orc_base::subnet::{Address, Subnet, Subnet6};
 use orc_base::{Error, Id, Name, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::addressing::address::{Address, Mac, Subnet, Subnet6};
+use crate::addressing::address::Mac;
 
 /// The MTU of a network that sets none.
 pub const DEFAULT_MTU: u32 = 1500;

@@ -97,7 +97,7 @@ impl Config {
         }
         Err(Error::invalid(format!(
             "invalid firewall table name `{}`: use up to 32 letters and digits",
-            crate::addressing::address::shown(name)
+            orc_base::error::excerpt(name)
         )))
     }
 }

@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, HashSet};
 use std::net::{IpAddr, Ipv6Addr};
 
+use orc_base::error::excerpt;
+use orc_base::subnet::{Address, Subnet, Subnet6};
 use orc_base::{Error, Id, Name, Result};
 
-use crate::addressing::address::{Address, Mac, Subnet, Subnet6, shown};
+use crate::addressing::address::Mac;
 use crate::addressing::ipam::{self, Taken, TakenBy, Used};
 use crate::addressing::pools::Pool;
 use crate::driver::bridge;
@@ -417,7 +419,7 @@ fn check_names(names: &[impl AsRef<str>]) -> Result<()> {
         None => Ok(()),
         Some(bad) => Err(Error::invalid(format!(
             "invalid DNS name or alias `{}`: use 1 to {NAME_LIMIT} printable ASCII characters",
-            shown(bad)
+            excerpt(bad)
         ))),
     }
 }

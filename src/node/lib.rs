@@ -44,6 +44,7 @@ use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use orc_base::clock::SystemClock;
 use orc_base::dirs::Dirs;
+use orc_base::subnet::split_cidr;
 use orc_base::task::Tasks;
 use orc_base::{Clock, Context as _, Error, Kind, Result, fs};
 use orc_cluster::id;
@@ -512,7 +513,7 @@ impl Membership for Member {
             manager_token: tokens.manager,
             roots: roots.trusted().concat(),
             is_rotating: roots.trusted().len() > 1,
-            task_addresses: networks.all_pods(),
+            task_addresses: networks.all_pods().to_string(),
             task_prefix: networks.share,
             certificate_life: NODE_LIFE,
             heartbeat: record.heartbeat,
@@ -774,11 +775,7 @@ impl Member {
 fn networks(spec: &InitSpec) -> Result<Networks> {
     let mut networks = Networks::default();
     if let Some(pods) = &spec.task_addresses {
-        let read = || {
-            let (address, length) = pods.split_once('/')?;
-            Some((address.parse().ok()?, length.parse().ok()?))
-        };
-        networks.pods = read().ok_or_else(|| {
+        networks.pods = split_cidr(pods).ok_or_else(|| {
             Error::invalid(format!(
                 "invalid address pool `{pods}`: use a CIDR such as 10.244.0.0/16"
             ))

@@ -62,9 +62,9 @@ pub(crate) async fn serve_pods(
             .find(|(name, _)| *name == node);
         let (_, own) = own.ok_or_else(|| Error::not_found("this node was removed"))?;
         let socket = free_bind((networks.gateway_of(own.share), port).into())?;
-        Ok((socket, networks, own.share))
+        Ok((socket, networks.pods_of(own.share)))
     };
-    let (socket, networks, share) = loop {
+    let (socket, pods) = loop {
         match find().await {
             Ok(found) => break found,
             Err(error) => tracing::debug!(%error, "listen for API connections from pods"),
@@ -73,9 +73,7 @@ pub(crate) async fn serve_pods(
     };
     // Linux accepts packets for the gateway on any interface, and other hosts were not meant to get in.
     let is_own = move |peer: IpAddr| {
-        let prefix = |address: Ipv4Addr| address.to_bits() >> (32 - networks.share);
-        matches!(peer, IpAddr::V4(peer) if prefix(peer) == prefix(networks.gateway_of(share)))
-            || is_local(peer)
+        matches!(peer, IpAddr::V4(peer) if pods.contains(peer)) || is_local(peer)
     };
     if let Err(error) = port::serve_only(socket, doors, stop, is_own).await {
         tracing::error!(%error, "serve the API to pods");

@@ -170,7 +170,7 @@ pub(crate) fn store_directory(directory: &Path) -> PathBuf {
 /// What the API is told of a cluster's addresses.
 pub(crate) fn settings(networks: &Networks) -> Settings {
     Settings {
-        service_network: networks.services,
+        service_network: networks.all_services(),
         ..Settings::default()
     }
 }

@@ -100,7 +100,7 @@ impl Running {
         let settings = agent::Settings::default();
         let place = NodeAddressing {
             node: record.node.clone(),
-            pods: record.welcome.networks.all_pods().parse()?,
+            pods: record.welcome.networks.all_pods(),
             domain: settings.domain.clone(),
         };
         let heartbeat = watch::Sender::new(HEARTBEAT);

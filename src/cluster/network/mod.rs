@@ -8,8 +8,9 @@ pub(crate) mod table;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
+use orc_base::subnet::Subnet;
 use orc_base::{Result, Time};
-use orc_host::cluster::{ClusterNetwork, Subnet};
+use orc_host::cluster::ClusterNetwork;
 use orc_kube::Objects;
 use orc_kube::kinds::{ENDPOINT_SLICE, NODE, SERVICE};
 

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use k8s_openapi::api::core::v1::{Node, Service, ServicePort as Port};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use orc_base::subnet::{Subnet, split_cidr};
 use orc_host::cluster::{
     ClusterNetwork, HostName, Member, NameTarget, PortName, Segment, ServiceName, ServicePort,
 };
@@ -97,10 +98,11 @@ fn member(node: &Node) -> Option<Member> {
     let SocketAddr::V4(address) = address else {
         return None;
     };
-    let pods = node.spec.as_ref()?.pod_cidr.as_ref()?;
+    let (network, prefix) = split_cidr(node.spec.as_ref()?.pod_cidr.as_ref()?)?;
+    let pods = Subnet::of(network, prefix).ok();
     Some(Member {
         address: *address.ip(),
-        pods: pods.parse().ok()?,
+        pods: pods.filter(|pods| pods.address() == network)?,
     })
 }
 

@@ -1,9 +1,10 @@
 //! Strings inside values that have a notation of their own: pull policies, lines of `tmpfs`,
 //! addresses. `values.rs` checks them where they stand, `lower.rs` uses them.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use orc_base::subnet::split_cidr;
 use orc_base::{Error, Result};
 use orc_host::container::Mount;
 
@@ -101,24 +102,18 @@ pub(crate) fn ipv6(text: &str) -> Result<std::net::Ipv6Addr> {
 }
 
 /// An address of either family.
-pub(crate) fn address(text: &str) -> Result<std::net::IpAddr> {
+pub(crate) fn address(text: &str) -> Result<IpAddr> {
     text.parse()
         .map_err(|_| Error::invalid(format!("invalid IP address `{text}`")))
 }
 
 /// `172.20.0.0/16`.
 pub(crate) fn subnet(text: &str) -> Result<()> {
-    let invalid = || {
-        Error::invalid(format!(
+    match split_cidr(text) {
+        Some((IpAddr::V4(_), ..=32) | (IpAddr::V6(_), ..=128)) => Ok(()),
+        _ => Err(Error::invalid(format!(
             "invalid subnet `{text}`: use CIDR notation such as 172.20.0.0/16"
-        ))
-    };
-    let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
-    let address: std::net::IpAddr = address.parse().map_err(|_| invalid())?;
-    let most = if address.is_ipv4() { 32 } else { 128 };
-    match prefix.parse::<u8>() {
-        Ok(prefix) if prefix <= most => Ok(()),
-        _ => Err(invalid()),
+        ))),
     }
 }
 

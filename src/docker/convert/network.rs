@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use orc_base::subnet::split_cidr;
 use orc_base::{Context, Error, Result};
 use orc_host::network::{AddressPool, Network, NetworkEndpoint, NetworkSpec, OPTIONS};
 
@@ -274,9 +275,7 @@ fn endpoint_from_wire(container: &str, wire: &wire::NetworkContainer) -> Result<
 
 /// Reads `172.20.0.2/16`.
 fn with_prefix<A: std::str::FromStr>(text: &str) -> Result<(A, u8)> {
-    text.split_once('/')
-        .and_then(|(address, prefix)| Some((address.parse().ok()?, prefix.parse().ok()?)))
-        .ok_or_else(|| Error::internal(format!("invalid CIDR address `{text}`")))
+    split_cidr(text).ok_or_else(|| Error::internal(format!("invalid CIDR address `{text}`")))
 }
 
 #[cfg(test)]

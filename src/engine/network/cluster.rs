@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::cluster::{self, ClusterNetwork, NameTarget, POD_NETWORK};
 use orc_host::event::Subject;
@@ -84,7 +85,7 @@ async fn join(
         let mtu = core.net.mtu_of(wanted.own.address).await?;
         let mtu = mtu.saturating_sub(OVERHEAD);
         provide(core, wanted.own.pods, mtu).await?;
-        core.net.set_overlay(Some(overlay(wanted, mtu)?)).await?;
+        core.net.set_overlay(Some(overlay(wanted, mtu))).await?;
     }
     core.net.set_segments(segments(core, wanted)).await?;
     let services = wanted.services.iter().map(service);
@@ -101,14 +102,14 @@ async fn join(
 }
 
 /// Sees to it that there is a network for this node's pods.
-async fn provide(core: &Arc<Core>, pods: cluster::Subnet, mtu: u32) -> Result<()> {
+async fn provide(core: &Arc<Core>, pods: Subnet, mtu: u32) -> Result<()> {
     match core.networks.find(POD_NETWORK) {
         Ok(found) if !found.spec.labels.contains_key(OF_CLUSTER) => {
             return Err(Error::conflict(format!(
                 "network {POD_NETWORK} already exists and is not managed by the cluster: remove it"
             )));
         }
-        Ok(found) if found.network.subnet.to_string() == pods.to_string() => return Ok(()),
+        Ok(found) if found.network.subnet == pods => return Ok(()),
         Ok(_) => remove(core).await?,
         Err(error) if error.kind() != Kind::NotFound => return Err(error),
         Err(_) => {}
@@ -160,23 +161,20 @@ async fn leave(core: &Arc<Core>) -> Result<()> {
     Error::all(results.into_iter().filter_map(Result::err))
 }
 
-fn overlay(network: &ClusterNetwork, mtu: u32) -> Result<Overlay> {
-    let subnet = |subnet: cluster::Subnet| subnet.to_string().parse();
-    let peer = |peer: &cluster::Member| {
-        Ok(Peer {
-            address: peer.address,
-            pods: subnet(peer.pods)?,
-        })
+fn overlay(network: &ClusterNetwork, mtu: u32) -> Overlay {
+    let peer = |peer: &cluster::Member| Peer {
+        address: peer.address,
+        pods: peer.pods,
     };
-    Ok(Overlay {
+    Overlay {
         vni: VNI,
         port: PORT,
         address: network.own.address,
         mtu,
-        cluster: subnet(network.pods)?,
-        own: subnet(network.own.pods)?,
-        peers: network.peers.iter().map(peer).collect::<Result<_>>()?,
-    })
+        cluster: network.pods,
+        own: network.own.pods,
+        peers: network.peers.iter().map(peer).collect(),
+    }
 }
 
 /// Who is on which segment: the sandboxes of this machine as they say themselves, others as the cluster has heard.

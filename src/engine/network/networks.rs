@@ -9,11 +9,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use orc_base::subnet::{Address, Subnet};
 use orc_base::{Context, Error, Id, Name, Result, Time};
 use orc_host::cluster::POD_NETWORK;
 use orc_host::network::{AddressPool, Network, NetworkEndpoint, NetworkSpec};
 use orc_net::Net;
-use orc_net::addressing::address::{Address, Subnet};
 use orc_net::model::{self, Ipv6Spec};
 
 use crate::container::names;

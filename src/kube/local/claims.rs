@@ -105,8 +105,8 @@ async fn refusal(
     if !can_be_chosen(settings, claim) {
         return Ok(Some(match claim.pool {
             Pool::Addresses => format!(
-                "failed to allocate IP {}: the provided IP ({}) is not in the valid range. The range of valid IPs is {}/{}",
-                claim.value, claim.value, settings.service_network.0, settings.service_network.1
+                "failed to allocate IP {}: the provided IP ({}) is not in the valid range. The range of valid IPs is {}",
+                claim.value, claim.value, settings.service_network
             ),
             Pool::NodePorts => {
                 "provided port is reserved for use by the cluster's nodes".to_owned()
@@ -149,10 +149,9 @@ fn bounds(settings: &Settings, pool: Pool) -> (u64, u64) {
     match pool {
         Pool::NodePorts => (settings.node_ports.0.into(), settings.node_ports.1.into()),
         Pool::Addresses => {
-            let (network, bits) = settings.service_network;
-            let size = 1_u64 << (32 - bits.min(30));
-            let first = u64::from(network.to_bits()) & !(size - 1);
-            (first + 1, first + size - 2)
+            let subnet = settings.service_network;
+            let number = |address: Ipv4Addr| u64::from(address.to_bits());
+            (number(subnet.first_host()), number(subnet.last()) - 1)
         }
     }
 }

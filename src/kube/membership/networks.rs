@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use orc_base::subnet::Subnet;
 use orc_base::{Error, Result};
 use serde::{Deserialize, Serialize};
 
@@ -37,30 +38,24 @@ impl Networks {
                 self.share
             )));
         }
-        let shorter = self.services.1.min(length);
-        let within = |address: Ipv4Addr| address.to_bits() >> (32 - shorter);
-        match within(self.services.0) == within(pods) {
-            true => Err(Error::invalid(format!(
-                "{pods}/{length} overlaps the service CIDR {}/{}",
-                self.services.0, self.services.1
-            ))),
-            false => Ok(()),
+        let services = Subnet::of(self.services.0, self.services.1)?;
+        if services.overlaps(self.all_pods()) {
+            return Err(Error::invalid(format!(
+                "{pods}/{length} overlaps the service CIDR {services}"
+            )));
         }
+        Ok(())
     }
 
     /// Which of these networks an address would be in, in words.
     pub fn claim(&self, address: Ipv4Addr) -> Option<String> {
-        let within = |(network, length): (Ipv4Addr, u8)| {
-            (network.to_bits() ^ address.to_bits()) >> (32 - length) == 0
-        };
-        match (within(self.pods), within(self.services)) {
-            (true, _) => Some(format!("containers ({})", self.all_pods())),
-            (_, true) => Some(format!(
-                "services ({}/{})",
-                self.services.0, self.services.1
-            )),
-            _ => None,
-        }
+        [
+            ("containers", self.all_pods()),
+            ("services", self.all_services()),
+        ]
+        .into_iter()
+        .find(|(_, subnet)| subnet.contains(address))
+        .map(|(name, subnet)| format!("{name} ({subnet})"))
     }
 
     /// How many nodes there can be.
@@ -69,37 +64,34 @@ impl Networks {
     }
 
     /// The addresses of the pods of all nodes, such as `10.244.0.0/16`.
-    pub fn all_pods(&self) -> String {
-        let (pods, length) = self.pods;
-        let network = pods.to_bits() & (u32::MAX << (32 - length));
-        format!("{}/{length}", Ipv4Addr::from_bits(network))
+    pub fn all_pods(&self) -> Subnet {
+        subnet(self.pods)
+    }
+
+    /// The service CIDR.
+    pub fn all_services(&self) -> Subnet {
+        subnet(self.services)
     }
 
     /// The addresses of the pods of one node, such as `10.244.3.0/24`.
-    pub fn pods_of(&self, share: u32) -> String {
-        format!(
-            "{}/{}",
-            Ipv4Addr::from_bits(self.start_of(share)),
-            self.share
-        )
+    pub fn pods_of(&self, share: u32) -> Subnet {
+        let start = self.all_pods().address().to_bits() | share << (32 - self.share);
+        subnet((start.into(), self.share))
     }
 
     /// The address that the node with this share has on the network of its pods.
     pub fn gateway_of(&self, share: u32) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.start_of(share) + 1)
-    }
-
-    fn start_of(&self, share: u32) -> u32 {
-        let (pods, length) = self.pods;
-        let network = pods.to_bits() & (u32::MAX << (32 - length));
-        network | share << (32 - self.share)
+        self.pods_of(share).first_host()
     }
 
     /// The address of the API itself: the first one of the services.
     pub fn api(&self) -> Ipv4Addr {
-        let (services, length) = self.services;
-        Ipv4Addr::from_bits((services.to_bits() & (u32::MAX << (32 - length))) + 1)
+        self.all_services().first_host()
     }
+}
+
+fn subnet((address, prefix): (Ipv4Addr, u8)) -> Subnet {
+    Subnet::of(address, prefix).expect("prefix lengths are checked when the cluster is created")
 }
 
 #[cfg(test)]
@@ -111,9 +103,9 @@ mod tests {
         let networks = Networks::default();
         networks.check().unwrap();
         assert_eq!(networks.shares(), 256);
-        assert_eq!(networks.all_pods(), "10.244.0.0/16");
-        assert_eq!(networks.pods_of(0), "10.244.0.0/24");
-        assert_eq!(networks.pods_of(255), "10.244.255.0/24");
+        assert_eq!(networks.all_pods().to_string(), "10.244.0.0/16");
+        assert_eq!(networks.pods_of(0).to_string(), "10.244.0.0/24");
+        assert_eq!(networks.pods_of(255).to_string(), "10.244.255.0/24");
         assert_eq!(networks.api(), Ipv4Addr::new(10, 96, 0, 1));
         let claim = |address: [u8; 4]| networks.claim(address.into());
         assert_eq!(

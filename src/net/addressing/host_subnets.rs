@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use orc_base::Result;
+use orc_base::subnet::{Address, Subnet};
 
-use crate::addressing::address::{Address, Subnet};
 use crate::addressing::ipam::{Taken, TakenBy};
 use crate::cluster::overlay;
 use crate::dns::resolv::Resolver;
@@ -37,18 +37,18 @@ pub(crate) fn read(
     };
     for server in Resolver::read(resolv_conf).unwrap_or_default().nameservers {
         match server.address {
-            IpAddr::V4(address) => elsewhere.ipv4.push(name_server(address)?),
-            IpAddr::V6(address) => elsewhere.ipv6.push(name_server(address)?),
+            IpAddr::V4(address) => elsewhere.ipv4.push(name_server(address)),
+            IpAddr::V6(address) => elsewhere.ipv6.push(name_server(address)),
         }
     }
     Ok(elsewhere)
 }
 
-fn name_server<A: Address>(address: A) -> Result<Taken<A>> {
-    Ok(Taken {
-        subnet: Subnet::of(address, A::BITS)?,
+fn name_server<A: Address>(address: A) -> Taken<A> {
+    Taken {
+        subnet: Subnet::host(address),
         by: TakenBy::NameServer,
-    })
+    }
 }
 
 struct Host<'a> {

@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use orc_base::subnet::{Address, Subnet, Subnet6};
 use orc_base::{Error, Id, Name, Result};
 
-use crate::addressing::address::{Address, Subnet, Subnet6};
 use crate::model::Plan;
 
 /// The IPv6 subnet of a network that names none: a /64 of its own under `fd00::/8` (RFC 4193), which

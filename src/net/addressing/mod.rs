@@ -1,4 +1,4 @@
-//! Subnets, address pools and their allocation.
+//! MAC addresses, address pools and their allocation.
 
 pub mod address;
 pub(crate) mod host_subnets;

@@ -3,9 +3,10 @@
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
+use orc_base::error::excerpt;
+use orc_base::subnet::{Subnet, split_cidr};
 use orc_base::{Error, Result};
 
-use crate::addressing::address::{Subnet, shown};
 use crate::addressing::ipam;
 
 /// A bridge has at most 1023 ports, so a subnet larger than a /22 is of no use.
@@ -71,14 +72,14 @@ impl FromStr for BridgeAddress {
 
     fn from_str(text: &str) -> Result<Self> {
         let parse = || {
-            let (subnet, gateway): (Subnet, _) =
-                (text.parse().ok()?, text.split_once('/')?.0.parse().ok()?);
+            let (gateway, prefix) = split_cidr(text)?;
+            let subnet = Subnet::of(gateway, prefix).ok()?;
             subnet.is_host(gateway).then_some(Self { gateway, subnet })
         };
         let address = parse().ok_or_else(|| {
             Error::invalid(format!(
                 "invalid bridge address `{}`: use an IPv4 host address with a prefix length, such as 10.200.0.1/24",
-                shown(text)
+                excerpt(text)
             ))
         })?;
         ipam::check_subnet(address.subnet, &[]).map(|()| address)

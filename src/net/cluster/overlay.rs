@@ -16,9 +16,10 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
+use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Result};
 
-use crate::addressing::address::{Mac, Subnet};
+use crate::addressing::address::Mac;
 use crate::kernel::netlink::Request;
 use crate::kernel::netns;
 use crate::kernel::route::{self, Link, Routes, Tunnel};

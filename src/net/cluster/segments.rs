@@ -14,7 +14,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use crate::addressing::address::Subnet;
+use orc_base::subnet::Subnet;
+
 use crate::firewall::rules::DNS_PORT;
 use crate::firewall::ruleset::{
     Chain, Elements, Family, Field, Frame, HookKind, HookPoint, MapTo, Rule, Ruleset, Set,

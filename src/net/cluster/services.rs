@@ -16,7 +16,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
-use crate::addressing::address::Subnet;
+use orc_base::subnet::Subnet;
+
 use crate::firewall::ruleset::{
     By, Chain, Elements, Family, Field, HookKind, HookPoint, MapTo, Rule, Ruleset, Set, Statement,
     Table, Type, Value, Verdict,

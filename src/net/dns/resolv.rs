@@ -4,9 +4,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
+use orc_base::error::excerpt;
 use orc_base::{Error, Result};
-
-use crate::addressing::address::shown;
 
 /// The longest file that is read.
 pub(crate) const FILE_LIMIT: u64 = 256 << 10;
@@ -196,7 +195,7 @@ pub fn check_word(what: &str, word: &str) -> Result<()> {
     }
     Err(Error::invalid(format!(
         "invalid {what} `{}`: must be printable ASCII without whitespace",
-        shown(word)
+        excerpt(word)
     )))
 }
 

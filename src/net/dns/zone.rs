@@ -14,8 +14,8 @@ use std::sync::Arc;
 use hickory_proto::op::Query;
 use hickory_proto::rr::{DNSClass, Name, RecordType};
 use orc_base::Id;
+use orc_base::subnet::{Subnet, Subnet6};
 
-use crate::addressing::address::{Subnet, Subnet6};
 use crate::dns::answer::{Answer, Upstream};
 use crate::dns::cluster::Cluster;
 use crate::model::{Network, Sandbox};

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RecordType};
+use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Id, Result};
 
-use crate::addressing::address::{Mac, Subnet};
+use crate::addressing::address::Mac;
 use crate::addressing::ipam;
 use crate::firewall::Mode;
 use crate::firewall::forwarding::{IPV4, IPV6};
@@ -216,7 +217,7 @@ struct LinkAddresses {
 }
 
 impl LinkAddresses {
-    fn of<A: crate::addressing::address::Address>(subnet: Subnet<A>) -> Option<Self> {
+    fn of<A: orc_base::subnet::Address>(subnet: Subnet<A>) -> Option<Self> {
         let mut hosts = subnet.hosts().map(Into::into);
         Some(Self {
             near: hosts.next()?,

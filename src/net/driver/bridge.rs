@@ -11,10 +11,11 @@
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
+use orc_base::error::excerpt;
 use orc_base::{Error, Id, Result};
 use tokio::sync::oneshot;
 
-use crate::addressing::address::{Mac, shown};
+use crate::addressing::address::Mac;
 use crate::driver::reaper::Reaper;
 use crate::driver::{Driver, EndpointTarget};
 use crate::kernel::netlink;
@@ -56,7 +57,7 @@ pub(crate) fn check_interface_name(name: &str) -> Result<()> {
     }
     Err(Error::invalid(format!(
         "invalid interface name `{}`: use up to {NAME_LIMIT} letters, digits, `_`, `.` and `-`",
-        shown(name)
+        excerpt(name)
     )))
 }
 

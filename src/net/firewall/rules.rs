@@ -23,8 +23,8 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
 use orc_base::Id;
+use orc_base::subnet::Subnet;
 
-use crate::addressing::address::Subnet;
 use crate::cluster::overlay::Overlay;
 use crate::firewall::ruleset::{
     Chain, Elements, Family, Field, Frame, HookKind, HookPoint, Icmp6, MapTo, Rule, Ruleset, Set,

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::addressing::address::{Address, Mac, Subnet};
+use crate::addressing::address::Mac;
 use crate::model::Protocol;
 
 /// Everything that is replaced in one transaction.
@@ -78,12 +78,6 @@ pub(crate) enum Elements {
     Subnets(Vec<IpNet>),
     Verdicts(Vec<(Vec<Value>, Verdict)>),
     Data(Vec<(Vec<Value>, Vec<Value>)>),
-}
-
-impl<A: Address> From<Subnet<A>> for IpNet {
-    fn from(subnet: Subnet<A>) -> Self {
-        Self::new_assert(subnet.address().into(), subnet.prefix())
-    }
 }
 
 /// The types of keys and values.

@@ -2,9 +2,8 @@
 
 use std::str::FromStr;
 
+use orc_base::error::excerpt;
 use orc_base::{Error, Result};
-
-use crate::addressing::address::shown;
 
 /// How orc treats the host's firewall.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -28,7 +27,7 @@ impl FromStr for Mode {
             "off" => Ok(Self::Off),
             _ => Err(Error::invalid(format!(
                 "invalid firewall mode `{}`: use `auto`, `bypass-ufw` or `off`",
-                shown(text)
+                excerpt(text)
             ))),
         }
     }

@@ -620,10 +620,9 @@ fn set_port(list: &mut Message, protocol: Protocol, field: Field, port: u16) {
 }
 
 fn within(list: &mut Message, field: Field, subnet: &IpNet, operator: u32) {
-    let address = octets(subnet.network());
     load(list, &[field]);
-    and(list, &mask(subnet.prefix_len(), address.len()));
-    compare(list, operator, &address);
+    and(list, &octets(subnet.netmask()));
+    compare(list, operator, &octets(subnet.network()));
 }
 
 fn meta(list: &mut Message, key: u32, register: u32, kind: Type) -> Type {
@@ -678,13 +677,6 @@ fn and(list: &mut Message, mask: &[u8]) {
 }
 
 /// `length` bytes of which the first `prefix` bits are set.
-fn mask(prefix: u8, length: usize) -> Vec<u8> {
-    let set = |index: usize| usize::from(prefix).saturating_sub(index * 8).min(8);
-    (0..length)
-        .map(|index| (0xff00_u16 >> set(index)) as u8)
-        .collect()
-}
-
 fn connection(list: &mut Message, key: u32, bits: u32, operator: u32) {
     expression(list, "ct", |data| {
         data.put_be32(1, REGISTER).put_be32(2, key);

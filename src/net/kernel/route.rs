@@ -26,10 +26,11 @@ use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteLwEnCapType, RouteMessage,
     RouteProtocol, RouteType,
 };
+use orc_base::subnet::{Address, Subnet};
 use orc_base::{Context, Error, Result};
 use rustix::io::Errno;
 
-use crate::addressing::address::{Address, Mac, Subnet};
+use crate::addressing::address::Mac;
 use crate::kernel::netlink::{self, CREATE_NEW, CREATE_OR_REPLACE, Message, Request, Socket};
 
 /// A link as the kernel lists it.
@@ -584,8 +585,8 @@ fn parse_route<A: Address>(bytes: &[u8], family: AddressFamily) -> Option<RouteT
     };
     let address = |kind| match decode(kind)? {
         RouteAttribute::Destination(address) | RouteAttribute::Gateway(address) => match address {
-            RouteAddress::Inet(address) => Some(A::from_number(address.number())),
-            RouteAddress::Inet6(address) => Some(A::from_number(address.number())),
+            RouteAddress::Inet(address) => A::from_ip(address.into()),
+            RouteAddress::Inet6(address) => A::from_ip(address.into()),
             _ => None,
         },
         _ => None,

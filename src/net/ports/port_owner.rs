@@ -142,7 +142,7 @@ fn name_of(pid: u32) -> String {
     if let Ok(file) = File::open(format!("/proc/{pid}/comm")) {
         let _ = file.take(64).read_to_end(&mut name);
     }
-    crate::addressing::address::shown(String::from_utf8_lossy(&name).trim_end())
+    orc_base::error::excerpt(String::from_utf8_lossy(&name).trim_end())
 }
 
 #[cfg(test)]
