@@ -14,10 +14,12 @@ pub mod metrics;
 pub mod name;
 mod random_name;
 mod seal;
+pub mod server;
 pub mod spelling;
 pub mod subnet;
 pub mod task;
 pub mod units;
+pub mod url;
 pub mod words;
 
 pub use crate::clock::{Clock, Time};

@@ -9,7 +9,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orc_base::{Error, Result};
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use tokio::io::AsyncWriteExt as _;
 
 use crate::frame;
@@ -28,8 +27,7 @@ pub async fn send(
     address: SocketAddr,
     managers: &[Manager],
 ) -> Result<()> {
-    let name = ServerName::try_from(worker.server_name())
-        .map_err(|error| Error::invalid(error.to_string()))?;
+    let name = worker.tls_name()?;
     let sent =
         tokio::time::timeout(TIMEOUT, exchange(PROTOCOL, address, name, tls, &managers)).await;
     sent.map_err(|_| {

@@ -3,16 +3,16 @@
 //! A [`AlpnHandler`] has protocols, a TLS configuration of its own and somebody behind it. The first door is for
 //! clients that name no protocol. Connections and handshakes are bounded in number and time.
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, server};
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinSet;
+use tokio::sync::watch;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -82,42 +82,23 @@ pub async fn serve_only(
     listener: TcpListener,
     doors: Vec<AlpnHandler>,
     mut stop: Stop,
-    allows: impl Fn(std::net::IpAddr) -> bool,
+    allows: impl Fn(IpAddr) -> bool,
 ) -> Result<()> {
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let doors: Arc<[AlpnHandler]> = doors.into();
-    let mut connections = JoinSet::new();
-    loop {
-        let permit = room.clone().acquire_owned().await;
-        let permit = permit.expect("the semaphore is never closed");
-        let stream = tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, peer)) if allows(peer.ip()) => stream,
-                Ok(_) => continue,
-                // Out of descriptors, or gone again: neither ends the server.
-                Err(error) => {
-                    tracing::warn!("failed to accept a connection: {error}");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                    continue;
-                }
-            },
-            () = stop.wait() => break,
-        };
-        let (doors, stop) = (doors.clone(), stop.clone());
-        connections.spawn(async move {
-            let _permit = permit;
-            if let Err(error) = enter(stream, &doors, stop).await {
-                tracing::debug!("inbound connection closed: {error}");
+    let (handlers, stopping) = (doors.clone(), stop.clone());
+    let handle = move |(stream, peer): (TcpStream, SocketAddr)| {
+        let (is_allowed, handlers, stop) = (allows(peer.ip()), handlers.clone(), stopping.clone());
+        async move {
+            if !is_allowed {
+                return Err(Error::denied(format!("{peer} may not use this listener")));
             }
-        });
-        while connections.try_join_next().is_some() {}
-    }
-    // Free for whoever listens next.
-    drop(listener);
+            enter(stream, &handlers, stop).await
+        }
+    };
+    let serving = server::serve("cluster", listener, MAX_CONNECTIONS, stop.wait(), handle);
+    let connections = serving.await;
     doors.iter().for_each(|door| door.answer.close());
-    let all = async { while connections.join_next().await.is_some() {} };
-    // Who is not done by then is cut off with the set.
-    let _ = tokio::time::timeout(GRACE, all).await;
+    server::drain(connections, GRACE).await;
     Ok(())
 }
 

@@ -16,12 +16,12 @@ use orc_host::stream::{Bytes, Stream};
 use orc_kube::calls::{Calls, Find, Images};
 use orc_kube::kinds::NODE;
 use orc_kube::membership::marks;
+use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::remote::{Member, RemoteObjects};
 use orc_kube::server::streams::node::Log;
 use orc_kube::{Object, Objects, Target};
-use rustls::pki_types::ServerName;
 
-use crate::record::{Identity, server_name};
+use crate::record::Identity;
 
 /// Finds nodes by what their Nodes say.
 pub(crate) struct Nodes(pub(crate) Arc<dyn Objects>, pub(crate) Arc<Identity>);
@@ -97,11 +97,11 @@ pub(crate) fn members(identity: &Identity) -> Result<Vec<Member>> {
         (manager.node != record.node, place)
     });
     let members = managers.into_iter().map(|manager| {
-        let name = server_name(record.cluster(), &manager.node)?;
-        let name = ServerName::try_from(name).map_err(|error| Error::invalid(error.to_string()));
+        let node = NodeIdentity::new(record.cluster(), &manager.node, Role::Manager)?;
         Ok(Member {
             address: manager.address,
-            name: name
+            name: node
+                .tls_name()
                 .context(|| format!("build the TLS server name of manager {}", manager.node))?,
         })
     });

@@ -252,11 +252,6 @@ impl Identity {
     }
 }
 
-/// What a manager's certificate calls it.
-pub(crate) fn server_name(cluster: &str, node: &str) -> Result<String> {
-    Ok(NodeIdentity::new(cluster, node, Role::Manager)?.server_name())
-}
-
 fn path(directory: &Path) -> PathBuf {
     directory.join("member.json")
 }

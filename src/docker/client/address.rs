@@ -1,38 +1,28 @@
 //! Addresses of requests, with everything that was named encoded.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use orc_base::url;
 
 use crate::convert::filter::Filters;
 use crate::convert::info::{API_VERSION, version_text};
 
 /// The path and query of a request.
 #[derive(Debug, Clone)]
-pub(crate) struct Address {
-    text: String,
-    has_query: bool,
-}
+pub(crate) struct Address(String);
 
 impl Address {
     /// An address without a name in it: `/info`.
     pub(crate) fn new(path: &str) -> Self {
-        Self {
-            text: format!("/v{}{path}", version_text(API_VERSION)),
-            has_query: false,
-        }
+        Self(format!("/v{}{path}", version_text(API_VERSION)))
     }
 
     /// An address with one: `/containers/{}/json`.
     pub(crate) fn of(pattern: &str, name: &str) -> Self {
-        Self::new(&pattern.replacen("{}", &encode(name), 1))
+        Self::new(&pattern.replacen("{}", &url::encode(name).to_string(), 1))
     }
 
     /// Adds a parameter.
     pub(crate) fn with(mut self, name: &str, value: &str) -> Self {
-        self.text.push(if self.has_query { '&' } else { '?' });
-        self.has_query = true;
-        self.text.push_str(&encode(name));
-        self.text.push('=');
-        self.text.push_str(&encode(value));
+        url::append_parameter(&mut self.0, name, value);
         self
     }
 
@@ -60,25 +50,14 @@ impl Address {
     }
 
     pub(crate) fn as_str(&self) -> &str {
-        &self.text
+        &self.0
     }
-}
-
-/// Everything except the unreserved characters of RFC 3986, section 2.3.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
-
-fn encode(text: &str) -> String {
-    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::query::{Query, decode};
+    use crate::server::query::Query;
 
     #[test]
     fn names_are_encoded() {
@@ -86,7 +65,7 @@ mod tests {
         let (path, query) = address.as_str().split_once('?').unwrap();
         let name = path.strip_prefix("/v1.51/images/").unwrap();
         let name = name.strip_suffix("/json").unwrap();
-        assert_eq!(decode(name).unwrap(), "a/b:c?d=e&f#%ü");
+        assert_eq!(url::decode(name).unwrap(), "a/b:c?d=e&f#%ü");
         assert_eq!(Query::parse(query).unwrap().get("x y"), Some("1&2=3+4"));
     }
 }

@@ -18,7 +18,7 @@ use crate::convert::info::{API_VERSION, MIN_API_VERSION, version_text};
 use crate::convert::registry::{PROXY_HEADER, proxies_from_header};
 use crate::server::call::Call;
 use crate::server::elsewhere::Elsewhere;
-use crate::server::query::{self, Query};
+use crate::server::query::Query;
 use crate::server::reply::{self, Reply};
 use crate::server::route::{self, Found, Route};
 use crate::server::routes::ROUTES;
@@ -64,7 +64,7 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
         check_version(version)?;
     }
     let (route, name) = match route::find(&ROUTES, request.method().as_str(), path) {
-        Found::Route(route, name) => (route, query::decode(&name)?),
+        Found::Route(route, name) => (route, orc_base::url::decode(&name)?),
         Found::OtherMethod => {
             let error = Error::invalid(format!(
                 "method {} is not allowed for this endpoint",

@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::future::Future;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,13 +10,12 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use orc_base::clock::SystemClock;
-use orc_base::{Clock, Result};
+use orc_base::{Clock, Result, server};
 use orc_host::Host;
 use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{Semaphore, watch};
-use tokio_util::task::TaskTracker;
+use tokio_util::sync::CancellationToken;
 
 use crate::server::dispatch::{self, Shared};
 use crate::server::elsewhere::Elsewhere;
@@ -78,60 +76,19 @@ pub async fn serve(
         volume_data: options.volume_data,
         server,
     });
-    let (phase, _) = watch::channel(Phase::Open);
-    let connections = TaskTracker::new();
-    let mut end = pin!(end);
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    loop {
-        let accepted = async {
-            let permit = room.clone().acquire_owned().await;
-            (permit, listener.accept().await)
-        };
-        let (permit, accepted) = tokio::select! {
-            () = &mut end => break,
-            accepted = accepted => accepted,
-        };
-        match accepted {
-            Ok((stream, _)) => {
-                let connection = connection(stream, shared.clone(), phase.subscribe());
-                connections.spawn(async move {
-                    connection.await;
-                    drop(permit);
-                });
-            }
-            Err(error) => {
-                // Out of descriptors, mostly: someone will close one.
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
-    }
-    drop(listener);
-    connections.close();
-    phase.send_replace(Phase::Ending);
-    if tokio::time::timeout(options.grace, connections.wait())
-        .await
-        .is_err()
-    {
-        tracing::info!(open = connections.len(), "closing remaining connections");
-        phase.send_replace(Phase::Ended);
-        connections.wait().await;
-    }
+    let stop = CancellationToken::new();
+    let handle = |stream| connection(stream, shared.clone(), stop.clone());
+    let connections = server::serve("Docker API", listener, MAX_CONNECTIONS, end, handle).await;
+    stop.cancel();
+    server::drain(connections, options.grace).await;
     Ok(())
 }
 
-/// How long connections go on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
-    /// As long as they want.
-    Open,
-    /// Until the request under way is answered.
-    Ending,
-    /// No longer.
-    Ended,
-}
-
-async fn connection(stream: UnixStream, shared: Arc<Shared>, mut phase: watch::Receiver<Phase>) {
+async fn connection(
+    stream: UnixStream,
+    shared: Arc<Shared>,
+    stop: CancellationToken,
+) -> hyper::Result<()> {
     let service = service_fn(move |request| {
         let shared = shared.clone();
         async move { Ok::<_, Infallible>(dispatch::answer(&shared, request).await) }
@@ -143,23 +100,8 @@ async fn connection(stream: UnixStream, shared: Arc<Shared>, mut phase: watch::R
         .max_buf_size(MAX_HEAD)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
-    let mut connection = pin!(connection);
-    let result = tokio::select! {
-        result = &mut connection => result,
-        () = reached(&mut phase, Phase::Ending) => {
-            connection.as_mut().graceful_shutdown();
-            tokio::select! {
-                result = &mut connection => result,
-                () = reached(&mut phase, Phase::Ended) => return,
-            }
-        }
-    };
-    if let Err(error) = result {
-        tracing::debug!(%error, "client connection failed");
-    }
-}
-
-async fn reached(phase: &mut watch::Receiver<Phase>, wanted: Phase) {
-    // The sender lives as long as the server; without it there is nobody to serve for.
-    let _ = phase.wait_for(|phase| *phase >= wanted).await;
+    server::graceful(connection, stop.cancelled(), |open| {
+        open.graceful_shutdown()
+    })
+    .await
 }

@@ -1,7 +1,6 @@
-//! The query of a request, and how parts of an address are written.
+//! The query of a request.
 
-use orc_base::{Error, Result};
-use percent_encoding::percent_decode_str;
+use orc_base::{Error, Result, url};
 
 use crate::convert::filter::Filters;
 
@@ -15,22 +14,12 @@ const MAX_PAIRS: usize = 1000;
 impl Query {
     /// Reads what stands after the question mark.
     pub(crate) fn parse(text: &str) -> Result<Self> {
-        let pairs = text.split('&').filter(|pair| !pair.is_empty());
-        if pairs.clone().count() > MAX_PAIRS {
+        if url::parameters(text).nth(MAX_PAIRS).is_some() {
             return Err(Error::invalid(format!(
                 "the query has more than {MAX_PAIRS} parameters"
             )));
         }
-        pairs
-            .map(|pair| {
-                let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-                Ok((
-                    decode(&name.replace('+', " "))?,
-                    decode(&value.replace('+', " "))?,
-                ))
-            })
-            .collect::<Result<_>>()
-            .map(Self)
+        url::parameters(text).collect::<Result<_>>().map(Self)
     }
 
     /// The first value of `name`; an empty one is none.
@@ -81,17 +70,6 @@ impl Query {
     }
 }
 
-/// Undoes percent encoding.
-pub(crate) fn decode(text: &str) -> Result<String> {
-    // `percent_decode_str` passes malformed escapes through; Go's `net/url` rejects them.
-    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    if !text.split('%').skip(1).all(is_escape) {
-        return Err(Error::invalid("invalid percent-encoding in URL"));
-    }
-    String::from_utf8(percent_decode_str(text).collect())
-        .map_err(|_| Error::invalid("URL is not valid UTF-8"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,7 +94,7 @@ mod tests {
     #[test]
     fn broken_encodings_are_refused() {
         for bad in ["%", "%1", "%zz", "%ff", "a%"] {
-            assert!(decode(bad).is_err(), "{bad}");
+            assert!(Query::parse(bad).is_err(), "{bad}");
         }
         assert!(Query::parse(&"a&".repeat(MAX_PAIRS + 1)).is_err());
     }

@@ -13,12 +13,11 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming as Received;
 use hyper::header::{ACCEPT, CONTENT_RANGE, CONTENT_TYPE, HOST, HeaderMap, LINK, LOCATION, RANGE};
 use hyper::{Method, Request, StatusCode};
-use reqwest::Url;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::time::{Instant, timeout};
 
-use orc_base::{Error, Kind};
+use orc_base::{Error, Kind, url};
 
 use crate::oci::digest::Digest;
 use crate::oci::manifest::{Document, MAX_DOCUMENT_BYTES, OCI_INDEX};
@@ -114,16 +113,11 @@ impl Handler {
         self.check_client(request.headers())?;
         let route = route::read(request.uri().path())?;
         let (parts, body) = request.into_parts();
-        let target = format!("http://registry{}", parts.uri);
-        let query = Url::parse(&target).map(|url| {
-            let pairs = url.query_pairs();
-            pairs
-                .map(|(key, value)| (key.into_owned(), value.into_owned()))
-                .collect()
-        });
+        // Like the Distribution registry, ignore malformed parameters.
+        let query = url::parameters(parts.uri.query().unwrap_or_default()).flatten();
         let call = Call {
             path: parts.uri.path().to_owned(),
-            query: query.map_err(|_| Refusal::name("invalid request URL"))?,
+            query: query.collect(),
             method: parts.method,
             headers: parts.headers,
             body,

@@ -5,6 +5,7 @@
 //! client may leave what it is sent unread.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,12 +16,12 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use orc_base::{Context, Result};
+use orc_base::{Context, Result, server};
 
 use crate::serve::handler::Handler;
 use crate::serve::options::ServeOptions;
@@ -81,7 +82,11 @@ impl Server {
         let (told, answers) = mpsc::channel(TOLD);
         let mut tasks = JoinSet::new();
         tasks.spawn(expire(Arc::clone(&desk)));
-        tasks.spawn(accept(listener, tls, desk, told));
+        let handle = move |(stream, peer)| {
+            connection(stream, peer, tls.clone(), Arc::clone(&desk), told.clone())
+        };
+        let serving = server::serve("registry", listener, MAX_CONNECTIONS, pending(), handle);
+        tasks.spawn(async { drop(serving.await) });
         Ok(Self {
             address,
             answers,
@@ -106,38 +111,6 @@ async fn expire(desk: Arc<Handler>) {
         tokio::time::sleep(TICK).await;
         desk.uploads.expire(Instant::now());
         desk.lease.expire(Instant::now()).await;
-    }
-}
-
-async fn accept(
-    listener: TcpListener,
-    tls: Option<TlsAcceptor>,
-    desk: Arc<Handler>,
-    told: mpsc::Sender<Answered>,
-) {
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let mut connections = JoinSet::new();
-    loop {
-        let permit = Arc::clone(&room).acquire_owned().await;
-        let (stream, peer) = tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    // Out of descriptors, mostly: someone will close one.
-                    tracing::warn!(%error, "the registry cannot accept a connection");
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                    continue;
-                }
-            },
-            Some(_) = connections.join_next() => continue,
-        };
-        let (tls, desk, told) = (tls.clone(), Arc::clone(&desk), told.clone());
-        connections.spawn(async move {
-            let _permit = permit;
-            if let Err(error) = connection(stream, peer, tls, desk, told).await {
-                tracing::debug!(%peer, %error, "registry connection failed");
-            }
-        });
     }
 }
 

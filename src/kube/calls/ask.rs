@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures_util::{TryStreamExt as _, stream};
 use orc_base::{Context as _, Error, Result};
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -22,7 +21,7 @@ use crate::calls::{
 use crate::frame::{self, Frame};
 use crate::object::Object;
 use crate::pki::identity::{NodeIdentity, Role};
-use crate::pki::tls::explain;
+use crate::pki::tls;
 use crate::server::streams::node::{
     Connection, ContainerTarget, Log, LogOptions, NodeStreams, Terminal,
 };
@@ -77,19 +76,9 @@ impl Calls {
     async fn ask(&self, node: &str, question: &Question) -> Result<TlsStream<TcpStream>> {
         let ask = async {
             let address = self.find.find(node).await?;
-            let identity = NodeIdentity::new(&self.cluster, node, Role::Worker)?;
-            let name = ServerName::try_from(identity.server_name())
-                .map_err(|error| Error::invalid(error.to_string()))?;
-            let connect = async {
-                let stream = TcpStream::connect(address).await?;
-                stream.set_nodelay(true)?;
-                keep_alive(&stream)?;
-                self.tls.connect(name, stream).await.map_err(explain)
-            };
-            let connected = tokio::time::timeout(CONNECT, connect).await;
-            let mut stream = connected.map_err(|_| {
-                Error::unavailable(format!("connection timed out after {}s", CONNECT.as_secs()))
-            })??;
+            let name = NodeIdentity::new(&self.cluster, node, Role::Worker)?.tls_name()?;
+            let mut stream = tls::connect(&self.tls, address, name, CONNECT).await?;
+            keep_alive(stream.get_ref().0)?;
             let question = serde_json::to_vec(question)?;
             frame::write(&mut stream, &frame(INPUT, question)).await?;
             stream.flush().await?;

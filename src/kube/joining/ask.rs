@@ -12,7 +12,6 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::frame::{self, Frame};
@@ -20,7 +19,7 @@ use crate::joining::{ListenAddress, Manager, PROTOCOL, Question, Welcome, read};
 use crate::pki::authority;
 use crate::pki::identity::{NodeIdentity, Role};
 use crate::pki::join;
-use crate::pki::tls::{self, explain};
+use crate::pki::tls;
 use crate::pki::token::JoinToken;
 
 /// How long a manager may take to take a connection, and to answer.
@@ -102,9 +101,8 @@ impl ManagerClient {
     async fn ask<T: for<'de> Deserialize<'de>>(&self, question: &Question) -> Result<T> {
         let mut failures = Vec::new();
         for manager in &self.managers {
-            let identity = NodeIdentity::new(&self.cluster, &manager.node, Role::Manager)?;
-            let name = ServerName::try_from(identity.server_name())
-                .map_err(|error| Error::invalid(error.to_string()))?;
+            let name =
+                NodeIdentity::new(&self.cluster, &manager.node, Role::Manager)?.tls_name()?;
             match ask(manager.address, name, self.tls.clone(), question).await {
                 Err(error) if error.kind() == Kind::Unavailable => {
                     failures
@@ -139,15 +137,7 @@ pub(crate) async fn exchange<T: for<'de> Deserialize<'de>>(
     question: &impl Serialize,
 ) -> Result<T> {
     tls.alpn_protocols = vec![protocol.into()];
-    let connect = async {
-        let stream = TcpStream::connect(to).await?;
-        let connector = TlsConnector::from(Arc::new(tls));
-        connector.connect(name, stream).await.map_err(explain)
-    };
-    let connected = tokio::time::timeout(CONNECT, connect).await;
-    let mut stream = connected.map_err(|_| {
-        Error::unavailable(format!("connection timed out after {}s", CONNECT.as_secs()))
-    })??;
+    let mut stream = tls::connect(&TlsConnector::from(Arc::new(tls)), to, name, CONNECT).await?;
     let question = Frame {
         number: 0,
         bytes: serde_json::to_vec(question)?.into(),

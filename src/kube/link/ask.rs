@@ -10,9 +10,7 @@ use orc_base::task::Tasks;
 use orc_base::{Context as _, Error, Result};
 use orc_store::{NodeId, Peer, Transport};
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_rustls::TlsConnector;
 
@@ -20,7 +18,7 @@ use crate::frame::{self, Frame};
 use crate::link::PROTOCOL;
 use crate::link::address::MemberAddress;
 use crate::pki::identity::{NodeIdentity, Role};
-use crate::pki::tls::explain;
+use crate::pki::tls;
 
 /// How long a member may take to take a connection.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -89,13 +87,8 @@ impl Link {
         // On a slow link the handshake takes longer than a heartbeat waits, so it outlives its caller.
         let (dialer, to) = (Arc::clone(&self.dialer), to.clone());
         let dial = tokio::spawn(async move {
-            let connect = tokio::time::timeout(CONNECT, dialer.connect(&to)).await;
-            let connected = connect.map_err(|_| {
-                Error::unavailable(format!("connection timed out after {}s", CONNECT.as_secs()))
-            });
-            let made = connected
-                .and_then(|connected| connected)
-                .context(|| format!("connect to {}", to.address))?;
+            let made = dialer.connect(&to).await;
+            let made = made.context(|| format!("connect to {}", to.address))?;
             Ok(open.insert(made).clone())
         });
         dial.await
@@ -106,13 +99,8 @@ impl Link {
 impl Dialer {
     async fn connect(&self, to: &Peer) -> Result<Open> {
         let address: MemberAddress = to.address.parse()?;
-        let identity = NodeIdentity::new(&self.cluster, &address.node, Role::Manager)?;
-        let name = ServerName::try_from(identity.server_name())
-            .map_err(|error| Error::invalid(error.to_string()))?;
-        let stream = TcpStream::connect(address.place).await;
-        let stream = stream.map_err(|error| Error::unavailable(error.to_string()))?;
-        stream.set_nodelay(true)?;
-        let mut stream = self.tls.connect(name, stream).await.map_err(explain)?;
+        let name = NodeIdentity::new(&self.cluster, &address.node, Role::Manager)?.tls_name()?;
+        let mut stream = tls::connect(&self.tls, address.place, name, CONNECT).await?;
         frame::greet(&mut stream, self.node).await?;
         let (asks, queue) = mpsc::channel(QUEUE);
         let place = to.address.clone();

@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
 use orc_base::{Error, Result};
+use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 
 /// The group of every machine, as in Kubernetes.
@@ -107,6 +108,11 @@ impl NodeIdentity {
     /// The name by which a client asks for this machine, so that no other one can answer for it.
     pub fn server_name(&self) -> String {
         format!("{}.node.{}.orc.internal", self.node, self.cluster)
+    }
+
+    /// [`NodeIdentity::server_name`] for a TLS client.
+    pub fn tls_name(&self) -> Result<ServerName<'static>> {
+        ServerName::try_from(self.server_name()).map_err(|error| Error::invalid(error.to_string()))
     }
 
     /// Its user name in Kubernetes.

@@ -4,14 +4,18 @@
 //! tested and is told apart from a wrong certificate.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orc_base::{Clock, Error, Result, Time};
+use orc_base::{Clock, Error, Kind, Result, Time};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{ServerName, UnixTime};
 use rustls::time_provider::TimeProvider;
 use rustls::{AlertDescription, CertificateError, ClientConfig, ServerConfig};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use crate::pki::live::Live;
 use crate::pki::token::Digest;
@@ -95,6 +99,24 @@ fn asking(
     config.alpn_protocols = bytes(protocols);
     config.resumption = rustls::client::Resumption::disabled();
     Ok(config)
+}
+
+/// Connects and completes the handshake. `Unavailable` if the peer cannot be reached within `timeout`.
+pub(crate) async fn connect(
+    tls: &TlsConnector,
+    address: SocketAddr,
+    name: ServerName<'static>,
+    timeout: Duration,
+) -> Result<TlsStream<TcpStream>> {
+    let connect = async {
+        let stream = TcpStream::connect(address).await;
+        let stream = stream.map_err(|error| Error::from(error).with_kind(Kind::Unavailable))?;
+        stream.set_nodelay(true)?;
+        tls.connect(name, stream).await.map_err(explain)
+    };
+    tokio::time::timeout(timeout, connect).await.map_err(|_| {
+        Error::unavailable(format!("connection timed out after {}s", timeout.as_secs()))
+    })?
 }
 
 /// What a failed handshake, or the first failed read after it, means to people. With TLS 1.3 a client that

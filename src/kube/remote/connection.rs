@@ -15,7 +15,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use orc_base::{Context as _, Error, Kind};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::pki::tls;
@@ -214,25 +213,16 @@ impl Connections {
 
     async fn connect(&self, member: &Member, silence: Duration) -> orc_base::Result<Open> {
         let context = || format!("connect to {}", member.address);
-        let connect = async {
-            let stream = TcpStream::connect(member.address).await?;
-            stream.set_nodelay(true)?;
-            let stream = self.tls.connect(member.name.clone(), stream).await;
-            let stream = TokioIo::new(stream.map_err(tls::explain)?);
-            let made = http2::Builder::new(TokioExecutor::new())
-                .timer(TokioTimer::new())
-                .keep_alive_interval(silence / 3)
-                .keep_alive_timeout(silence * 2 / 3)
-                .keep_alive_while_idle(true)
-                .handshake(stream)
-                .await;
-            made.map_err(|error| Error::unavailable(error.to_string()))
-        };
-        let made = tokio::time::timeout(CONNECT, connect).await;
-        let made = made.map_err(|_| {
-            Error::timeout(format!("connection timed out after {}s", CONNECT.as_secs()))
-        });
-        let (sender, connection) = made.and_then(|made| made).context(context)?;
+        let stream = tls::connect(&self.tls, member.address, member.name.clone(), CONNECT).await;
+        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .keep_alive_interval(silence / 3)
+            .keep_alive_timeout(silence * 2 / 3)
+            .keep_alive_while_idle(true)
+            .handshake(TokioIo::new(stream.context(context)?))
+            .await
+            .map_err(|error| Error::unavailable(error.to_string()))
+            .context(context)?;
         let address = member.address;
         // Ends with the last sender.
         tokio::spawn(async move {

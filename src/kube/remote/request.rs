@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use hyper::Method;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use orc_base::url;
 use serde_json::{Map, Value, json};
 
 use crate::kind::{ObjectKind, Subresource};
@@ -39,8 +39,7 @@ impl Call {
     /// About one object, or what stands below it.
     pub(super) fn to(method: Method, target: &Target) -> Self {
         let mut path = collection(target.kind, &target.namespace);
-        path.push('/');
-        escape(&target.name, &mut path);
+        path += &format!("/{}", url::encode(&target.name));
         if let Some(subresource) = target.subresource {
             path.push('/');
             path.push_str(subresource.name());
@@ -79,11 +78,7 @@ impl Call {
     /// Adds to the query, but nothing that is empty.
     pub(super) fn with(mut self, key: &str, value: &str) -> Self {
         if !value.is_empty() {
-            self.path
-                .push(if self.path.contains('?') { '&' } else { '?' });
-            self.path.push_str(key);
-            self.path.push('=');
-            escape(value, &mut self.path);
+            url::append_parameter(&mut self.path, key, value);
         }
         self
     }
@@ -208,23 +203,11 @@ fn collection(kind: &ObjectKind, namespace: &str) -> String {
         group => format!("/apis/{group}/{}", kind.version),
     };
     if !namespace.is_empty() {
-        path.push_str("/namespaces/");
-        escape(namespace, &mut path);
+        path += &format!("/namespaces/{}", url::encode(namespace));
     }
     path.push('/');
     path.push_str(kind.plural);
     path
-}
-
-/// Everything except the unreserved characters of RFC 3986, section 2.3.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
-
-fn escape(text: &str, out: &mut String) {
-    out.extend(utf8_percent_encode(text, ESCAPED));
 }
 
 #[cfg(test)]

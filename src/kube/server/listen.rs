@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use orc_base::server::graceful;
 use orc_base::{Error, Result};
 
 use crate::port::{Answer, Client, Stop};
@@ -50,14 +51,7 @@ impl Answer for Api {
                 .keep_alive_interval(Duration::from_secs(30))
                 .keep_alive_timeout(Duration::from_secs(20));
             let connection = server.serve_connection(io, answer);
-            tokio::pin!(connection);
-            tokio::select! {
-                ended = &mut connection => ended,
-                () = stop.wait() => {
-                    connection.as_mut().graceful_shutdown();
-                    connection.await
-                }
-            }
+            graceful(connection, stop.wait(), |open| open.graceful_shutdown()).await
         } else {
             let mut server = http1::Builder::new();
             server
@@ -65,14 +59,7 @@ impl Answer for Api {
                 .header_read_timeout(HEADERS)
                 .max_buf_size(MAX_HEADERS);
             let connection = server.serve_connection(io, answer).with_upgrades();
-            tokio::pin!(connection);
-            tokio::select! {
-                ended = &mut connection => ended,
-                () = stop.wait() => {
-                    connection.as_mut().graceful_shutdown();
-                    connection.await
-                }
-            }
+            graceful(connection, stop.wait(), |open| open.graceful_shutdown()).await
         };
         ended.map_err(|error| Error::unavailable(error.to_string()))
     }

@@ -4,7 +4,7 @@
 //! or `..`, is refused here, before anybody asks the store.
 
 use hyper::Method;
-use percent_encoding::percent_decode_str;
+use orc_base::url;
 
 use crate::status::{Reason, Result, Status};
 
@@ -22,14 +22,8 @@ impl Query {
                 "the query string exceeds {MAX_LENGTH} bytes"
             )));
         }
-        let pairs = text.split('&').filter(|pair| !pair.is_empty());
-        pairs
-            .map(|pair| {
-                let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-                Ok((decode(key, true)?, decode(value, true)?))
-            })
-            .collect::<Result<_>>()
-            .map(Self)
+        let parameters = url::parameters(text).collect::<orc_base::Result<_>>();
+        parameters.map(Self).map_err(|_| invalid_encoding(text))
     }
 
     /// The first value of a key; empty when there is none.
@@ -185,7 +179,7 @@ pub(super) fn verb(method: &Method, resource: &Resource, query: &Query) -> Resul
 }
 
 fn part(text: &str) -> Result<String> {
-    let decoded = decode(text, false)?;
+    let decoded = url::decode(text).map_err(|_| invalid_encoding(text))?;
     let misleading = decoded == "."
         || decoded == ".."
         || decoded.contains(['/', '\\', '%'])
@@ -198,16 +192,8 @@ fn part(text: &str) -> Result<String> {
     Ok(decoded)
 }
 
-/// Percent-decoding (RFC 3986, section 2.1); `+` is a space in queries.
-fn decode(text: &str, plus: bool) -> Result<String> {
-    let bad = || Status::bad_request(format!("invalid URL encoding in {text:?}"));
-    // `percent_decode_str` passes malformed escapes through; Go's `net/url` rejects them.
-    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    if !text.split('%').skip(1).all(is_escape) {
-        return Err(bad());
-    }
-    let text = if plus { &text.replace('+', " ") } else { text };
-    String::from_utf8(percent_decode_str(text).collect()).map_err(|_| bad())
+fn invalid_encoding(text: &str) -> Status {
+    Status::bad_request(format!("invalid URL encoding in {text:?}"))
 }
 
 #[cfg(test)]

@@ -133,14 +133,7 @@ async fn serve_tcp(listener: TcpListener, handler: Arc<Handler>) {
         .local_addr()
         .is_ok_and(|local| !local.ip().is_loopback());
     loop {
-        let (stream, client) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "accept a DNS connection");
-                tokio::time::sleep(PAUSE).await;
-                continue;
-            }
-        };
+        let (stream, client) = orc_base::server::accept("DNS", &listener).await;
         while connections.try_join_next().is_some() {}
         of_client.retain(|_, theirs| {
             theirs.retain(|connection| !connection.is_finished());
