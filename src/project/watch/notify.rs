@@ -4,19 +4,24 @@
 //! without any, or when they have not stopped for a while. When the kernel dropped events, everything is
 //! looked at. Where the kernel says nothing (file systems over a network, no watches left) everything is
 //! looked at every second instead.
+//!
+//! Each directory gets its own non-recursive watch, because a recursive watch of the `notify` crate would
+//! also cover ignored trees such as `node_modules`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, OwnedFd};
+use std::collections::BTreeSet;
+use std::io::ErrorKind::OutOfMemory;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use orc_base::{Context, Result};
+use notify::event::ModifyKind;
+use notify::{
+    Config, ErrorKind, Event, EventKind, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher,
+};
+use orc_base::{Context, Error, Result};
 use orc_compose::watch::decide::Change;
 use orc_compose::watch::rule::Rule;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
-use rustix::io::Errno;
 use tokio::sync::mpsc;
 
 use crate::watch::patterns::Patterns;
@@ -30,21 +35,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
 /// How many batches may wait to be taken.
 const QUEUE: usize = 1;
-/// What is read of the kernel's queue at once: room for some hundred events.
-const BUFFER: usize = 64 << 10;
-
-/// What is worth another look at a directory.
-const EVENTS: WatchFlags = WatchFlags::CREATE
-    .union(WatchFlags::DELETE)
-    .union(WatchFlags::MODIFY)
-    .union(WatchFlags::CLOSE_WRITE)
-    .union(WatchFlags::ATTRIB)
-    .union(WatchFlags::MOVED_FROM)
-    .union(WatchFlags::MOVED_TO)
-    .union(WatchFlags::MOVE_SELF)
-    .union(WatchFlags::DELETE_SELF)
-    .union(WatchFlags::EXCL_UNLINK)
-    .union(WatchFlags::ONLYDIR);
+/// How many changed paths are remembered. Beyond that, everything is rescanned.
+const MAX_DIRTY: usize = 100_000;
 
 /// `f_type` of file systems whose files change where this kernel does not see it (statfs(2)): NFS, SMB
 /// (three), 9p, FUSE, VirtualBox's and Ceph's.
@@ -69,39 +61,27 @@ pub(crate) enum Heard {
     /// Something people should know.
     Note(String),
     /// It cannot go on.
-    Broken(orc_base::Error),
+    Broken(Error),
 }
 
 /// Listens until it is dropped.
 pub(crate) struct Listener {
     /// What it hears.
     pub(crate) heard: mpsc::Receiver<Heard>,
-    /// Closing it ends the thread.
-    _stop: OwnedFd,
 }
 
 /// Begins to listen for changes at the paths of `rules`. What changes from now on will be told, even
 /// when it takes a while until [`Heard::Beginning`].
 pub(crate) fn listen(rules: &[Rule]) -> Result<Listener> {
-    let flags = CreateFlags::CLOEXEC | CreateFlags::NONBLOCK;
-    let kernel = inotify::init(flags).context(|| "initialize inotify")?;
     let trees = rules
         .iter()
         .enumerate()
         .map(|(index, rule)| Ok(Tree::new(index, rule.path.clone(), Patterns::of(rule)?)))
         .collect::<Result<_>>()?;
-    let (stopped, stop) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)
-        .context(|| "create a pipe for the file watcher")?;
     let (sender, heard) = mpsc::channel(QUEUE);
     let mut listening = Listening {
         trees,
-        kernel: Kernel {
-            inotify: kernel,
-            paths: BTreeMap::new(),
-            watches: BTreeMap::new(),
-            silent: None,
-        },
-        stopped,
+        kernel: Kernel::new()?,
         sender,
     };
     std::thread::Builder::new()
@@ -112,22 +92,37 @@ pub(crate) fn listen(rules: &[Rule]) -> Result<Listener> {
             }
         })
         .context(|| "start the file watcher thread")?;
-    Ok(Listener { heard, _stop: stop })
+    Ok(Listener { heard })
 }
 
 struct Listening {
     trees: Vec<Tree>,
     kernel: Kernel,
-    stopped: OwnedFd,
     sender: mpsc::Sender<Heard>,
 }
 
 /// Where something happened.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Dirty {
+    /// Changed paths and their parents. [`Tree::look_at`] ignores those that are not directories.
     directories: BTreeSet<PathBuf>,
     /// The kernel dropped events: it may have been anywhere.
     all: bool,
+}
+
+impl Dirty {
+    fn add(&mut self, event: &Event) {
+        // `notify` drops all watches below a renamed directory, and only a full scan restores them if the
+        // directory is moved back.
+        let is_rename = matches!(event.kind, EventKind::Modify(ModifyKind::Name(_)));
+        self.all |= event.need_rescan()
+            || self.directories.len() > MAX_DIRTY
+            || is_rename && event.paths.iter().any(|path| path.is_dir());
+        if !self.all {
+            let paths = event.paths.iter().flat_map(|path| path.ancestors().take(2));
+            self.directories.extend(paths.map(Path::to_owned));
+        }
+    }
 }
 
 impl Listening {
@@ -143,7 +138,7 @@ impl Listening {
                 going &= self.tell(Heard::Note(text));
                 told = true;
             }
-            let Some(dirty) = self.wait()? else {
+            let Some(dirty) = self.wait() else {
                 return Ok(());
             };
             let changes = self.look(&dirty)?;
@@ -188,100 +183,64 @@ impl Listening {
     }
 
     /// Waits until something happened, and then until nothing more does. `None` when it is to end.
-    fn wait(&self) -> Result<Option<Dirty>> {
-        let mut dirty = Dirty::default();
-        let mut since = None;
-        loop {
-            let patience = match since {
-                None if self.kernel.silent.is_some() => Some(BETWEEN_LOOKS),
-                None => None,
-                Some(_) => Some(QUIET),
-            };
-            match self.poll(patience)? {
-                Event::Stop => return Ok(None),
-                Event::Nothing => {
-                    dirty.all |= self.kernel.silent.is_some();
-                    return Ok(Some(dirty));
-                }
-                Event::Changes => self.kernel.drain(&mut dirty)?,
-            }
-            let since = *since.get_or_insert_with(Instant::now);
-            if since.elapsed() >= PATIENCE {
-                dirty.all |= self.kernel.silent.is_some();
-                return Ok(Some(dirty));
-            }
-        }
+    fn wait(&self) -> Option<Dirty> {
+        let Kernel { woken, silent, .. } = &self.kernel;
+        while woken.recv_timeout(BETWEEN_LOOKS).is_err()
+            && silent.is_none()
+            && !self.sender.is_closed()
+        {}
+        let since = Instant::now();
+        while since.elapsed() < PATIENCE && woken.recv_timeout(QUIET).is_ok() {}
+        let mut dirty = self
+            .kernel
+            .dirty
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        dirty.all |= silent.is_some();
+        (!self.sender.is_closed()).then(|| std::mem::take(&mut *dirty))
     }
-
-    fn poll(&self, patience: Option<Duration>) -> Result<Event> {
-        let timeout = patience.map(|patience| Timespec {
-            tv_sec: i64::try_from(patience.as_secs()).unwrap_or(1),
-            tv_nsec: patience.subsec_nanos().into(),
-        });
-        let mut files = [
-            PollFd::new(&self.stopped, PollFlags::IN),
-            PollFd::new(&self.kernel.inotify, PollFlags::IN),
-        ];
-        let ready = loop {
-            match poll(&mut files, timeout.as_ref()) {
-                Err(Errno::INTR) => {}
-                other => break other.context(|| "wait for file changes")?,
-            }
-        };
-        Ok(match ready {
-            0 => Event::Nothing,
-            _ if !files[0].revents().is_empty() => Event::Stop,
-            _ => Event::Changes,
-        })
-    }
-}
-
-enum Event {
-    Stop,
-    Nothing,
-    Changes,
 }
 
 /// The kernel's side: which directories it tells of.
 struct Kernel {
-    inotify: OwnedFd,
-    /// Where the directory of a watch is.
-    paths: BTreeMap<i32, PathBuf>,
-    watches: BTreeMap<PathBuf, i32>,
+    watcher: RecommendedWatcher,
+    /// Filled by the watcher's thread, which must never wait for ours: adding a watch waits for it.
+    dirty: Arc<Mutex<Dirty>>,
+    /// Signals an addition to `dirty`.
+    woken: Receiver<()>,
     /// Why it does not tell of everything.
     silent: Option<String>,
 }
 
 impl Kernel {
+    fn new() -> Result<Self> {
+        let dirty = Arc::new(Mutex::new(Dirty::default()));
+        let (shared, (wake, woken)) = (Arc::clone(&dirty), sync_channel(1));
+        let record = move |event: notify::Result<Event>| {
+            let mut dirty = shared.lock().unwrap_or_else(PoisonError::into_inner);
+            match event {
+                Ok(event) => dirty.add(&event),
+                Err(_) => dirty.all = true,
+            }
+            let _ = wake.try_send(());
+        };
+        // The default includes opens, which our own scans cause.
+        let kinds = EventKindMask::CORE | EventKindMask::ACCESS_CLOSE;
+        let watcher = RecommendedWatcher::new(record, Config::default().with_event_kinds(kinds))
+            .map_err(|error| Error::exhausted(error.to_string()).within("initialize inotify"))?;
+        Ok(Self {
+            watcher,
+            dirty,
+            woken,
+            silent: None,
+        })
+    }
+
     /// Watches the nearest directory above `path` that is there: `path` comes and goes in it.
     fn enter_above(&mut self, path: &Path) {
         let mut above = path.ancestors().skip(1);
         if let Some(directory) = above.find(|directory| directory.is_dir()) {
             self.enter(directory);
-        }
-    }
-
-    /// Takes all events that wait.
-    fn drain(&self, dirty: &mut Dirty) -> Result<()> {
-        let mut buffer = [MaybeUninit::<u8>::uninit(); BUFFER];
-        let mut reader = inotify::Reader::new(self.inotify.as_fd(), &mut buffer);
-        loop {
-            let event = match reader.next() {
-                Err(Errno::AGAIN) => return Ok(()),
-                Err(Errno::INTR) => continue,
-                other => other.context(|| "read inotify events")?,
-            };
-            if event.events().contains(ReadFlags::QUEUE_OVERFLOW) {
-                dirty.all = true;
-            } else if let Some(path) = self.paths.get(&event.wd()) {
-                dirty.directories.insert(path.clone());
-            }
-        }
-    }
-
-    fn fall_silent(&mut self, why: impl FnOnce() -> String) {
-        if self.silent.is_none() {
-            self.silent = Some(why());
         }
     }
 }
@@ -294,39 +253,30 @@ impl Ears for Kernel {
         let remote = rustix::fs::statfs(directory)
             .is_ok_and(|found| REMOTE.contains(&(found.f_type as u32)));
         if remote {
-            return self.fall_silent(|| {
-                format!(
-                    "{} is on a filesystem that does not report changes",
-                    directory.display()
-                )
-            });
+            let path = directory.display();
+            self.silent = Some(format!(
+                "{path} is on a filesystem that does not report changes"
+            ));
+            return;
         }
-        match inotify::add_watch(&self.inotify, directory, EVENTS) {
-            Ok(watch) => {
-                // The directory of a watch may have moved here.
-                self.paths.insert(watch, directory.to_owned());
-                self.watches.insert(directory.to_owned(), watch);
-            }
-            Err(Errno::NOSPC | Errno::NOMEM) => {
-                let count = self.watches.len();
-                self.fall_silent(|| format!(
-                    "inotify watch limit reached at {count} directories (raise fs.inotify.max_user_watches)"
-                ));
-            }
+        let added = self.watcher.watch(directory, RecursiveMode::NonRecursive);
+        let is_exhausted = added.is_err_and(|error| match error.kind {
+            ErrorKind::MaxFilesWatch => true,
+            ErrorKind::Io(error) => error.kind() == OutOfMemory,
             // It is gone, or not for us: whoever looks at it will see.
-            Err(_) => {}
+            _ => false,
+        });
+        if is_exhausted {
+            let count = self.watcher.watched_paths().map_or(0, |paths| paths.len());
+            self.silent = Some(format!(
+                "inotify watch limit reached at {count} directories (raise fs.inotify.max_user_watches)"
+            ));
         }
     }
 
     fn leave(&mut self, directory: &Path) {
-        let Some(watch) = self.watches.remove(directory) else {
-            return;
-        };
-        // Another rule may have found the directory at another place already.
-        if self.paths.get(&watch).is_some_and(|path| path == directory) {
-            self.paths.remove(&watch);
-            let _ = inotify::remove_watch(&self.inotify, watch);
-        }
+        // This fails if the watch has already ended with its directory.
+        let _ = self.watcher.unwatch(directory);
     }
 }
 
@@ -410,22 +360,53 @@ mod tests {
     }
 
     /// What [`listen`] makes, without a thread.
-    fn listening(root: &Path, silent: Option<&str>) -> (Listening, mpsc::Receiver<Heard>, OwnedFd) {
+    fn listening(root: &Path, silent: Option<&str>) -> (Listening, mpsc::Receiver<Heard>) {
         let patterns = Patterns::of(&rule(root.to_owned())).unwrap();
-        let (stopped, stop) = rustix::pipe::pipe().unwrap();
         let (sender, heard) = mpsc::channel(QUEUE);
         let listening = Listening {
             trees: vec![Tree::new(0, root.to_owned(), patterns)],
             kernel: Kernel {
-                inotify: inotify::init(CreateFlags::NONBLOCK).unwrap(),
-                paths: BTreeMap::new(),
-                watches: BTreeMap::new(),
                 silent: silent.map(str::to_owned),
+                ..Kernel::new().unwrap()
             },
-            stopped,
             sender,
         };
-        (listening, heard, stop)
+        (listening, heard)
+    }
+
+    fn wait_for_rescan(listening: &Listening) -> Dirty {
+        let Kernel { dirty, woken, .. } = &listening.kernel;
+        while !dirty.lock().unwrap().all {
+            let woken = woken.recv_timeout(Duration::from_secs(20));
+            woken.expect("no rescan was requested");
+        }
+        std::mem::take(&mut *dirty.lock().unwrap())
+    }
+
+    fn watched_below(listening: &Listening, root: &Path) -> BTreeSet<String> {
+        let watches = listening.kernel.watcher.watched_paths().unwrap();
+        let below = watches
+            .iter()
+            .filter_map(|watch| watch.path().strip_prefix(root).ok());
+        below.map(|path| path.display().to_string()).collect()
+    }
+
+    #[test]
+    fn ignored_trees_use_no_watches_and_renames_lose_none() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |path: &str| dir.path().join("src").join(path);
+        std::fs::create_dir_all(at("ignored/deep")).unwrap();
+        std::fs::create_dir_all(at("a/b")).unwrap();
+        let root = dir.path().join("src");
+        let (mut listening, _heard) = listening(&root, None);
+        listening.look_at_all().unwrap();
+        let expected = BTreeSet::from(["", "a", "a/b"].map(String::from));
+        assert_eq!(watched_below(&listening, &root), expected);
+        std::fs::rename(at("a"), at("away")).unwrap();
+        std::fs::rename(at("away"), at("a")).unwrap();
+        let dirty = wait_for_rescan(&listening);
+        listening.look(&dirty).unwrap();
+        assert_eq!(watched_below(&listening, &root), expected);
     }
 
     /// More events than the kernel's queue holds are no reason to miss one.
@@ -434,18 +415,19 @@ mod tests {
         let limit = std::fs::read_to_string("/proc/sys/fs/inotify/max_queued_events").unwrap();
         let limit: usize = limit.trim().parse().unwrap();
         if limit > 100_000 {
-            return eprintln!("the queue is too long here: {limit}");
+            return orc_base::skip_test(&format!("max_queued_events is {limit}"));
         }
         let dir = tempfile::tempdir().unwrap();
-        let (mut listening, _heard, _stop) = listening(dir.path(), None);
+        let (mut listening, _heard) = listening(dir.path(), None);
         assert!(listening.look_at_all().unwrap().is_empty());
-        // Each file is made and closed: two events.
-        let files = limit / 2 + 10;
+        // Holding the lock stalls the watcher's thread after its first read. Each file causes two events.
+        let stalled = listening.kernel.dirty.lock().unwrap();
+        let files = limit / 2 + 100;
         for n in 0..files {
             std::fs::File::create(dir.path().join(format!("f{n}"))).unwrap();
         }
-        let dirty = listening.wait().unwrap().unwrap();
-        assert!(dirty.all);
+        drop(stalled);
+        let dirty = wait_for_rescan(&listening);
         assert_eq!(listening.look(&dirty).unwrap().len(), files);
     }
 
@@ -453,7 +435,7 @@ mod tests {
     async fn without_watches_everything_is_looked_at() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("d")).unwrap();
-        let (mut listening, mut heard, stop) = listening(dir.path(), Some("nobody says anything"));
+        let (mut listening, mut heard) = listening(dir.path(), Some("nobody says anything"));
         let thread = std::thread::spawn(move || listening.run());
         assert!(matches!(heard.recv().await, Some(Heard::Beginning(_))));
         let note = heard.recv().await;
@@ -463,7 +445,7 @@ mod tests {
             Some(Heard::Changes(changes)) => assert_eq!(changes[0].below, Path::new("d/a")),
             other => panic!("{other:?}"),
         }
-        drop(stop);
+        drop(heard);
         thread.join().unwrap().unwrap();
     }
 }
