@@ -1,44 +1,44 @@
 //! What controllers, scheduler and agent count, under the names that Kubernetes' own have for it.
 
-use orc_base::metrics::{Metric, Number, Times};
+use orc_base::metrics::{Collector, Counter, Gauge, Histogram};
 
 /// All of them.
-pub static FIGURES: &[&dyn Metric] = &[
+pub static METRICS: &[&dyn Collector] = &[
     &ATTEMPTS, &PENDING, &WAITS, &WORKS, &RETRIES, &RUNNING, &STARTS,
 ];
 
 /// Pods that the scheduler decided about, by `result`.
-pub(crate) static ATTEMPTS: Number = Number::counter(
+pub(crate) static ATTEMPTS: Counter = Counter::new(
     "scheduler_schedule_attempts_total",
     "Number of scheduling attempts, by result: scheduled, unschedulable or error. Only the leader schedules.",
 );
 /// Pods without a node.
-pub(crate) static PENDING: Number = Number::gauge(
+pub(crate) static PENDING: Gauge = Gauge::new(
     "scheduler_pending_pods",
     "Number of pods waiting to be scheduled, reported by the leader.",
 );
 /// From when something is due until it is looked at, by controller.
-pub(crate) static WAITS: Times = Times::new(
+pub(crate) static WAITS: Histogram = Histogram::seconds(
     "workqueue_queue_duration_seconds",
     "Time in seconds that an item waits in the work queue, by controller name.",
 );
 /// A controller's work on one object.
-pub(crate) static WORKS: Times = Times::new(
+pub(crate) static WORKS: Histogram = Histogram::seconds(
     "workqueue_work_duration_seconds",
     "Time in seconds to process a work queue item, including writes, by controller name.",
 );
 /// What failed and is tried again.
-pub(crate) static RETRIES: Number = Number::counter(
+pub(crate) static RETRIES: Counter = Counter::new(
     "workqueue_retries_total",
     "Number of work queue retries, by controller name.",
 );
 /// Pods of this node that run.
-pub(crate) static RUNNING: Number = Number::gauge(
+pub(crate) static RUNNING: Gauge = Gauge::new(
     "kubelet_running_pods",
     "Number of pods running on this node.",
 );
 /// From the first word of a pod until it runs.
-pub(crate) static STARTS: Times = Times::new(
+pub(crate) static STARTS: Histogram = Histogram::seconds(
     "kubelet_pod_start_duration_seconds",
     "Time in seconds from when the node agent first sees a pod until the pod is running, including image pulls.",
 );

@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use orc_base::metrics::{Held, Metric, Number, Times, labels};
+use orc_base::metrics::{Collector, Counter, Gauge, Held, Histogram};
 
 use crate::kind::Subresource;
 use crate::kinds;
 
 /// All of them.
-pub static FIGURES: &[&dyn Metric] = &[&REQUESTS, &DURATIONS, &LASTING];
+pub static METRICS: &[&dyn Collector] = &[&REQUESTS, &DURATIONS, &LASTING];
 
-static REQUESTS: Number = Number::counter(
+static REQUESTS: Counter = Counter::new(
     "apiserver_request_total",
     "Number of Kubernetes API requests, by verb, group, resource, subresource and code.",
 );
-static DURATIONS: Times = Times::new(
+static DURATIONS: Histogram = Histogram::seconds(
     "apiserver_request_duration_seconds",
     "Latency of Kubernetes API requests in seconds, by verb and resource, excluding watches and streams.",
 );
-static LASTING: Number = Number::gauge(
+static LASTING: Gauge = Gauge::new(
     "apiserver_longrunning_requests",
     "Number of open watches, by resource.",
 );
@@ -65,16 +65,16 @@ impl Asked {
             ("subresource", self.subresource),
             ("code", &code),
         ];
-        REQUESTS.add(&labels(&all), 1.0);
+        REQUESTS.with(&all).inc();
         if self.verb != "watch" && !STREAMS.contains(&self.subresource) {
-            DURATIONS.took(&labels(&[verb, resource]), took);
+            DURATIONS.observe(&[verb, resource], took);
         }
     }
 }
 
 /// Counts a watch until the answer is dropped.
 pub(crate) fn watch(resource: &str) -> Held {
-    LASTING.hold(labels(&[("verb", "WATCH"), ("resource", resource)]))
+    LASTING.hold(&[("verb", "WATCH"), ("resource", resource)])
 }
 
 /// Verbs as Kubernetes' figures spell them: mostly HTTP's.

@@ -4,92 +4,100 @@
 
 use std::sync::Arc;
 
-use orc_base::metrics::{Metric, Number, labels, page};
+use orc_base::metrics::{Collector, Gauge, encode};
 use orc_kube::server::state::Metrics;
 use orc_store::RaftStore;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
 
 /// Everything, layer by layer.
-const ALL: [&[&dyn Metric]; 4] = [
-    orc_kube::metrics::FIGURES,
-    orc_cluster::metrics::FIGURES,
-    orc_store::metrics::FIGURES,
-    &[
-        &BUILD, &PROCESSOR, &RESIDENT, &VIRTUAL, &OPEN, &MOST_OPEN, &BEGAN,
-    ],
+static ALL: [&[&dyn Collector]; 4] = [
+    orc_kube::metrics::METRICS,
+    orc_cluster::metrics::METRICS,
+    orc_store::metrics::METRICS,
+    &[&BUILD, &Process],
 ];
 
-static BUILD: Number = Number::gauge("orc_build_info", "Always 1, labeled with the orc version.");
-static PROCESSOR: Number = Number::counter(
-    "process_cpu_seconds_total",
-    "Total user and system CPU time used by the daemon, in seconds.",
-);
-static RESIDENT: Number = Number::gauge(
-    "process_resident_memory_bytes",
-    "Resident memory size of the daemon, in bytes.",
-);
-static VIRTUAL: Number = Number::gauge(
-    "process_virtual_memory_bytes",
-    "Virtual memory size of the daemon, in bytes.",
-);
-static OPEN: Number = Number::gauge("process_open_fds", "Number of open file descriptors.");
-static MOST_OPEN: Number = Number::gauge(
-    "process_max_fds",
-    "Maximum number of open file descriptors.",
-);
-static BEGAN: Number = Number::gauge(
-    "process_start_time_seconds",
-    "Start time of the daemon, in seconds since the Unix epoch.",
-);
+static BUILD: Gauge = Gauge::new("orc_build_info", "Always 1, labeled with the orc version.");
 
 /// Ticks of `/proc` in a second: Linux shows all programs 100 (time(7)).
 const TICKS: f64 = 100.0;
 
 /// Writes the figures of this process; those of the store too, where there is one.
 pub(crate) fn of(store: Option<RaftStore>) -> Metrics {
+    BUILD.with(&[("version", env!("CARGO_PKG_VERSION"))]).set(1);
     Arc::new(move || {
         store.iter().for_each(RaftStore::count);
-        look();
-        page(&ALL)
+        encode(&ALL.concat())
     })
 }
 
-/// Takes what the kernel counts. What it does not say stays as it was.
-fn look() {
-    BUILD.set(&labels(&[("version", env!("CARGO_PKG_VERSION"))]), 1.0);
-    let read = |file: &str| std::fs::read_to_string(format!("/proc/{file}")).unwrap_or_default();
-    let number = |text: &str, line: &str, word: usize| -> Option<f64> {
-        let line = text.lines().find_map(|one| one.strip_prefix(line))?;
-        line.split_whitespace().nth(word)?.parse().ok()
-    };
-    let put = |figure: &Number, value: Option<f64>| {
-        if let Some(value) = value {
-            figure.set("", value);
+/// The standard `process_*` metrics, read from `/proc` for each scrape. Unreadable ones are omitted.
+#[derive(Debug)]
+struct Process;
+
+impl Collector for Process {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
+        let read =
+            |file: &str| std::fs::read_to_string(format!("/proc/{file}")).unwrap_or_default();
+        let number = |text: &str, line: &str, word: usize| -> Option<i64> {
+            let line = text.lines().find_map(|one| one.strip_prefix(line))?;
+            line.split_whitespace().nth(word)?.parse().ok()
+        };
+        let mut put = |name: &str, help: &str, metric: &dyn EncodeMetric| {
+            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
+        };
+        // The second field is a name in brackets, which may have anything in it (proc_pid_stat(5)).
+        let stat = read("self/stat");
+        let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
+        let ticks = |field: usize| number(fields, "", field - 3).map(|ticks| ticks as f64 / TICKS);
+        if let Some((user, system)) = ticks(14).zip(ticks(15)) {
+            let help = "Total user and system CPU time used by the daemon, in seconds.";
+            put(
+                "process_cpu_seconds",
+                help,
+                &ConstCounter::new(user + system),
+            )?;
         }
-    };
-    let status = read("self/status");
-    put(
-        &RESIDENT,
-        number(&status, "VmRSS:", 0).map(|kib| kib * 1024.0),
-    );
-    put(
-        &VIRTUAL,
-        number(&status, "VmSize:", 0).map(|kib| kib * 1024.0),
-    );
-    let limits = read("self/limits");
-    put(&MOST_OPEN, number(&limits, "Max open files", 0));
-    let open = std::fs::read_dir("/proc/self/fd");
-    put(&OPEN, open.ok().map(|open| open.count() as f64));
-    // The second field is a name in brackets, which may have anything in it (proc_pid_stat(5)).
-    let stat = read("self/stat");
-    let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
-    let ticks = |field: usize| number(fields, "", field - 3).map(|ticks| ticks / TICKS);
-    let used = ticks(14).zip(ticks(15));
-    put(&PROCESSOR, used.map(|(user, system)| user + system));
-    let boot = number(&read("stat"), "btime", 0);
-    put(
-        &BEGAN,
-        boot.zip(ticks(22)).map(|(boot, since)| boot + since),
-    );
+        let status = read("self/status");
+        let open = std::fs::read_dir("/proc/self/fd");
+        for (name, help, value) in [
+            (
+                "process_resident_memory_bytes",
+                "Resident memory size of the daemon, in bytes.",
+                number(&status, "VmRSS:", 0).map(|kib| kib * 1024),
+            ),
+            (
+                "process_virtual_memory_bytes",
+                "Virtual memory size of the daemon, in bytes.",
+                number(&status, "VmSize:", 0).map(|kib| kib * 1024),
+            ),
+            (
+                "process_open_fds",
+                "Number of open file descriptors.",
+                open.ok().map(|open| open.count() as i64),
+            ),
+            (
+                "process_max_fds",
+                "Maximum number of open file descriptors.",
+                number(&read("self/limits"), "Max open files", 0),
+            ),
+        ] {
+            if let Some(value) = value {
+                put(name, help, &ConstGauge::new(value))?;
+            }
+        }
+        if let Some((boot, since)) = number(&read("stat"), "btime", 0).zip(ticks(22)) {
+            let help = "Start time of the daemon, in seconds since the Unix epoch.";
+            put(
+                "process_start_time_seconds",
+                help,
+                &ConstGauge::new(boot as f64 + since),
+            )?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -103,9 +111,14 @@ mod tests {
     #[test]
     fn are_documented_as_they_are() {
         let mut text = HEAD.to_owned();
-        for figure in ALL.iter().copied().flatten() {
-            let about = figure.about();
-            text += &format!("| `{}` | {} | {} |\n", about.name, about.sort, about.help);
+        let scraped = of(None)();
+        let after = |prefix: &'static str| {
+            scraped
+                .lines()
+                .filter_map(move |line| line.strip_prefix(prefix)?.split_once(' '))
+        };
+        for ((name, help), (_, kind)) in after("# HELP ").zip(after("# TYPE ")) {
+            text += &format!("| `{name}` | {kind} | {help} |\n");
         }
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");
         if std::env::var_os("BLESS").is_some() {

@@ -306,7 +306,7 @@ impl Wal {
         let began = Instant::now();
         self.disk.write(&segment.name, self.offset, &frame)?;
         self.disk.sync(&segment.name)?;
-        SYNCS.took("", began.elapsed());
+        SYNCS.observe(&[], began.elapsed());
         self.offset = end;
         self.next += 1;
         Ok(())

@@ -319,10 +319,10 @@ impl Worker {
     fn count(&mut self, old: &Value, new: &Value, now: Time) {
         let runs = new["phase"] == "Running";
         if runs && self.runs.is_none() {
-            self.runs = Some(metrics::RUNNING.hold(String::new()));
+            self.runs = Some(metrics::RUNNING.hold(&[]));
             // After a restart of the agent it runs since long ago.
             if old["phase"] != "Running" {
-                metrics::STARTS.took("", now.since(self.since));
+                metrics::STARTS.observe(&[], now.since(self.since));
             }
         }
         if !runs {

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use orc_base::metrics::labels;
 use orc_base::{Clock, Result, Time};
 use orc_kube::Objects;
 use serde_json::Value;
@@ -138,10 +137,10 @@ impl Driver {
     pub async fn work(&mut self) -> Turn {
         let now = self.clock.now();
         if let Some(((rule, subject), since)) = self.queue.pop(now) {
-            let name = labels(&[("name", self.rules[rule].name())]);
-            metrics::WAITS.took(&name, now.since(since));
+            let name = [("name", self.rules[rule].name())];
+            metrics::WAITS.observe(&name, now.since(since));
             self.decide(rule, &subject, now).await;
-            metrics::WORKS.took(&name, self.clock.now().since(now));
+            metrics::WORKS.observe(&name, self.clock.now().since(now));
             return Turn::Worked;
         }
         if self.place(now).await {
@@ -186,7 +185,7 @@ impl Driver {
             None => self.queue.succeeded(&key),
             Some(error) => {
                 let tries = self.queue.failed(&key);
-                metrics::RETRIES.add(&labels(&[("name", name)]), 1.0);
+                metrics::RETRIES.with(&[("name", name)]).inc();
                 tracing::debug!(rule = name, %subject, %error, tries, "reconcile failed, will retry");
                 self.queue.hold(key, now.plus(backoff(tries)));
             }
@@ -208,7 +207,9 @@ impl Driver {
             ("error", failed),
             ("unschedulable", placed.tellings.len()),
         ] {
-            metrics::ATTEMPTS.add(&labels(&[("result", result)]), count as f64);
+            metrics::ATTEMPTS
+                .with(&[("result", result)])
+                .inc_by(count as u64);
         }
         self.placing.refuse(&bound.refused, now);
         let told = carrier.carry(placed.tellings).await;
@@ -274,7 +275,9 @@ impl Driver {
             }
         }
         self.placing.follow(&self.cache, change, now);
-        metrics::PENDING.set("", self.placing.waiting() as f64);
+        metrics::PENDING
+            .with(&[])
+            .set(self.placing.waiting() as i64);
     }
 }
 

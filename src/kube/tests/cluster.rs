@@ -111,7 +111,7 @@ impl Cluster {
             clock: clock.clone(),
             audit: Box::new(move |line| lines.lock().unwrap().push(line.to_string())),
             ready: Box::new(|| Ok(())),
-            figures: Arc::new(|| orc_base::metrics::page(&[orc_kube::metrics::FIGURES])),
+            figures: Arc::new(|| orc_base::metrics::encode(orc_kube::metrics::METRICS)),
             node_figures: Box::new(|_| Box::pin(async { Ok("up 1\n".to_owned()) })),
             max_watches: 1000,
         });

@@ -14,7 +14,6 @@ use bytes::Bytes;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::RaftError;
-use orc_base::metrics::labels;
 use orc_base::task::Tasks;
 use orc_base::{Error, Kind, Result};
 use tokio::time::Instant;
@@ -365,7 +364,7 @@ impl RaftStore {
     async fn propose(&self, proposal: &Proposal) -> Result<Outcome> {
         let outcome = self.put(proposal).await;
         let word = if outcome.is_ok() { "decided" } else { "failed" };
-        metrics::PROPOSALS.add(&labels(&[("result", word)]), 1.0);
+        metrics::PROPOSALS.with(&[("result", word)]).inc();
         outcome
     }
 
