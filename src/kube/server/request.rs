@@ -276,6 +276,13 @@ mod tests {
     }
 
     #[test]
+    fn too_many_exec_arguments_name_the_limit() {
+        let error = Query::parse(&"command&".repeat(10_001)).unwrap_err();
+        assert_eq!(error.code(), 400);
+        assert!(error.to_string().contains("exceeds 16384 bytes"), "{error}");
+    }
+
+    #[test]
     fn decodes_queries() {
         let query = Query::parse("command=sh&command=-c&x=a%3Db%2Cc+d&limit=5").unwrap();
         assert_eq!(query.all("command").collect::<Vec<_>>(), ["sh", "-c"]);

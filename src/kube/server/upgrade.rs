@@ -21,9 +21,6 @@ use crate::server::streams::websocket::accept_key;
 use crate::server::streams::{channels, forward};
 use crate::status::{Result, Status};
 
-/// Words of a command, at most, and bytes of them together.
-const MAX_WORDS: usize = 10_000;
-
 /// Whether a path names one of these.
 pub(super) fn is_stream(call: &Call) -> bool {
     let resource = &call.resource;
@@ -89,7 +86,7 @@ fn run(
     }
     let command: Vec<String> = call.query.all("command").map(str::to_owned).collect();
     let executes = call.resource.below == "exec";
-    if executes && (command.is_empty() || command.len() > MAX_WORDS) {
+    if executes && command.is_empty() {
         return Err(Status::bad_request("you must specify a command to run"));
     }
     let (reply, upgrade, protocol) = switch(headers, upgrade, channels::PROTOCOLS)?;
