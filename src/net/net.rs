@@ -398,7 +398,8 @@ impl Net {
     }
 
     /// The firewall rules as they should be, in nft's notation.
-    pub async fn rules_text(&self) -> Result<String> {
+    #[cfg(test)]
+    pub(crate) async fn rules_text(&self) -> Result<String> {
         self.worker
             .run(|runner| Ok(runner.ruleset().to_string()))
             .await

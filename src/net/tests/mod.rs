@@ -11,5 +11,6 @@ mod isolation;
 mod lab;
 mod life;
 mod names;
+mod nft_text;
 mod nodes;
 mod ports;
