@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{PoisonError, RwLock};
 
 use orc_base::fs::{self, Durability};
 use orc_base::{Context as _, Error, Kind, Result, id};
@@ -22,15 +21,7 @@ const KEY_BYTES: usize = 32;
 const RING_BYTES: u64 = 1 << 20;
 
 /// The data keys of one member.
-pub(crate) struct Keys {
-    ring: RwLock<Ring>,
-}
-
-struct Ring {
-    keys: BTreeMap<u32, LessSafeKey>,
-    /// What lies on disk; nothing for a ring that lives in memory.
-    file: Option<RingFile>,
-}
+pub(crate) struct Keys(BTreeMap<u32, LessSafeKey>);
 
 /// The ring as it lies on disk.
 #[derive(Serialize, Deserialize)]
@@ -44,7 +35,7 @@ impl Keys {
     /// `NotFound` when the ring is there and the key file is not, `Denied` when it is not the right one.
     pub(crate) fn open(ring: &Path, key_file: &Path) -> Result<Self> {
         let opened = match fs::read_json::<RingFile>(ring, RING_BYTES) {
-            Ok(file) => Self::read(file, &read_key(key_file)?),
+            Ok(file) => Self::read(&file, &read_key(key_file)?),
             Err(error) if error.kind() == Kind::NotFound => Self::make(ring, key_file),
             Err(error) => Err(error),
         };
@@ -59,16 +50,10 @@ impl Keys {
 
     /// A ring of this key alone, for a backup.
     pub(crate) fn of(key: [u8; KEY_BYTES]) -> Self {
-        let ring = Ring {
-            keys: BTreeMap::from([(1, sealing(&key))]),
-            file: None,
-        };
-        Self {
-            ring: RwLock::new(ring),
-        }
+        Self(BTreeMap::from([(1, sealing(&key))]))
     }
 
-    fn read(file: RingFile, wrapping: &LessSafeKey) -> Result<Self> {
+    fn read(file: &RingFile, wrapping: &LessSafeKey) -> Result<Self> {
         if file.version != 1 {
             return Err(Error::unsupported(format!(
                 "unsupported keyring version {}: this orc supports version 1",
@@ -86,13 +71,7 @@ impl Keys {
         if keys.is_empty() {
             return Err(Error::invalid("the keyring is empty"));
         }
-        let ring = Ring {
-            keys,
-            file: Some(file),
-        };
-        Ok(Self {
-            ring: RwLock::new(ring),
-        })
+        Ok(Self(keys))
     }
 
     fn make(ring: &Path, key_file: &Path) -> Result<Self> {
@@ -103,48 +82,33 @@ impl Keys {
             }
             other => other?,
         };
-        let mut file = RingFile {
+        let file = RingFile {
             version: 1,
-            keys: BTreeMap::new(),
+            keys: BTreeMap::from([(1, seal(&wrapping, &about(1), &random_key())?)]),
         };
-        file.keys
-            .insert(1, seal(&wrapping, &about(1), &random_key())?);
         fs::write_json(ring, &file, Durability::Synced)?;
-        Self::read(file, &wrapping)
-    }
-
-    /// Adds a key, which is used from the next file on. What the older ones sealed stays readable.
-    pub(crate) fn rotate(&self, ring: &Path, key_file: &Path) -> Result<()> {
-        let wrapping = read_key(key_file)?;
-        let mut held = self.ring.write().unwrap_or_else(PoisonError::into_inner);
-        let number = newest(&held.keys) + 1;
-        let key = random_key();
-        let sealed = seal(&wrapping, &about(number), &key)?;
-        if let Some(file) = &mut held.file {
-            file.keys.insert(number, sealed);
-            fs::write_json(ring, file, Durability::Synced)?;
-        }
-        held.keys.insert(number, sealing(&key));
-        Ok(())
+        Self::read(&file, &wrapping)
     }
 
     /// The key that new files are sealed with.
     pub(crate) fn current(&self) -> u32 {
-        let ring = self.ring.read().unwrap_or_else(PoisonError::into_inner);
-        newest(&ring.keys)
+        self.0.last_key_value().map_or(0, |(number, _)| *number)
     }
 
     /// Seals bytes; `about` must be given again to open them.
     pub(crate) fn seal(&self, key: u32, about: &[u8], bytes: &[u8]) -> Result<Vec<u8>> {
-        let ring = self.ring.read().unwrap_or_else(PoisonError::into_inner);
-        seal(of(&ring, key)?, about, bytes)
+        seal(self.get(key)?, about, bytes)
     }
 
     /// Opens what [`Keys::seal`] made. `NotFound` when the key is not in the ring, `Invalid` when the
     /// bytes are not what was sealed.
     pub(crate) fn open_sealed(&self, key: u32, about: &[u8], sealed: Vec<u8>) -> Result<Vec<u8>> {
-        let ring = self.ring.read().unwrap_or_else(PoisonError::into_inner);
-        open(of(&ring, key)?, about, sealed)
+        open(self.get(key)?, about, sealed)
+    }
+
+    fn get(&self, key: u32) -> Result<&LessSafeKey> {
+        let missing = || Error::not_found(format!("key {key} not found in the keyring"));
+        self.0.get(&key).ok_or_else(missing)
     }
 }
 
@@ -152,16 +116,6 @@ impl std::fmt::Debug for Keys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Keys").finish_non_exhaustive()
     }
-}
-
-fn newest(keys: &BTreeMap<u32, LessSafeKey>) -> u32 {
-    keys.last_key_value().map_or(0, |(number, _)| *number)
-}
-
-fn of(ring: &Ring, key: u32) -> Result<&LessSafeKey> {
-    ring.keys
-        .get(&key)
-        .ok_or_else(|| Error::not_found(format!("key {key} not found in the keyring")))
 }
 
 fn about(number: u32) -> Vec<u8> {
@@ -230,9 +184,6 @@ mod tests {
         let (ring, key_file) = (place.path().join("keys"), place.path().join("key"));
         let keys = Keys::open(&ring, &key_file).unwrap();
         let sealed = keys.seal(keys.current(), b"about", b"planted").unwrap();
-        keys.rotate(&ring, &key_file).unwrap();
-        assert_eq!(keys.current(), 2);
-        let newer = keys.seal(2, b"about", b"later").unwrap();
         for path in [&ring, &key_file] {
             let mode = std::fs::metadata(path).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600);
@@ -241,7 +192,8 @@ mod tests {
         let again = Keys::open(&ring, &key_file).unwrap();
         let opened = again.open_sealed(1, b"about", sealed.clone()).unwrap();
         assert_eq!(opened, b"planted");
-        assert_eq!(again.open_sealed(2, b"about", newer).unwrap(), b"later");
+        let unknown = again.open_sealed(2, b"about", sealed.clone());
+        assert_eq!(unknown.unwrap_err().kind(), Kind::NotFound);
         let other = again.open_sealed(1, b"other", sealed.clone());
         assert_eq!(other.unwrap_err().kind(), Kind::Invalid);
         for at in 0..sealed.len() {

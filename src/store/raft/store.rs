@@ -61,7 +61,6 @@ struct Inner {
     calls: Calls,
     receiver: Receiver,
     reads: Reads,
-    keys: Arc<Keys>,
     failure: crate::news::Receiver<Option<Error>>,
     options: Options,
     _tasks: Tasks,
@@ -105,7 +104,7 @@ impl RaftStore {
         let kept = Kept::read(&contents)?;
         let writer = writer(wal)?;
         let failure = writer.failure();
-        let machine = Machine::new(disk, keys.clone(), options.limits);
+        let machine = Machine::new(disk, keys, options.limits);
         let calls = Calls::new(transport, options.cluster);
         let config = options.config().validate();
         let config = config.map_err(|error| Error::invalid(error.to_string()))?;
@@ -147,7 +146,6 @@ impl RaftStore {
             calls,
             receiver,
             reads,
-            keys,
             failure,
             options,
             _tasks: tasks,
@@ -207,19 +205,9 @@ impl RaftStore {
         self.change(MemberChange::Promote(node)).await
     }
 
-    /// Lets a member no longer take part in decisions.
-    pub async fn demote(&self, node: NodeId) -> Result<()> {
-        self.change(MemberChange::Demote(node)).await
-    }
-
     /// Removes a member for good: who knows of it speaks with it no more.
     pub async fn remove(&self, node: NodeId) -> Result<()> {
         self.change(MemberChange::Remove(node)).await
-    }
-
-    /// Makes another voter the leader.
-    pub async fn lead(&self, node: NodeId) -> Result<()> {
-        self.change(MemberChange::Lead(node)).await
     }
 
     async fn change(&self, change: MemberChange) -> Result<()> {
@@ -265,14 +253,6 @@ impl RaftStore {
     /// Writes a snapshot soon, and shortens the log.
     pub async fn snapshot(&self) -> Result<()> {
         self.0.raft.trigger().snapshot().await.map_err(stopped)
-    }
-
-    /// Makes a new data key, which seals the next files of the log and the next snapshot. What older keys
-    /// sealed stays readable until it is purged.
-    pub fn rotate_keys(&self) -> Result<()> {
-        let options = &self.0.options;
-        let ring = options.directory.join("keys");
-        self.0.keys.rotate(&ring, &options.key_file)
     }
 
     /// Waits until this member cannot work any more, and says why. It must be opened again then: what its disk
