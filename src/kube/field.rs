@@ -143,6 +143,13 @@ impl Causes {
         );
     }
 
+    /// Adds one [`Causes::invalid`] for each of `reasons`, such as the functions of [`crate::names`] return.
+    pub fn check(&mut self, path: &Path, value: &str, reasons: Vec<String>) {
+        for why in reasons {
+            self.invalid(path, value, &why);
+        }
+    }
+
     /// The value is none of those that there are.
     pub fn unsupported(&mut self, path: &Path, value: &str, supported: &[&str]) {
         let supported: Vec<_> = supported.iter().map(|one| format!("{one:?}")).collect();

@@ -71,6 +71,12 @@ pub(crate) async fn write(to: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> 
     Ok(())
 }
 
+/// Writes a message and flushes the stream.
+pub(crate) async fn send(to: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> Result<()> {
+    write(to, frame).await?;
+    Ok(to.flush().await?)
+}
+
 /// The next message. `Unavailable` when the stream has ended.
 pub(crate) async fn read(from: &mut (impl AsyncRead + Unpin)) -> Result<Frame> {
     let length = from.read_u32().await.map_err(|error| match error.kind() {

@@ -105,22 +105,19 @@ pub(crate) fn validate(kind: &ObjectKind, object: &Object, causes: &mut Causes) 
             causes.required(&metadata.child("name"), "name or generateName is required");
         }
     } else {
-        for why in kind.names.check(object.name()) {
-            causes.invalid(&metadata.child("name"), object.name(), &why);
-        }
+        let reasons = kind.names.check(object.name());
+        causes.check(&metadata.child("name"), object.name(), reasons);
     }
     if !base.is_empty() {
         let start = base.trim_end_matches('-');
-        for why in kind.names.check(if start.is_empty() { "a" } else { start }) {
-            causes.invalid(&metadata.child("generateName"), base, &why);
-        }
+        let reasons = kind.names.check(if start.is_empty() { "a" } else { start });
+        causes.check(&metadata.child("generateName"), base, reasons);
     }
     match (kind.namespaced, object.namespace()) {
         (true, "") => causes.required(&metadata.child("namespace"), ""),
         (true, namespace) => {
-            for why in names::label(namespace) {
-                causes.invalid(&metadata.child("namespace"), namespace, &why);
-            }
+            let reasons = names::label(namespace);
+            causes.check(&metadata.child("namespace"), namespace, reasons);
         }
         (false, "") => {}
         (false, _) => causes.forbidden(&metadata.child("namespace"), "not allowed on this type"),
@@ -140,13 +137,9 @@ pub(crate) fn validate(kind: &ObjectKind, object: &Object, causes: &mut Causes) 
 /// What is wrong with the keys and values of labels.
 pub(crate) fn labels(labels: Option<&Value>, path: &Path, causes: &mut Causes) {
     for (key, value) in labels.and_then(Value::as_object).into_iter().flatten() {
-        for why in names::qualified(key) {
-            causes.invalid(path, key.as_str(), &why);
-        }
+        causes.check(path, key, names::qualified(key));
         let value = value.as_str().unwrap_or_default();
-        for why in names::label_value(value) {
-            causes.invalid(path, value, &why);
-        }
+        causes.check(path, value, names::label_value(value));
     }
 }
 
@@ -154,9 +147,7 @@ fn annotations(object: &Object, path: &Path, causes: &mut Causes) {
     let mut bytes = 0;
     for (key, value) in object.annotations() {
         bytes += key.len() + value.len();
-        for why in names::qualified(&key.to_lowercase()) {
-            causes.invalid(path, key, &why);
-        }
+        causes.check(path, key, names::qualified(&key.to_lowercase()));
     }
     if bytes > MAX_ANNOTATIONS {
         causes.too_long(path, MAX_ANNOTATIONS);
@@ -205,9 +196,7 @@ fn owners(object: &Object, path: &Path, causes: &mut Causes) {
 }
 
 fn finalizer(name: &str, path: &Path, causes: &mut Causes) {
-    for why in names::qualified(name) {
-        causes.invalid(path, name, &why);
-    }
+    causes.check(path, name, names::qualified(name));
     let standard = [FOREGROUND, ORPHAN, "kubernetes"].contains(&name);
     if !name.contains('/') && !standard {
         let why = "name is neither a standard finalizer name nor is it fully qualified";

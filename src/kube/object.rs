@@ -67,17 +67,6 @@ impl Object {
         object
     }
 
-    /// Reads JSON. `Invalid` when it is no JSON object, too large or too deep.
-    pub fn parse(bytes: &[u8]) -> Result<Self> {
-        if bytes.len() > MAX_BYTES {
-            let length = bytes.len();
-            return Err(Error::invalid(format!(
-                "object too large: {length} bytes (limit {MAX_BYTES})"
-            )));
-        }
-        Self::from_value(serde_json::from_slice(bytes)?)
-    }
-
     /// Takes a JSON value. `Invalid` when it is no JSON object or too deep.
     pub fn from_value(value: Value) -> Result<Self> {
         if depth(&value, MAX_DEPTH) > MAX_DEPTH {
@@ -296,18 +285,6 @@ impl Object {
         self.owners().into_iter().find(|owner| owner.controller)
     }
 
-    /// A reference to this object as the owner that manages another.
-    pub fn as_controller(&self) -> Owner {
-        Owner {
-            api_version: self.api_version().to_owned(),
-            kind: self.kind().to_owned(),
-            name: self.name().to_owned(),
-            uid: self.uid().to_owned(),
-            controller: true,
-            block_owner_deletion: true,
-        }
-    }
-
     /// Who must still agree before it is gone.
     pub fn finalizers(&self) -> Vec<&str> {
         self.list(&["metadata", "finalizers"])
@@ -399,10 +376,14 @@ pub fn microseconds(time: Time) -> String {
 mod tests {
     use super::*;
 
+    fn parse(bytes: &[u8]) -> Result<Object> {
+        Object::from_value(serde_json::from_slice(bytes).unwrap())
+    }
+
     #[test]
     fn keeps_what_it_does_not_know() {
         let text = br#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a","labels":{"x":"y"}},"spec":{"odd":[1,{"a":null}]}}"#;
-        let mut object = Object::parse(text).unwrap();
+        let mut object = parse(text).unwrap();
         assert_eq!((object.name(), object.label("x")), ("a", Some("y")));
         object.set(&["status", "phase"], "Running");
         assert_eq!(object.text(&["status", "phase"]), "Running");
@@ -423,11 +404,10 @@ mod tests {
     }
 
     #[test]
-    fn refuses_depth_and_size() {
+    fn refuses_deep_values_and_other_types() {
         let deep = format!("{}{}", r#"{"a":"#.repeat(100), "1") + &"}".repeat(100);
-        assert!(Object::parse(deep.as_bytes()).is_err());
-        assert!(Object::parse(&vec![b' '; MAX_BYTES + 1]).is_err());
-        assert!(Object::parse(b"[]").is_err());
+        assert!(parse(deep.as_bytes()).is_err());
+        assert!(parse(b"[]").is_err());
     }
 
     #[test]

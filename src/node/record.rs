@@ -12,7 +12,7 @@ use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Clock, Error, Result};
 use orc_kube::joining::{self, ListenAddress, Manager, Welcome};
-use orc_kube::pki::identity::{NodeIdentity, Role};
+use orc_kube::pki::identity::Role;
 use orc_kube::pki::live::Live;
 use orc_kube::pki::tls::{self, ClientCertificates};
 use orc_kube::pki::trust::{Gate, Trust, open_gate};

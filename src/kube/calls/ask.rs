@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::{TryStreamExt as _, stream};
 use orc_base::{Context as _, Error, Result};
 use rustls::ClientConfig;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -80,8 +80,7 @@ impl Calls {
             let mut stream = tls::connect(&self.tls, address, name, CONNECT).await?;
             keep_alive(stream.get_ref().0)?;
             let question = serde_json::to_vec(question)?;
-            frame::write(&mut stream, &frame(INPUT, question)).await?;
-            stream.flush().await?;
+            frame::send(&mut stream, &frame(INPUT, question)).await?;
             Ok::<_, Error>(stream)
         };
         ask.await.context(|| format!("send request to node {node}"))
@@ -170,11 +169,7 @@ async fn say(
             },
             else => std::future::pending().await,
         };
-        let sent = async {
-            frame::write(&mut to, &piece).await?;
-            Ok::<_, Error>(to.flush().await?)
-        };
-        if let Err(error) = sent.await {
+        if let Err(error) = frame::send(&mut to, &piece).await {
             return error;
         }
     }

@@ -150,13 +150,11 @@ fn target(container: Container) -> Result<ContainerTarget> {
 
 /// Says that an answer comes.
 async fn begin(to: &mut (impl AsyncWrite + Unpin)) -> Result<()> {
-    frame::write(to, &frame(OUTPUT, Bytes::new())).await?;
-    Ok(to.flush().await?)
+    frame::send(to, &frame(OUTPUT, Bytes::new())).await
 }
 
 async fn finish(to: &mut (impl AsyncWrite + Unpin), result: Result<i32>) -> Result<()> {
-    frame::write(to, &end(result)).await?;
-    to.flush().await?;
+    frame::send(to, &end(result)).await?;
     // The other side may be gone by now.
     let _ = to.shutdown().await;
     Ok(())
@@ -179,8 +177,7 @@ async fn pour(
                 // An empty piece says nothing.
                 Ok(piece) if piece.is_empty() => {}
                 Ok(piece) => {
-                    frame::write(&mut to, &frame(OUTPUT, piece)).await?;
-                    to.flush().await?;
+                    frame::send(&mut to, &frame(OUTPUT, piece)).await?;
                 }
                 Err(error) => return finish(&mut to, Err(error)).await,
             }
@@ -256,7 +253,6 @@ async fn tell(
             Some(bytes) = complaints.recv() => frame(COMPLAINTS, bytes),
             else => return Ok(()),
         };
-        frame::write(to, &piece).await?;
-        to.flush().await?;
+        frame::send(to, &piece).await?;
     }
 }

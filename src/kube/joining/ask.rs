@@ -11,7 +11,6 @@ use orc_store::Extent;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
-use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::TlsConnector;
 
 use crate::frame::{self, Frame};
@@ -143,8 +142,7 @@ pub(crate) async fn exchange<T: for<'de> Deserialize<'de>>(
         bytes: serde_json::to_vec(question)?.into(),
     };
     let exchange = async {
-        frame::write(&mut stream, &question).await?;
-        stream.flush().await?;
+        frame::send(&mut stream, &question).await?;
         // A certificate that is refused shows here, with TLS 1.3.
         frame::read(&mut stream).await
     };

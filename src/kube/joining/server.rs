@@ -52,8 +52,7 @@ impl Answer for JoinServer {
             reply = decided => answer(reply),
             () = stop.wait() => answer(Err::<(), _>(Error::unavailable("this manager is shutting down"))),
         };
-        frame::write(&mut stream, &reply).await?;
-        stream.flush().await?;
+        frame::send(&mut stream, &reply).await?;
         Ok(stream.shutdown().await?)
     }
 }

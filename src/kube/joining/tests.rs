@@ -244,7 +244,8 @@ async fn a_machine_is_told_why_it_cannot_join() {
     let foreign = elsewhere.0.members.create_token(Role::Worker, None, None);
     let error = refusal(&foreign.await.unwrap(), address).await.to_string();
     assert!(error.contains("the token was not sent"), "{error}");
-    first.members.revoke_token(&token.id).await.unwrap();
+    let rotated = first.members.rotate_token(Role::Worker, None, None);
+    rotated.await.unwrap();
     let error = refusal(&token, address).await;
     assert_eq!(error.kind(), Kind::Denied);
     let nobody = refusal(&token, (Ipv4Addr::LOCALHOST, 1).into()).await;

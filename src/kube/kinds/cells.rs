@@ -55,6 +55,31 @@ pub(crate) const fn wide(name: &'static str, cell: fn(&Object, Time) -> Value) -
     }
 }
 
+/// A [`text`] or [`wide`] column that shows the string at a path.
+macro_rules! text_column {
+    ($column:ident, $name:literal, $path:expr) => {
+        $column($name, |object, _| object.text(&$path).into())
+    };
+}
+
+/// A column that shows the number at a path, or 0.
+macro_rules! count_column {
+    ($name:literal, $path:expr) => {
+        $crate::kinds::cells::number($name, |object, _| object.number(&$path).unwrap_or(0).into())
+    };
+}
+
+/// A string field for field selectors, named after its path.
+macro_rules! text_field {
+    ($parent:literal, $name:literal) => {
+        (concat!($parent, ".", $name), |object| {
+            object.text(&[$parent, $name]).to_owned()
+        })
+    };
+}
+
+pub(crate) use {count_column, text_column, text_field};
+
 /// The containers of the template.
 pub(crate) const CONTAINERS: Column = wide("Containers", |object, _| {
     of_containers(object, "name").into()

@@ -124,9 +124,7 @@ pub(crate) fn port_reference(value: &Value, path: &Path, causes: &mut Causes) {
     match value {
         Value::Number(number) => port(number.as_i64().unwrap_or_default(), path, causes),
         Value::String(name) => {
-            for why in names::port_name(name) {
-                causes.invalid(path, name.as_str(), &why);
-            }
+            causes.check(path, name, names::port_name(name));
         }
         _ => causes.required(path, ""),
     }

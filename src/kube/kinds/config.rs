@@ -85,9 +85,7 @@ fn validate(object: &Object, fields: &[&str], causes: &mut Causes) {
         for (key, value) in values.into_iter().flatten() {
             bytes += value.as_str().map_or(0, str::len);
             let path = Path::new(field).key(key);
-            for why in names::config_key(key) {
-                causes.invalid(&path, key.as_str(), &why);
-            }
+            causes.check(&path, key, names::config_key(key));
             if *field == "binaryData" && object.at(&["data", key]).is_some() {
                 causes.invalid(&path, key.as_str(), "duplicate of key present in data");
             }

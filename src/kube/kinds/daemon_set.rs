@@ -5,22 +5,11 @@ use serde_json::{Value, json};
 
 use crate::field::Path;
 use crate::kind::{ObjectKind, Subresource};
-use crate::kinds::cells::{AGE, CONTAINERS, IMAGES, NAME, SELECTOR, none, number, text};
+use crate::kinds::cells::{AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count_column, none, text};
 use crate::kinds::checks::{immutable, one_of, selector};
 use crate::kinds::deployment::rolling_update;
 use crate::kinds::workload;
 use crate::object::Object;
-
-macro_rules! seen {
-    ($name:literal, $field:literal) => {
-        number($name, |object, _| {
-            object
-                .number(&["status", $field])
-                .unwrap_or_default()
-                .into()
-        })
-    };
-}
 
 /// `daemonsets.apps`.
 pub static DAEMON_SET: ObjectKind = ObjectKind {
@@ -35,11 +24,11 @@ pub static DAEMON_SET: ObjectKind = ObjectKind {
     place: "apps/daemonsets",
     columns: &[
         NAME,
-        seen!("Desired", "desiredNumberScheduled"),
-        seen!("Current", "currentNumberScheduled"),
-        seen!("Ready", "numberReady"),
-        seen!("Up-to-date", "updatedNumberScheduled"),
-        seen!("Available", "numberAvailable"),
+        count_column!("Desired", ["status", "desiredNumberScheduled"]),
+        count_column!("Current", ["status", "currentNumberScheduled"]),
+        count_column!("Ready", ["status", "numberReady"]),
+        count_column!("Up-to-date", ["status", "updatedNumberScheduled"]),
+        count_column!("Available", ["status", "numberAvailable"]),
         text("Node Selector", |object, _| {
             let labels = object.texts(&["spec", "template", "spec", "nodeSelector"]);
             let texts: Vec<_> = labels

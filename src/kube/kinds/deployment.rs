@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::field::{Causes, Path};
 use crate::kind::{ObjectKind, ScalePaths, Subresource};
-use crate::kinds::cells::{AGE, CONTAINERS, IMAGES, NAME, SELECTOR, number, selected, text};
+use crate::kinds::cells::{AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count_column, selected, text};
 use crate::kinds::checks::{immutable, one_of, selector, share};
 use crate::kinds::workload;
 use crate::object::Object;
@@ -30,18 +30,8 @@ pub static DEPLOYMENT: ObjectKind = ObjectKind {
             let wanted = object.number(&["spec", "replicas"]).unwrap_or_default();
             format!("{ready}/{wanted}").into()
         }),
-        number("Up-to-date", |object, _| {
-            object
-                .number(&["status", "updatedReplicas"])
-                .unwrap_or_default()
-                .into()
-        }),
-        number("Available", |object, _| {
-            object
-                .number(&["status", "availableReplicas"])
-                .unwrap_or_default()
-                .into()
-        }),
+        count_column!("Up-to-date", ["status", "updatedReplicas"]),
+        count_column!("Available", ["status", "availableReplicas"]),
         AGE,
         CONTAINERS,
         IMAGES,

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::field::{Causes, Path};
 use crate::json::{items, text as text_of};
 use crate::kind::ObjectKind;
-use crate::kinds::cells::{AGE, NAME, none, text};
+use crate::kinds::cells::{AGE, NAME, none, text, text_column};
 use crate::kinds::checks::{address, immutable, one_of, port};
 use crate::names::{self, NameRule};
 use crate::object::Object;
@@ -85,9 +85,7 @@ pub static ENDPOINT_SLICE: ObjectKind = ObjectKind {
     place: "discovery.k8s.io/endpointslices",
     columns: &[
         NAME,
-        text("AddressType", |object, _| {
-            object.text(&["addressType"]).into()
-        }),
+        text_column!(text, "AddressType", ["addressType"]),
         text("Ports", |object, _| {
             let ports = object.list(&["ports"]);
             let all: Vec<_> = ports
@@ -161,9 +159,7 @@ fn validate_slice(object: &Object, causes: &mut Causes) {
             let (one, at) = (one.as_str().unwrap_or_default(), path.index(index));
             match (kind, one.parse::<IpAddr>()) {
                 ("FQDN", _) => {
-                    for why in names::subdomain(one) {
-                        causes.invalid(&at, one, &why);
-                    }
+                    causes.check(&at, one, names::subdomain(one));
                 }
                 ("IPv4", Ok(IpAddr::V6(_))) => causes.invalid(&at, one, "must be an IPv4 address"),
                 ("IPv6", Ok(IpAddr::V4(_))) => causes.invalid(&at, one, "must be an IPv6 address"),
@@ -175,9 +171,7 @@ fn validate_slice(object: &Object, causes: &mut Causes) {
         let at = Path::new("ports").index(index);
         let name = text_of(one, "name");
         if !name.is_empty() {
-            for why in names::label(name) {
-                causes.invalid(&at.child("name"), name, &why);
-            }
+            causes.check(&at.child("name"), name, names::label(name));
         }
         one_of(
             &one["protocol"],

@@ -4,7 +4,7 @@ use k8s_openapi::api::coordination::v1 as api;
 
 use crate::field::{Causes, Path};
 use crate::kind::ObjectKind;
-use crate::kinds::cells::{AGE, NAME, text};
+use crate::kinds::cells::{AGE, NAME, text, text_column};
 use crate::object::Object;
 
 /// `leases.coordination.k8s.io`.
@@ -18,9 +18,7 @@ pub static LEASE: ObjectKind = ObjectKind {
     place: "coordination.k8s.io/leases",
     columns: &[
         NAME,
-        text("Holder", |object, _| {
-            object.text(&["spec", "holderIdentity"]).into()
-        }),
+        text_column!(text, "Holder", ["spec", "holderIdentity"]),
         AGE,
     ],
     schema: |generator| generator.subschema_for::<api::Lease>(),

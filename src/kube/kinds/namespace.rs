@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1 as api;
 use serde_json::json;
 
 use crate::kind::{ObjectKind, Subresource};
-use crate::kinds::cells::{AGE, NAME, text};
+use crate::kinds::cells::{AGE, NAME, text, text_column, text_field};
 use crate::names::NameRule;
 
 /// The label that says a namespace's name, for selectors.
@@ -23,16 +23,8 @@ pub static NAMESPACE: ObjectKind = ObjectKind {
     ],
     names: NameRule::Label,
     place: "core/namespaces",
-    fields: &[("status.phase", |object| {
-        object.text(&["status", "phase"]).to_owned()
-    })],
-    columns: &[
-        NAME,
-        text("Status", |object, _| {
-            object.text(&["status", "phase"]).into()
-        }),
-        AGE,
-    ],
+    fields: &[text_field!("status", "phase")],
+    columns: &[NAME, text_column!(text, "Status", ["status", "phase"]), AGE],
     schema: |generator| generator.subschema_for::<api::Namespace>(),
     default: |object| {
         let name = object.name().to_owned();

@@ -105,13 +105,9 @@ fn validate(node: &Object, causes: &mut Causes) {
     for (index, taint) in node.list(&["spec", "taints"]).iter().enumerate() {
         let path = taints.index(index);
         let key = json::text(taint, "key");
-        for why in names::qualified(key) {
-            causes.invalid(&path.child("key"), key, &why);
-        }
+        causes.check(&path.child("key"), key, names::qualified(key));
         let value = json::text(taint, "value");
-        for why in names::label_value(value) {
-            causes.invalid(&path.child("value"), value, &why);
-        }
+        causes.check(&path.child("value"), value, names::label_value(value));
         match json::text(taint, "effect") {
             "" => causes.required(&path.child("effect"), ""),
             _ => one_of(

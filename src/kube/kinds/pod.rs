@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use crate::field::{Causes, Path};
 use crate::json::{has, items, text as text_of};
 use crate::kind::{ObjectKind, Subresource};
-use crate::kinds::cells::{AGE, NAME, none, since, text, wide};
+use crate::kinds::cells::{AGE, NAME, none, since, text, text_field, wide};
 use crate::kinds::pod_defaults::{self, CONTAINERS};
 use crate::kinds::pod_spec;
 use crate::object::Object;
@@ -28,30 +28,16 @@ pub static POD: ObjectKind = ObjectKind {
     has_generation: true,
     place: "core/pods",
     fields: &[
-        ("spec.nodeName", |pod| {
-            pod.text(&["spec", "nodeName"]).to_owned()
-        }),
-        ("spec.restartPolicy", |pod| {
-            pod.text(&["spec", "restartPolicy"]).to_owned()
-        }),
-        ("spec.schedulerName", |pod| {
-            pod.text(&["spec", "schedulerName"]).to_owned()
-        }),
-        ("spec.serviceAccountName", |pod| {
-            pod.text(&["spec", "serviceAccountName"]).to_owned()
-        }),
+        text_field!("spec", "nodeName"),
+        text_field!("spec", "restartPolicy"),
+        text_field!("spec", "schedulerName"),
+        text_field!("spec", "serviceAccountName"),
         ("spec.hostNetwork", |pod| {
             pod.flag(&["spec", "hostNetwork"]).to_string()
         }),
-        ("status.phase", |pod| {
-            pod.text(&["status", "phase"]).to_owned()
-        }),
-        ("status.podIP", |pod| {
-            pod.text(&["status", "podIP"]).to_owned()
-        }),
-        ("status.nominatedNodeName", |pod| {
-            pod.text(&["status", "nominatedNodeName"]).to_owned()
-        }),
+        text_field!("status", "phase"),
+        text_field!("status", "podIP"),
+        text_field!("status", "nominatedNodeName"),
     ],
     columns: &[
         NAME,

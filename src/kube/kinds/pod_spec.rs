@@ -103,9 +103,7 @@ fn container_name<'v>(
     if name.is_empty() {
         return causes.required(&path, "");
     }
-    for why in names::label(name) {
-        causes.invalid(&path, name, &why);
-    }
+    causes.check(&path, name, names::label(name));
     if !seen.insert(name) {
         causes.duplicate(&path, name);
     }
@@ -196,9 +194,7 @@ fn ports<'v>(
         }
         let name = text(one, "name");
         if !name.is_empty() {
-            for why in names::port_name(name) {
-                causes.invalid(&at.child("name"), name, &why);
-            }
+            causes.check(&at.child("name"), name, names::port_name(name));
             if !names.insert(name) {
                 causes.duplicate(&at.child("name"), name);
             }
@@ -235,9 +231,7 @@ fn environment(container: &Value, path: &Path, causes: &mut Causes) {
         match name {
             "" => causes.required(&at.child("name"), ""),
             name => {
-                for why in names::environment(name) {
-                    causes.invalid(&at.child("name"), name, &why);
-                }
+                causes.check(&at.child("name"), name, names::environment(name));
             }
         }
         let from = &variable["valueFrom"];
@@ -329,9 +323,7 @@ fn reference(of: &Value, path: &Path, causes: &mut Causes) {
     }
     let key = text(of, "key");
     if !key.is_empty() {
-        for why in names::config_key(key) {
-            causes.invalid(&path.child("key"), key, &why);
-        }
+        causes.check(&path.child("key"), key, names::config_key(key));
     }
 }
 
@@ -385,9 +377,7 @@ fn resources(resources: &Value, path: &Path, causes: &mut Causes) {
     for list in ["limits", "requests"] {
         for (name, value) in fields(resources, list) {
             let at = path.child(list).key(name);
-            for why in names::qualified(name) {
-                causes.invalid(&at, name.as_str(), &why);
-            }
+            causes.check(&at, name, names::qualified(name));
             let standard = ["cpu", "memory", "ephemeral-storage"].contains(&name.as_str())
                 || name.starts_with("hugepages-");
             if !name.contains('/') && !standard {
@@ -522,9 +512,7 @@ fn validate_volumes<'v>(spec: &'v Value, path: &Path, causes: &mut Causes) -> BT
         if name.is_empty() {
             causes.required(&at.child("name"), "");
         } else {
-            for why in names::label(name) {
-                causes.invalid(&at.child("name"), name, &why);
-            }
+            causes.check(&at.child("name"), name, names::label(name));
             if !names.insert(name) {
                 causes.duplicate(&at.child("name"), name);
             }
@@ -596,9 +584,7 @@ fn tolerations(spec: &Value, path: &Path, causes: &mut Causes) {
         let at = path.index(index);
         let key = text(toleration, "key");
         if !key.is_empty() {
-            for why in names::qualified(key) {
-                causes.invalid(&at.child("key"), key, &why);
-            }
+            causes.check(&at.child("key"), key, names::qualified(key));
         } else if text(toleration, "operator") != "Exists" {
             let shown = text(toleration, "operator");
             let why = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";

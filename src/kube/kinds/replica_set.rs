@@ -4,31 +4,16 @@ use k8s_openapi::api::apps::v1 as api;
 use serde_json::json;
 
 use crate::kind::{Column, ObjectKind, ScalePaths, Subresource};
-use crate::kinds::cells::{AGE, CONTAINERS, IMAGES, NAME, SELECTOR, number, selected};
+use crate::kinds::cells::{AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count_column, selected};
 use crate::kinds::checks::{immutable, selector};
 use crate::kinds::workload;
 
 /// How many are wanted.
-pub(super) const DESIRED: Column = number("Desired", |object, _| {
-    object
-        .number(&["spec", "replicas"])
-        .unwrap_or_default()
-        .into()
-});
+pub(super) const DESIRED: Column = count_column!("Desired", ["spec", "replicas"]);
 /// How many there are.
-pub(super) const CURRENT: Column = number("Current", |object, _| {
-    object
-        .number(&["status", "replicas"])
-        .unwrap_or_default()
-        .into()
-});
+pub(super) const CURRENT: Column = count_column!("Current", ["status", "replicas"]);
 /// How many of them are ready.
-pub(super) const READY: Column = number("Ready", |object, _| {
-    object
-        .number(&["status", "readyReplicas"])
-        .unwrap_or_default()
-        .into()
-});
+pub(super) const READY: Column = count_column!("Ready", ["status", "readyReplicas"]);
 
 /// `replicasets.apps`.
 pub static REPLICA_SET: ObjectKind = REPLICAS;

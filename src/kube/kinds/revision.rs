@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::field::{Causes, Path};
 use crate::kind::ObjectKind;
-use crate::kinds::cells::{AGE, NAME, none, number, text};
+use crate::kinds::cells::{AGE, NAME, count_column, none, text};
 use crate::kinds::checks::{immutable, not_negative};
 use crate::object::Object;
 
@@ -33,9 +33,7 @@ pub static CONTROLLER_REVISION: ObjectKind = ObjectKind {
             });
             none(owner.unwrap_or_default()).into()
         }),
-        number("Revision", |object, _| {
-            object.number(&["revision"]).unwrap_or_default().into()
-        }),
+        count_column!("Revision", ["revision"]),
         AGE,
     ],
     schema: |generator| generator.subschema_for::<api::ControllerRevision>(),

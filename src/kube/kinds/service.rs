@@ -9,7 +9,7 @@ use crate::claim::{Claim, Pool, Want};
 use crate::field::{Causes, Path};
 use crate::json::{holds, items, text as text_of};
 use crate::kind::{ObjectKind, Subresource};
-use crate::kinds::cells::{AGE, LABELS_PICKED, NAME, none, text};
+use crate::kinds::cells::{AGE, LABELS_PICKED, NAME, none, text, text_field};
 use crate::kinds::checks::{address, not_negative, one_of, port, port_reference};
 use crate::meta;
 use crate::names::{self, NameRule};
@@ -28,12 +28,8 @@ pub static SERVICE: ObjectKind = ObjectKind {
     names: NameRule::Label1035,
     place: "core/services",
     fields: &[
-        ("spec.clusterIP", |service| {
-            service.text(&["spec", "clusterIP"]).to_owned()
-        }),
-        ("spec.type", |service| {
-            service.text(&["spec", "type"]).to_owned()
-        }),
+        text_field!("spec", "clusterIP"),
+        text_field!("spec", "type"),
     ],
     columns: &[
         NAME,
@@ -323,9 +319,8 @@ fn external_name(spec: &Value, path: &Path, causes: &mut Causes) {
     match name {
         "" => causes.required(&path.child("externalName"), ""),
         name => {
-            for why in names::subdomain(name.trim_end_matches('.')) {
-                causes.invalid(&path.child("externalName"), name, &why);
-            }
+            let reasons = names::subdomain(name.trim_end_matches('.'));
+            causes.check(&path.child("externalName"), name, reasons);
         }
     }
     if holds(spec, "clusterIP") {
@@ -347,9 +342,7 @@ fn validate_ports(spec: &Value, kind: &str, path: &Path, causes: &mut Causes) {
             "" => {}
             name if names.contains(&name) => causes.duplicate(&at.child("name"), name),
             name => {
-                for why in names::label(name) {
-                    causes.invalid(&at.child("name"), name, &why);
-                }
+                causes.check(&at.child("name"), name, names::label(name));
                 names.push(name);
             }
         }

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::field::{Causes, Path};
 use crate::kind::{ObjectKind, Subresource};
-use crate::kinds::cells::{AGE, NAME, text, wide};
+use crate::kinds::cells::{AGE, NAME, text, text_column, wide};
 use crate::kinds::checks::{immutable, one_of};
 use crate::object::Object;
 
@@ -28,9 +28,7 @@ pub static PERSISTENT_VOLUME: ObjectKind = ObjectKind {
     place: "core/persistentvolumes",
     columns: &[
         NAME,
-        text("Capacity", |volume, _| {
-            volume.text(&["spec", "capacity", "storage"]).into()
-        }),
+        text_column!(text, "Capacity", ["spec", "capacity", "storage"]),
         text("Access Modes", |volume, _| {
             access_modes(volume, "spec").into()
         }),
@@ -45,16 +43,10 @@ pub static PERSISTENT_VOLUME: ObjectKind = ObjectKind {
                 name => format!("{}/{name}", part("namespace")).into(),
             }
         }),
-        text("StorageClass", |volume, _| {
-            volume.text(&["spec", "storageClassName"]).into()
-        }),
-        text("Reason", |volume, _| {
-            volume.text(&["status", "reason"]).into()
-        }),
+        text_column!(text, "StorageClass", ["spec", "storageClassName"]),
+        text_column!(text, "Reason", ["status", "reason"]),
         AGE,
-        wide("VolumeMode", |volume, _| {
-            volume.text(&["spec", "volumeMode"]).into()
-        }),
+        text_column!(wide, "VolumeMode", ["spec", "volumeMode"]),
     ],
     schema: |generator| generator.subschema_for::<api::PersistentVolume>(),
     default: |volume| {
@@ -96,22 +88,14 @@ pub static PERSISTENT_VOLUME_CLAIM: ObjectKind = ObjectKind {
     columns: &[
         NAME,
         text("Status", |claim, _| phase(claim).into()),
-        text("Volume", |claim, _| {
-            claim.text(&["spec", "volumeName"]).into()
-        }),
-        text("Capacity", |claim, _| {
-            claim.text(&["status", "capacity", "storage"]).into()
-        }),
+        text_column!(text, "Volume", ["spec", "volumeName"]),
+        text_column!(text, "Capacity", ["status", "capacity", "storage"]),
         text("Access Modes", |claim, _| {
             access_modes(claim, "status").into()
         }),
-        text("StorageClass", |claim, _| {
-            claim.text(&["spec", "storageClassName"]).into()
-        }),
+        text_column!(text, "StorageClass", ["spec", "storageClassName"]),
         AGE,
-        wide("VolumeMode", |claim, _| {
-            claim.text(&["spec", "volumeMode"]).into()
-        }),
+        text_column!(wide, "VolumeMode", ["spec", "volumeMode"]),
     ],
     schema: |generator| generator.subschema_for::<api::PersistentVolumeClaim>(),
     default: |claim| claim.set_default(&["spec", "volumeMode"], "Filesystem"),

@@ -244,17 +244,6 @@ impl Members {
         .await
     }
 
-    /// Takes a token back. `NotFound` when there is none of that id.
-    pub async fn revoke_token(&self, id: &str) -> Result<()> {
-        self.change(|records, _| {
-            if !records.tokens.iter().any(|(token, _)| token.id == id) {
-                return Err(Error::not_found(format!("join token {id} not found")));
-            }
-            Ok(((), vec![], vec![Change::Remove(key("tokens", id)?)]))
-        })
-        .await
-    }
-
     /// Lets a machine in that came with a token from `address`. Errors as [`join::admit`].
     pub async fn admit(
         &self,

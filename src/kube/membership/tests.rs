@@ -200,8 +200,6 @@ async fn a_token_is_used_up_expires_and_is_rotated() {
         1,
         "old ones are swept"
     );
-    let unknown = world.members.revoke_token("0badcafe").await.unwrap_err();
-    assert_eq!(unknown.to_string(), "join token 0badcafe not found");
 }
 
 #[tokio::test]

@@ -87,11 +87,6 @@ impl Authority {
         pem(&self.certificate)
     }
 
-    /// The root certificate.
-    pub fn certificate_der(&self) -> &CertificateDer<'static> {
-        &self.certificate
-    }
-
     /// The private key as PEM. Nothing but the store, encrypted, may keep it.
     pub fn key(&self) -> String {
         self.issuer.key().serialize_pem()

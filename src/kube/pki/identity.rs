@@ -174,13 +174,7 @@ pub fn served_names(role: Role, address: IpAddr, api: Ipv4Addr) -> Vec<ServedNam
 
 /// A DNS-1123 subdomain of at most 63 characters.
 fn is_name(text: &str) -> bool {
-    let label = |label: &str| {
-        let inner = label
-            .bytes()
-            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
-        inner && !label.is_empty() && !label.starts_with('-') && !label.ends_with('-')
-    };
-    text.len() <= 63 && text.split('.').all(label)
+    text.len() <= 63 && crate::names::subdomain(text).is_empty()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use orc_base::{Error, Result, Time};
 use serde_json::Value;
 
+use crate::object;
 use crate::protobuf::wire::{Fields, Raw};
 
 /// Nesting of the JSON inside `raw` is bounded by serde_json (128).
@@ -15,20 +16,12 @@ pub(super) fn raw(bytes: &[u8]) -> Result<Value> {
 
 /// `metav1.Time`: whole seconds. Nothing for the zero time, which Go writes as an empty message.
 pub(super) fn time(bytes: &[u8]) -> Result<Option<String>> {
-    let Some((secs, _)) = moment(bytes)? else {
-        return Ok(None);
-    };
-    Ok(Some(Time::from_secs(secs).to_string()))
+    Ok(moment(bytes)?.map(object::seconds))
 }
 
 /// `metav1.MicroTime`: always six digits of fraction.
 pub(super) fn micro_time(bytes: &[u8]) -> Result<Option<String>> {
-    let Some((secs, nanos)) = moment(bytes)? else {
-        return Ok(None);
-    };
-    let whole = Time::from_secs(secs).to_string();
-    let whole = whole.trim_end_matches('Z');
-    Ok(Some(format!("{whole}.{:06}Z", nanos / 1000)))
+    Ok(moment(bytes)?.map(object::microseconds))
 }
 
 /// `resource.Quantity`: its text.
@@ -98,8 +91,8 @@ fn seconds(nanos: i64) -> String {
     }
 }
 
-/// Seconds and nanoseconds; nothing for the zero time.
-fn moment(bytes: &[u8]) -> Result<Option<(i64, i64)>> {
+/// A timestamp; nothing for the zero time.
+fn moment(bytes: &[u8]) -> Result<Option<Time>> {
     let (mut secs, mut nanos) = (0, 0);
     let mut fields = Fields::of(bytes);
     while let Some(field) = fields.next()? {
@@ -118,7 +111,7 @@ fn moment(bytes: &[u8]) -> Result<Option<(i64, i64)>> {
             "protobuf: timestamp out of range: {secs} seconds, {nanos} nanoseconds"
         )));
     }
-    Ok(Some((secs, nanos)))
+    Ok(Some(Time::from_nanos(secs * 1_000_000_000 + nanos)))
 }
 
 fn field_bytes(bytes: &[u8], wanted: u32) -> Result<Option<&[u8]>> {

@@ -387,7 +387,7 @@ mod tests {
         let watches = listening.kernel.watcher.watched_paths().unwrap();
         let below = watches
             .iter()
-            .filter_map(|watch| watch.path().strip_prefix(root).ok());
+            .filter_map(|watch| watch.path.strip_prefix(root).ok());
         below.map(|path| path.display().to_string()).collect()
     }
 

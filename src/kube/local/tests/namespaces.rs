@@ -320,7 +320,11 @@ async fn nothing_belongs_to_itself() {
         made.push(world.create(config_map(name)).await.unwrap());
     }
     let own = |owner: &Object| {
-        Patch::Merge(json!({ "metadata": { "ownerReferences": [owner.as_controller()] } }))
+        let reference = json!({
+            "apiVersion": "v1", "kind": "ConfigMap", "name": owner.name(), "uid": owner.uid(),
+            "controller": true, "blockOwnerDeletion": true,
+        });
+        Patch::Merge(json!({ "metadata": { "ownerReferences": [reference] } }))
     };
     for (owned, owner, code) in [(0, 1, 200), (1, 2, 200), (2, 0, 422), (2, 2, 422)] {
         let target = Target::of(&CONFIG_MAP, &made[owned]);
