@@ -100,8 +100,6 @@ async fn connection(
         .max_buf_size(MAX_HEAD)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
-    server::graceful(connection, stop.cancelled(), |open| {
-        open.graceful_shutdown()
-    })
-    .await
+    let stop = stop.cancelled();
+    server::graceful(connection, stop, |open| open.graceful_shutdown()).await
 }

@@ -184,19 +184,18 @@ impl Listening {
 
     /// Waits until something happened, and then until nothing more does. `None` when it is to end.
     fn wait(&self) -> Option<Dirty> {
-        let Kernel { woken, silent, .. } = &self.kernel;
-        while woken.recv_timeout(BETWEEN_LOOKS).is_err()
-            && silent.is_none()
-            && !self.sender.is_closed()
-        {}
+        let (woken, is_polling) = (&self.kernel.woken, self.kernel.silent.is_some());
+        // The timeout also lets the thread notice that the listener was dropped.
+        while woken.recv_timeout(BETWEEN_LOOKS).is_err() {
+            if is_polling || self.sender.is_closed() {
+                break;
+            }
+        }
         let since = Instant::now();
         while since.elapsed() < PATIENCE && woken.recv_timeout(QUIET).is_ok() {}
-        let mut dirty = self
-            .kernel
-            .dirty
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        dirty.all |= silent.is_some();
+        let dirty = self.kernel.dirty.lock();
+        let mut dirty = dirty.unwrap_or_else(PoisonError::into_inner);
+        dirty.all |= is_polling;
         (!self.sender.is_closed()).then(|| std::mem::take(&mut *dirty))
     }
 }
