@@ -13,13 +13,15 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("linux", &["base"]),
     ("host", &["base"]),
     ("spec", &["base", "host"]),
-    ("image", &["base", "linux", "spec"]),
-    ("build", &["base", "linux", "spec", "image"]),
+    ("image", &["base", "linux", "host", "spec"]),
+    ("build", &["base", "linux", "host", "spec", "image"]),
     ("runtime", &["base", "linux"]),
     ("net", &["base", "linux"]),
     (
         "engine",
-        &["base", "linux", "host", "image", "build", "runtime", "net"],
+        &[
+            "base", "linux", "host", "spec", "image", "build", "runtime", "net",
+        ],
     ),
     ("docker", &["base", "host", "spec"]),
     ("compose", &["base", "host", "spec"]),
@@ -41,7 +43,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "apply",
-        &["base", "compose", "host", "image", "kube", "ui", "store"],
+        &[
+            "base", "compose", "host", "image", "kube", "spec", "ui", "store",
+        ],
     ),
     (
         "project",

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use orc_base::{Error, Result};
-use orc_image::oci::digest::Digest;
 use orc_kube::kinds::{KINDS, SECRET};
 use orc_kube::{LabelSelector, Object, ObjectKind, Objects, Target};
+use orc_spec::digest::Digest;
 
 use crate::manifest::Manifest;
 use crate::prune::{Place, place, prune, scopes};

@@ -13,15 +13,16 @@ use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::Semaphore;
 
 use orc_base::{Context, Error, Result, Time};
+use orc_host::image_build::{BuildEvent, BuildSpec, BuildStep, DockerfileSource};
 use orc_image::image::Image;
 use orc_image::images::Images;
-use orc_image::oci::digest::Digest;
 use orc_image::oci::platform::Platform;
 use orc_image::registry::http::Http;
 use orc_image::store::Store;
 use orc_image::transfer::flight::Flights;
 use orc_image::unpack::compression::Compression;
 use orc_linux::root::Root;
+use orc_spec::digest::Digest;
 
 use crate::blobs::{Blobs, Packing};
 use crate::contexts::{self, ContextArchive, Opened};
@@ -35,7 +36,7 @@ use crate::place::WorkDirs;
 use crate::plan::make;
 use crate::plan::options::PlanOptions;
 use crate::remote_cache::{self, CacheLocation as CachePlace, Export, RemoteCache, Spec};
-use crate::request::{BuildEvent, BuildOptions, DockerfileSource, Events, StepInfo};
+use crate::request::{Events, Request};
 use crate::runner::StepRunner;
 use crate::shared::Shared;
 use crate::sources;
@@ -66,11 +67,11 @@ impl Builder {
     /// Builds an image into `images`. `archive` is the context of [`ContextSource::Archive`]. A check
     /// returns no image. Dropping the future cancels the build and cleans up after its steps.
     ///
-    /// [`ContextSource::Archive`]: crate::request::ContextSource::Archive
+    /// [`ContextSource::Archive`]: orc_host::image_build::ContextSource::Archive
     pub async fn build(
         &self,
         images: &Images,
-        options: BuildOptions,
+        request: Request,
         archive: Option<ContextArchive>,
         runner: Arc<dyn StepRunner>,
         events: Arc<dyn Events>,
@@ -80,8 +81,8 @@ impl Builder {
         let stop = Stop::default();
         let _stop = StopOnDrop(stop.clone());
         let mut remote = Vec::new();
-        for text in &options.cache_from {
-            remote.extend(open_cache(http, store, text, &options, &*events).await?);
+        for text in &request.spec.cache_from {
+            remote.extend(open_cache(http, store, text, &request.spec, &*events).await?);
         }
         let place = self.places.create()?;
         let shared = Arc::new(Shared {
@@ -93,22 +94,19 @@ impl Builder {
             flights: self.flights.clone(),
             stop,
             blobs: Blobs::default(),
-            packing: packing(&options)?,
+            packing: packing(&request.spec)?,
             platform: OnceLock::new(),
             first: OnceLock::new(),
             dockerfile: OnceLock::new(),
             http: http.clone(),
             remote,
-            no_cache: options.no_cache,
-            no_cache_filter: options.no_cache_filter.clone(),
-            secrets: options.secrets.clone(),
-            ssh: options.ssh.clone(),
+            request,
             lanes: Semaphore::new(cores()),
             views: Mutex::new(HashMap::new()),
             paths: Mutex::new(HashMap::new()),
             ingest: ingest.clone(),
         });
-        let built = run(&shared, &options, archive).await;
+        let built = run(&shared, archive).await;
         // What went well is in an image or remembered; what did not is collected.
         if built.is_ok() {
             ingest.settle();
@@ -121,7 +119,7 @@ fn cores() -> usize {
     std::thread::available_parallelism().map_or(2, |cores| cores.get())
 }
 
-fn packing(options: &BuildOptions) -> Result<Packing> {
+fn packing(options: &BuildSpec) -> Result<Packing> {
     let compression = match options.compression.as_deref() {
         None | Some("gzip") => Compression::Gzip,
         Some("zstd") => Compression::Zstd,
@@ -153,7 +151,7 @@ async fn open_cache(
     http: &Arc<Http>,
     store: &Store,
     text: &str,
-    options: &BuildOptions,
+    options: &BuildSpec,
     events: &dyn Events,
 ) -> Result<Option<RemoteCache>> {
     let spec = Spec::parse(text)?;
@@ -167,11 +165,8 @@ async fn open_cache(
     }
 }
 
-async fn run(
-    shared: &Arc<Shared>,
-    options: &BuildOptions,
-    archive: Option<ContextArchive>,
-) -> Result<Option<Image>> {
+async fn run(shared: &Arc<Shared>, archive: Option<ContextArchive>) -> Result<Option<Image>> {
+    let options = &shared.request.spec;
     let cache_to = options.cache_to.iter().map(|text| Spec::parse(text));
     let cache_to: Vec<Spec> = cache_to.collect::<Result<_>>()?;
     let main = contexts::open(shared, &options.context, archive).await?;
@@ -191,10 +186,10 @@ async fn run(
         name: dockerfile.name.clone(),
         text: dockerfile.text.clone(),
     });
-    let plan_options = plan_options(options, &ignore)?;
+    let plan_options = plan_options(&shared.request, &ignore)?;
     let main = Arc::new(View::of_context(main, Some(ignore)));
     let parsed = &dockerfile.parsed;
-    let found = sources::find(shared, options, parsed, &plan_options, main).await?;
+    let found = sources::find(shared, parsed, &plan_options, main).await?;
     let plan = make::plan(parsed, &plan_options, &found.bases)?;
     for warning in &plan.warnings {
         events.report(BuildEvent::Warning(warning.clone()));
@@ -207,15 +202,15 @@ async fn run(
     let (plan, sources) = (Arc::new(plan), Arc::new(found.sources));
     let outcomes = executor::execute(shared, &plan, &sources).await?;
     let inline = cache_to.iter().any(|spec| spec.place == CachePlace::Inline);
-    let image = finish::finish(shared, &plan, &outcomes, &options.tags, inline).await?;
+    let image = finish::finish(shared, &plan, &outcomes, inline).await?;
     for spec in &cache_to {
-        export(shared, options, &plan, &outcomes, spec).await?;
+        export(shared, &plan, &outcomes, spec).await?;
     }
     Ok(Some(image))
 }
 
 /// Where the Dockerfile is in the context, if it is there.
-fn main_dockerfile(options: &BuildOptions) -> &str {
+fn main_dockerfile(options: &BuildSpec) -> &str {
     match &options.dockerfile {
         DockerfileSource::Path(path) if !path.is_empty() => path,
         _ => "Dockerfile",
@@ -231,7 +226,7 @@ struct Read {
 
 /// Reads the Dockerfile and the ignore file that counts for it.
 fn read(
-    options: &BuildOptions,
+    options: &BuildSpec,
     path: &str,
     main: &Root,
     downloaded: Option<Vec<u8>>,
@@ -257,7 +252,8 @@ fn read(
     Ok((read, ignore.unwrap_or_default()))
 }
 
-fn plan_options(options: &BuildOptions, ignore: &Ignore) -> Result<PlanOptions> {
+fn plan_options(request: &Request, ignore: &Ignore) -> Result<PlanOptions> {
+    let options = &request.spec;
     let allows = |what: &str| options.allow.iter().any(|one| one == what);
     let network = match options.network.as_deref() {
         None | Some("" | "default" | "bridge") => Network::Default,
@@ -280,7 +276,7 @@ fn plan_options(options: &BuildOptions, ignore: &Ignore) -> Result<PlanOptions> 
         target: options.target.clone(),
         args: options.args.clone(),
         labels: options.labels.clone(),
-        platform: options.platform.clone(),
+        platform: request.platform.clone(),
         contexts: options.contexts.keys().cloned().collect(),
         network,
         allow_host_network: allows("network.host") || network == Network::Host,
@@ -318,11 +314,11 @@ fn can_run(plan: &Plan) -> Result<()> {
 }
 
 /// Says what will be done: after what was done already to find out.
-fn announce(shared: &Shared, plan: &Plan, before: Vec<StepInfo>) {
+fn announce(shared: &Shared, plan: &Plan, before: Vec<BuildStep>) {
     let _ = shared.first.set(before.len());
     let _ = shared.platform.set(plan.platform.clone());
     let mut all = before;
-    all.extend(plan.steps.iter().map(|step| StepInfo {
+    all.extend(plan.steps.iter().map(|step| BuildStep {
         stage: step.stage.clone(),
         position: step.position,
         text: step.text.clone(),
@@ -334,7 +330,6 @@ fn announce(shared: &Shared, plan: &Plan, before: Vec<StepInfo>) {
 /// Keeps results elsewhere.
 async fn export(
     shared: &Arc<Shared>,
-    options: &BuildOptions,
     plan: &Plan,
     outcomes: &[Outcome],
     spec: &Spec,
@@ -370,7 +365,7 @@ async fn export(
         &shared.http,
         shared.store(),
         &spec.place,
-        &options.credentials,
+        &shared.request.spec.credentials,
     );
     sent.await
 }

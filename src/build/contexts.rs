@@ -10,6 +10,7 @@ use std::sync::Arc;
 use rustix::fs::OFlags;
 
 use orc_base::{Context, Error, Kind, Result};
+use orc_host::image_build::ContextSource;
 use orc_image::archive::pipe::{self, blocking};
 use orc_image::fetch;
 use orc_image::progress::Silent;
@@ -19,7 +20,6 @@ use orc_linux::root::Root;
 
 use crate::dockerfile::ignore::MAX_BYTES as MAX_IGNORE_BYTES;
 use crate::git;
-use crate::request::ContextSource;
 use crate::shared::Shared;
 
 /// The most bytes of a Dockerfile.
@@ -70,7 +70,7 @@ pub(crate) async fn open(
             let directory = shared.place.directory("repository")?;
             let tree =
                 git::check_out(url, None, true, &directory, &shared.http.config.proxies).await;
-            let tree = tree.context(|| format!("fetch build context {}", git::shown(url)))?;
+            let tree = tree.context(|| format!("fetch build context {}", fetch::shown(url)))?;
             Ok(Opened::Directory(Root::open(&tree)?))
         }
         ContextSource::Remote(url) => {

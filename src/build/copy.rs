@@ -25,6 +25,7 @@ use rustix::io::Errno;
 use orc_base::{Context, Error, Result};
 use orc_image::pack::look;
 use orc_image::unpack::attributes::set_xattrs;
+use orc_image::unpack::stream::read_full;
 use orc_linux::root::Root;
 
 use crate::chmod::Chmod;
@@ -161,6 +162,22 @@ impl<'a> Copier<'a> {
         Ok((fd, name))
     }
 
+    /// Creates `to` with `make`, replacing anything but a directory that is already there.
+    fn replace<T>(
+        &mut self,
+        to: &Path,
+        make: impl Fn(&OwnedFd, &OsStr) -> Result<T, Errno>,
+    ) -> Result<T> {
+        let (parent, name) = self.parent(to)?;
+        match make(&parent, name) {
+            Err(Errno::EXIST) => {
+                target::clear(&parent, name, to)?;
+                Ok(make(&parent, name)?)
+            }
+            other => Ok(other?),
+        }
+    }
+
     fn directory(&mut self, to: &Path) -> Result<()> {
         let (parent, name) = self.parent(to)?;
         match rustix::fs::mkdirat(&*parent, name, Mode::RWXU) {
@@ -216,32 +233,19 @@ impl<'a> Copier<'a> {
     }
 
     fn create(&mut self, to: &Path) -> Result<File> {
-        let (parent, name) = self.parent(to)?;
         let flags =
             OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let make = || rustix::fs::openat(&*parent, name, flags, Mode::RUSR | Mode::WUSR);
-        let made = match make() {
-            Err(Errno::EXIST) => {
-                target::clear(&parent, name, to)?;
-                make()
-            }
-            other => other,
-        };
+        let mode = Mode::RUSR | Mode::WUSR;
+        let made = self.replace(to, |parent, name| {
+            rustix::fs::openat(parent, name, flags, mode)
+        });
         Ok(made?.into())
     }
 
     /// The bytes; large files by the kernel, which shares them where the file system can.
     fn contents(&mut self, mut source: &File, mut made: &File) -> Result<()> {
         self.buffer.resize(SMALL_BYTES, 0);
-        let mut filled = 0;
-        while filled < SMALL_BYTES {
-            match source.read(&mut self.buffer[filled..]) {
-                Ok(0) => break,
-                Ok(count) => filled += count,
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+        let filled = read_full(&mut source, &mut self.buffer)?;
         if filled < SMALL_BYTES {
             return Ok(made.write_all(&self.buffer[..filled])?);
         }
@@ -261,27 +265,14 @@ impl<'a> Copier<'a> {
         let directory = OFlags::PATH | OFlags::DIRECTORY;
         let held = open_plain(self.root.as_fd(), above, directory)?;
         let old = first.file_name().unwrap_or_default();
-        let (parent, name) = self.parent(to)?;
-        let link = || rustix::fs::linkat(&held, old, &*parent, name, AtFlags::empty());
-        match link() {
-            Err(Errno::EXIST) => {
-                target::clear(&parent, name, to)?;
-                Ok(link()?)
-            }
-            other => Ok(other?),
-        }
+        self.replace(to, |parent, name| {
+            rustix::fs::linkat(&held, old, parent, name, AtFlags::empty())
+        })
     }
 
     fn symlink(&mut self, text: &[u8], entry: &Entry, to: &Path) -> Result<()> {
+        self.replace(to, |parent, name| rustix::fs::symlinkat(text, parent, name))?;
         let (parent, name) = self.parent(to)?;
-        let make = || rustix::fs::symlinkat(text, &*parent, name);
-        match make() {
-            Err(Errno::EXIST) => {
-                target::clear(&parent, name, to)?;
-                make()?;
-            }
-            other => other?,
-        }
         self.describe(&parent, name, entry)
     }
 
@@ -291,16 +282,11 @@ impl<'a> Copier<'a> {
                 "character device 0/0 is reserved for overlayfs whiteouts",
             ));
         }
-        let (parent, name) = self.parent(to)?;
         let mode = Mode::RUSR | Mode::WUSR;
-        let make = || rustix::fs::mknodat(&*parent, name, kind, mode, entry.meta.device);
-        match make() {
-            Err(Errno::EXIST) => {
-                target::clear(&parent, name, to)?;
-                make()?;
-            }
-            other => other?,
-        }
+        self.replace(to, |parent, name| {
+            rustix::fs::mknodat(parent, name, kind, mode, entry.meta.device)
+        })?;
+        let (parent, name) = self.parent(to)?;
         self.describe(&parent, name, entry)?;
         // Made above, where nobody else writes: no link is followed.
         let mode = Mode::from_raw_mode(self.mode(&entry.meta, false));

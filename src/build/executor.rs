@@ -8,11 +8,11 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 use orc_base::{Context, Error, Result};
+use orc_host::image_build::StepState;
 
 use crate::files::Files;
 use crate::graph::{Copy, CopyFrom, Mount, Op, Plan, Source, Step, StepId};
 use crate::layering::{Made, Wanted};
-use crate::request::StepState;
 use crate::shared::Shared;
 use crate::step_copy::{self, Tree};
 use crate::step_run::{self, Failure};

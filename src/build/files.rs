@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use orc_spec::digest::Digest;
+
 use crate::key::KeyHasher;
-use orc_image::oci::digest::Digest;
 use orc_image::store::layers::Layers;
 
 /// Unpacked layers on top of each other; none is an empty file system.

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::io::Read;
+use std::io::BufReader;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Context, Error, Result};
-use orc_image::oci::digest::{Digest, Hasher};
 use orc_image::pack::look;
+use orc_spec::digest::{Digest, Hasher};
 
 use crate::entry::{Entry, Kind, Version};
 use crate::key::KeyHasher;
@@ -173,19 +173,12 @@ fn in_parallel(unknown: &[usize], read: &Read1<'_>) -> Result<Vec<(usize, Digest
 
 /// The digest of a file's bytes, about `size` of them, and the attributes that are copied with it.
 fn contents(view: &View, path: &Path, size: u64) -> Result<Digest> {
-    let mut file: File = view.open_file(path)?;
+    let file: File = view.open_file(path)?;
     let mut hasher = Hasher::sha256();
     // Most files are small, and cleaning a large buffer takes longer than reading them.
     let size = usize::try_from(size).unwrap_or(CHUNK_BYTES);
-    let mut buffer = vec![0; size.saturating_add(1).clamp(LEAST_CHUNK_BYTES, CHUNK_BYTES)];
-    loop {
-        match file.read(&mut buffer) {
-            Ok(0) => break,
-            Ok(count) => hasher.update(&buffer[..count]),
-            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
+    let capacity = size.saturating_add(1).clamp(LEAST_CHUNK_BYTES, CHUNK_BYTES);
+    std::io::copy(&mut BufReader::with_capacity(capacity, &file), &mut hasher)?;
     let bytes = hasher.finish();
     let attributes = look::xattrs(file.as_fd())?;
     if attributes.is_empty() {

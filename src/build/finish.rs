@@ -11,11 +11,11 @@ use orc_base::{Clock, Error, Result, Time};
 use orc_image::archive::pipe::blocking;
 use orc_image::image::Image;
 use orc_image::oci::config::ConfigFile;
-use orc_image::oci::digest::Digest;
-use orc_image::oci::manifest::{Descriptor, Manifest, OCI_CONFIG};
-use orc_image::oci::reference::Reference;
+use orc_image::oci::manifest::Descriptor;
 use orc_image::store::Commit;
-use orc_image::store::cache_records::{CacheRecord, CachedBlob};
+use orc_image::store::cache_records::CacheRecord;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 use crate::executor::Outcome;
 use crate::files::Files;
@@ -30,7 +30,6 @@ pub(crate) async fn finish(
     shared: &Arc<Shared>,
     plan: &Plan,
     outcomes: &[Outcome],
-    tags: &[Reference],
     inline: bool,
 ) -> Result<Image> {
     let files = result(plan, outcomes)?;
@@ -44,8 +43,8 @@ pub(crate) async fn finish(
         let text = label(&records(plan, outcomes, false))?;
         config.config.labels.insert(LABEL.into(), text);
     }
-    let (work, tags) = (shared.clone(), tags.to_vec());
-    blocking(move || keep(&work, &config, layers, &tags)).await
+    let work = shared.clone();
+    blocking(move || keep(&work, &config, layers, &work.request.tags)).await
 }
 
 /// The file system of the image.
@@ -104,11 +103,7 @@ fn remember_blobs(
         for key in &made.keys {
             let mut record = CacheRecord::new(key.clone(), step.text.clone(), made.created);
             record.layer = Some(layer.clone());
-            record.blob = Some(CachedBlob {
-                digest: blobs[at].digest.clone(),
-                size: blobs[at].size,
-                media_type: blobs[at].media_type.clone(),
-            });
+            record.blob = Some((&blobs[at]).into());
             shared.store().cache_put(&shared.ingest, record)?;
         }
     }
@@ -148,28 +143,13 @@ fn keep(
     tags: &[Reference],
 ) -> Result<Image> {
     let store = shared.store();
-    let bytes = config.render()?;
-    let id = Digest::of(&bytes);
-    let blobs: Vec<Digest> = layers.iter().map(|layer| layer.digest.clone()).collect();
-    let descriptor = Descriptor {
-        media_type: OCI_CONFIG.into(),
-        digest: id.clone(),
-        size: bytes.len() as u64,
-        platform: None,
-    };
-    let manifest = Manifest::new(descriptor, layers).to_bytes();
-    let digest = Digest::of(&manifest);
+    let (image, manifest) = store.content().write_image(config, layers)?;
+    let (digest, id) = (image.digest, &manifest.config.digest);
     if !store.has_manifest(&digest) {
-        store.content().write_whole(&id, &bytes)?;
-        store.content().write_whole(&digest, &manifest)?;
-        let commit = Commit {
-            reference: tags.first(),
-            target: None,
-            manifest: &digest,
-            config: &id,
-            blobs: &blobs,
-        };
-        store.commit(&shared.ingest, &commit)?;
+        store.commit(
+            &shared.ingest,
+            &Commit::new(&digest, &manifest, tags.first()),
+        )?;
     }
     for tag in tags {
         if store.manifest_of(tag).as_ref() != Some(&digest) {

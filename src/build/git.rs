@@ -12,21 +12,16 @@ use std::time::Duration;
 use tokio::process::Command;
 
 use orc_base::{Error, Kind, Result, fs};
+use orc_host::proxy::Proxies;
+use orc_image::fetch::shown;
 use orc_linux::root::Root;
 use orc_spec::git::Repository;
-
-use orc_image::registry::proxy::Proxies;
 
 /// Where a `git` may be.
 const PROGRAMS: [&str; 3] = ["/usr/bin/git", "/usr/local/bin/git", "/bin/git"];
 const PATIENCE: Duration = Duration::from_secs(15 * 60);
 /// How much of what git says is shown.
 const MAX_WORDS: usize = 500;
-
-/// The same without a password, and short enough for a message.
-pub(crate) fn shown(url: &str) -> String {
-    orc_image::fetch::shown(url)
-}
 
 /// Checks out what `url` (`https://…/x.git#ref:directory`) names below `directory`, which is ours and
 /// empty, and says where it is.

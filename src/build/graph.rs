@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use orc_image::oci::config::{ConfigFile, ImageConfig};
+use orc_image::oci::config::ConfigFile;
 use orc_image::oci::platform::Platform;
+use orc_image::store::cache_mount::Sharing;
 
 /// The place of a step in [`Plan::steps`].
 pub type StepId = usize;
@@ -197,18 +198,6 @@ pub enum Mount {
     },
 }
 
-/// How builds share a cache directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Sharing {
-    /// All at once.
-    #[default]
-    Shared,
-    /// Another one when it is taken.
-    Private,
-    /// One after the other.
-    Locked,
-}
-
 /// Files that come from elsewhere.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Copy {
@@ -230,8 +219,6 @@ pub struct Copy {
     pub exclude: Vec<String>,
     /// Unpack archives among the files of trees: `ADD` without `--unpack=false`.
     pub unpack: bool,
-    /// `ADD`: downloads and repositories are sources too.
-    pub add: bool,
 }
 
 /// Where files of a [`Copy`] are from.
@@ -269,10 +256,3 @@ pub enum CopyFrom {
 
 /// What the planner knows of a source before any file is touched: the config of each base image.
 pub type Bases = BTreeMap<Source, ConfigFile>;
-
-impl Plan {
-    /// The config part of the result.
-    pub fn image_config(&self) -> &ImageConfig {
-        &self.config.config
-    }
-}

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use std::os::unix::ffi::OsStrExt;
 
-use orc_image::oci::digest::{Digest, Hasher};
+use orc_spec::digest::{Digest, Hasher};
 
 /// Raised when the same instruction would make something else than before.
 const VERSION: &str = "orc build 1";

@@ -12,16 +12,15 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustix::fs::{Gid, Mode, Uid};
-
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Context, Result, Time, fs};
 use orc_image::archive::pipe::blocking;
-use orc_image::oci::digest::{Digest, Hasher};
 use orc_image::oci::manifest::Descriptor;
 use orc_image::pack::layer::{PackOptions, RootLook, layer};
 use orc_image::store::cache_records::CacheRecord;
 use orc_image::transfer::flight::Flight;
+use orc_image::unpack::attributes::set_owner_and_mode;
+use orc_spec::digest::{Digest, Hasher};
 
 use crate::files::Files;
 use crate::shared::Shared;
@@ -64,10 +63,11 @@ impl Changes {
             None => None,
         };
         let look = root.unwrap_or_default();
-        let held = std::fs::File::open(&upper)?;
-        let (user, group) = (Uid::from_raw(look.uid), Gid::from_raw(look.gid));
-        rustix::fs::fchown(&held, Some(user), Some(group))?;
-        rustix::fs::fchmod(&held, Mode::from_raw_mode(look.mode))?;
+        set_owner_and_mode(
+            std::fs::File::open(&upper)?,
+            (look.uid, look.gid),
+            look.mode,
+        )?;
         Ok(Self { upper, work, root })
     }
 
@@ -148,15 +148,8 @@ impl Wanted {
 
     fn made(&self, shared: &Shared, record: CacheRecord, keys: &[Digest]) -> Made {
         if let (Some(layer), Some(blob)) = (&record.layer, &record.blob) {
-            shared.blobs.know(
-                layer,
-                Descriptor {
-                    media_type: blob.media_type.clone(),
-                    digest: blob.digest.clone(),
-                    size: blob.size,
-                    platform: None,
-                },
-            );
+            let blob = Descriptor::new(&blob.media_type, blob.digest.clone(), blob.size);
+            shared.blobs.know(layer, blob);
         }
         Made {
             files: self.parent.with(record.layer.as_ref()),

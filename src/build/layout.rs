@@ -4,23 +4,23 @@
 //! its digest while it is copied.
 
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::Path;
-
-use rustix::fs::{FileType, Mode, OFlags};
 
 use orc_base::{Context, Error, Result, fs};
 use orc_image::archive::layout::{
     Annotated, Index, Named, OCI_INDEX, OCI_LAYOUT, OCI_LAYOUT_TEXT, REF_NAME, blob_path,
 };
 use orc_image::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use orc_image::oci::digest::Digest;
 use orc_image::oci::manifest::{
-    Descriptor, Document, MAX_DEPTH, MAX_DOCUMENT_BYTES, Manifest, OCI_INDEX as INDEX_TYPE,
+    Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest, OCI_INDEX as INDEX_TYPE, resolve,
 };
-use orc_image::oci::platform::{self, Platform};
+use orc_image::oci::platform::Platform;
 use orc_image::store::content::Content;
 use orc_linux::root::Root;
+use orc_spec::digest::Digest;
+
+use crate::regular_file;
 
 /// A directory with images in it.
 #[derive(Debug)]
@@ -36,12 +36,8 @@ impl Layout {
     }
 
     /// The manifest that `version` (`:tag`, `@digest`, or nothing when there is only one) names.
-    pub(crate) fn manifest(
-        &self,
-        version: &str,
-        platform: &Platform,
-    ) -> Result<(Descriptor, Manifest)> {
-        let bytes = self.read(OCI_INDEX, MAX_DOCUMENT_BYTES)?;
+    pub(crate) fn manifest(&self, version: &str, platform: &Platform) -> Result<Manifest> {
+        let bytes = regular_file::read(&self.root, OCI_INDEX, OCI_INDEX, MAX_DOCUMENT_BYTES)?;
         let Document::Index(index) = Document::parse(&bytes, &[])? else {
             return Err(Error::invalid(format!("{OCI_INDEX} is not an image index")));
         };
@@ -63,28 +59,8 @@ impl Layout {
         let (_, entry) = entry.ok_or_else(|| {
             Error::not_found(format!("image `{version}` not found in the OCI layout"))
         })?;
-        self.descend(entry.clone(), platform)
-    }
-
-    fn descend(
-        &self,
-        mut descriptor: Descriptor,
-        platform: &Platform,
-    ) -> Result<(Descriptor, Manifest)> {
-        for _ in 0..MAX_DEPTH {
-            let bytes = self.checked(&descriptor.digest, MAX_DOCUMENT_BYTES)?;
-            match Document::parse(&bytes, &[&descriptor.media_type])? {
-                Document::Manifest(manifest) => return Ok((descriptor, manifest)),
-                Document::Index(index) => {
-                    let offered = index.manifests.iter().map(|entry| entry.platform.clone());
-                    let chosen = platform::choose(platform, &offered.collect::<Vec<_>>())?;
-                    descriptor = index.manifests[chosen].clone();
-                }
-            }
-        }
-        Err(Error::invalid(format!(
-            "image indexes are nested more than {MAX_DEPTH} levels deep"
-        )))
+        let read = |digest: &Digest| self.checked(digest, MAX_DOCUMENT_BYTES);
+        Ok(resolve(entry, platform, read)?.1)
     }
 
     /// The config of an image.
@@ -99,7 +75,8 @@ impl Layout {
             return Ok(());
         }
         let copy = || -> Result<()> {
-            let mut file = self.file(&blob_path(&blob.digest))?;
+            let path = blob_path(&blob.digest);
+            let mut file = regular_file::open(&self.root, &path, &path)?;
             let mut incoming = content.incoming()?;
             std::io::copy(&mut file, &mut incoming)?;
             if incoming.digest() != blob.digest {
@@ -111,31 +88,14 @@ impl Layout {
     }
 
     fn checked(&self, digest: &Digest, limit: u64) -> Result<Vec<u8>> {
-        let bytes = self.read(&blob_path(digest), limit)?;
+        let path = blob_path(digest);
+        let bytes = regular_file::read(&self.root, &path, &path, limit)?;
         match digest.matches(&bytes) {
             true => Ok(bytes),
             false => Err(Error::invalid(format!(
                 "digest mismatch for blob {} in the OCI layout",
                 digest.short()
             ))),
-        }
-    }
-
-    fn read(&self, path: &str, limit: u64) -> Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        self.file(path)?.take(limit + 1).read_to_end(&mut bytes)?;
-        match bytes.len() as u64 > limit {
-            true => Err(Error::exhausted(format!("{path} exceeds {limit} bytes"))),
-            false => Ok(bytes),
-        }
-    }
-
-    fn file(&self, path: &str) -> Result<File> {
-        let flags = OFlags::RDONLY | OFlags::NONBLOCK;
-        let file = self.root.open_at(path, flags, Mode::empty())?;
-        match FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode) {
-            FileType::RegularFile => Ok(file.into()),
-            _ => Err(Error::invalid(format!("{path} is not a regular file"))),
         }
     }
 }

@@ -14,7 +14,7 @@
 //! ```ignore
 //! let images = Images::open(&directory, registries, limits)?;
 //! let builder = Builder::open(&directory)?;
-//! let image = builder.build(&images, options, None, runner, events).await?;
+//! let image = builder.build(&images, Request::new(spec)?, None, runner, events).await?;
 //! ```
 
 mod blobs;
@@ -40,6 +40,7 @@ mod mounts;
 mod owner;
 mod place;
 pub mod plan;
+mod regular_file;
 mod remote_cache;
 pub mod request;
 pub mod runner;
@@ -55,5 +56,4 @@ mod target;
 mod testing;
 #[cfg(test)]
 mod tests;
-mod times;
 mod view;

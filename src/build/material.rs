@@ -4,10 +4,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, Time};
 use orc_image::archive::pipe::blocking;
 use orc_image::fetch;
-use orc_image::unpack::build_input;
+use orc_image::unpack::{attributes, build_input};
 use orc_linux::root::Root;
 
 use crate::copy::Picked;
@@ -18,7 +18,6 @@ use crate::graph::{Copy, CopyFrom, InlineFile};
 use crate::key::KeyHasher;
 use crate::select::Select;
 use crate::shared::Shared;
-use crate::times::set_time;
 use crate::view::View;
 
 /// Where one source of an instruction is.
@@ -85,7 +84,7 @@ impl Material {
                 let tree =
                     git::check_out(url, checksum.as_deref(), *keep_git_dir, &directory, proxies)
                         .await
-                        .context(|| format!("fetch {}", git::shown(url)))?;
+                        .context(|| format!("fetch {}", fetch::shown(url)))?;
                 Ok(Self {
                     view: context(&tree)?,
                     paths: vec!["/".into()],
@@ -152,6 +151,11 @@ impl Chosen {
 fn context(directory: &Path) -> Result<Arc<View>> {
     let root = Root::open(directory)?;
     Ok(Arc::new(View::of_context(root, None)))
+}
+
+pub(crate) fn set_time(path: &Path, time: Time) -> Result<()> {
+    let file = std::fs::File::open(path)?;
+    Ok(rustix::fs::futimens(file, &attributes::times(time))?)
 }
 
 async fn inline(shared: Arc<Shared>, files: Vec<InlineFile>) -> Result<Material> {

@@ -10,7 +10,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{Gid, Uid};
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsconfig_set_string, fsmount,
     fsopen,
@@ -18,13 +17,14 @@ use rustix::mount::{
 
 use orc_base::{Context, Error, Result, fs};
 use orc_image::archive::pipe::blocking;
-use orc_image::oci::digest::Digest;
-use orc_image::store::cache_mount::{self, CacheMount};
+use orc_image::store::cache_mount::CacheMount;
+use orc_image::unpack::attributes::set_owner_and_mode;
 use orc_linux::root::Root;
+use orc_spec::digest::Digest;
 
 use crate::copy::{Copier, Picked};
 use crate::files::Files;
-use crate::graph::{InlineFile, Mount, Sharing};
+use crate::graph::{InlineFile, Mount};
 use crate::key::KeyHasher;
 use crate::runner::StepMount;
 use crate::select::Select;
@@ -229,14 +229,9 @@ impl Mounts {
                 readonly,
                 ..
             } => {
-                let sharing = match sharing {
-                    Sharing::Shared => cache_mount::Sharing::Shared,
-                    Sharing::Private => cache_mount::Sharing::Private,
-                    Sharing::Locked => cache_mount::Sharing::Locked,
-                };
                 let store = shared.store();
                 let taken = store
-                    .cache_mount(&shared.ingest, id, sharing, description)
+                    .cache_mount(&shared.ingest, id, *sharing, description)
                     .await?;
                 if taken.is_fresh() {
                     fill(shared, &taken.path(), mount, trees).await?;
@@ -274,7 +269,8 @@ impl Mounts {
         else {
             return Ok(());
         };
-        let Some(secret) = shared.secrets.iter().find(|secret| secret.id == *id) else {
+        let secrets = &shared.request.spec.secrets;
+        let Some(secret) = secrets.iter().find(|secret| secret.id == *id) else {
             return match required {
                 true => Err(Error::not_found(format!(
                     "required but not provided: add --secret id={id},src=…"
@@ -309,7 +305,7 @@ impl Mounts {
         else {
             return Ok(());
         };
-        let Some(given) = shared.ssh.iter().find(|agent| agent.id == *id) else {
+        let Some(given) = shared.request.spec.ssh.iter().find(|agent| agent.id == *id) else {
             return match required {
                 true => Err(Error::not_found(format!(
                     "required but not provided: add --ssh {id}"
@@ -347,10 +343,7 @@ fn write(path: &Path, bytes: &[u8], mode: u32, owner: (u32, u32)) -> Result<()> 
     let file = options.write(true).create_new(true).mode(0o600).open(path);
     let mut file = file.context(|| format!("create {}", path.display()))?;
     file.write_all(bytes)?;
-    let (user, group) = (Uid::from_raw(owner.0), Gid::from_raw(owner.1));
-    rustix::fs::fchown(&file, Some(user), Some(group))?;
-    rustix::fs::fchmod(&file, rustix::fs::Mode::from_raw_mode(mode))?;
-    Ok(())
+    set_owner_and_mode(&file, owner, mode)
 }
 
 /// Where the secrets of the build are: in memory.
@@ -464,11 +457,7 @@ async fn fill(shared: &Arc<Shared>, path: &Path, mount: &Mount, trees: Trees<'_>
             let root = Root::open(&path)?;
             Copier::new(&root, None, None, &work.stop).put(&view, &picked, Path::new("/"))?;
         }
-        let directory = std::fs::File::open(&path)?;
-        let (user, group) = (Uid::from_raw(owner.0), Gid::from_raw(owner.1));
-        rustix::fs::fchown(&directory, Some(user), Some(group))?;
-        rustix::fs::fchmod(&directory, rustix::fs::Mode::from_raw_mode(mode))?;
-        Ok(())
+        set_owner_and_mode(std::fs::File::open(&path)?, owner, mode)
     })
     .await
 }

@@ -3,12 +3,10 @@
 //! Numbers need no file. Names are looked for in the image's own `/etc/passwd` and `/etc/group`
 //! (passwd(5), group(5)), opened inside its root and read up to a bound.
 
-use std::io::Read;
-
-use rustix::fs::{FileType, Mode, OFlags};
-
 use orc_base::{Context, Error, Kind, Result};
 use orc_linux::root::Root;
+
+use crate::regular_file;
 
 const MAX_FILE_BYTES: u64 = 16 << 20;
 const MAX_ID: u32 = i32::MAX as u32;
@@ -106,7 +104,8 @@ fn find(root: Option<&Root>, path: &str, name: &str) -> Result<Vec<String>> {
     let Some(root) = root else {
         return Err(missing());
     };
-    let text = match read(root, path) {
+    let shown = format!("the image's /{path}");
+    let text = match regular_file::read(root, path, &shown, MAX_FILE_BYTES) {
         Err(error) if error.kind() == Kind::NotFound => return Err(missing()),
         other => other?,
     };
@@ -126,29 +125,10 @@ fn id(fields: &[String], at: usize) -> Result<u32> {
         .ok_or_else(|| Error::invalid(format!("invalid numeric ID `{text}` in the matching entry")))
 }
 
-fn read(root: &Root, path: &str) -> Result<Vec<u8>> {
-    // A pipe in its place must not hold us up.
-    let flags = OFlags::RDONLY | OFlags::NONBLOCK;
-    let file = root.open_at(path, flags, Mode::empty())?;
-    let stat = rustix::fs::fstat(&file)?;
-    if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
-        return Err(Error::invalid(format!(
-            "the image's /{path} is not a regular file"
-        )));
-    }
-    let mut bytes = Vec::new();
-    let file = std::fs::File::from(file);
-    file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
-    match bytes.len() as u64 > MAX_FILE_BYTES {
-        true => Err(Error::exhausted(format!(
-            "the image's /{path} exceeds {MAX_FILE_BYTES} bytes"
-        ))),
-        false => Ok(bytes),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use rustix::fs::{FileType, Mode};
+
     use super::*;
 
     fn image() -> (tempfile::TempDir, Root) {

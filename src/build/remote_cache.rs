@@ -13,23 +13,23 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, mpsc};
 
 use orc_base::{Context, Error, Result, Time};
+use orc_host::image::Credentials;
 use orc_image::archive::pipe::blocking;
-use orc_image::credentials::Credentials;
 use orc_image::oci::config::ConfigFile;
-use orc_image::oci::digest::Digest;
-use orc_image::oci::manifest::{Descriptor, Manifest, OCI_CONFIG, OCI_MANIFEST};
+use orc_image::oci::manifest::{Descriptor, Manifest};
 use orc_image::oci::platform::Platform;
-use orc_image::oci::reference::Reference;
 use orc_image::progress::Silent;
 use orc_image::registry::http::Http;
 use orc_image::registry::session::{Access, Session};
-use orc_image::store::cache_records::{CacheRecord, CachedBlob};
+use orc_image::store::cache_records::CacheRecord;
 use orc_image::store::{Ingest, Store};
 use orc_image::transfer::layer::Layer;
 use orc_image::transfer::push::{self, Push};
 use orc_image::transfer::relay::Line;
 use orc_image::transfer::resolve;
 use orc_image::unpack::unpacker;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 use crate::layout::{self, Layout};
 
@@ -160,7 +160,7 @@ impl RemoteCache {
                 let path = path.clone();
                 blocking(move || {
                     let layout = Layout::open(&path)?;
-                    let (_, manifest) = layout.manifest("", &Platform::host())?;
+                    let manifest = layout.manifest("", &Platform::host())?;
                     let config = layout.config(&manifest)?;
                     Self::new(Origin::Local(layout), &manifest, &config)
                 })
@@ -212,11 +212,7 @@ impl RemoteCache {
         let blob = blob.ok_or_else(|| Error::invalid("layer not found in the cache"))?;
         self.bring_layer(ingest, layer, blob).await?;
         record.layer = Some(layer.clone());
-        record.blob = Some(CachedBlob {
-            digest: blob.digest.clone(),
-            size: blob.size,
-            media_type: blob.media_type.clone(),
-        });
+        record.blob = Some(blob.into());
         Ok(record)
     }
 
@@ -279,28 +275,8 @@ impl Export {
         };
         let label = label(&self.records)?;
         config.config.labels.insert(LABEL.into(), label);
-        let bytes = config.render()?;
-        let content = store.content();
-        let id = Digest::of(&bytes);
-        content.write_whole(&id, &bytes)?;
-        let config = Descriptor {
-            media_type: OCI_CONFIG.into(),
-            digest: id,
-            size: bytes.len() as u64,
-            platform: None,
-        };
         let layers = self.layers.iter().map(|(_, blob)| blob.clone()).collect();
-        let manifest = Manifest::new(config, layers);
-        let bytes = manifest.to_bytes();
-        let digest = Digest::of(&bytes);
-        content.write_whole(&digest, &bytes)?;
-        let image = Descriptor {
-            media_type: OCI_MANIFEST.into(),
-            digest,
-            size: bytes.len() as u64,
-            platform: None,
-        };
-        Ok((image, manifest))
+        store.content().write_image(&config, layers)
     }
 
     /// Keeps it where `place` says.

@@ -6,14 +6,16 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::sync::Semaphore;
 
-use orc_base::Result;
-use orc_image::oci::digest::Digest;
+use orc_base::clock::SystemClock;
+use orc_base::{Clock, Result};
+use orc_host::image_build::{BuildEvent, StepState};
 use orc_image::oci::platform::Platform;
 use orc_image::registry::http::Http;
 use orc_image::store::layers::Layers;
 use orc_image::store::{Ingest, Store};
 use orc_image::transfer::flight::Flights;
 use orc_linux::root::Root;
+use orc_spec::digest::Digest;
 
 use crate::blobs::{Blobs, Packing};
 use crate::files::Files;
@@ -21,7 +23,7 @@ use crate::fingerprint::Fingerprints;
 use crate::graph::StepId;
 use crate::place::WorkDir;
 use crate::remote_cache::RemoteCache;
-use crate::request::{BuildEvent, Events, Secret, SshAgent, StepState};
+use crate::request::{Events, Request};
 use crate::runner::StepRunner;
 use crate::stack;
 use crate::stop::Stop;
@@ -59,14 +61,8 @@ pub(crate) struct Shared {
     pub(crate) http: Arc<Http>,
     /// Results from elsewhere.
     pub(crate) remote: Vec<RemoteCache>,
-    /// Use no earlier result: for all stages, or for some.
-    pub(crate) no_cache: bool,
-    /// These.
-    pub(crate) no_cache_filter: Vec<String>,
-    /// What steps may read.
-    pub(crate) secrets: Vec<Secret>,
-    /// Whom steps may ask.
-    pub(crate) ssh: Vec<SshAgent>,
+    /// The request.
+    pub(crate) request: Request,
     /// How many steps may work at once.
     pub(crate) lanes: Semaphore,
     /// What images look like, by the identity of their files.
@@ -102,12 +98,13 @@ impl Shared {
     /// Whether earlier results count for a stage.
     pub(crate) fn uses_cache(&self, stage: &str) -> bool {
         let same = |name: &String| name.eq_ignore_ascii_case(stage);
-        !self.no_cache && !self.no_cache_filter.iter().any(same)
+        !self.request.spec.no_cache && !self.request.spec.no_cache_filter.iter().any(same)
     }
 
     /// Says how far a step is, by its number for people.
     pub(crate) fn state(&self, step: usize, state: StepState) {
-        self.events.report(BuildEvent::Step { step, state });
+        let time = SystemClock.now();
+        self.events.report(BuildEvent::Step { step, state, time });
     }
 
     /// The number for people of a step of the plan.

@@ -9,14 +9,16 @@ use std::sync::Arc;
 use futures_util::future::try_join_all;
 
 use orc_base::{Context, Error, Kind, Result};
+use orc_host::image::Progress;
+use orc_host::image_build::{BuildEvent, BuildStep, StepState};
 use orc_image::archive::pipe::blocking;
 use orc_image::oci::config::ConfigFile;
-use orc_image::oci::manifest::{Document, MAX_DOCUMENT_BYTES, Manifest};
+use orc_image::oci::manifest::Manifest;
 use orc_image::oci::platform::Platform;
-use orc_image::oci::reference::Reference;
-use orc_image::progress::{Phase, Progress, ProgressEvent};
+use orc_image::progress::ProgressSink;
 use orc_image::transfer::pull::{self, PullOptions};
 use orc_image::unpack::unpacker;
+use orc_spec::reference::Reference;
 
 use crate::contexts::{self, Opened};
 use crate::dockerfile::ast::Dockerfile;
@@ -27,7 +29,6 @@ use crate::graph::{Bases, Source};
 use crate::layout::Layout;
 use crate::plan::make;
 use crate::plan::options::PlanOptions;
-use crate::request::{BuildEvent, BuildOptions, StepInfo, StepState};
 use crate::shared::Shared;
 use crate::step_copy::Tree;
 use crate::view::View;
@@ -39,13 +40,12 @@ pub(crate) struct Found {
     /// The configs of the images among them.
     pub(crate) bases: Bases,
     /// The steps that bringing them here took, for people.
-    pub(crate) steps: Vec<StepInfo>,
+    pub(crate) steps: Vec<BuildStep>,
 }
 
 /// Finds all that the plan wants. `main` is the main context.
 pub(crate) async fn find(
     shared: &Arc<Shared>,
-    options: &BuildOptions,
     dockerfile: &Dockerfile,
     plan: &PlanOptions,
     main: Arc<View>,
@@ -69,8 +69,8 @@ pub(crate) async fn find(
         for (source, need) in new {
             let place = format!("{}:{}", dockerfile.source.name, need.line);
             let step = found.steps.len();
-            if let Some(text) = missing(shared, options, &source) {
-                found.steps.push(StepInfo {
+            if let Some(text) = missing(shared, &source) {
+                found.steps.push(BuildStep {
                     stage: String::new(),
                     position: None,
                     text,
@@ -79,7 +79,7 @@ pub(crate) async fn find(
             }
             let own = (found.steps.len() > step).then_some(step);
             jobs.push(async move {
-                let resolved = resolve(shared, options, &source, own).await;
+                let resolved = resolve(shared, &source, own).await;
                 if let (Some(step), Err(error)) = (own, &resolved) {
                     let why = error.to_string();
                     let exit_code = None;
@@ -107,7 +107,7 @@ pub(crate) async fn find(
 type Resolved = (Tree, Option<ConfigFile>);
 
 /// What has to be done to have a source, when that may take long.
-fn missing(shared: &Shared, options: &BuildOptions, source: &Source) -> Option<String> {
+fn missing(shared: &Shared, source: &Source) -> Option<String> {
     let Source::Image {
         reference,
         platform,
@@ -116,32 +116,28 @@ fn missing(shared: &Shared, options: &BuildOptions, source: &Source) -> Option<S
         return None;
     };
     let parsed = Reference::parse(reference).ok()?;
-    let here = !options.pull && here(shared, &parsed, platform).is_some();
+    let here = !shared.request.spec.pull && here(shared, &parsed, platform).is_some();
     (!here).then(|| format!("pull {reference}"))
 }
 
-async fn resolve(
-    shared: &Arc<Shared>,
-    options: &BuildOptions,
-    source: &Source,
-    step: Option<usize>,
-) -> Result<Resolved> {
+async fn resolve(shared: &Arc<Shared>, source: &Source, step: Option<usize>) -> Result<Resolved> {
     match source {
         Source::Image {
             reference,
             platform,
-        } => image(shared, options, reference, platform, step).await,
+        } => image(shared, reference, platform, step).await,
         Source::Context(None) => Err(Error::internal(
             "the main build context is already resolved",
         )),
         Source::Context(Some(name)) => {
-            let given = options.contexts.get(name);
+            let given = shared.request.spec.contexts.get(name);
             let given = given
                 .ok_or_else(|| Error::not_found(format!("build context `{name}` not found")))?;
             let opened = contexts::open(shared, given, None).await;
-            let platform = options.platform.clone().unwrap_or_else(Platform::host);
+            let platform = shared.request.platform.clone();
+            let platform = platform.unwrap_or_else(Platform::host);
             match opened.context(|| format!("build context `{name}`"))? {
-                Opened::Image(name) => image(shared, options, &name, &platform, step).await,
+                Opened::Image(name) => image(shared, &name, &platform, step).await,
                 Opened::Layout { path, version } => {
                     let taken = layout(shared, &path, &version, &platform).await;
                     taken.context(|| format!("build context `{name}`"))
@@ -163,20 +159,20 @@ async fn resolve(
 /// An image by its name: the one that is here unless it is to be asked for anew.
 async fn image(
     shared: &Arc<Shared>,
-    options: &BuildOptions,
     name: &str,
     platform: &Platform,
     step: Option<usize>,
 ) -> Result<Resolved> {
     let reference = Reference::parse(name)?;
-    if !options.pull
+    if !shared.request.spec.pull
         && let Some(resolved) = here(shared, &reference, platform)
     {
         return Ok(resolved);
     }
+    let credentials = &shared.request.spec.credentials;
     let pull = PullOptions {
         platform: Some(platform.clone()),
-        credentials: options.credentials.get(reference.registry()).cloned(),
+        credentials: credentials.get(reference.registry()).cloned(),
     };
     let state = |state| {
         if let Some(step) = step {
@@ -197,19 +193,16 @@ struct Pulling<'a> {
     step: Option<usize>,
 }
 
-impl Progress for Pulling<'_> {
-    fn report(&self, event: ProgressEvent) {
-        let (Some(step), Some(layer)) = (self.step, event.layer) else {
+impl ProgressSink for Pulling<'_> {
+    fn report(&self, event: Progress) {
+        let (Some(step), Some(layer), Some((current, total))) =
+            (self.step, event.layer, event.bytes)
+        else {
             return;
-        };
-        let (verb, current, total) = match event.phase {
-            Phase::Downloading { current, total } => ("downloading", current, total),
-            Phase::Extracting { current, total } => ("extracting", current, total),
-            _ => return,
         };
         self.shared.events.report(BuildEvent::Progress {
             step,
-            what: format!("{verb} {layer}"),
+            what: format!("{} {layer}", event.status.to_lowercase()),
             current,
             total: Some(total),
         });
@@ -231,15 +224,8 @@ fn here(shared: &Shared, reference: &Reference, platform: &Platform) -> Option<R
     if !own.architecture.is_empty() && !platform.accepts(&own) {
         return None;
     }
-    let bytes = store.content().read(&manifest, MAX_DOCUMENT_BYTES).ok()?;
-    let Ok(Document::Manifest(parts)) = Document::parse(&bytes, &[]) else {
-        return None;
-    };
-    let config = store
-        .content()
-        .read(&image.id, orc_image::oci::config::MAX_CONFIG_BYTES)
-        .and_then(|bytes| ConfigFile::parse(&bytes))
-        .ok()?;
+    let parts = store.content().manifest(&manifest).ok()?;
+    let config = store.content().config(&image.id).ok()?;
     Some(known(shared, &parts, config))
 }
 
@@ -264,7 +250,7 @@ async fn layout(
     let (version, platform) = (version.to_owned(), platform.clone());
     let (parts, config) = blocking(move || {
         let layout = Layout::open(&path)?;
-        let (_, parts) = layout.manifest(&version, &platform)?;
+        let parts = layout.manifest(&version, &platform)?;
         orc_image::oci::manifest::require_image(&parts)?;
         let config = layout.config(&parts)?;
         if config.diff_ids.len() != parts.layers.len() {

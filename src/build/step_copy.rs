@@ -10,10 +10,11 @@ use std::sync::Arc;
 use rustix::fs::OFlags;
 
 use orc_base::{Context, Error, Result};
+use orc_host::image_build::{BuildEvent, StepState};
 use orc_image::archive::pipe::blocking;
-use orc_image::oci::digest::Digest;
 use orc_image::unpack::build_input;
 use orc_linux::root::Root;
+use orc_spec::digest::Digest;
 
 use crate::chmod::Chmod;
 use crate::copy::{Copier, Picked};
@@ -24,7 +25,6 @@ use crate::key::KeyHasher;
 use crate::layering::{Changes, Made, Wanted};
 use crate::material::{Chosen, Material};
 use crate::owner::{Ids, Owner};
-use crate::request::{BuildEvent, StepState};
 use crate::shared::Shared;
 use crate::stack::{Writable, stack};
 use crate::target;
@@ -75,7 +75,6 @@ pub(crate) async fn whole(shared: &Arc<Shared>, wanted: Wanted, view: &Arc<View>
         parents: false,
         exclude: Vec::new(),
         unpack: false,
-        add: false,
     };
     let tree = |_| Ok(Tree::Context(view.clone()));
     carry_out(shared, wanted, &copy, &tree, &|| ()).await

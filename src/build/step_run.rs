@@ -6,14 +6,15 @@
 use std::sync::Arc;
 
 use orc_base::{Context, Error, Id, Result};
+use orc_host::image_build::{BuildEvent, StepState};
+use orc_host::stream::Output;
 use orc_image::archive::pipe::blocking;
-use orc_image::oci::digest::Digest;
 use orc_image::store::snapshot::Snapshot;
+use orc_spec::digest::Digest;
 
 use crate::graph::{Network, Run};
 use crate::layering::{Changes, Made, Wanted};
 use crate::mounts::{self, Mounts};
-use crate::request::{BuildEvent, StepState};
 use crate::runner::RunStep;
 use crate::shared::Shared;
 use crate::step_copy::{Tree, begin};
@@ -59,7 +60,11 @@ pub(crate) async fn run(
     let output = move |stderr: bool, bytes: &[u8]| {
         events.report(BuildEvent::Output {
             step,
-            stderr,
+            output: if stderr {
+                Output::Stderr
+            } else {
+                Output::Stdout
+            },
             bytes: bytes.to_vec(),
         });
     };

@@ -8,10 +8,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
 use orc_base::{Context, Error, Kind, Result};
+use orc_image::unpack::attributes::set_owner_and_mode;
 use orc_linux::root::Root;
 
 use crate::owner::Ids;
@@ -74,12 +75,11 @@ fn read_link(parent: &OwnedFd, name: &OsStr) -> Result<Option<PathBuf>> {
     }
 }
 
-/// Makes the directory `path`, which is settled, and what is missing above it. Says whether anything
-/// was made.
-pub(crate) fn make_directories(root: &Root, path: &Path, owner: Option<Ids>) -> Result<bool> {
+/// Makes the directory `path`, which is settled, and what is missing above it.
+pub(crate) fn make_directories(root: &Root, path: &Path, owner: Option<Ids>) -> Result<()> {
     let directory = OFlags::PATH | OFlags::DIRECTORY;
     match open_plain(root.as_fd(), path, directory) {
-        Ok(_) => return Ok(false),
+        Ok(_) => return Ok(()),
         Err(error) if error.kind() == Kind::NotFound => {}
         Err(_) => return Err(in_the_way(root, path)),
     }
@@ -89,7 +89,7 @@ pub(crate) fn make_directories(root: &Root, path: &Path, owner: Option<Ids>) -> 
         )));
     }
     let (Some(above), Some(name)) = (path.parent(), path.file_name()) else {
-        return Ok(false);
+        return Ok(());
     };
     make_directories(root, above, owner)?;
     let parent = open_plain(root.as_fd(), above, directory)?;
@@ -100,10 +100,7 @@ pub(crate) fn make_directories(root: &Root, path: &Path, owner: Option<Ids>) -> 
         Path::new(name),
         OFlags::RDONLY | OFlags::DIRECTORY,
     )?;
-    let (user, group) = owner.unwrap_or((0, 0));
-    rustix::fs::fchown(&made, Some(Uid::from_raw(user)), Some(Gid::from_raw(group)))?;
-    rustix::fs::fchmod(&made, Mode::from_raw_mode(IMPLIED_MODE))?;
-    Ok(true)
+    set_owner_and_mode(made, owner.unwrap_or((0, 0)), IMPLIED_MODE)
 }
 
 fn in_the_way(root: &Root, path: &Path) -> Error {

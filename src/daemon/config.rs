@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::dirs::Dirs;
 use orc_base::{Context, Error, Kind, Result, spelling, units};
+use orc_image::registry::proxy;
 use orc_image::unpack::limits::Limits;
 use orc_net::firewall;
 use orc_store::Timing;
@@ -167,10 +168,7 @@ impl Config {
                 orc_engine::check_log_config(&engine.log)?;
             }
             "mtu" => engine.net.bridge_mtu = network::mtu(typed(value)?)?,
-            "proxies" => {
-                engine.registries.proxies = typed(value)?;
-                engine.registries.proxies.check()?;
-            }
+            "proxies" => engine.registries.proxies = proxy::from_json(value)?,
             "raft" => self.raft = raft_timing(value)?,
             "registry-mirrors" => typed::<Vec<String>>(value)?
                 .iter()

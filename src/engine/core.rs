@@ -15,6 +15,7 @@ use orc_build::builder::Builder;
 use orc_host::cluster::ClusterNetwork;
 use orc_host::container::LogConfig;
 use orc_host::event::Subject;
+use orc_host::proxy::Proxies;
 use orc_image::images::Images;
 use orc_net::Net;
 use orc_runtime::Runtime;
@@ -108,6 +109,11 @@ impl Core {
     /// The present.
     pub(crate) fn now(&self) -> Time {
         self.clock.now()
+    }
+
+    /// The image store with the current request's proxies. Call it before spawning a task.
+    pub(crate) fn request_images(&self) -> Images {
+        self.images.with_proxies(Proxies::of_request())
     }
 
     /// Starts work that ends with the engine.

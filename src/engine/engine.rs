@@ -13,9 +13,9 @@ use orc_build::builder::Builder;
 use orc_host::cluster::ClusterNetwork;
 use orc_host::container::LogConfig;
 use orc_host::container::RemoveOptions;
+use orc_host::proxy::Proxies;
 use orc_image::images::Images;
 use orc_image::registry::config::RegistryConfig;
-use orc_image::registry::proxy::Proxies;
 use orc_image::unpack::limits::Limits;
 use orc_net::Net;
 use orc_runtime::Runtime;
@@ -140,7 +140,7 @@ impl Engine {
         };
         let (images, builder) = blocking(open).await.context(|| "open the image store")?;
         if let Some(bytes) = options.build_cache_limit {
-            images.cache_limit(bytes);
+            images.store().cache_limit(bytes);
         }
         let config = options.net;
         let net = Net::open(config)

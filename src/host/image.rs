@@ -66,6 +66,9 @@ pub struct History {
     pub created: Option<Time>,
     /// By which instruction.
     pub created_by: String,
+    /// Kept when a config is rewritten; the API does not report it.
+    #[serde(skip)]
+    pub author: String,
     /// What its author said.
     pub comment: String,
     /// It made no layer.
@@ -95,6 +98,12 @@ pub struct ImageConfig {
     pub stop_signal: Option<String>,
     /// How to see whether it works.
     pub healthcheck: Option<Healthcheck>,
+    /// The shell of shell-form instructions. For builds; the API does not report it.
+    #[serde(skip)]
+    pub shell: Option<Vec<String>>,
+    /// `ONBUILD` triggers. For builds; the API does not report them.
+    #[serde(skip)]
+    pub on_build: Vec<String>,
 }
 
 /// Labels by which a container is known to be of a project. Only who makes the container may say so:
@@ -157,6 +166,22 @@ pub struct Credentials {
     /// A bearer token that is sent to the registry as it is.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub registry_token: String,
+}
+
+impl Credentials {
+    /// A name and a password.
+    pub fn basic(username: impl Into<String>, password: impl Into<String>) -> Self {
+        Self {
+            username: username.into(),
+            password: password.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether there is nothing to show a registry.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl std::fmt::Debug for Credentials {

@@ -165,6 +165,30 @@ pub struct CheckFinding {
     pub note: String,
 }
 
+impl CheckFinding {
+    /// A problem that has not been repaired. `note` says what the user can do about it.
+    pub fn new(
+        part: &str,
+        name: impl Into<String>,
+        problem: impl Into<String>,
+        note: &str,
+    ) -> Self {
+        Self {
+            part: part.into(),
+            name: name.into(),
+            problem: problem.into(),
+            needed_by: Vec::new(),
+            outcome: CheckOutcome::Left,
+            note: note.into(),
+        }
+    }
+
+    /// Records the result of a repair.
+    pub fn resolve(&mut self, outcome: CheckOutcome, note: impl Into<String>) {
+        (self.outcome, self.note) = (outcome, note.into());
+    }
+}
+
 /// What became of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use orc_base::{Context, Error, Result};
+use orc_host::proxy::Proxies;
 
 use crate::fetch;
 use crate::registry::config::RegistryConfig;
 use crate::registry::http::Http;
-use crate::registry::proxy::Proxies;
 use crate::registry::realms::Realms;
 
 /// The bytes behind an `http` or `https` address. `Exhausted` when there are more than `limit`.

@@ -16,10 +16,13 @@ use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio_util::io::StreamReader;
 
 use orc_base::{Context, Error, Kind, Result, Time};
+use orc_host::image::Progress;
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
-use crate::progress::{Phase, Progress, ProgressEvent};
+use crate::progress::{DOWNLOADING, ProgressSink};
 use crate::registry::http::Http;
+use crate::registry::proxy;
+use crate::registry::retry::http_date;
 use crate::registry::tls::Tls;
 use crate::registry::transport::{last_cause, via};
 
@@ -58,7 +61,7 @@ pub async fn fetch(
 /// The bytes of `url`, of which there may be `limit`.
 pub async fn open(http: &Arc<Http>, url: Url) -> Result<Response> {
     let client = client(http)?;
-    let via = via(http.config.proxies.select(&url)?.as_ref());
+    let via = via(proxy::select(&http.config.proxies, &url)?.as_ref());
     let sent = client.get(url).send().await;
     let sent = sent.map_err(|error| Error::unavailable(format!("{}{via}", explain(error))))?;
     let status = sent.status();
@@ -102,7 +105,7 @@ pub async fn next(response: &mut Response) -> Result<Option<Bytes>> {
 /// The bytes of an answer as they arrive, within the bounds of downloads; says how far it is.
 pub(crate) fn reader(
     response: Response,
-    progress: &dyn Progress,
+    progress: &dyn ProgressSink,
 ) -> impl AsyncRead + Send + Unpin + '_ {
     let total = response.content_length().unwrap_or(0);
     let pieces = stream::try_unfold((response, 0), move |(mut response, before)| async move {
@@ -115,9 +118,9 @@ pub(crate) fn reader(
         }
         // Every piece would be too often to read.
         if current >> TOLD_SHIFT != before >> TOLD_SHIFT {
-            progress.report(ProgressEvent {
-                layer: None,
-                phase: Phase::Downloading { current, total },
+            progress.report(Progress {
+                bytes: Some((current, total)),
+                ..Progress::message(DOWNLOADING)
             });
         }
         Ok(Some((piece, (response, current))))
@@ -153,7 +156,9 @@ fn client(http: &Arc<Http>) -> Result<Client> {
         // What is compressed on its way is what the author wants to have.
         .http1_only()
         .tls_backend_preconfigured(tls.load()?)
-        .proxy(Proxy::custom(move |url| proxies.select(url).ok().flatten()))
+        .proxy(Proxy::custom(move |url| {
+            proxy::select(&proxies, url).ok().flatten()
+        }))
         .build()
         .map_err(explain)
 }
@@ -193,7 +198,7 @@ async fn receive(mut response: Response, path: &Path, expected: Option<&Digest>)
         file.write_all(&chunk).await?;
     }
     file.flush().await?;
-    match (hasher.map(crate::oci::digest::Hasher::finish), expected) {
+    match (hasher.map(orc_spec::digest::Hasher::finish), expected) {
         (Some(digest), Some(expected)) if digest != *expected => Err(Error::invalid(format!(
             "digest mismatch {digest}: {expected}"
         ))),
@@ -206,16 +211,6 @@ fn last_modified(response: &Response) -> Time {
     let header = response.headers().get(LAST_MODIFIED);
     let text = header.and_then(|value| value.to_str().ok());
     text.and_then(http_date).unwrap_or(Time::EPOCH)
-}
-
-fn http_date(text: &str) -> Option<Time> {
-    const MONTHS: [&str; 12] = [
-        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-    ];
-    let mut words = text.split(' ').skip(1);
-    let (day, month, year, clock) = (words.next()?, words.next()?, words.next()?, words.next()?);
-    let month = MONTHS.iter().position(|name| *name == month)? + 1;
-    format!("{year}-{month:02}-{day}T{clock}Z").parse().ok()
 }
 
 #[cfg(test)]

@@ -1,10 +1,9 @@
 //! An image as the rest of orc sees it.
 
 use orc_base::Time;
-
-use crate::oci::config::{ConfigFile, History, ImageConfig};
-use crate::oci::digest::Digest;
-use crate::oci::reference::Reference;
+use orc_host::image::{History, ImageConfig};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 /// An image on this machine, whole: its layers are unpacked and its blobs are here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,44 +36,4 @@ pub struct Image {
     pub layer_sizes: Vec<u64>,
     /// How the layers came to be, lowest first.
     pub history: Vec<History>,
-}
-
-/// What the store knows of an image besides its config.
-#[derive(Debug, Clone)]
-pub(crate) struct Facts {
-    pub(crate) id: Digest,
-    pub(crate) manifest: Digest,
-    pub(crate) references: Vec<Reference>,
-    pub(crate) repo_digests: Vec<Reference>,
-    pub(crate) layer_sizes: Vec<u64>,
-}
-
-impl Image {
-    pub(crate) fn new(facts: Facts, file: ConfigFile) -> Self {
-        Self {
-            id: facts.id,
-            manifest: facts.manifest,
-            references: facts.references,
-            repo_digests: facts.repo_digests.iter().map(Reference::familiar).collect(),
-            created: file.created,
-            size_bytes: facts.layer_sizes.iter().sum(),
-            architecture: file.architecture,
-            os: file.os,
-            variant: file.variant,
-            author: file.author,
-            config: file.config,
-            layers: file.diff_ids,
-            layer_sizes: facts.layer_sizes,
-            history: file.history,
-        }
-    }
-}
-
-/// One thing that `rmi` did.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Removal {
-    /// A name is gone.
-    Untagged(String),
-    /// An image or a layer is gone.
-    Deleted(Digest),
 }

@@ -4,7 +4,6 @@
 //! that are not `async` block, mostly shortly; [`Images::remove`] and [`Images::remove_snapshot`] may
 //! remove many files. Everything holds again after a crash at any instant.
 
-use std::collections::HashSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,34 +13,33 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use orc_base::clock::SystemClock;
 use orc_base::fs::Durability;
 use orc_base::{Clock, Context, Error, Id, Kind, Result};
+use orc_host::image::{Credentials, Progress, Removal};
+use orc_host::proxy::Proxies;
+use orc_host::registry::{Artifact, Found, PulledArtifact};
+use orc_host::storage::{CheckOptions, CheckReport};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 use crate::archive::commit::{self, CommitOptions};
 use crate::archive::import::{self, ImportOptions};
 use crate::archive::load::{self, Loaded};
 use crate::archive::pipe;
 use crate::archive::save::Saving;
-use crate::credentials::Credentials;
 use crate::fetch;
-use crate::image::{Image, Removal};
-use crate::oci::digest::Digest;
-use crate::oci::reference::Reference;
+use crate::image::Image;
 use crate::pack::leftovers::Leftovers;
-use crate::progress::{Progress, ProgressEvent, Silent};
+use crate::progress::{ProgressSink, Silent};
 use crate::registry::config::{RegistryConfig, check_host};
 use crate::registry::http::Http;
-use crate::registry::proxy::Proxies;
 use crate::registry::realms::Realms;
 use crate::registry::session::{Access, Session};
 use crate::serve::options::ServeOptions;
 use crate::serve::server::Server;
-use crate::store::cache_records::{CacheEntry, CachePrune, CachePruned};
-use crate::store::check::{self, CheckOptions, Report};
-use crate::store::footprint::Footprint;
+use crate::store::check::{self, User};
 use crate::store::snapshot::{self, Snapshot, Snapshots};
 use crate::store::usage::Usage;
 use crate::store::{Ingest, Store};
-use crate::transfer::artifact::{self, Artifact, Found};
-use crate::transfer::documents::{self, Pulled};
+use crate::transfer::artifact;
 use crate::transfer::pull::{self, PullOptions};
 use crate::transfer::push::{self, Push, Pushed};
 use crate::unpack::limits::Limits;
@@ -121,7 +119,7 @@ impl Images {
         &self,
         reference: &Reference,
         options: &PullOptions,
-        progress: &dyn Progress,
+        progress: &dyn ProgressSink,
     ) -> Result<Image> {
         let store = &self.0.store;
         let before = store.tagged(reference);
@@ -131,7 +129,7 @@ impl Images {
             false => "Downloaded newer image for",
         };
         let name = reference.familiar();
-        progress.report(ProgressEvent::message(format!("Status: {state} {name}")));
+        progress.report(Progress::message(format!("Status: {state} {name}")));
         Ok(image)
     }
 
@@ -140,7 +138,7 @@ impl Images {
         &self,
         reference: &Reference,
         credentials: Option<Credentials>,
-        progress: &dyn Progress,
+        progress: &dyn ProgressSink,
     ) -> Result<Pushed> {
         let store = &self.0.store;
         // While it is on its way its blobs stay.
@@ -222,8 +220,8 @@ impl Images {
         reference: &Reference,
         media_type: &str,
         credentials: Option<Credentials>,
-    ) -> Result<Pulled> {
-        documents::pull(self.http(), reference, media_type, credentials).await
+    ) -> Result<PulledArtifact> {
+        artifact::pull(self.http(), reference, media_type, credentials).await
     }
 
     /// Lets others pull the images of this machine, and push to it if the options say so, until the
@@ -234,34 +232,13 @@ impl Images {
 
     /// Compares all that is kept with what it should be, and mends it if that is wanted. Reads all
     /// bytes of all images unless told not to.
-    pub async fn check(&self, options: CheckOptions) -> Result<Report> {
-        check::check(self.http(), &self.0.store, options).await
-    }
-
-    /// How much space images and the build cache take, in blocks on disk. `used` are the ids of images
-    /// that containers have.
-    pub fn footprint(&self, used: &HashSet<String>) -> Result<Footprint> {
-        self.0.store.footprint(used)
+    pub async fn check(&self, options: CheckOptions, users: Vec<User>) -> Result<CheckReport> {
+        check::check(self.http(), &self.0.store, options, users).await
     }
 
     /// How much space the files take that a container wrote, in blocks on disk.
     pub fn snapshot_usage(&self, container: &Id) -> Result<Usage> {
         self.0.snapshots.usage(container)
-    }
-
-    /// What builds may use again.
-    pub fn cache_list(&self) -> Result<Vec<CacheEntry>> {
-        self.0.store.cache_list()
-    }
-
-    /// Removes what builds may use again, no running build has asked for, and fits.
-    pub fn cache_prune(&self, prune: &CachePrune) -> Result<CachePruned> {
-        self.0.store.cache_prune(prune)
-    }
-
-    /// How many bytes may be kept for builds when none runs; zero is no limit.
-    pub fn cache_limit(&self, bytes: u64) {
-        self.0.store.cache_limit(bytes);
     }
 
     /// All images, newest first.
@@ -311,10 +288,10 @@ impl Images {
         &self,
         url: &str,
         mut options: ImportOptions,
-        progress: &dyn Progress,
+        progress: &dyn ProgressSink,
     ) -> Result<Image> {
         let shown = fetch::shown(url);
-        progress.report(ProgressEvent::message(format!("Downloading from {shown}")));
+        progress.report(Progress::message(format!("Downloading from {shown}")));
         let opened = async { fetch::open(self.http(), fetch::parse(url)?).await };
         let response = opened.await.context(|| format!("download {shown}"))?;
         let from = || format!("Imported from {shown}");
@@ -340,7 +317,7 @@ impl Images {
     pub async fn load(
         &self,
         tar: impl AsyncRead + Send + Unpin,
-        progress: &dyn Progress,
+        progress: &dyn ProgressSink,
     ) -> Result<Vec<Loaded>> {
         let ingest = self.0.store.begin();
         let inner = ingest.clone();

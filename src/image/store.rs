@@ -50,11 +50,12 @@ use tokio::sync::watch;
 use orc_base::clock::SystemClock;
 use orc_base::fs::Durability;
 use orc_base::{Clock, Context, Error, Kind, Result, fs};
+use orc_host::image::Removal;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
-use crate::image::{Image, Removal};
-use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::oci::digest::Digest;
-use crate::oci::reference::Reference;
+use crate::image::Image;
+use crate::oci::manifest::Manifest;
 use crate::store::cache_mount::CacheMounts;
 use crate::store::catalog::{Addition, Catalog};
 use crate::store::catalog_file::CatalogFile;
@@ -111,12 +112,26 @@ pub struct Commit<'a> {
     pub reference: Option<&'a Reference>,
     /// Under which digest a registry has it: an index's or the manifest's.
     pub target: Option<&'a Digest>,
-    /// Its manifest, a blob.
-    pub manifest: &'a Digest,
-    /// Its config, a blob.
-    pub config: &'a Digest,
-    /// The blobs of its layers, lowest first.
-    pub blobs: &'a [Digest],
+    /// The digest of the manifest.
+    pub digest: &'a Digest,
+    /// The manifest. It and all that it names must be in the store.
+    pub manifest: &'a Manifest,
+}
+
+impl<'a> Commit<'a> {
+    /// A commit of an image that was not pulled from a registry.
+    pub fn new(
+        digest: &'a Digest,
+        manifest: &'a Manifest,
+        reference: Option<&'a Reference>,
+    ) -> Self {
+        Self {
+            reference,
+            target: None,
+            digest,
+            manifest,
+        }
+    }
 }
 
 impl Store {
@@ -309,7 +324,7 @@ impl Store {
             let orphans: Vec<_> = before.difference(&after).cloned().collect();
             Ok((removals, orphans))
         })?;
-        removals.extend(orphans.into_iter().map(Removal::Deleted));
+        removals.extend(orphans.iter().map(|id| Removal::Deleted(id.to_string())));
         if removals
             .iter()
             .any(|one| matches!(one, Removal::Deleted(_)))
@@ -320,34 +335,33 @@ impl Store {
     }
 
     fn image(&self, id: &Digest) -> Result<Image> {
-        let facts = lock(&self.0.catalog).facts(id)?;
-        let config = || -> Result<ConfigFile> {
-            ConfigFile::parse(&self.0.content.read(id, MAX_CONFIG_BYTES)?)
-        };
-        let config = config().context(|| format!("image {}", id.short()))?;
-        Ok(Image::new(facts, config))
+        let config = self.0.content.config(id);
+        let config = config.context(|| format!("image {}", id.short()))?;
+        lock(&self.0.catalog).image(id, config)
     }
 
     fn addition(&self, commit: &Commit<'_>) -> Result<Addition> {
         let content = &self.0.content;
-        let config = ConfigFile::parse(&content.read(commit.config, MAX_CONFIG_BYTES)?)?;
-        if config.diff_ids.len() != commit.blobs.len() {
+        let (id, layers) = (&commit.manifest.config.digest, &commit.manifest.layers);
+        let blobs: Vec<Digest> = layers.iter().map(|layer| layer.digest.clone()).collect();
+        let config = content.config(id)?;
+        if config.diff_ids.len() != blobs.len() {
             return Err(Error::invalid(format!(
                 "the manifest has {} layers, but the image config lists {}",
-                commit.blobs.len(),
+                blobs.len(),
                 config.diff_ids.len()
             )));
         }
-        for blob in commit.blobs.iter().chain([commit.manifest]) {
+        for blob in blobs.iter().chain([commit.digest]) {
             if !content.contains(blob) {
                 return Err(Error::not_found(format!("blob {blob} not found")));
             }
         }
         let layers = config.diff_ids.iter().map(|id| self.0.layers.describe(id));
         Ok(Addition {
-            id: commit.config.clone(),
-            manifest: commit.manifest.clone(),
-            blobs: commit.blobs.to_vec(),
+            id: id.clone(),
+            manifest: commit.digest.clone(),
+            blobs,
             layers: layers.collect::<Result<_>>()?,
         })
     }
@@ -570,7 +584,7 @@ fn name(
     commit: &Commit<'_>,
 ) -> Result<()> {
     if reference.digest().is_none() {
-        catalog.tag(id, reference, commit.manifest)?;
+        catalog.tag(id, reference, commit.digest)?;
     }
     if let Some(digest) = reference.digest().or(commit.target) {
         catalog.add_repo_digest(id, reference.with_digest(digest.clone()));

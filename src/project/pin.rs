@@ -7,7 +7,7 @@ use orc_base::{Error, Result};
 use orc_compose::model::Project;
 use orc_compose::output::pins::{self, ImageOf};
 use orc_host::Host;
-use orc_image::oci::reference::Reference;
+use orc_spec::reference::Reference;
 
 /// For every image of a project, that image with its digest in the words of docker compose:
 /// `docker.io/library/busybox:1@sha256:…`. Each is looked up once.

@@ -16,7 +16,7 @@ use orc_hostile::model::Style;
 use orc_hostile::registry::Registry;
 use orc_hostile::tape::{gzip, tape, zstd};
 use orc_hostile::trap::Trap;
-use orc_image::oci::digest::Digest;
+use orc_spec::digest::Digest;
 
 use crate::support::lab::Lab;
 

@@ -2,8 +2,8 @@
 
 use orc_hostile::entry::{ACL, Entry, archive};
 use orc_hostile::tape::{tape, zstd};
-use orc_image::oci::digest::Digest;
 use orc_image::oci::manifest::{OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
+use orc_spec::digest::Digest;
 use serde_json::{Value, json};
 
 use crate::e2e::confine::inside;

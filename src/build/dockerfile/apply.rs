@@ -4,7 +4,8 @@
 //! they are the planner's. `commit` and `import` use the same through [`apply_changes`].
 
 use orc_base::{Error, Result, units};
-use orc_image::oci::config::{Healthcheck, ImageConfig};
+use orc_host::image::{Healthcheck, ImageConfig};
+use orc_image::oci::config;
 
 use crate::dockerfile::ast::{Command, Kind, Pair};
 use crate::dockerfile::environment::{Environment, MAX_VARIABLES};
@@ -36,7 +37,7 @@ impl Metadata {
                 let words = wrapped(config, command);
                 self.command_set = true;
                 let line = format!("CMD {}", quoted(&words));
-                config.cmd = Some(words).filter(|words| !words.is_empty());
+                config.command = Some(words).filter(|words| !words.is_empty());
                 line
             }
             Kind::Entrypoint(command) => {
@@ -45,7 +46,7 @@ impl Metadata {
                 config.entrypoint = Some(words).filter(|words| !words.is_empty());
                 if !self.command_set {
                     // The base's arguments were meant for the base's program.
-                    config.cmd = None;
+                    config.command = None;
                 }
                 line
             }
@@ -113,11 +114,6 @@ impl Metadata {
     }
 }
 
-/// Applies one line of `--change`. Errors: see [`apply_changes`].
-pub fn apply_change(config: &mut ImageConfig, line: &str) -> Result<()> {
-    apply_changes(config, &[line])
-}
-
 /// Applies lines of `commit --change` and `import --change`: one instruction each, which may change
 /// nothing but the config; variables are those of the config's environment. Errors: `Invalid` with the
 /// line that is not understood.
@@ -154,7 +150,7 @@ fn change(metadata: &mut Metadata, line: &str) -> Result<()> {
     let environment = Environment::from_lines(&metadata.config.env);
     let kind = Expander::new('\\', &environment).kind(&instruction.kind)?;
     metadata.apply(&kind)?;
-    metadata.config.check()
+    config::validate(&metadata.config)
 }
 
 /// The words of a command: the shell form is one line for the image's shell.
@@ -280,7 +276,7 @@ mod tests {
     #[test]
     fn changes_of_commit_and_import() {
         let mut config = ImageConfig {
-            cmd: Some(vec!["old".into()]),
+            command: Some(vec!["old".into()]),
             env: vec!["HOME=/h".into()],
             ..ImageConfig::default()
         };
@@ -303,7 +299,7 @@ mod tests {
             ],
         )
         .unwrap();
-        assert_eq!(config.cmd.unwrap(), ["sh", "-c", "echo hi"]);
+        assert_eq!(config.command.unwrap(), ["sh", "-c", "echo hi"]);
         assert_eq!(config.entrypoint.unwrap(), ["/bin/sh", "-c", "/run me"]);
         assert_eq!(
             config.env,
@@ -323,11 +319,11 @@ mod tests {
     #[test]
     fn an_entrypoint_drops_the_arguments_of_the_old_one() {
         let mut config = ImageConfig {
-            cmd: Some(vec!["old".into()]),
+            command: Some(vec!["old".into()]),
             ..ImageConfig::default()
         };
-        apply_change(&mut config, "ENTRYPOINT [\"x\"]").unwrap();
-        assert_eq!(config.cmd, None);
+        apply_changes(&mut config, &["ENTRYPOINT [\"x\"]"]).unwrap();
+        assert_eq!(config.command, None);
     }
 
     #[test]
@@ -392,7 +388,7 @@ mod tests {
             "HEALTHCHECK --interval=5s --retries=2 CMD curl -f http://localhost/",
             "STOPSIGNAL SIGQUIT",
         ]);
-        assert_eq!(config.cmd.unwrap(), ["sh", "-c", "echo hi"]);
+        assert_eq!(config.command.unwrap(), ["sh", "-c", "echo hi"]);
         assert_eq!(config.entrypoint.unwrap(), ["/bin/sh", "-c", "/run me"]);
         assert_eq!(config.env, ["A=3 4", "B=two words", "C=x y"]);
         assert_eq!(
@@ -418,7 +414,7 @@ mod tests {
             r#"HEALTHCHECK --start-period=1m CMD ["true"]"#,
             "WORKDIR x",
         ]);
-        assert_eq!(config.cmd.unwrap(), ["/bin/bash", "-c", "echo"]);
+        assert_eq!(config.command.unwrap(), ["/bin/bash", "-c", "echo"]);
         let check = config.healthcheck.unwrap();
         assert_eq!(check.test, ["CMD", "true"]);
         assert_eq!(check.start_period, Some(Duration::from_secs(60)));

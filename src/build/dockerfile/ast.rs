@@ -2,9 +2,11 @@
 //!
 //! Made by `parse`, read by the planner. Each instruction knows its lines, for messages.
 
+use orc_host::image::Healthcheck;
+
 use crate::dockerfile::checks::{Checks, Warning};
 use crate::dockerfile::source::Source;
-use orc_image::oci::config::Healthcheck;
+use crate::graph::Network;
 
 /// A whole Dockerfile.
 #[derive(Debug, Clone, PartialEq)]
@@ -52,8 +54,6 @@ pub struct Stage {
 pub struct Location {
     /// Its first line, from 1.
     pub line: usize,
-    /// Its last line, here-documents included.
-    pub end_line: usize,
     /// Its first word as it is written.
     pub keyword: String,
     /// All of it on one line, without here-documents.
@@ -201,7 +201,7 @@ pub struct Run {
     /// `--mount`, each as it is written: it is read after its variables are expanded.
     pub mounts: Vec<RawMount>,
     /// `--network`.
-    pub network: Option<RunNetwork>,
+    pub network: Option<Network>,
     /// `--security=insecure`.
     pub insecure: bool,
 }
@@ -213,17 +213,6 @@ pub struct RawMount {
     pub text: String,
     /// `from=`, which may have no variables: it decides which stages are needed.
     pub from: Option<String>,
-}
-
-/// `--network` of a `RUN`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RunNetwork {
-    /// What the build has.
-    Default,
-    /// Loopback only.
-    None,
-    /// The machine's.
-    Host,
 }
 
 /// A `COPY` or an `ADD`.

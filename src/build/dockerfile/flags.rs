@@ -95,11 +95,7 @@ impl Flags<'_> {
     }
 
     fn one(&mut self, name: &'static str) -> Option<(Range<usize>, Option<String>)> {
-        let mut found = self.take(name);
-        for twice in found.iter().skip(1) {
-            self.wrong(twice.part.clone(), format!("duplicate flag --{name}"));
-        }
-        let flag = (!found.is_empty()).then(|| found.swap_remove(0))?;
+        let flag = self.take_once(name)?;
         if flag.value.is_none() {
             self.wrong(
                 flag.part.clone(),
@@ -123,11 +119,7 @@ impl Flags<'_> {
 
     /// A flag that is true when it is there, `--name=false` apart.
     pub(crate) fn switch(&mut self, name: &'static str) -> Option<bool> {
-        let mut found = self.take(name);
-        for twice in found.iter().skip(1) {
-            self.wrong(twice.part.clone(), format!("duplicate flag --{name}"));
-        }
-        let flag = (!found.is_empty()).then(|| found.swap_remove(0))?;
+        let flag = self.take_once(name)?;
         match flag
             .value
             .as_deref()
@@ -153,6 +145,16 @@ impl Flags<'_> {
             .partition(|flag| flag.name == name);
         self.flags = rest;
         found
+    }
+
+    /// The first flag called `name`. Repetitions are errors.
+    fn take_once(&mut self, name: &'static str) -> Option<Flag> {
+        let mut found = self.take(name).into_iter();
+        let first = found.next();
+        for duplicate in found {
+            self.wrong(duplicate.part, format!("duplicate flag --{name}"));
+        }
+        first
     }
 
     pub(crate) fn wrong(&mut self, part: Range<usize>, message: String) {

@@ -7,10 +7,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use orc_base::{Result, spelling, units};
-use orc_image::oci::config::Healthcheck;
+use orc_host::image::Healthcheck;
 
 use crate::dockerfile::arguments::{Arguments, Json, Outcome};
-use crate::dockerfile::ast::{Argument, Command, Kind, Pair, RawMount, Run, RunNetwork, Transfer};
+use crate::dockerfile::ast::{Argument, Command, Kind, Pair, RawMount, Run, Transfer};
 use crate::dockerfile::environment::Environment;
 use crate::dockerfile::flags::{self, Flags};
 use crate::dockerfile::heredoc;
@@ -18,6 +18,7 @@ use crate::dockerfile::lines::Statement;
 use crate::dockerfile::mount::{self, MountOptions};
 use crate::dockerfile::source::Diagnostic;
 use crate::dockerfile::words::Words;
+use crate::graph::Network;
 
 /// All instructions, by their names.
 pub(crate) const NAMES: [&str; 18] = [
@@ -328,9 +329,9 @@ impl Arguments<'_> {
         let network = match flags.placed("network") {
             None => None,
             Some((part, text)) => match text.as_str() {
-                "default" => Some(RunNetwork::Default),
-                "none" => Some(RunNetwork::None),
-                "host" => Some(RunNetwork::Host),
+                "default" => Some(Network::Default),
+                "none" => Some(Network::None),
+                "host" => Some(Network::Host),
                 other => {
                     let message = format!(
                         "invalid value `{other}` for --network: expected default, none or host"

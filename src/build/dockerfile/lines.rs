@@ -17,8 +17,6 @@ use crate::dockerfile::source::Diagnostic;
 pub(crate) struct Statement {
     /// Its first line in the file, from 1.
     pub(crate) line: usize,
-    /// Its last one, here-documents included.
-    pub(crate) end_line: usize,
     /// All of it.
     pub(crate) text: String,
     /// What stands below it.
@@ -74,7 +72,6 @@ impl Statement {
     pub(crate) fn inner(&self, text: &str) -> Self {
         Self {
             line: self.line,
-            end_line: self.end_line,
             text: text.into(),
             heredocs: self.heredocs.clone(),
             ..Self::default()
@@ -230,7 +227,6 @@ impl<'a> Reader<'a> {
             statement.text.push_str(without.unwrap_or(body));
             continued = without.is_some();
         }
-        statement.end_line = self.at;
         if let Some(line) = empty {
             self.result.warnings.push(Warning::new(
                 line,
@@ -262,7 +258,6 @@ impl<'a> Reader<'a> {
             }
             statement.heredocs.push(heredoc);
         }
-        statement.end_line = self.at;
     }
 
     fn body(

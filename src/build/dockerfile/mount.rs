@@ -6,6 +6,7 @@
 use std::fmt;
 
 use orc_base::{Error, Result, spelling, units};
+use orc_image::store::cache_mount::Sharing;
 
 /// What kind of mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -43,18 +44,6 @@ const KINDS: [MountKind; 5] = [
     MountKind::Ssh,
 ];
 
-/// How builds share a cache directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum CacheSharing {
-    /// All at once.
-    #[default]
-    Shared,
-    /// Another one when it is taken.
-    Private,
-    /// One after the other.
-    Locked,
-}
-
 /// The options of a mount.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MountOptions {
@@ -73,7 +62,7 @@ pub struct MountOptions {
     /// `id`.
     pub id: Option<String>,
     /// `sharing`.
-    pub sharing: CacheSharing,
+    pub sharing: Sharing,
     /// `required`.
     pub required: bool,
     /// `env`.
@@ -267,12 +256,12 @@ fn one_of<T: fmt::Display + Copy>(name: &str, text: &str, known: &[T]) -> Result
     )))
 }
 
-fn share(text: &str) -> Result<CacheSharing> {
+fn share(text: &str) -> Result<Sharing> {
     let index = one_of("sharing", text, &["shared", "private", "locked"])?;
     Ok(match index {
-        "private" => CacheSharing::Private,
-        "locked" => CacheSharing::Locked,
-        _ => CacheSharing::Shared,
+        "private" => Sharing::Private,
+        "locked" => Sharing::Locked,
+        _ => Sharing::Shared,
     })
 }
 

@@ -21,7 +21,7 @@ impl Dockerfile {
     /// `Exhausted` when it is too large.
     pub fn parse(name: &str, bytes: &[u8]) -> Result<Self> {
         let text = text(name, bytes)?;
-        let mut source = Source::new(name, text);
+        let source = Source::new(name, text);
         let split = lines::split(text);
         let mut mistakes = split.mistakes;
         let mut builder = Builder::default();
@@ -46,7 +46,7 @@ impl Dockerfile {
         }
         mistakes.sort_by_key(|mistake| mistake.line);
         source.refuse(&mistakes)?;
-        source.name = name.into();
+
         let mut dockerfile = Self {
             source,
             directives: split.directives,
@@ -117,7 +117,6 @@ fn too_large(name: &str, limit: &str) -> Error {
 fn place(statement: &Statement) -> Location {
     Location {
         line: statement.line,
-        end_line: statement.end_line,
         keyword: statement.keyword().into(),
         text: statement.text.trim().into(),
         comments: statement.comments.clone(),

@@ -41,19 +41,19 @@ pub(crate) fn check(
 /// Whether the comments above an instruction let a finding be told.
 fn told(dockerfile: &Dockerfile, warning: &Warning) -> bool {
     use crate::dockerfile::checks::Checks;
-    let stages = dockerfile.stages.iter();
-    let places = stages.flat_map(|stage| {
-        let below = stage
-            .instructions
-            .iter()
-            .map(|instruction| &instruction.place);
-        std::iter::once(&stage.from).chain(below)
-    });
-    let mut above = places.filter(|place| place.line == warning.line);
+    let mut above = locations(dockerfile).filter(|place| place.line == warning.line);
     // What a comment asks for in addition is known to the planner too; here only skips count.
     above.all(|place| {
         warning.rule == Rule::InvalidDefinitionDescription
             || Checks::of_comments(&place.comments).tells(warning.rule)
+    })
+}
+
+/// The location of each `FROM` and of each instruction in a stage.
+fn locations(dockerfile: &Dockerfile) -> impl Iterator<Item = &Location> {
+    dockerfile.stages.iter().flat_map(|stage| {
+        let instructions = stage.instructions.iter().map(|one| &one.place);
+        std::iter::once(&stage.from).chain(instructions)
     })
 }
 
@@ -168,17 +168,7 @@ fn case(word: &str) -> Option<Case> {
 
 /// All keywords are in capitals, or none.
 fn casing(dockerfile: &Dockerfile, warnings: &mut Vec<Warning>) {
-    let places: Vec<&Location> = dockerfile
-        .stages
-        .iter()
-        .flat_map(|stage| {
-            let below = stage
-                .instructions
-                .iter()
-                .map(|instruction| &instruction.place);
-            std::iter::once(&stage.from).chain(below)
-        })
-        .collect();
+    let places: Vec<&Location> = locations(dockerfile).collect();
     let count = |wanted| {
         places
             .iter()

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Result, spelling};
 use orc_image::oci::platform::Platform;
-use orc_image::oci::reference::Reference;
+use orc_spec::reference::Reference;
 
 use crate::dockerfile::ast::{Dockerfile, Instruction, Kind, Location};
 use crate::dockerfile::checks::Rule;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Context, Result};
-use orc_image::oci::config::ConfigFile;
+use orc_image::oci::config::{ConfigFile, validate};
 
 use crate::dockerfile::ast::Dockerfile;
 use crate::graph::{Bases, Plan, Source};
@@ -97,8 +97,6 @@ fn config(state: State, options: &PlanOptions) -> Result<ConfigFile> {
             file.variant.clone_from(&platform.variant);
         }
     }
-    file.config
-        .check()
-        .context(|| "validate the resulting image config")?;
+    validate(&file.config).context(|| "validate the resulting image config")?;
     Ok(file)
 }

@@ -17,7 +17,6 @@ pub mod make;
 pub mod options;
 mod review;
 mod run;
-mod show;
 mod stage;
 mod stages;
 mod steps;

@@ -1,9 +1,10 @@
 //! The checks that need to know the stage so far, beside those that come with an instruction's work.
 
+use orc_host::image::ImageConfig;
+
 use crate::dockerfile::ast::{Command, Instruction, Kind, Location};
 use crate::dockerfile::checks::Rule;
 use crate::plan::findings::Findings;
-use orc_image::oci::config::ImageConfig;
 
 /// The lines of what should be there once in a stage.
 #[derive(Default)]

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use orc_base::{Error, Result};
 
 use crate::dockerfile::apply;
-use crate::dockerfile::ast::{Command, Heredoc, Location, RawMount, Run, RunNetwork};
+use crate::dockerfile::ast::{Command, Heredoc, Location, RawMount, Run};
 use crate::dockerfile::environment::Environment;
 use crate::dockerfile::expand::Expander;
-use crate::dockerfile::mount::{CacheSharing, MountKind, MountOptions};
+use crate::dockerfile::mount::{MountKind, MountOptions};
 use crate::dockerfile::{heredoc, paths};
-use crate::graph::{InlineFile, Mount, Network, Op, Run as Step, Sharing, Source};
+use crate::graph::{InlineFile, Mount, Network, Op, Run as Step, Source};
 use crate::plan::arguments;
 use crate::plan::stages::{Origin, from_root};
 use crate::plan::text;
@@ -131,10 +131,10 @@ fn history(state: &State, argv: &[String]) -> String {
 fn network(walk: &Walk<'_, '_>, run: &Run) -> Result<Network> {
     let options = walk.stages.options;
     match run.network {
-        None | Some(RunNetwork::Default) => Ok(options.network),
-        Some(RunNetwork::None) => Ok(Network::None),
-        Some(RunNetwork::Host) if options.allow_host_network => Ok(Network::Host),
-        Some(RunNetwork::Host) => Err(Error::new(
+        None | Some(Network::Default) => Ok(options.network),
+        Some(Network::None) => Ok(Network::None),
+        Some(Network::Host) if options.allow_host_network => Ok(Network::Host),
+        Some(Network::Host) => Err(Error::new(
             orc_base::Kind::Denied,
             "RUN --network=host gives access to the host network; enable it with --allow network.host",
         )),
@@ -189,11 +189,7 @@ fn mount(
                 source,
                 target: target()?,
                 readonly: options.readonly,
-                sharing: match options.sharing {
-                    CacheSharing::Shared => Sharing::Shared,
-                    CacheSharing::Private => Sharing::Private,
-                    CacheSharing::Locked => Sharing::Locked,
-                },
+                sharing: options.sharing,
                 mode: options.mode.unwrap_or(0o755),
                 owner,
             }

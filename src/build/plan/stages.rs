@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result, spelling};
 use orc_image::oci::platform::Platform;
-use orc_image::oci::reference::Reference;
+use orc_spec::reference::Reference;
 
 use crate::dockerfile::ast::{Dockerfile, Instruction, Kind, RawMount, Stage, Transfer};
 use crate::dockerfile::checks::Rule;
@@ -18,9 +18,6 @@ use crate::graph::{Bases, Source};
 use crate::plan::arguments::{self, Globals};
 use crate::plan::findings::Findings;
 use crate::plan::options::PlanOptions;
-
-/// For how many images it is looked what else could have been meant.
-const MAX_HINTS: usize = 50;
 
 /// Where a stage or its files are from.
 #[derive(Debug, Clone, PartialEq)]
@@ -81,8 +78,6 @@ pub struct Need {
     pub config: bool,
     /// The line that needs it.
     pub line: usize,
-    /// What may have been meant when there is no such thing: a stage with nearly the same name.
-    pub hint: Option<String>,
 }
 
 impl<'a> Stages<'a> {
@@ -393,16 +388,10 @@ impl<'a> Stages<'a> {
                 let Origin::Outside(source) = origin else {
                     continue;
                 };
-                let hint = match &source {
-                    Source::Image { reference, .. } if wanted.len() < MAX_HINTS => {
-                        self.hint(reference)
-                    }
-                    _ => None,
-                };
+
                 let need = wanted.entry(source).or_insert(Need {
                     config: false,
                     line,
-                    hint,
                 });
                 need.config |= position == 0;
             }
@@ -414,7 +403,6 @@ impl<'a> Stages<'a> {
 /// A trigger stands where the `FROM` does.
 fn at(mut trigger: Instruction, stage: &Stage) -> Instruction {
     trigger.place.line = stage.from.line;
-    trigger.place.end_line = stage.from.end_line;
     trigger
 }
 

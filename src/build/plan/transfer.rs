@@ -1,7 +1,7 @@
 //! Makes the step of a `COPY` or an `ADD`.
 
 use orc_base::{Error, Result};
-use orc_image::oci::digest::Digest;
+use orc_spec::digest::Digest;
 use orc_spec::git::is_git_source;
 use orc_spec::glob::Glob;
 
@@ -39,7 +39,6 @@ pub(crate) fn plan(
         parents: transfer.parents,
         exclude: transfer.exclude.clone(),
         unpack: add && transfer.unpack.unwrap_or(true),
-        add,
     };
     let history = walk.history(state, line(transfer, add), false)?;
     walk.step(index, state, place, text, history, Op::Copy(copy))

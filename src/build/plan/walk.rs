@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Result, spelling};
-use orc_image::oci::config::{ConfigFile, History};
+use orc_host::image::History;
+use orc_image::oci::config::ConfigFile;
 use orc_image::oci::platform::Platform;
 
 use crate::dockerfile::apply::Metadata;
@@ -151,7 +152,7 @@ impl Walk<'_, '_> {
     }
 
     fn take_over(&mut self, state: &mut State, node: &Node<'_>, name: &str, file: &ConfigFile) {
-        let actual = Platform::new(&file.os, &file.architecture, &file.variant);
+        let actual = file.platform();
         let wanted = state.platform.normalised();
         let same = (&actual.os, &actual.architecture) == (&wanted.os, &wanted.architecture);
         if !same && !file.architecture.is_empty() {

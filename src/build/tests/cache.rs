@@ -1,7 +1,8 @@
 //! Results that travel between machines.
 
+use orc_host::image_build::BuildEvent;
+
 use super::support::{bed, open};
-use crate::request::BuildEvent;
 use orc_image::progress::Silent;
 use orc_image::serve::options::ServeOptions;
 
@@ -103,9 +104,9 @@ async fn a_registry_carries_results() {
         .await
         .unwrap();
     let name = format!("{registry}/app/image:1");
-    let tag = orc_image::oci::reference::Reference::parse(&name).unwrap();
+    let tag = orc_spec::reference::Reference::parse(&name).unwrap();
     let mut options = bed.options(DOCKERFILE);
-    options.tags = vec![tag.clone()];
+    options.tags = vec![name.clone()];
     options.cache_to = vec![
         format!("type=registry,ref={registry}/app/cache:1,mode=max"),
         "type=inline".into(),

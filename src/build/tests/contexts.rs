@@ -5,8 +5,9 @@ use std::process::{Child, Command, Stdio};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use orc_host::image_build::{ContextSource, DockerfileSource};
+
 use super::support::bed;
-use crate::request::{ContextSource, DockerfileSource};
 use crate::testing::{gzip, tape};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -203,10 +204,10 @@ async fn downloads_are_private_checked_and_as_old_as_the_server_says() {
     let layer = image.layers.last().unwrap().hex().to_owned();
     let file = bed.dir.path().join("store/layers").join(layer).join("fs/y");
     assert_eq!(std::fs::metadata(file).unwrap().mtime(), 784_111_777);
-    let sum = orc_image::oci::digest::Digest::of(b"download");
+    let sum = orc_spec::digest::Digest::of(b"download");
     let right = format!("FROM base\nADD --checksum={sum} {url}/n /y");
     bed.build(&right).await.unwrap();
-    let other = orc_image::oci::digest::Digest::of(b"other");
+    let other = orc_spec::digest::Digest::of(b"other");
     let wrong = format!("FROM base\nADD --checksum={other} {url}/n /y");
     let error = bed.build(&wrong).await.unwrap_err().to_string();
     assert!(error.contains("digest mismatch"), "{error}");

@@ -133,7 +133,7 @@ async fn archives_stay_in_their_directory() {
         let _ = bed.build("FROM base\nADD a.tar /x").await;
         assert_eq!(look(&outside), before);
         let mut options = bed.options("FROM base\nCOPY . /x");
-        options.context = crate::request::ContextSource::Archive;
+        options.context = orc_host::image_build::ContextSource::Archive;
         let bytes = std::io::Cursor::new(tar.end());
         let (runner, events) = (bed.runner.clone(), bed.events.clone());
         let built = bed
@@ -160,12 +160,12 @@ async fn ignore_files_and_dockerfiles_are_of_the_context() {
     assert_eq!(bed.line(&image, "x"), "644 0:0 = p");
     bed.link("Dockerfile", "../outside/Dockerfile");
     let mut options = bed.options("");
-    options.dockerfile = crate::request::DockerfileSource::default();
+    options.dockerfile = orc_host::image_build::DockerfileSource::default();
     let error = bed.run(options).await.unwrap_err();
     assert!(error.to_string().contains("no such file"), "{error}");
     let mut options = bed.options("");
     let path = "../outside/Dockerfile".into();
-    options.dockerfile = crate::request::DockerfileSource::Path(path);
+    options.dockerfile = orc_host::image_build::DockerfileSource::Path(path);
     assert!(bed.run(options).await.is_err());
 }
 

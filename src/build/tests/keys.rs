@@ -1,7 +1,8 @@
 //! What makes a step be done again, and what does not.
 
+use orc_host::image_build::BuildSpec;
+
 use super::support::{Bed, bed};
-use crate::request::BuildOptions;
 use crate::testing::tape;
 
 const DOCKERFILE: &str = "FROM base
@@ -22,7 +23,7 @@ async fn prepare() -> Bed {
 }
 
 /// The steps that are done again after a change.
-async fn redone(bed: &Bed, options: BuildOptions) -> Vec<String> {
+async fn redone(bed: &Bed, options: BuildSpec) -> Vec<String> {
     bed.run(options).await.unwrap();
     let cached = bed.cached();
     let steps = bed.states().into_iter().map(|(text, _)| text);
@@ -36,7 +37,7 @@ async fn redone(bed: &Bed, options: BuildOptions) -> Vec<String> {
 
 fn touch(bed: &Bed, path: &str, seconds: i64) {
     let time = orc_base::Time::from_secs(seconds);
-    crate::times::set_time(&bed.at(path), time).unwrap();
+    crate::material::set_time(&bed.at(path), time).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,7 +63,7 @@ async fn what_does_not_count_changes_nothing() {
     assert!(redone(&bed, bed.options(DOCKERFILE)).await.is_empty());
     let mut options = bed.options(DOCKERFILE);
     options.labels.insert("a".into(), "b".into());
-    options.tags = vec![orc_image::oci::reference::Reference::parse("x:1").unwrap()];
+    options.tags = vec!["x:1".into()];
     assert!(redone(&bed, options).await.is_empty());
     let mut options = bed.options(DOCKERFILE);
     options.args.insert("HTTP_PROXY".into(), "http://p".into());

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use orc_host::image_build::ContextSource;
+use orc_spec::reference::Reference;
+
 use super::support::{bed, open};
-use crate::request::ContextSource;
 use crate::testing::tape;
 use orc_image::oci::config::ConfigFile;
-use orc_image::oci::reference::Reference;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn images_have_their_names_config_and_history() {
@@ -17,7 +18,7 @@ async fn images_have_their_names_config_and_history() {
         "FROM base\nLABEL a=b\nCOPY f /f\nENTRYPOINT [\"/f\"]\nEXPOSE 80\nENV X=y\nUSER app",
     );
     let name = |text: &str| Reference::parse(text).unwrap();
-    options.tags = vec![name("app:1"), name("app:2")];
+    options.tags = vec!["app:1".into(), "app:2".into()];
     options.labels.insert("given".into(), "label".into());
     let image = bed.run(options.clone()).await.unwrap();
     assert_eq!(image.references, [name("app:1"), name("app:2")]);
@@ -30,7 +31,7 @@ async fn images_have_their_names_config_and_history() {
     assert!(image.history.iter().all(|line| line.created.is_some()));
     assert!(image.created >= base.created);
     // Moved by the next build.
-    options.tags = vec![name("app:1")];
+    options.tags = vec!["app:1".into()];
     options.dockerfile = bed.options("FROM base\nRUN write /g g").dockerfile;
     let other = bed.run(options).await.unwrap();
     assert_eq!(other.references, [name("app:1")]);
@@ -88,7 +89,7 @@ async fn the_same_sources_give_the_same_digests_in_different_places() {
         if round == 1 {
             let time = orc_base::Time::from_secs(2_000_000_000);
             for path in ["d/f", "d/sub/g", "h", "d"] {
-                crate::times::set_time(&bed.at(path), time).unwrap();
+                crate::material::set_time(&bed.at(path), time).unwrap();
             }
             std::thread::sleep(std::time::Duration::from_millis(1_100));
         }
@@ -119,7 +120,7 @@ fn base_archive(out: &mut Vec<u8>, layer: &[u8]) {
     let config = ConfigFile {
         architecture: orc_image::oci::platform::Platform::host().architecture,
         os: "linux".into(),
-        diff_ids: vec![orc_image::oci::digest::Digest::of(layer)],
+        diff_ids: vec![orc_spec::digest::Digest::of(layer)],
         ..ConfigFile::default()
     };
     let manifest = r#"[{"Config":"config.json","RepoTags":["base:1"],"Layers":["layer.tar"]}]"#;
@@ -182,7 +183,7 @@ async fn a_check_makes_nothing() {
 async fn other_processors_need_an_emulator() {
     let bed = bed();
     let mut options = bed.options("FROM scratch\nRUN say x");
-    options.platform = Some("linux/s390x".parse().unwrap());
+    options.platform = Some("linux/s390x".into());
     if Path::new("/proc/sys/fs/binfmt_misc/qemu-s390x").exists() {
         return orc_base::skip_test("needs a host without an s390x emulator");
     }

@@ -3,9 +3,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use orc_host::image_build::{BuildEvent, Secret, SshAgent, StepState};
+
 use super::support::bed;
 use crate::graph::Network;
-use crate::request::{BuildEvent, Secret, SshAgent, StepState};
 use crate::runner::StepMount;
 use crate::shared::lock;
 

@@ -9,19 +9,18 @@ use rustix::fs::{Mode, OFlags};
 
 use orc_base::Result;
 use orc_base::fs::Durability;
+use orc_host::image_build::{BuildEvent, BuildSpec, ContextSource, DockerfileSource, StepState};
 use orc_image::archive::import::ImportOptions;
 use orc_image::image::Image;
 use orc_image::images::Images;
-use orc_image::oci::reference::Reference;
 use orc_image::registry::config::RegistryConfig;
 use orc_linux::root::Root;
+use orc_spec::reference::Reference;
 
 use crate::builder::Builder;
 use crate::contexts::ContextArchive;
 use crate::fake::FakeRunner;
-use crate::request::{
-    BuildEvent, BuildOptions, ContextSource, DockerfileSource, Events, StepState,
-};
+use crate::request::{Events, Request};
 use crate::shared::lock;
 use crate::stack::stack;
 use crate::testing::{Tape, tape};
@@ -75,13 +74,13 @@ impl std::ops::Deref for TestStore {
 impl TestStore {
     pub(super) async fn build(
         &self,
-        options: BuildOptions,
+        options: BuildSpec,
         archive: Option<ContextArchive>,
         runner: Arc<FakeRunner>,
         events: Arc<Log>,
     ) -> Result<Option<Image>> {
         self.1
-            .build(&self.0, options, archive, runner, events)
+            .build(&self.0, Request::new(options)?, archive, runner, events)
             .await
     }
 }
@@ -138,8 +137,8 @@ impl Bed {
         self.image("base", tape).await
     }
 
-    pub(super) fn options(&self, dockerfile: &str) -> BuildOptions {
-        BuildOptions {
+    pub(super) fn options(&self, dockerfile: &str) -> BuildSpec {
+        BuildSpec {
             context: ContextSource::Directory {
                 path: self.dir.path().join("context"),
                 identity: None,
@@ -149,11 +148,11 @@ impl Bed {
                 text: dockerfile.into(),
                 ignore: None,
             },
-            ..BuildOptions::default()
+            ..BuildSpec::default()
         }
     }
 
-    pub(super) async fn run(&self, options: BuildOptions) -> Result<Image> {
+    pub(super) async fn run(&self, options: BuildSpec) -> Result<Image> {
         lock(&self.events.0).clear();
         lock(&self.runner.steps).clear();
         let (runner, events) = (self.runner.clone(), self.events.clone());
@@ -176,7 +175,7 @@ impl Bed {
         for event in self.events() {
             match event {
                 BuildEvent::Planned(all) => steps = all,
-                BuildEvent::Step { step, state } => {
+                BuildEvent::Step { step, state, .. } => {
                     states.insert(step, state);
                 }
                 _ => {}

@@ -110,6 +110,8 @@ fn config_from_wire(config: &wire::Config) -> Result<ImageConfig> {
             .as_ref()
             .map(health::check_from_wire)
             .transpose()?,
+        shell: None,
+        on_build: Vec::new(),
     })
 }
 

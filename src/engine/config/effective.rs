@@ -303,6 +303,7 @@ mod tests {
                 interval: Some(Duration::from_secs(5)),
                 ..Healthcheck::default()
             }),
+            ..ImageConfig::default()
         }
     }
 

@@ -6,8 +6,8 @@ use std::path::Path;
 use orc_base::{Context, Error, Id, Kind, Result};
 use orc_host::container::{ContainerSpec, Mount, MountKind, MountPoint, Submounts};
 use orc_host::volume::VolumeSpec;
-use orc_image::oci::digest::Digest;
 use orc_runtime::spec::{self, Propagation};
+use orc_spec::digest::Digest;
 
 use crate::config::api_socket;
 use crate::config::effective::{Effective, mount_target};

@@ -4,16 +4,15 @@ use std::sync::Arc;
 
 use orc_base::{Context, Result};
 use orc_build::dockerfile::apply::apply_changes;
-use orc_host::archive::{ChangeKind, CommitSpec, PathChange};
+use orc_host::archive::{CommitSpec, PathChange};
 use orc_host::container::Mount;
-use orc_host::image::Healthcheck;
+use orc_host::image::ImageConfig;
 use orc_image::archive::commit::CommitOptions;
-use orc_image::oci::config::{self, ImageConfig};
-use orc_image::oci::digest::Digest;
-use orc_image::oci::reference::Reference;
-use orc_image::pack::changes::{self, Change};
+use orc_image::pack::changes;
 use orc_image::pack::leftovers::Leftovers;
 use orc_image::store::snapshot::Snapshot;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 use crate::config::etc_files::FILES;
 use crate::container::cell::Cell;
@@ -30,22 +29,10 @@ pub(crate) async fn changes(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Vec<Pa
     let (core, record) = (core.clone(), cell.record());
     blocking(move || {
         let snapshot = snapshot(&core, &record)?;
-        let found = changes::changes(&snapshot.upper, &leftovers(&snapshot)?)
-            .context(|| format!("compare container {} with its image", record.name))?;
-        Ok(found.iter().map(told).collect())
+        changes::changes(&snapshot.upper, &leftovers(&snapshot)?)
+            .context(|| format!("compare container {} with its image", record.name))
     })
     .await
-}
-
-fn told(change: &Change) -> PathChange {
-    PathChange {
-        kind: match change.kind {
-            changes::ChangeKind::Modified => ChangeKind::Modified,
-            changes::ChangeKind::Added => ChangeKind::Added,
-            changes::ChangeKind::Deleted => ChangeKind::Deleted,
-        },
-        path: format!("/{}", change.path.to_string_lossy()),
-    }
 }
 
 /// Makes an image of a container; its id. A running container is frozen meanwhile, if that is wanted;
@@ -137,7 +124,7 @@ fn config_of(record: &ContainerRecord, image: &ImageConfig) -> ImageConfig {
     let cmd = match (&spec.command, &spec.entrypoint) {
         (Some(command), _) => Some(command.clone()),
         (None, Some(_)) => None,
-        (None, None) => image.cmd.clone(),
+        (None, None) => image.command.clone(),
     };
     let stated = |dir: &String| !(dir == "/" && image.working_dir.is_empty());
     let mut volumes: Vec<String> = effective.volumes.iter().cloned().collect();
@@ -150,7 +137,7 @@ fn config_of(record: &ContainerRecord, image: &ImageConfig) -> ImageConfig {
     ImageConfig {
         env: effective.env.clone(),
         entrypoint,
-        cmd: cmd.filter(|words| !words.is_empty()),
+        command: cmd.filter(|words| !words.is_empty()),
         user: effective.user.clone(),
         working_dir: Some(effective.working_dir.clone())
             .filter(stated)
@@ -164,22 +151,11 @@ fn config_of(record: &ContainerRecord, image: &ImageConfig) -> ImageConfig {
         labels: effective.labels.clone(),
         stop_signal: spec.stop_signal.clone().or(image.stop_signal.clone()),
         healthcheck: match (&effective.healthcheck, &spec.healthcheck) {
-            (Some(check), _) | (None, Some(check)) => Some(healthcheck(check)),
+            (Some(check), _) | (None, Some(check)) => Some(check.clone()),
             (None, None) => image.healthcheck.clone(),
         },
         shell: image.shell.clone(),
         // Triggers are for the build that follows this image, which has been.
         on_build: Vec::new(),
-    }
-}
-
-fn healthcheck(check: &Healthcheck) -> config::Healthcheck {
-    config::Healthcheck {
-        test: check.test.clone(),
-        interval: check.interval,
-        timeout: check.timeout,
-        start_period: check.start_period,
-        start_interval: check.start_interval,
-        retries: check.retries,
     }
 }

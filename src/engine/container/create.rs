@@ -20,7 +20,6 @@ use crate::config::{limits, mounts, secret_files};
 use crate::container::cell::Cell;
 use crate::container::start::fill_volumes;
 use crate::core::{Core, blocking};
-use crate::image::images;
 use crate::network::endpoints;
 use crate::state::records::{ContainerRecord, FORMAT, StateRecord};
 use crate::stdio::log_config;
@@ -46,7 +45,7 @@ pub(crate) async fn create(
     let seat = seat.map(|name| core.sandboxes.enter(name)).transpose()?;
     let id = Id::random();
     let reservation = core.containers.reserve(name, &id)?;
-    let mut effective = effective(&id, &spec, &images::config(&image.config))?;
+    let mut effective = effective(&id, &spec, &image.config)?;
     if let Some(seat) = &seat {
         effective.hostname.clone_from(&seat.record.hostname);
     }

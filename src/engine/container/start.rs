@@ -10,10 +10,10 @@ use orc_base::failpoint::failpoint;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::{NamespaceMode, NetworkMode};
-use orc_image::oci::digest::Digest;
 use orc_net::model::{AttachRequest, Sandbox};
 use orc_runtime::capability;
 use orc_runtime::spec::{Mount, Namespace, Namespaces, Propagation, Rootfs, Submounts};
+use orc_spec::digest::Digest;
 
 use crate::config::api_socket::DOCKER_SOCKET;
 use crate::config::effective::mount_target;

@@ -1,25 +1,27 @@
-//! Images in the words of the door: a thin mapping to the image layer, with events.
+//! Image operations of the host API: calls into the image store, with events and progress streams.
 
 use std::sync::Arc;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
-use orc_base::{Error, Result};
+use futures_util::{TryStreamExt, stream};
+use orc_base::Result;
 use orc_build::dockerfile::apply::apply_changes;
 use orc_host::container::Mount;
 use orc_host::event::Subject;
-use orc_host::image::{self as host, Credentials, ImportSource, ImportTar, Removal};
+use orc_host::image::{
+    self as host, Credentials, ImageConfig, ImportSource, ImportTar, Progress, Removal,
+};
 use orc_host::stream::{Bytes, Stream};
 use orc_image::archive::import::ImportOptions;
 use orc_image::image::Image;
-use orc_image::oci::config::{self, ImageConfig};
-use orc_image::oci::digest::Digest;
-use orc_image::oci::reference::Reference;
-use orc_image::progress::{Phase, Progress, ProgressEvent};
+use orc_image::progress::ProgressSink;
 use orc_image::transfer::pull::PullOptions;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 use tokio::sync::mpsc;
-use tokio_util::io::{ReaderStream, StreamReader};
+use tokio_util::io::StreamReader;
 
 use crate::core::{Core, blocking};
+use crate::tar_stream::tar_stream;
 
 /// How many lines of progress wait for whoever reads them; more are dropped.
 const LINES: usize = 256;
@@ -30,14 +32,14 @@ pub(crate) fn pull(
     reference: &str,
     platform: Option<&str>,
     credentials: Option<Credentials>,
-) -> Result<Stream<host::Progress>> {
+) -> Result<Stream<Progress>> {
     let reference = Reference::parse(reference)?;
     let options = PullOptions {
         platform: platform
             .filter(|text| !text.is_empty())
             .map(str::parse)
             .transpose()?,
-        credentials: credentials.map(account),
+        credentials,
     };
     let (core, images) = (core.clone(), core.request_images());
     Ok(transfer(move |progress| async move {
@@ -59,16 +61,16 @@ pub(crate) fn push(
     core: &Arc<Core>,
     reference: &str,
     credentials: Option<Credentials>,
-) -> Result<Stream<host::Progress>> {
+) -> Result<Stream<Progress>> {
     let reference = Reference::parse(reference)?;
     let (core, images) = (core.clone(), core.request_images());
     Ok(transfer(move |progress| async move {
         let pushed = images
-            .push(&reference, credentials.map(account), progress.as_ref())
+            .push(&reference, credentials, progress.as_ref())
             .await?;
         say(&core, "push", &reference.familiar(), &reference.familiar());
         let tag = reference.version().to_owned();
-        Ok(vec![host::Progress::message(format!(
+        Ok(vec![Progress::message(format!(
             "{tag}: digest: {} size: {}",
             pushed.digest, pushed.size_bytes
         ))])
@@ -76,7 +78,7 @@ pub(crate) fn push(
 }
 
 /// Makes an image of a root file system.
-pub(crate) fn import(core: &Arc<Core>, source: ImportSource) -> Result<Stream<host::Progress>> {
+pub(crate) fn import(core: &Arc<Core>, source: ImportSource) -> Result<Stream<Progress>> {
     let reference = source
         .reference
         .as_deref()
@@ -107,11 +109,10 @@ pub(crate) fn import(core: &Arc<Core>, source: ImportSource) -> Result<Stream<ho
 }
 
 /// Takes images from an archive.
-pub(crate) fn load(core: &Arc<Core>, tar: Stream<Bytes>) -> Stream<host::Progress> {
+pub(crate) fn load(core: &Arc<Core>, tar: Stream<Bytes>) -> Stream<Progress> {
     let core = core.clone();
     transfer(move |progress| async move {
-        let progress = WithoutNames(progress.as_ref());
-        let loaded = core.images.load(reader(tar), &progress).await?;
+        let loaded = core.images.load(reader(tar), progress.as_ref()).await?;
         let mut lines = Vec::new();
         for item in loaded {
             let id = item.image.id;
@@ -121,9 +122,9 @@ pub(crate) fn load(core: &Arc<Core>, tar: Stream<Bytes>) -> Stream<host::Progres
                 Some(name) => format!("Loaded image: {name}"),
                 None => format!("Loaded image ID: {id}"),
             };
-            lines.push(host::Progress {
+            lines.push(Progress {
                 image: Some(id.to_string()),
-                ..host::Progress::message(text)
+                ..Progress::message(text)
             });
         }
         Ok(lines)
@@ -134,17 +135,7 @@ pub(crate) fn load(core: &Arc<Core>, tar: Stream<Bytes>) -> Stream<host::Progres
 pub(crate) async fn save(core: &Arc<Core>, names: &[String]) -> Result<Stream<Bytes>> {
     // Before the first byte, while an error still has a status of its own.
     let saving = core.images.prepare_save(names).await?;
-    let (theirs, ours) = tokio::io::duplex(256 << 10);
-    let (failure, failed) = tokio::sync::oneshot::channel();
-    tokio::spawn(async move {
-        if let Err(error) = saving.write(ours).await {
-            let _ = failure.send(error);
-        }
-    });
-    // The archive ends when its writer is gone; why it went is asked then.
-    let bytes = ReaderStream::with_capacity(theirs, 64 << 10).map_err(Error::from);
-    let end = stream::once(failed).filter_map(|failed| std::future::ready(failed.ok().map(Err)));
-    Ok(Box::pin(bytes.chain(end)))
+    Ok(tar_stream(|out| saving.write(out)))
 }
 
 /// Gives an image one more name.
@@ -168,19 +159,13 @@ pub(crate) async fn remove(core: &Arc<Core>, name: &str, force: bool) -> Result<
         inner.images.remove(&name, force, &in_use)
     })
     .await?;
-    Ok(removed
-        .into_iter()
-        .map(|removal| match removal {
-            orc_image::image::Removal::Untagged(name) => {
-                say(core, "untag", &name, &name);
-                Removal::Untagged(name)
-            }
-            orc_image::image::Removal::Deleted(digest) => {
-                say(core, "delete", digest.as_str(), digest.as_str());
-                Removal::Deleted(digest.to_string())
-            }
-        })
-        .collect())
+    for removal in &removed {
+        match removal {
+            Removal::Untagged(name) => say(core, "untag", name, name),
+            Removal::Deleted(id) => say(core, "delete", id, id),
+        }
+    }
+    Ok(removed)
 }
 
 /// The name of a container of an image.
@@ -228,56 +213,11 @@ fn present(core: &Core, image: Image) -> host::Image {
         architecture: image.architecture,
         variant: image.variant,
         os: image.os,
-        config: config(&image.config),
+        config: image.config,
         layers: image.layers.iter().map(Digest::to_string).collect(),
         layer_sizes: image.layer_sizes,
         author: image.author,
-        history: image
-            .history
-            .into_iter()
-            .map(|step| host::History {
-                created: step.created,
-                created_by: step.created_by,
-                comment: step.comment,
-                empty_layer: step.empty_layer,
-            })
-            .collect(),
-    }
-}
-
-/// An image's defaults in the words of the door.
-pub(crate) fn config(config: &ImageConfig) -> host::ImageConfig {
-    host::ImageConfig {
-        env: config.env.clone(),
-        entrypoint: config.entrypoint.clone(),
-        command: config.cmd.clone(),
-        user: config.user.clone(),
-        working_dir: config.working_dir.clone(),
-        exposed_ports: config.exposed_ports.clone(),
-        volumes: config.volumes.clone(),
-        labels: config.labels.clone().into_iter().collect(),
-        stop_signal: config.stop_signal.clone(),
-        healthcheck: config.healthcheck.as_ref().map(healthcheck),
-    }
-}
-
-fn healthcheck(check: &config::Healthcheck) -> host::Healthcheck {
-    host::Healthcheck {
-        test: check.test.clone(),
-        interval: check.interval,
-        timeout: check.timeout,
-        start_period: check.start_period,
-        start_interval: check.start_interval,
-        retries: check.retries,
-    }
-}
-
-pub(crate) fn account(credentials: Credentials) -> orc_image::credentials::Credentials {
-    orc_image::credentials::Credentials {
-        username: credentials.username,
-        password: credentials.password,
-        identity_token: credentials.identity_token,
-        registry_token: credentials.registry_token,
+        history: image.history,
     }
 }
 
@@ -285,10 +225,10 @@ pub(crate) fn reader(tar: Stream<Bytes>) -> impl tokio::io::AsyncRead + Send + U
     StreamReader::new(tar.map_err(|error| std::io::Error::other(error.to_string())))
 }
 
-fn made(image: &Image) -> host::Progress {
-    host::Progress {
+fn made(image: &Image) -> Progress {
+    Progress {
         image: Some(image.id.to_string()),
-        ..host::Progress::message(image.id.to_string())
+        ..Progress::message(image.id.to_string())
     }
 }
 
@@ -297,31 +237,18 @@ fn say(core: &Core, action: &str, id: &str, name: &str) {
 }
 
 /// Passes progress on to whoever reads; what does not fit is dropped, for it is only for people.
-struct Reporter(mpsc::Sender<Result<host::Progress>>);
+struct Reporter(mpsc::Sender<Result<Progress>>);
 
-impl Progress for Reporter {
-    fn report(&self, event: ProgressEvent) {
-        let _ = self.0.try_send(Ok(line(event)));
-    }
-}
-
-/// Leaves out the lines that name what was loaded: they come last, with the ids.
-struct WithoutNames<'a>(&'a dyn Progress);
-
-impl Progress for WithoutNames<'_> {
-    fn report(&self, event: ProgressEvent) {
-        let names =
-            matches!(&event.phase, Phase::Message(text) if text.starts_with("Loaded image"));
-        if !names {
-            self.0.report(event);
-        }
+impl ProgressSink for Reporter {
+    fn report(&self, event: Progress) {
+        let _ = self.0.try_send(Ok(event));
     }
 }
 
 /// Runs a transfer whose last lines, or error, come after its progress. It ends when nobody reads.
-fn transfer<W>(work: impl FnOnce(Arc<Reporter>) -> W + Send + 'static) -> Stream<host::Progress>
+fn transfer<W>(work: impl FnOnce(Arc<Reporter>) -> W + Send + 'static) -> Stream<Progress>
 where
-    W: Future<Output = Result<Vec<host::Progress>>> + Send + 'static,
+    W: Future<Output = Result<Vec<Progress>>> + Send + 'static,
 {
     let (lines, received) = mpsc::channel(LINES);
     tokio::spawn(async move {
@@ -343,29 +270,4 @@ where
     Box::pin(stream::unfold(received, |mut received| async move {
         received.recv().await.map(|line| (line, received))
     }))
-}
-
-/// Docker's words for progress.
-fn line(event: ProgressEvent) -> host::Progress {
-    let (status, bytes) = match event.phase {
-        Phase::Pulling => ("Pulling fs layer".into(), None),
-        Phase::Waiting => ("Waiting".into(), None),
-        Phase::Downloading { current, total } => ("Downloading".into(), Some((current, total))),
-        Phase::Verifying => ("Verifying Checksum".into(), None),
-        Phase::Extracting { current, total } => ("Extracting".into(), Some((current, total))),
-        Phase::PullComplete => ("Pull complete".into(), None),
-        Phase::AlreadyExists => ("Already exists".into(), None),
-        Phase::Preparing => ("Preparing".into(), None),
-        Phase::Pushing { current, total } => ("Pushing".into(), Some((current, total))),
-        Phase::Pushed => ("Pushed".into(), None),
-        Phase::LayerAlreadyExists => ("Layer already exists".into(), None),
-        Phase::Mounted(from) => (format!("Mounted from {from}"), None),
-        Phase::Message(text) => (text, None),
-    };
-    host::Progress {
-        layer: event.layer,
-        status,
-        bytes,
-        image: None,
-    }
 }

@@ -2,6 +2,5 @@
 
 pub(crate) mod images;
 pub(crate) mod layers;
-pub(crate) mod proxies;
 pub(crate) mod pulls;
 pub(crate) mod registries;

@@ -11,35 +11,20 @@ use std::sync::Arc;
 use orc_base::fs::Durability;
 use orc_base::{Kind, Result};
 use orc_host::storage::{CheckFinding, CheckOptions, CheckOutcome, CheckReport};
-use orc_image::store::check::{self as image, Outcome, User};
+use orc_image::store::check::User;
 
 use crate::core::{Core, blocking};
 
 /// Looks at everything.
 pub(crate) async fn check(core: &Arc<Core>, options: CheckOptions) -> Result<CheckReport> {
-    let users = users(core);
-    let report = core
-        .request_images()
-        .check(image::CheckOptions {
-            quick: options.quick,
-            repair: options.repair,
-            users,
-        })
-        .await?;
+    let mut report = core.request_images().check(options, users(core)).await?;
     let core = core.clone();
     blocking(move || {
-        let mut findings: Vec<_> = report.findings.into_iter().map(finding).collect();
-        findings.extend(containers(&core, options)?);
-        findings.extend(strays(&core, options)?);
-        findings.extend(records(&core, options)?);
-        Ok(CheckReport {
-            images: report.images,
-            blobs: report.blobs,
-            layers: report.layers,
-            containers: core.containers.all().len() as u64,
-            bytes: report.bytes,
-            findings,
-        })
+        report.findings.extend(containers(&core, options)?);
+        report.findings.extend(strays(&core, options)?);
+        report.findings.extend(records(&core, options)?);
+        report.containers = core.containers.all().len() as u64;
+        Ok(report)
     })
     .await
 }
@@ -56,39 +41,6 @@ fn users(core: &Core) -> Vec<User> {
         }
     };
     cells.iter().map(user).collect()
-}
-
-fn finding(found: image::Finding) -> CheckFinding {
-    let (outcome, note) = match found.outcome {
-        Outcome::Left(note) => (CheckOutcome::Left, note),
-        Outcome::Mended(note) => (CheckOutcome::Mended, note),
-        Outcome::Dropped(note) => (CheckOutcome::Dropped, note),
-    };
-    CheckFinding {
-        part: found.part.name().into(),
-        name: found.name,
-        problem: found.problem,
-        needed_by: found.images,
-        outcome,
-        note,
-    }
-}
-
-/// Something that nobody mends but people.
-fn left(
-    part: &str,
-    name: impl Into<String>,
-    problem: impl Into<String>,
-    note: &str,
-) -> CheckFinding {
-    CheckFinding {
-        part: part.into(),
-        name: name.into(),
-        problem: problem.into(),
-        needed_by: Vec::new(),
-        outcome: CheckOutcome::Left,
-        note: note.into(),
-    }
 }
 
 /// Whether each container has its records, its image and its root file system.
@@ -108,7 +60,7 @@ fn containers(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
         if let Some((path, error)) = core.store.container_problem(cell.id()) {
             let hint =
                 "run `orc system check --repair` to rewrite it from the daemon's in-memory copy";
-            let mut finding = left(
+            let mut finding = CheckFinding::new(
                 "record",
                 path.display().to_string(),
                 error.to_string(),
@@ -117,13 +69,12 @@ fn containers(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
             if options.repair {
                 core.store.save_container(&record)?;
                 cell.save(&core.store, Durability::Synced)?;
-                finding.outcome = CheckOutcome::Mended;
-                finding.note = "rewritten".into();
+                finding.resolve(CheckOutcome::Mended, "rewritten");
             }
             add(finding);
         }
         if !snapshots.contains(cell.id()) {
-            add(left(
+            add(CheckFinding::new(
                 "container",
                 cell.id().as_str(),
                 "root filesystem is missing",
@@ -133,7 +84,7 @@ fn containers(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
         if let Err(error) = core.images.find(&record.image_id)
             && error.kind() == Kind::NotFound
         {
-            add(left(
+            add(CheckFinding::new(
                 "container",
                 cell.id().as_str(),
                 format!("image is missing: {error}"),
@@ -156,7 +107,7 @@ fn strays(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
         let Some((path, error)) = core.store.container_problem(&id) else {
             continue;
         };
-        findings.push(left(
+        findings.push(CheckFinding::new(
             "record",
             path.display().to_string(),
             error.to_string(),
@@ -170,7 +121,7 @@ fn strays(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
         if known || unreadable.contains(&id) || dirs.container(&id).exists() {
             continue;
         }
-        let mut finding = left(
+        let mut finding = CheckFinding::new(
             "snapshot",
             id.as_str(),
             "not used by any container",
@@ -178,8 +129,7 @@ fn strays(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
         );
         if options.repair {
             core.images.remove_snapshot(&id)?;
-            finding.outcome = CheckOutcome::Dropped;
-            finding.note = "removed".into();
+            finding.resolve(CheckOutcome::Dropped, "removed");
         }
         findings.push(finding);
     }
@@ -191,15 +141,14 @@ fn records(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
     let mut findings = Vec::new();
     for (path, error) in core.store.other_problems()? {
         let hint = "it will be unusable after the daemon restarts: run `orc system check --repair` to rewrite it, if the daemon still has it in memory";
-        let mut finding = left(
+        let mut finding = CheckFinding::new(
             "record",
             path.display().to_string(),
             error.to_string(),
             hint,
         );
         if options.repair && (core.networks.rewrite(&path)? || core.volumes.rewrite(&path)?) {
-            finding.outcome = CheckOutcome::Mended;
-            finding.note = "rewritten".into();
+            finding.resolve(CheckOutcome::Mended, "rewritten");
         }
         findings.push(finding);
     }

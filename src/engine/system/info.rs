@@ -31,7 +31,7 @@ pub(crate) fn info(core: &Core) -> Info {
         memory_bytes: memory_bytes(),
         cgroup_version: cgroup_version(),
         data_root: core.store.dirs().data().display().to_string(),
-        proxies: core.masked_proxies(),
+        proxies: core.images.proxies().masked(),
         images: core.images.list().map_or(0, |images| images.len()),
         warnings: warnings(&core.machine)
             .into_iter()

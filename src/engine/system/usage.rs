@@ -5,11 +5,8 @@ use std::sync::Arc;
 
 use orc_base::{Id, Result};
 use orc_host::container::Mount;
-use orc_host::storage::{
-    CachePrune, CacheUsage, ContainerUsage, DiskUsage, ImageUsage, UsageOf, VolumeUsage,
-};
-use orc_image::store::cache_records::{self, CacheEntry, CacheFilter};
-use orc_image::store::footprint::Footprint;
+use orc_host::storage::{CachePrune, ContainerUsage, DiskUsage, UsageOf, VolumeUsage};
+use orc_image::store::cache_records::{self, CacheFilter};
 use orc_image::store::usage::Usage;
 
 use crate::core::{Core, blocking};
@@ -37,15 +34,15 @@ pub(crate) async fn disk_usage(core: &Arc<Core>, of: &UsageOf) -> Result<DiskUsa
         if of.images || of.build_cache {
             let cells = core.containers.all().into_iter();
             let used = cells.flat_map(|cell| used_by(&cell.record())).collect();
-            let footprint = core.images.footprint(&used)?;
+            let store = core.images.store().footprint(&used)?;
             if of.images {
-                usage.images = images(&footprint);
-                usage.images_bytes = footprint.images_bytes;
-                usage.images_unused_bytes = footprint.images_unused_bytes;
+                usage.images = store.images;
+                usage.images_bytes = store.images_bytes;
+                usage.images_unused_bytes = store.images_unused_bytes;
             }
             if of.build_cache {
-                usage.build_cache_bytes = footprint.cache_bytes;
-                usage.build_cache = footprint.cache.into_iter().map(cached).collect();
+                usage.build_cache_bytes = store.build_cache_bytes;
+                usage.build_cache = store.build_cache;
             }
         }
         if of.containers {
@@ -60,37 +57,6 @@ pub(crate) async fn disk_usage(core: &Arc<Core>, of: &UsageOf) -> Result<DiskUsa
         Ok(usage)
     })
     .await
-}
-
-fn images(footprint: &Footprint) -> Vec<ImageUsage> {
-    let images = footprint.images.iter();
-    images
-        .map(|image| ImageUsage {
-            id: image.id.to_string(),
-            bytes: image.bytes,
-            shared_bytes: image.shared_bytes,
-        })
-        .collect()
-}
-
-fn cached(entry: CacheEntry) -> CacheUsage {
-    let record = entry.record;
-    CacheUsage {
-        id: record.key.hex().to_owned(),
-        parents: record
-            .parents
-            .iter()
-            .map(|key| key.hex().to_owned())
-            .collect(),
-        kind: record.kind.name().into(),
-        description: record.description,
-        in_use: entry.in_use,
-        shared: entry.shared,
-        bytes: record.size_bytes,
-        created: record.created,
-        last_used: record.last_used,
-        uses: record.uses,
-    }
 }
 
 fn containers(core: &Core, only: &[Id]) -> Result<Vec<ContainerUsage>> {
@@ -155,7 +121,7 @@ pub(crate) async fn prune_build_cache(
     };
     let core = core.clone();
     blocking(move || {
-        let pruned = core.images.cache_prune(&prune)?;
+        let pruned = core.images.store().cache_prune(&prune)?;
         let keys = pruned.keys.iter().map(|key| key.hex().to_owned());
         Ok((keys.collect(), pruned.bytes))
     })

@@ -3,15 +3,13 @@
 use std::path::Path;
 
 use orc_base::{Context, Error, Result, Time};
+use orc_host::image::{History, ImageConfig};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 use crate::image::Image;
-use crate::oci::config::{ConfigFile, History, ImageConfig, MAX_CONFIG_BYTES, MAX_LAYERS};
-use crate::oci::digest::Digest;
-use crate::oci::manifest::{
-    DOCKER_LAYER_GZIP, Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest, OCI_CONFIG,
-    OCI_LAYER_GZIP,
-};
-use crate::oci::reference::Reference;
+use crate::oci::config::{self, ConfigFile, MAX_LAYERS};
+use crate::oci::manifest::{DOCKER_LAYER_GZIP, Descriptor, OCI_LAYER_GZIP};
 use crate::pack::blob::{self, LayerBlob};
 use crate::pack::layer::PackOptions;
 use crate::pack::leftovers::Leftovers;
@@ -43,17 +41,12 @@ pub(crate) fn commit(
     options: &CommitOptions,
     now: Time,
 ) -> Result<Image> {
-    options.config.check()?;
+    config::validate(&options.config)?;
     let store = ingest.store();
     let content = store.content();
     let (_, manifest) = store.find_manifest(parent.as_str())?;
-    let below = Document::parse(&content.read(&manifest, MAX_DOCUMENT_BYTES)?, &[])?;
-    let Document::Manifest(below) = below else {
-        return Err(Error::internal(
-            "expected an image manifest, found an index",
-        ));
-    };
-    let file = ConfigFile::parse(&content.read(&below.config.digest, MAX_CONFIG_BYTES)?)?;
+    let below = content.manifest(&manifest)?;
+    let file = content.config(&below.config.digest)?;
     if file.diff_ids.len() >= MAX_LAYERS {
         return Err(Error::exhausted(format!(
             "the image has {MAX_LAYERS} layers, the overlayfs maximum: export the container and import it to flatten it"
@@ -70,7 +63,14 @@ pub(crate) fn commit(
     let layers = store.layers();
     layers.unpack(&layer.diff_id, source, &Watch::default(), &mut |_| ())?;
     let file = describe(file, &layer, options, now);
-    keep(ingest, &file, below.layers, layer, options)
+    let blobs = below
+        .layers
+        .into_iter()
+        .map(in_oci_words)
+        .chain([layer.blob]);
+    let (image, manifest) = content.write_image(&file, blobs.collect())?;
+    let commit = Commit::new(&image.digest, &manifest, options.reference.as_ref());
+    store.commit(ingest, &commit)
 }
 
 fn describe(
@@ -92,44 +92,6 @@ fn describe(
         empty_layer: false,
     });
     file
-}
-
-fn keep(
-    ingest: &Ingest,
-    file: &ConfigFile,
-    below: Vec<Descriptor>,
-    layer: LayerBlob,
-    options: &CommitOptions,
-) -> Result<Image> {
-    let content = ingest.store().content();
-    let config = file.render()?;
-    let id = Digest::of(&config);
-    content.write_whole(&id, &config)?;
-    let descriptor = Descriptor {
-        media_type: OCI_CONFIG.into(),
-        digest: id.clone(),
-        size: config.len() as u64,
-        platform: None,
-    };
-    let layers: Vec<_> = below
-        .into_iter()
-        .map(in_oci_words)
-        .chain([layer.blob])
-        .collect();
-    let blobs: Vec<_> = layers.iter().map(|layer| layer.digest.clone()).collect();
-    let manifest = Manifest::new(descriptor, layers).to_bytes();
-    let digest = Digest::of(&manifest);
-    content.write_whole(&digest, &manifest)?;
-    ingest.store().commit(
-        ingest,
-        &Commit {
-            reference: options.reference.as_ref(),
-            target: None,
-            manifest: &digest,
-            config: &id,
-            blobs: &blobs,
-        },
-    )
 }
 
 /// The same bytes under the name that they have in an OCI manifest.

@@ -3,14 +3,14 @@
 use std::io::Read;
 
 use orc_base::{Context, Result, Time};
+use orc_host::image::{History, ImageConfig};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 use crate::archive::intake;
 use crate::image::Image;
-use crate::oci::config::{ConfigFile, History, ImageConfig};
-use crate::oci::digest::Digest;
-use crate::oci::manifest::{Descriptor, Manifest, OCI_CONFIG};
+use crate::oci::config::{self, ConfigFile};
 use crate::oci::platform::Platform;
-use crate::oci::reference::Reference;
 use crate::store::{Commit, Ingest};
 
 /// What to make of the archive.
@@ -32,11 +32,16 @@ pub(crate) fn import(
     now: Time,
 ) -> Result<Image> {
     // Before the archive is read: a typing error should not cost a gigabyte.
-    options.config.check()?;
+    config::validate(&options.config)?;
     let layer = intake::take(ingest, tar).context(|| "import the archive")?;
     let message = options.message.as_deref();
     let file = describe(options.config.clone(), layer.diff_id, message, now);
-    keep(ingest, &file, layer.blob, options.reference.as_ref())
+    let (image, manifest) = ingest
+        .store()
+        .content()
+        .write_image(&file, vec![layer.blob])?;
+    let commit = Commit::new(&image.digest, &manifest, options.reference.as_ref());
+    ingest.store().commit(ingest, &commit)
 }
 
 fn describe(config: ImageConfig, diff_id: Digest, message: Option<&str>, now: Time) -> ConfigFile {
@@ -55,36 +60,4 @@ fn describe(config: ImageConfig, diff_id: Digest, message: Option<&str>, now: Ti
             ..History::default()
         }],
     }
-}
-
-fn keep(
-    ingest: &Ingest,
-    file: &ConfigFile,
-    layer: Descriptor,
-    reference: Option<&Reference>,
-) -> Result<Image> {
-    let content = ingest.store().content();
-    let config = file.render()?;
-    let id = Digest::of(&config);
-    content.write_whole(&id, &config)?;
-    let descriptor = Descriptor {
-        media_type: OCI_CONFIG.into(),
-        digest: id.clone(),
-        size: config.len() as u64,
-        platform: None,
-    };
-    let blob = layer.digest.clone();
-    let manifest = Manifest::new(descriptor, vec![layer]).to_bytes();
-    let digest = Digest::of(&manifest);
-    content.write_whole(&digest, &manifest)?;
-    ingest.store().commit(
-        ingest,
-        &Commit {
-            reference,
-            target: None,
-            manifest: &digest,
-            config: &id,
-            blobs: &[blob],
-        },
-    )
 }

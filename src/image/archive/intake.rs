@@ -8,13 +8,11 @@ use std::io::{self, Read};
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use orc_base::{Context, Error, Result};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::oci::manifest::Descriptor;
 use crate::pack::compress::compress;
 use crate::store::Ingest;
-use crate::store::content::Content;
-use crate::store::partial::Incoming;
 use crate::unpack::compression::{Compression, MAGIC_BYTES};
 use crate::unpack::stream::{self, Watch, read_full};
 
@@ -71,18 +69,9 @@ fn keep(ingest: &Ingest, source: impl Read + Send, compression: Compression) -> 
         // When the keeper fails the reader only sees that nobody listens.
         let incoming = kept?;
         let diff_id = unpacked?.passed.digest;
-        let blob = finish(content, incoming, kept_as.media_type())?;
+        let (digest, size) = content.keep(incoming)?;
+        let blob = Descriptor::new(kept_as.media_type(), digest, size);
         Ok(Taken { blob, diff_id })
-    })
-}
-
-fn finish(content: &Content, incoming: Incoming, media_type: &str) -> Result<Descriptor> {
-    let (digest, size) = content.keep(incoming)?;
-    Ok(Descriptor {
-        media_type: media_type.into(),
-        digest,
-        size,
-        platform: None,
     })
 }
 

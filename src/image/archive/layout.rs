@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::oci::digest::Digest;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
+
 use crate::oci::manifest::Descriptor;
-use crate::oci::reference::Reference;
 
 pub(crate) const DOCKER_MANIFEST: &str = "manifest.json";
 pub(crate) const DOCKER_REPOSITORIES: &str = "repositories";

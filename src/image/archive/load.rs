@@ -9,23 +9,22 @@ use std::collections::HashMap;
 use std::io::{Read, Write};
 
 use orc_base::{Context, Error, Result};
+use orc_host::image::Progress;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 use crate::archive::layout::{
     Annotated, DOCKER_MANIFEST, DOCKER_REPOSITORIES, DockerImage, OCI_INDEX, OCI_LAYOUT,
 };
-use crate::archive::pipe::Reports;
 use crate::image::Image;
-use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::oci::digest::Digest;
 use crate::oci::manifest::{
-    self, Descriptor, Document, MAX_DEPTH, MAX_DOCUMENT_BYTES, MAX_ENTRIES, Manifest, OCI_CONFIG,
-    OCI_LAYER,
+    self, Descriptor, Document, MAX_DOCUMENT_BYTES, MAX_ENTRIES, Manifest, OCI_CONFIG, OCI_LAYER,
 };
-use crate::oci::platform::{self, Platform};
-use crate::oci::reference::Reference;
-use crate::progress::{Phase, ProgressEvent};
+use crate::oci::platform::Platform;
+use crate::progress::{EXTRACTING, Reports};
 use crate::store::content::Content;
 use crate::store::{Commit, Ingest};
+use crate::transfer::relay::Line;
 use crate::unpack::compression::{Compression, MAGIC_BYTES};
 use crate::unpack::entry::EntryKind;
 use crate::unpack::limits::Limits;
@@ -45,8 +44,6 @@ pub struct Loaded {
     pub reference: Option<Reference>,
     /// The image.
     pub image: Image,
-    /// The image that had the name before, and has lost it.
-    pub renamed: Option<Digest>,
 }
 
 /// Takes in all images of `tar`. Blocks.
@@ -225,16 +222,15 @@ impl Files {
 #[derive(Debug)]
 struct Described {
     names: Vec<Reference>,
-    manifest: Digest,
-    config: Digest,
-    layers: Vec<Descriptor>,
+    digest: Digest,
+    manifest: Manifest,
     diff_ids: Vec<Digest>,
 }
 
 impl Described {
     fn shown(&self) -> String {
         let name = self.names.first().map(Reference::familiar);
-        name.unwrap_or_else(|| self.config.short().into())
+        name.unwrap_or_else(|| self.manifest.config.digest.short().into())
     }
 }
 
@@ -261,8 +257,11 @@ fn from_index(content: &Content, bytes: &[u8]) -> Result<Vec<Described>> {
     for (position, descriptor) in index.manifests.iter().enumerate() {
         let name = names.manifests.get(position).and_then(|one| one.name());
         let name = name.map(tag).transpose()?;
-        let (digest, manifest) = descend(content, descriptor)?;
-        if let Some(image) = images.iter_mut().find(|image| image.manifest == digest) {
+        let (digest, manifest) = manifest::resolve(descriptor, &Platform::host(), |digest| {
+            let bytes = content.read(digest, MAX_DOCUMENT_BYTES);
+            bytes.context(|| format!("manifest {}", digest.short()))
+        })?;
+        if let Some(image) = images.iter_mut().find(|image| image.digest == digest) {
             image.names.extend(name);
             continue;
         }
@@ -270,31 +269,6 @@ fn from_index(content: &Content, bytes: &[u8]) -> Result<Vec<Described>> {
         images.push(described(content, digest, manifest, name)?);
     }
     Ok(images)
-}
-
-/// Goes through indexes to the manifest for this machine.
-fn descend(content: &Content, descriptor: &Descriptor) -> Result<(Digest, Manifest)> {
-    let mut descriptor = descriptor.clone();
-    for _ in 0..MAX_DEPTH {
-        let bytes = content
-            .read(&descriptor.digest, MAX_DOCUMENT_BYTES)
-            .context(|| format!("manifest {}", descriptor.digest.short()))?;
-        match Document::parse(&bytes, &[&descriptor.media_type])? {
-            Document::Manifest(manifest) => return Ok((descriptor.digest, manifest)),
-            Document::Index(index) => {
-                let offered: Vec<_> = index
-                    .manifests
-                    .iter()
-                    .map(|entry| entry.platform.clone())
-                    .collect();
-                let chosen = platform::choose(&Platform::host(), &offered)?;
-                descriptor = index.manifests[chosen].clone();
-            }
-        }
-    }
-    Err(Error::invalid(format!(
-        "image indexes are nested more than {MAX_DEPTH} levels deep"
-    )))
 }
 
 /// The images of Docker's own format, which has no manifests: they get new ones.
@@ -316,21 +290,9 @@ fn one_of_docker(content: &Content, files: &Files, image: &DockerImage) -> Resul
     let mut layers = Vec::new();
     for path in image.layers.iter().flatten() {
         let (digest, size) = files.blob(path)?.clone();
-        let media_type = media_type(content, &digest)?.into();
-        layers.push(Descriptor {
-            media_type,
-            digest,
-            size,
-            platform: None,
-        });
+        layers.push(Descriptor::new(media_type(content, &digest)?, digest, size));
     }
-    let config = Descriptor {
-        media_type: OCI_CONFIG.into(),
-        digest: config,
-        size,
-        platform: None,
-    };
-    let manifest = Manifest::new(config, layers);
+    let manifest = Manifest::new(Descriptor::new(OCI_CONFIG, config, size), layers);
     let bytes = manifest.to_bytes();
     let digest = Digest::of(&bytes);
     let mut described = described(content, digest.clone(), manifest, None)?;
@@ -363,9 +325,8 @@ fn described(
     manifest: Manifest,
     name: Option<Reference>,
 ) -> Result<Described> {
-    let id = manifest.config.digest;
-    let bytes = content.read(&id, MAX_CONFIG_BYTES)?;
-    let config = ConfigFile::parse(&bytes)?;
+    let id = &manifest.config.digest;
+    let config = content.config(id)?;
     if config.diff_ids.len() != manifest.layers.len() {
         return Err(Error::invalid(format!(
             "image {} has {} layers, but its config lists {}",
@@ -376,9 +337,8 @@ fn described(
     }
     Ok(Described {
         names: name.into_iter().collect(),
-        manifest: digest,
-        config: id,
-        layers: manifest.layers,
+        digest,
+        manifest,
         diff_ids: config.diff_ids,
     })
 }
@@ -397,14 +357,10 @@ fn tag(name: &str) -> Result<Reference> {
 fn unpack(ingest: &Ingest, image: &Described, reports: &Reports) -> Result<()> {
     let content = ingest.store().content();
     let layers = ingest.store().layers();
-    for (blob, diff_id) in image.layers.iter().zip(&image.diff_ids) {
-        let short = diff_id.short();
-        let report = |phase| {
-            // Nobody may be listening any more; the work itself notices that.
-            let _ = reports.send(ProgressEvent::layer(short, phase));
-        };
+    for (blob, diff_id) in image.manifest.layers.iter().zip(&image.diff_ids) {
+        let line = Line::new(diff_id.short(), reports);
         if layers.contains(diff_id) {
-            report(Phase::AlreadyExists);
+            line.phase("Already exists");
             continue;
         }
         let total = content.size(&blob.digest)?;
@@ -412,61 +368,42 @@ fn unpack(ingest: &Ingest, image: &Described, reports: &Reports) -> Result<()> {
         let mut progress = |current: u64| {
             if current == total || current - last >= total / 50 {
                 last = current;
-                report(Phase::Extracting { current, total });
+                line.send(EXTRACTING, Some((current, total)));
             }
         };
         let source = content.open_blob(&blob.digest)?;
         layers
             .unpack(diff_id, source, &Watch::default(), &mut progress)
             .context(|| format!("layer {}", blob.digest.short()))?;
-        report(Phase::PullComplete);
+        line.phase("Pull complete");
     }
     Ok(())
 }
 
 fn commit(ingest: &Ingest, image: &Described, reports: &Reports) -> Result<Vec<Loaded>> {
     let store = ingest.store();
-    let say = |text: String| {
-        // As above.
-        let _ = reports.send(ProgressEvent::message(text));
-    };
-    let blobs: Vec<_> = image
-        .layers
-        .iter()
-        .map(|layer| layer.digest.clone())
-        .collect();
-    let names: Vec<_> = match image.names.is_empty() {
-        true => vec![None],
-        false => image.names.iter().map(Some).collect(),
+    let names: Vec<_> = if image.names.is_empty() {
+        vec![None]
+    } else {
+        image.names.iter().map(Some).collect()
     };
     let mut loaded = Vec::new();
     for reference in names {
         let before = reference.and_then(|name| store.tagged(name));
-        let renamed = before.filter(|id| *id != image.config);
         let made = store.commit(
             ingest,
-            &Commit {
-                reference,
-                target: None,
-                manifest: &image.manifest,
-                config: &image.config,
-                blobs: &blobs,
-            },
+            &Commit::new(&image.digest, &image.manifest, reference),
         )?;
-        if let (Some(name), Some(old)) = (reference, &renamed) {
-            say(format!(
+        if let (Some(name), Some(old)) = (reference, before.filter(|id| *id != made.id)) {
+            // The client may have disconnected.
+            let _ = reports.send(Progress::message(format!(
                 "The image {} already exists, renaming the old one with ID {old} to empty string",
                 name.familiar()
-            ));
+            )));
         }
-        say(match reference {
-            Some(name) => format!("Loaded image: {}", name.familiar()),
-            None => format!("Loaded image ID: {}", made.id),
-        });
         loaded.push(Loaded {
             reference: reference.cloned(),
             image: made,
-            renamed,
         });
     }
     Ok(loaded)

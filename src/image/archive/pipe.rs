@@ -11,14 +11,11 @@ use tokio::sync::mpsc;
 
 use orc_base::{Context, Error, Kind, Result};
 
-use crate::progress::{Progress, ProgressEvent};
+use crate::progress::{ProgressSink, Reports};
 use crate::unpack::stream;
 
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_IN_FLIGHT: usize = 4;
-
-/// Takes progress from a working thread.
-pub(crate) type Reports = mpsc::UnboundedSender<ProgressEvent>;
 
 enum Item {
     Bytes(Bytes),
@@ -37,7 +34,7 @@ pub async fn blocking<T: Send + 'static>(
 /// Runs `work` on a thread with what `source` gives, and reports what it sends.
 pub async fn feed<T: Send + 'static>(
     source: impl AsyncRead + Unpin,
-    progress: &dyn Progress,
+    progress: &dyn ProgressSink,
     work: impl FnOnce(PipeReader, Reports) -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let (items, queue) = mpsc::channel(CHUNKS_IN_FLIGHT);
@@ -113,13 +110,10 @@ impl Read for PipeReader {
 /// Runs `work` on a thread and sends what it writes to `out`.
 pub(crate) async fn drain(
     mut out: impl AsyncWrite + Unpin,
-    work: impl FnOnce(PipeWriter) -> Result<()> + Send + 'static,
+    work: impl FnOnce(ChunkWriter) -> Result<()> + Send + 'static,
 ) -> Result<()> {
     let (items, mut queue) = mpsc::channel::<Bytes>(CHUNKS_IN_FLIGHT);
-    let writer = PipeWriter {
-        items,
-        buffer: BytesMut::with_capacity(CHUNK_BYTES),
-    };
+    let writer = ChunkWriter::new(move |chunk| items.blocking_send(chunk).is_ok());
     let work = tokio::spawn(blocking(move || work(writer)));
     let copied = async {
         while let Some(bytes) = queue.recv().await {
@@ -137,37 +131,38 @@ pub(crate) async fn drain(
     worked
 }
 
-/// The working thread's end of [`drain`].
-pub(crate) struct PipeWriter {
-    items: mpsc::Sender<Bytes>,
+/// Collects writes into large chunks for another thread. The last chunk is sent by `flush`.
+pub(crate) struct ChunkWriter {
+    /// Returns false when the receiver is gone.
+    sink: Box<dyn FnMut(Bytes) -> bool + Send>,
     buffer: BytesMut,
 }
 
-impl PipeWriter {
-    fn send(&mut self) -> io::Result<()> {
-        if self.buffer.is_empty() {
-            return Ok(());
+impl ChunkWriter {
+    pub(crate) fn new(sink: impl FnMut(Bytes) -> bool + Send + 'static) -> Self {
+        Self {
+            sink: Box::new(sink),
+            buffer: BytesMut::with_capacity(CHUNK_BYTES),
         }
-        let bytes = self.buffer.split().freeze();
-        self.buffer.reserve(CHUNK_BYTES);
-        self.items
-            .blocking_send(bytes)
-            .map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
-impl Write for PipeWriter {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let count = bytes.len().min(CHUNK_BYTES - self.buffer.len());
         self.buffer.extend_from_slice(&bytes[..count]);
         if self.buffer.len() == CHUNK_BYTES {
-            self.send()?;
+            self.flush()?;
         }
         Ok(count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.send()
+        if !self.buffer.is_empty() && !(self.sink)(self.buffer.split().freeze()) {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        self.buffer.reserve(CHUNK_BYTES);
+        Ok(())
     }
 }
 

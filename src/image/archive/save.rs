@@ -11,16 +11,16 @@ use std::io::{self, Read, Write};
 use tokio::io::AsyncWrite;
 
 use orc_base::{Context, Error, Kind, Result};
+use orc_spec::digest::{Digest, Hasher};
+use orc_spec::reference::Reference;
 
 use crate::archive::layout::{
     self, DOCKER_MANIFEST, DOCKER_REPOSITORIES, DockerImage, Index, Named, OCI_INDEX, OCI_LAYOUT,
     OCI_LAYOUT_TEXT, Repositories, annotations, blob_path,
 };
 use crate::archive::pipe;
-use crate::oci::digest::{Digest, Hasher};
 use crate::oci::manifest::{self, Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest};
 use crate::oci::platform::Platform;
-use crate::oci::reference::Reference;
 use crate::store::content::Content;
 use crate::store::{Ingest, Store};
 

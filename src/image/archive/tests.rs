@@ -9,15 +9,15 @@ use serde_json::json;
 
 use orc_base::fs::Durability;
 use orc_base::{Kind, Result};
+use orc_host::image::{ImageConfig, Progress};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 use crate::archive::import::ImportOptions;
 use crate::archive::load::Loaded;
 use crate::image::Image;
 use crate::images::Images;
-use crate::oci::config::ImageConfig;
-use crate::oci::digest::Digest;
-use crate::oci::reference::Reference;
-use crate::progress::{Phase, Progress, ProgressEvent, Silent};
+use crate::progress::{ProgressSink, Silent};
 use crate::registry::config::RegistryConfig;
 use crate::testing::{Tape, bzip2, gzip, tape, xz};
 use crate::unpack::entry::EntryKind;
@@ -42,7 +42,7 @@ fn named(name: &str, cmd: &[&str]) -> ImportOptions {
     ImportOptions {
         reference: Some(Reference::parse(name).unwrap()),
         config: ImageConfig {
-            cmd: (!cmd.is_empty()).then(|| cmd.iter().map(|word| (*word).into()).collect()),
+            command: (!cmd.is_empty()).then(|| cmd.iter().map(|word| (*word).into()).collect()),
             ..ImageConfig::default()
         },
         message: None,
@@ -156,7 +156,7 @@ async fn a_root_file_system_becomes_an_image() {
     let mut options = named("app:1", &["sh"]);
     options.config.env = vec!["A=b".into()];
     let image = bench.images.import(&rootfs()[..], options).await.unwrap();
-    assert_eq!(image.config.cmd.as_deref().unwrap(), ["sh"]);
+    assert_eq!(image.config.command.as_deref().unwrap(), ["sh"]);
     assert_eq!(image.config.env, ["A=b"]);
     assert_eq!(image.history[0].comment, "Imported from -");
     assert_eq!((image.os.as_str(), image.size_bytes), ("linux", 2));
@@ -344,10 +344,10 @@ async fn an_archive_without_names_loads_by_id() {
 async fn a_name_that_moves_is_said() {
     #[derive(Default)]
     struct Heard(std::sync::Mutex<Vec<String>>);
-    impl Progress for Heard {
-        fn report(&self, event: ProgressEvent) {
-            if let Phase::Message(text) = event.phase {
-                self.0.lock().unwrap().push(text);
+    impl ProgressSink for Heard {
+        fn report(&self, event: Progress) {
+            if event.layer.is_none() {
+                self.0.lock().unwrap().push(event.status);
             }
         }
     }
@@ -356,16 +356,13 @@ async fn a_name_that_moves_is_said() {
     let heard = Heard::default();
     let archive = old_docker(&["app:1"]).end();
     let loaded = bench.images.load(&archive[..], &heard).await.unwrap();
-    assert_eq!(loaded[0].renamed.as_ref(), Some(&old.id));
+    assert_ne!(loaded[0].image.id, old.id);
     assert_eq!(
         *heard.0.lock().unwrap(),
-        [
-            format!(
-                "The image app:1 already exists, renaming the old one with ID {} to empty string",
-                old.id
-            ),
-            "Loaded image: app:1".into(),
-        ]
+        [format!(
+            "The image app:1 already exists, renaming the old one with ID {} to empty string",
+            old.id
+        ),]
     );
     assert!(
         bench
@@ -375,8 +372,12 @@ async fn a_name_that_moves_is_said() {
             .references
             .is_empty()
     );
-    let again = bench.load(&archive).await.unwrap();
-    assert_eq!(again[0].renamed, None);
+    bench.images.load(&archive[..], &heard).await.unwrap();
+    assert_eq!(
+        heard.0.lock().unwrap().len(),
+        1,
+        "the tag does not move again"
+    );
 }
 
 #[tokio::test]
@@ -594,10 +595,10 @@ async fn web(head: &'static str, body: Vec<u8>) -> String {
 
 /// Remembers what was reported.
 #[derive(Default)]
-struct Recorder(std::sync::Mutex<Vec<ProgressEvent>>);
+struct Recorder(std::sync::Mutex<Vec<Progress>>);
 
-impl Progress for Recorder {
-    fn report(&self, event: ProgressEvent) {
+impl ProgressSink for Recorder {
+    fn report(&self, event: Progress) {
         self.0.lock().unwrap().push(event);
     }
 }
@@ -614,12 +615,12 @@ async fn an_address_is_imported() {
         .images
         .import_url(&url, named("web:1", &["x"]), &recorder);
     let image = imported.await.unwrap();
-    assert_eq!(image.config.cmd.as_deref(), Some(&["x".to_owned()][..]));
+    assert_eq!(image.config.command.as_deref(), Some(&["x".to_owned()][..]));
     let comment = &image.history[0].comment;
     assert!(comment.starts_with("Imported from http://"), "{comment}");
     assert!(!comment.contains("secret"), "{comment}");
     let events = recorder.0.into_inner().unwrap();
-    let told = |event: &ProgressEvent| matches!(event.phase, Phase::Downloading { current, .. } if current > 1 << 20);
+    let told = |event: &Progress| event.status == "Downloading" && event.bytes.unwrap().0 > 1 << 20;
     assert!(events.iter().any(told), "{events:?}");
 
     let files = bench.files();

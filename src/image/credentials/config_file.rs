@@ -15,11 +15,11 @@ use serde_json::{Map, Value, json};
 
 use orc_base::fs::Durability;
 use orc_base::{Context, Error, Kind, Result, fs};
+use orc_host::image::Credentials;
+use orc_spec::reference::DEFAULT_REGISTRY;
 
-use crate::credentials::Credentials;
 use crate::credentials::helper;
 use crate::credentials::helper_path::Program;
-use crate::oci::reference::DEFAULT_REGISTRY;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The key Docker Hub's account has in `config.json` since the days of its first API.

@@ -13,9 +13,10 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use orc_base::{Context, Error, Result};
+use orc_host::image::Credentials;
 
-use crate::credentials::Credentials;
 use crate::credentials::helper_path::Program;
+use crate::credentials::secrets;
 use crate::registry::refusal::clean;
 
 const MAX_HELPER_BYTES: u64 = 64 << 10;
@@ -72,7 +73,7 @@ pub(crate) async fn store(
         program,
         "store",
         question.to_string().as_bytes(),
-        &credentials.secrets(),
+        &secrets(credentials),
     )
     .await
     .map(drop)

@@ -5,13 +5,12 @@
 //! and what could never run (a NUL in a word, more layers than the kernel stacks) is refused here.
 //! The digest of these bytes is the id of the image, so they are kept as they came.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
 use orc_base::{Error, Result, Time};
+use orc_host::image::{Healthcheck, History, ImageConfig};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::oci::go_json::{self, Duplicates};
+use crate::oci::platform::Platform;
 
 /// The most bytes a config may have.
 pub const MAX_CONFIG_BYTES: u64 = 8 << 20;
@@ -21,67 +20,6 @@ const MAX_HISTORY: usize = 10_000;
 const MAX_WORDS: usize = 100_000;
 /// The most characters of serde's words that a message repeats.
 const MAX_MESSAGE: usize = 200;
-
-/// How a container of the image starts when nobody says otherwise.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ImageConfig {
-    /// `NAME=value` each.
-    pub env: Vec<String>,
-    /// The program and its first arguments.
-    pub entrypoint: Option<Vec<String>>,
-    /// The program, or the arguments that follow the entrypoint.
-    pub cmd: Option<Vec<String>>,
-    /// `user`, `uid`, `user:group` or `uid:gid`; root when empty.
-    pub user: String,
-    /// Where it starts; `/` when empty.
-    pub working_dir: String,
-    /// `80/tcp` each, in order.
-    pub exposed_ports: Vec<String>,
-    /// Paths that get a volume of their own, in order.
-    pub volumes: Vec<String>,
-    /// Names and values for people and tools; they never steer the engine.
-    pub labels: BTreeMap<String, String>,
-    /// What stops it, such as `SIGQUIT`.
-    pub stop_signal: Option<String>,
-    /// How to ask whether it is well.
-    pub healthcheck: Option<Healthcheck>,
-    /// The shell of the shell forms.
-    pub shell: Option<Vec<String>>,
-    /// Instructions for a build on top of this image.
-    pub on_build: Vec<String>,
-}
-
-/// How to ask a container whether it is well; none of the times means the engine's default.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Healthcheck {
-    /// `["NONE"]`, `["CMD", …]`, `["CMD-SHELL", "…"]`, or empty to inherit.
-    pub test: Vec<String>,
-    /// Between two questions.
-    pub interval: Option<Duration>,
-    /// How long an answer may take.
-    pub timeout: Option<Duration>,
-    /// How long failures do not count after the start.
-    pub start_period: Option<Duration>,
-    /// Between two questions during the start period.
-    pub start_interval: Option<Duration>,
-    /// How many failures in a row make it unhealthy.
-    pub retries: Option<u32>,
-}
-
-/// One line of `history`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct History {
-    /// When it was made.
-    pub created: Option<Time>,
-    /// Who made it.
-    pub author: String,
-    /// The instruction that made it.
-    pub created_by: String,
-    /// What its maker said about it.
-    pub comment: String,
-    /// Whether it changed the config only.
-    pub empty_layer: bool,
-}
 
 /// All that a config says.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -124,6 +62,11 @@ impl ConfigFile {
         Ok(serde_json::to_vec(&wire::File::from_config(self))?)
     }
 
+    /// The platform that the image was built for.
+    pub fn platform(&self) -> Platform {
+        Platform::new(&self.os, &self.architecture, &self.variant)
+    }
+
     fn check(&self) -> Result<()> {
         if self.diff_ids.len() > MAX_LAYERS {
             return Err(Error::exhausted(format!(
@@ -136,7 +79,7 @@ impl ConfigFile {
                 "the image config has more than {MAX_HISTORY} history entries"
             )));
         }
-        self.config.check()
+        validate(&self.config)
     }
 }
 
@@ -154,32 +97,34 @@ fn not_valid(error: &serde_json::Error) -> Error {
     Error::invalid(format!("invalid image config: {shown}"))
 }
 
-impl ImageConfig {
-    /// Refuses what no process could be started with.
-    pub fn check(&self) -> Result<()> {
-        let lists = [Some(&self.env), self.entrypoint.as_ref(), self.cmd.as_ref()];
-        let more = [
-            Some(&self.volumes),
-            self.shell.as_ref(),
-            Some(&self.on_build),
-        ];
-        let words = || lists.into_iter().chain(more).flatten().flatten();
-        let texts = words().chain([&self.user, &self.working_dir]);
-        if words().count() > MAX_WORDS {
-            return Err(Error::exhausted(format!(
-                "the image config has more than {MAX_WORDS} entries in Env, Entrypoint, Cmd, Volumes, Shell and OnBuild combined"
+/// Refuses what no process could be started with.
+pub fn validate(config: &ImageConfig) -> Result<()> {
+    let lists = [
+        Some(&config.env),
+        config.entrypoint.as_ref(),
+        config.command.as_ref(),
+    ];
+    let more = [
+        Some(&config.volumes),
+        config.shell.as_ref(),
+        Some(&config.on_build),
+    ];
+    let words = || lists.into_iter().chain(more).flatten().flatten();
+    let texts = words().chain([&config.user, &config.working_dir]);
+    if words().count() > MAX_WORDS {
+        return Err(Error::exhausted(format!(
+            "the image config has more than {MAX_WORDS} entries in Env, Entrypoint, Cmd, Volumes, Shell and OnBuild combined"
+        )));
+    }
+    for text in texts {
+        if text.contains('\0') {
+            return Err(Error::invalid(format!(
+                "the image config has a NUL byte in `{}`",
+                text.escape_default().take(80).collect::<String>()
             )));
         }
-        for text in texts {
-            if text.contains('\0') {
-                return Err(Error::invalid(format!(
-                    "the image config has a NUL byte in `{}`",
-                    text.escape_default().take(80).collect::<String>()
-                )));
-            }
-        }
-        Ok(())
     }
+    Ok(())
 }
 
 /// The JSON as it is written. Times, numbers and lists are as lenient as Docker's.
@@ -192,8 +137,8 @@ mod wire {
     use orc_base::{Error, Time};
 
     use super::{ConfigFile, Healthcheck, History, ImageConfig};
-    use crate::oci::digest::Digest;
     use crate::oci::go_json::string_or_array;
+    use orc_spec::digest::Digest;
 
     type Set = Option<BTreeMap<String, Empty>>;
 
@@ -356,7 +301,7 @@ mod wire {
             ImageConfig {
                 env,
                 entrypoint: self.entrypoint.filter(|words| !words.is_empty()),
-                cmd: self.cmd.filter(|words| !words.is_empty()),
+                command: self.cmd.filter(|words| !words.is_empty()),
                 user: self.user.unwrap_or_default(),
                 working_dir: self.working_dir.unwrap_or_default(),
                 exposed_ports: self.exposed_ports.unwrap_or_default().into_keys().collect(),
@@ -386,7 +331,7 @@ mod wire {
                 exposed_ports: set(&config.exposed_ports),
                 env: list(&config.env),
                 entrypoint: config.entrypoint.clone(),
-                cmd: config.cmd.clone(),
+                cmd: config.command.clone(),
                 healthcheck: config.healthcheck.as_ref().map(Health::from_healthcheck),
                 volumes: set(&config.volumes),
                 working_dir: text(&config.working_dir),
@@ -478,6 +423,8 @@ mod wire {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const REAL: &str = r#"{
@@ -497,7 +444,7 @@ mod tests {
     fn reads_what_docker_writes_and_writes_it_back() {
         let file = ConfigFile::parse(REAL.as_bytes()).unwrap();
         assert_eq!(file.config.exposed_ports, ["53/udp", "80/tcp"]);
-        assert_eq!(file.config.cmd.as_deref().unwrap(), ["a", "b"]);
+        assert_eq!(file.config.command.as_deref().unwrap(), ["a", "b"]);
         assert_eq!(file.config.labels["k"], "v");
         assert_eq!(file.created.unwrap().to_string(), "2026-01-02T03:04:05.6Z");
         let health = file.config.healthcheck.as_ref().unwrap();
@@ -569,9 +516,9 @@ mod tests {
         ] {
             assert_eq!(parse(text.as_bytes()).user, "100", "{text}");
         }
-        assert_eq!(parse(br#"{"Cmd":"a b"}"#).cmd.unwrap(), ["a b"]);
-        assert_eq!(parse(br#"{"Cmd":["a",null]}"#).cmd.unwrap(), ["a", ""]);
-        assert_eq!(parse(br#"{"Cmd":["a"],"cmd":null}"#).cmd, None);
+        assert_eq!(parse(br#"{"Cmd":"a b"}"#).command.unwrap(), ["a b"]);
+        assert_eq!(parse(br#"{"Cmd":["a",null]}"#).command.unwrap(), ["a", ""]);
+        assert_eq!(parse(br#"{"Cmd":["a"],"cmd":null}"#).command, None);
         assert_eq!(parse(b"{\"env\":[\"\",\"A=\xff\"]}").env, ["A=\u{fffd}"]);
         let labels = parse(br#"{"labels":{"a":"1","A":null}}"#).labels;
         assert_eq!(Vec::from_iter(labels.values()), ["", "1"]);

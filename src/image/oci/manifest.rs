@@ -9,11 +9,11 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use orc_base::{Error, Result};
+use orc_spec::digest::Digest;
 
 use crate::oci::config::MAX_CONFIG_BYTES;
-use crate::oci::digest::Digest;
 use crate::oci::go_json::{self, Duplicates};
-use crate::oci::platform::Platform;
+use crate::oci::platform::{self, Platform};
 
 /// The most bytes of a manifest or an index.
 pub const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
@@ -88,6 +88,23 @@ pub struct Descriptor {
     pub platform: Option<Platform>,
 }
 
+impl Descriptor {
+    /// A descriptor without a platform.
+    pub fn new(media_type: &str, digest: Digest, size: u64) -> Self {
+        Self {
+            media_type: media_type.into(),
+            digest,
+            size,
+            platform: None,
+        }
+    }
+
+    /// The descriptor of `bytes`, with their SHA-256 digest.
+    pub fn of(media_type: &str, bytes: &[u8]) -> Self {
+        Self::new(media_type, Digest::of(bytes), bytes.len() as u64)
+    }
+}
+
 /// One image: a config and the layers from the bottom up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -125,6 +142,32 @@ pub struct Index {
     pub media_type: String,
     /// Manifests, or more indexes.
     pub manifests: Vec<Descriptor>,
+}
+
+impl Index {
+    /// The entry that is the best match for `wanted`.
+    pub fn select(&self, wanted: &Platform) -> Result<&Descriptor> {
+        let offered = self.manifests.iter().map(|entry| entry.platform.clone());
+        Ok(&self.manifests[platform::choose(wanted, &offered.collect::<Vec<_>>())?])
+    }
+}
+
+/// Follows indexes from `root` to the image manifest for `wanted`. `read` returns a verified blob.
+pub fn resolve(
+    root: &Descriptor,
+    wanted: &Platform,
+    read: impl Fn(&Digest) -> Result<Vec<u8>>,
+) -> Result<(Digest, Manifest)> {
+    let mut entry = root.clone();
+    for _ in 0..MAX_DEPTH {
+        match Document::parse(&read(&entry.digest)?, &[&entry.media_type])? {
+            Document::Manifest(manifest) => return Ok((entry.digest, manifest)),
+            Document::Index(index) => entry = index.select(wanted)?.clone(),
+        }
+    }
+    Err(Error::invalid(format!(
+        "image indexes are nested more than {MAX_DEPTH} levels deep"
+    )))
 }
 
 /// What a name can lead to.

@@ -5,4 +5,4 @@ pub(crate) mod go_json;
 pub mod manifest;
 pub mod platform;
 
-pub use orc_spec::{digest, reference};
+pub use orc_spec::reference;

@@ -1,14 +1,15 @@
 //! A layer's blob from an upper directory in one pass: packed here, hashed on a second thread,
 //! compressed and kept on a third. Memory stays at a few chunks whatever the layer holds.
 
-use std::io::{self, Write};
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, sync_channel};
+
+use bytes::Bytes;
 
 use orc_base::{Context, Error, Result};
+use orc_spec::digest::{Digest, Hasher};
 
-use crate::oci::digest::{Digest, Hasher};
+use crate::archive::pipe::ChunkWriter;
 use crate::oci::manifest::Descriptor;
 use crate::pack::compress::compress;
 use crate::pack::layer::{self, PackOptions, Packed};
@@ -16,7 +17,6 @@ use crate::pack::leftovers::Leftovers;
 use crate::store::content::Content;
 use crate::unpack::compression::Compression;
 
-const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_IN_FLIGHT: usize = 6;
 
 /// A layer that is in the content store now.
@@ -51,16 +51,15 @@ pub fn blob_without(
 ) -> Result<LayerBlob> {
     let incoming = content.incoming()?;
     let (to_hash, hashed) = sync_channel(CHUNKS_IN_FLIGHT);
-    let (to_keep, kept) = sync_channel(CHUNKS_IN_FLIGHT);
+    let (to_keep, kept) = sync_channel::<Bytes>(CHUNKS_IN_FLIGHT);
     let (packed, diff_id, incoming) = std::thread::scope(|scope| {
         let hash = spawn(scope, "pack-hash", move || Ok(hash(&hashed)))?;
         let keep = spawn(scope, "pack-keep", move || {
             compress(kept, incoming, compression)
         })?;
-        let mut fork = Fork {
-            buffer: Vec::with_capacity(CHUNK_BYTES),
-            outs: [to_hash, to_keep],
-        };
+        let mut fork = ChunkWriter::new(move |chunk| {
+            to_hash.send(chunk.clone()).is_ok() && to_keep.send(chunk).is_ok()
+        });
         let packed = layer::layer_without(upper, &mut fork, options, leftovers);
         drop(fork);
         // When the keeper fails the packer only sees that nobody listens.
@@ -71,12 +70,7 @@ pub fn blob_without(
     let (digest, size) = content.keep(incoming)?;
     Ok(LayerBlob {
         diff_id,
-        blob: Descriptor {
-            media_type: compression.media_type().into(),
-            digest,
-            size,
-            platform: None,
-        },
+        blob: Descriptor::new(compression.media_type(), digest, size),
         packed,
     })
 }
@@ -99,46 +93,10 @@ fn join<T>(work: Work<'_, T>) -> Result<T> {
         .map_err(|_| Error::internal("a layer export thread panicked"))?
 }
 
-fn hash(chunks: &Receiver<Arc<Vec<u8>>>) -> Digest {
+fn hash(chunks: &Receiver<Bytes>) -> Digest {
     let mut hasher = Hasher::sha256();
     for chunk in chunks {
         hasher.update(&chunk);
     }
     hasher.finish()
-}
-
-/// Gives what is written to both threads, in chunks that they share.
-struct Fork {
-    buffer: Vec<u8>,
-    outs: [SyncSender<Arc<Vec<u8>>>; 2],
-}
-
-impl Fork {
-    fn send(&mut self) -> io::Result<()> {
-        if self.buffer.is_empty() {
-            return Ok(());
-        }
-        let next = Vec::with_capacity(CHUNK_BYTES);
-        let chunk = Arc::new(std::mem::replace(&mut self.buffer, next));
-        for out in &self.outs {
-            out.send(chunk.clone())
-                .map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
-        }
-        Ok(())
-    }
-}
-
-impl Write for Fork {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = bytes.len().min(CHUNK_BYTES - self.buffer.len());
-        self.buffer.extend_from_slice(&bytes[..count]);
-        if self.buffer.len() == CHUNK_BYTES {
-            self.send()?;
-        }
-        Ok(count)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.send()
-    }
 }

@@ -4,72 +4,54 @@
 //! directory is compared with what is below, and only what differs is told. A directory is told when
 //! it differs itself or something in it does, as Docker tells it.
 
-use std::collections::BTreeSet;
-use std::ffi::OsStr;
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use orc_base::Result;
+use orc_host::archive::{ChangeKind, PathChange};
 use orc_linux::root::Root;
 
 use crate::pack::layer::{is_opaque, is_whiteout, open};
 use crate::pack::leftovers::{self, Leftovers};
 use crate::pack::walk::{self, Met, Next, Visitor};
 
-/// How something differs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ChangeKind {
-    /// It was there before, and is another.
-    Modified,
-    /// It was not there.
-    Added,
-    /// It was there.
-    Deleted,
-}
-
-/// One difference.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
-    /// How it differs.
-    pub kind: ChangeKind,
-    /// Where, seen from the root, without a leading slash.
-    pub path: PathBuf,
-}
-
 /// The differences between the layers below and these with `upper` on top, in the
 /// order of their paths. What mounts left behind is passed over. Blocks.
-pub fn changes(upper: &Path, leftovers: &Leftovers) -> Result<Vec<Change>> {
+pub fn changes(upper: &Path, leftovers: &Leftovers) -> Result<Vec<PathChange>> {
     let directory = open(upper)?;
     let mut visitor = Compare {
         below: leftovers.below(),
         leftovers,
-        found: Vec::new(),
+        found: BTreeMap::new(),
     };
     walk::walk(directory.as_fd(), &mut visitor)?;
-    let mut found = visitor.found;
-    found.extend(parents(&found));
-    found.sort_by(|a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
-    // What was told for itself comes before what is told for what is in it.
-    found.dedup_by(|a, b| a.path == b.path);
-    Ok(found)
+    let changes = visitor.found.into_iter().map(|(path, kind)| PathChange {
+        kind,
+        path: format!("/{}", path.to_string_lossy()),
+    });
+    Ok(changes.collect())
 }
 
 struct Compare<'a> {
     below: &'a Root,
     leftovers: &'a Leftovers,
-    found: Vec<Change>,
+    found: BTreeMap<OsString, ChangeKind>,
 }
 
 impl Compare<'_> {
-    fn say(&mut self, kind: ChangeKind, path: &Path) {
-        self.found.push(Change {
-            kind,
-            path: path.to_owned(),
-        });
+    /// Records a change, and marks the directories above it as modified. The walk visits a directory
+    /// before its entries, so a change of the directory itself takes precedence.
+    fn say(&mut self, mut kind: ChangeKind, path: &Path) {
+        for path in path.ancestors().filter(|path| *path != Path::new("")) {
+            self.found.entry(path.into()).or_insert(kind);
+            kind = ChangeKind::Modified;
+        }
     }
 
     /// All that is in the directory below, and not here, is gone.
@@ -142,27 +124,4 @@ fn same(below: &Root, met: &Met<'_>, before: &Stat) -> Result<bool> {
     let (parent, name) = below.parent_of(met.path)?;
     let then = rustix::fs::readlinkat(parent, name, Vec::new())?;
     Ok(then == rustix::fs::readlinkat(met.parent, met.name, Vec::new())?)
-}
-
-/// The directories that something has changed in.
-fn parents(found: &[Change]) -> Vec<Change> {
-    let above = |change: &Change| {
-        change
-            .path
-            .ancestors()
-            .skip(1)
-            .map(Path::to_owned)
-            .collect()
-    };
-    let all: BTreeSet<PathBuf> = found
-        .iter()
-        .flat_map(|one| -> Vec<_> { above(one) })
-        .collect();
-    all.into_iter()
-        .filter(|path| !path.as_os_str().is_empty())
-        .map(|path| Change {
-            kind: ChangeKind::Modified,
-            path,
-        })
-        .collect()
 }

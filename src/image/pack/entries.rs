@@ -17,8 +17,9 @@ use rustix::fs::{FileType, Stat};
 use orc_base::{Error, Result, Time};
 
 use crate::pack::look;
-use crate::pack::tar_writer::{Header, Kind, TarWriter};
+use crate::pack::tar_writer::{Header, TarWriter};
 use crate::pack::walk::Met;
+use crate::unpack::entry::EntryKind;
 use crate::unpack::sparse::{Map, Piece};
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -78,7 +79,7 @@ impl<'o> Entries<'o> {
         self
     }
 
-    fn header(&self, name: Vec<u8>, kind: Kind, stat: &Stat) -> Header {
+    fn header(&self, name: Vec<u8>, kind: EntryKind, stat: &Stat) -> Header {
         let mut header = look::header(name, kind, stat, self.clamp);
         if self.exact {
             header.nanos = u32::try_from(stat.st_mtime_nsec).unwrap_or(0);
@@ -104,13 +105,15 @@ impl<'o> Entries<'o> {
             FileType::RegularFile => self.regular(met, name),
             FileType::Symlink => {
                 let target = rustix::fs::readlinkat(met.parent, met.name, Vec::new())?;
-                self.once(met.stat, name, Kind::Symlink(target.into_bytes()))
+                self.once(met.stat, name, EntryKind::Symlink(target.into_bytes()))
             }
-            FileType::Fifo => self.once(met.stat, name, Kind::Fifo),
+            FileType::Fifo => self.once(met.stat, name, EntryKind::Fifo),
             FileType::CharacterDevice => {
-                self.once(met.stat, name, Kind::Char(look::device(met.stat)))
+                self.once(met.stat, name, EntryKind::Char(look::device(met.stat)))
             }
-            FileType::BlockDevice => self.once(met.stat, name, Kind::Block(look::device(met.stat))),
+            FileType::BlockDevice => {
+                self.once(met.stat, name, EntryKind::Block(look::device(met.stat)))
+            }
             // Sockets, and a directory that was swapped for something else.
             _ => Ok(()),
         }
@@ -128,7 +131,7 @@ impl<'o> Entries<'o> {
             name.push(b'/');
         }
         let xattrs = self.xattrs(directory.as_fd())?;
-        let header = self.header(name, Kind::Directory, stat);
+        let header = self.header(name, EntryKind::Directory, stat);
         self.put(&Header { xattrs, ..header })
     }
 
@@ -136,7 +139,7 @@ impl<'o> Entries<'o> {
     pub(super) fn mark(&mut self, name: Vec<u8>) -> Result<()> {
         self.put(&Header {
             name,
-            kind: Kind::File(0),
+            kind: EntryKind::File(0),
             mode: 0,
             uid: 0,
             gid: 0,
@@ -162,9 +165,9 @@ impl<'o> Entries<'o> {
     }
 
     /// Adds something without data, or one more name of it.
-    fn once(&mut self, stat: &Stat, name: Vec<u8>, kind: Kind) -> Result<()> {
+    fn once(&mut self, stat: &Stat, name: Vec<u8>, kind: EntryKind) -> Result<()> {
         let kind = match self.first_name(stat, &name) {
-            Some(first) => Kind::HardLink(first),
+            Some(first) => EntryKind::HardLink(first),
             None => kind,
         };
         let header = self.header(name, kind, stat);
@@ -176,7 +179,7 @@ impl<'o> Entries<'o> {
             return Ok(());
         };
         if let Some(first) = self.first_name(&stat, &name) {
-            let header = self.header(name, Kind::HardLink(first), &stat);
+            let header = self.header(name, EntryKind::HardLink(first), &stat);
             return self.put(&header);
         }
         let xattrs = self.xattrs(file.as_fd())?;
@@ -195,8 +198,8 @@ impl<'o> Entries<'o> {
             has_holes && look::is_worth_a_map(&map)
         };
         let kind = match sparse {
-            true => Kind::Sparse(map.clone()),
-            false => Kind::File(size),
+            true => EntryKind::Sparse(map.clone()),
+            false => EntryKind::File(size),
         };
         let header = self.header(name, kind, &stat);
         self.put(&Header { xattrs, ..header })?;

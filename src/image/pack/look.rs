@@ -10,9 +10,9 @@ use rustix::io::Errno;
 
 use orc_base::{Context, Error, Result, Time};
 
-use crate::pack::tar_writer::{Header, Kind};
+use crate::pack::tar_writer::Header;
 use crate::unpack::attributes::{is_kept, is_portable};
-use crate::unpack::entry::Device;
+use crate::unpack::entry::{Device, EntryKind};
 use crate::unpack::limits::{MAX_SPARSE_PIECES, MAX_XATTRS};
 use crate::unpack::sparse::{Map, Piece};
 
@@ -37,7 +37,7 @@ pub(super) fn mtime(stat: &Stat, clamp: Option<Time>) -> i64 {
 }
 
 /// A header for `name` with the attributes of `stat`.
-pub(super) fn header(name: Vec<u8>, kind: Kind, stat: &Stat, clamp: Option<Time>) -> Header {
+pub(super) fn header(name: Vec<u8>, kind: EntryKind, stat: &Stat, clamp: Option<Time>) -> Header {
     Header {
         name,
         kind,

@@ -11,7 +11,7 @@ use tar::EntryType;
 
 use orc_base::{Context, Result};
 
-use crate::unpack::entry::Device;
+use crate::unpack::entry::EntryKind;
 use crate::unpack::header::BLOCK;
 use crate::unpack::sparse::{Map, Piece};
 
@@ -22,28 +22,12 @@ const MAX_LARGE: u64 = 0o77_777_777_777;
 const NAME: usize = 100;
 const PREFIX: usize = 155;
 
-/// What an entry is.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// A regular file of so many bytes, which follow.
-    File(u64),
-    /// A regular file with holes; the bytes of its pieces follow.
-    Sparse(Map),
-    Directory,
-    Symlink(Vec<u8>),
-    /// Another name of the entry of this name.
-    HardLink(Vec<u8>),
-    Char(Device),
-    Block(Device),
-    Fifo,
-}
-
 /// One entry without its data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Header {
     /// As it is written: without a leading slash, and with a slash at the end for a directory.
     pub(super) name: Vec<u8>,
-    pub(super) kind: Kind,
+    pub(super) kind: EntryKind,
     /// Permission bits with set-id and sticky bits.
     pub(super) mode: u32,
     pub(super) uid: u32,
@@ -79,8 +63,8 @@ impl<'o> TarWriter<'o> {
         debug_assert_eq!(self.expected, 0, "the previous entry is incomplete");
         let table = sparse_table(&header.kind);
         let size = match &header.kind {
-            Kind::File(size) => *size,
-            Kind::Sparse(map) => table.len() as u64 + data_bytes(map),
+            EntryKind::File(size) => *size,
+            EntryKind::Sparse(map) => table.len() as u64 + data_bytes(map),
             _ => 0,
         };
         let records = records(header, size);
@@ -153,8 +137,8 @@ fn data_bytes(map: &Map) -> u64 {
 
 /// The map of a sparse file in the form 1.0: numbers on lines of their own, filled up to a block
 /// (GNU tar manual, "Storing Sparse Files").
-fn sparse_table(kind: &Kind) -> Vec<u8> {
-    let Kind::Sparse(map) = kind else {
+fn sparse_table(kind: &EntryKind) -> Vec<u8> {
+    let EntryKind::Sparse(map) = kind else {
         return Vec::new();
     };
     // GNU tar takes the file's size from the last piece, so a final hole needs an empty one.
@@ -179,7 +163,7 @@ fn sparse_table(kind: &Kind) -> Vec<u8> {
 fn records(header: &Header, size: u64) -> Vec<u8> {
     let mut records = Vec::new();
     let mut add = |key: &[u8], value: &[u8]| record(&mut records, key, value);
-    if let Kind::Sparse(map) = &header.kind {
+    if let EntryKind::Sparse(map) = &header.kind {
         add(b"GNU.sparse.major", b"1");
         add(b"GNU.sparse.minor", b"0");
         add(b"GNU.sparse.name", &header.name);
@@ -187,7 +171,7 @@ fn records(header: &Header, size: u64) -> Vec<u8> {
     } else if split(&header.name).is_none() {
         add(b"path", &header.name);
     }
-    if let Kind::Symlink(target) | Kind::HardLink(target) = &header.kind
+    if let EntryKind::Symlink(target) | EntryKind::HardLink(target) = &header.kind
         && target.len() > NAME
     {
         add(b"linkpath", target);
@@ -246,16 +230,16 @@ fn split(name: &[u8]) -> Option<(&[u8], &[u8])> {
 /// preceding PAX records have them.
 fn ustar(header: &Header, size: u64) -> std::io::Result<tar::Header> {
     let entry_type = match header.kind {
-        Kind::File(_) | Kind::Sparse(_) => EntryType::Regular,
-        Kind::HardLink(_) => EntryType::Link,
-        Kind::Symlink(_) => EntryType::Symlink,
-        Kind::Char(_) => EntryType::Char,
-        Kind::Block(_) => EntryType::Block,
-        Kind::Directory => EntryType::Directory,
-        Kind::Fifo => EntryType::Fifo,
+        EntryKind::File(_) | EntryKind::Sparse(_) => EntryType::Regular,
+        EntryKind::HardLink(_) => EntryType::Link,
+        EntryKind::Symlink(_) => EntryType::Symlink,
+        EntryKind::Char(_) => EntryType::Char,
+        EntryKind::Block(_) => EntryType::Block,
+        EntryKind::Directory => EntryType::Directory,
+        EntryKind::Fifo => EntryType::Fifo,
     };
     let name: &[u8] = match header.kind {
-        Kind::Sparse(_) => b"GNUSparseFile.0/entry",
+        EntryKind::Sparse(_) => b"GNUSparseFile.0/entry",
         _ => &header.name,
     };
     let or_zero = |value: u64, max: u64| if value <= max { value } else { 0 };
@@ -265,10 +249,10 @@ fn ustar(header: &Header, size: u64) -> std::io::Result<tar::Header> {
     ustar.set_gid(or_zero(header.gid.into(), MAX_SMALL));
     ustar.set_mtime(or_zero(header.mtime.try_into().unwrap_or(0), MAX_LARGE));
     match &header.kind {
-        Kind::HardLink(target) | Kind::Symlink(target) => {
+        EntryKind::HardLink(target) | EntryKind::Symlink(target) => {
             copy_truncated(&mut ustar.as_old_mut().linkname, target);
         }
-        Kind::Char(device) | Kind::Block(device) => {
+        EntryKind::Char(device) | EntryKind::Block(device) => {
             ustar.set_device_major(device.major)?;
             ustar.set_device_minor(device.minor)?;
         }
@@ -314,11 +298,11 @@ fn with_checksum(mut header: tar::Header) -> [u8; BLOCK] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::oci::digest::Digest;
-    use crate::unpack::entry::{Entry, EntryKind};
+    use crate::unpack::entry::{Device, Entry};
     use crate::unpack::tar::Reader;
+    use orc_spec::digest::Digest;
 
-    fn header(name: &str, kind: Kind) -> Header {
+    fn header(name: &str, kind: EntryKind) -> Header {
         Header {
             nanos: 0,
             name: name.into(),
@@ -357,12 +341,15 @@ mod tests {
 
     #[test]
     fn what_fits_needs_no_extension() {
-        let bytes = written(&header("a", Kind::File(3)), b"abc");
+        let bytes = written(&header("a", EntryKind::File(3)), b"abc");
         assert_eq!(bytes.len(), 4 * BLOCK);
         let (entry, data) = read(&bytes);
         assert_eq!((&entry.name[..], &data[..]), (&b"a"[..], &b"abc"[..]));
         let two = format!("{}/{}", "p".repeat(150), "n".repeat(100));
-        assert_eq!(written(&header(&two, Kind::Fifo), b"").len(), 3 * BLOCK);
+        assert_eq!(
+            written(&header(&two, EntryKind::Fifo), b"").len(),
+            3 * BLOCK
+        );
     }
 
     #[test]
@@ -370,22 +357,14 @@ mod tests {
         let device = Device { major: 1, minor: 3 };
         let long = "x".repeat(250);
         let deep = format!("{}/", "d".repeat(101));
-        for (name, kind, expected) in [
-            ("d/", Kind::Directory, EntryKind::Directory),
-            (&deep, Kind::Directory, EntryKind::Directory),
-            (&long, Kind::Fifo, EntryKind::Fifo),
-            (
-                &long,
-                Kind::Symlink(long.clone().into()),
-                EntryKind::Symlink(long.clone().into()),
-            ),
-            (
-                "\u{e4}",
-                Kind::HardLink(b"\xff".into()),
-                EntryKind::HardLink(b"\xff".into()),
-            ),
-            ("c", Kind::Char(device), EntryKind::Char(device)),
-            ("b", Kind::Block(device), EntryKind::Block(device)),
+        for (name, kind) in [
+            ("d/", EntryKind::Directory),
+            (&deep, EntryKind::Directory),
+            (&long, EntryKind::Fifo),
+            (&long, EntryKind::Symlink(long.clone().into())),
+            ("\u{e4}", EntryKind::HardLink(b"\xff".into())),
+            ("c", EntryKind::Char(device)),
+            ("b", EntryKind::Block(device)),
         ] {
             for mtime in [0, 1, -5, 8_589_934_591, 8_589_934_592] {
                 for id in [0, 2_097_151, 2_097_152, u32::MAX - 1] {
@@ -399,7 +378,7 @@ mod tests {
                     };
                     let (entry, _) = read(&written(&one, b""));
                     assert_eq!(entry.name, one.name);
-                    assert_eq!(entry.kind, expected);
+                    assert_eq!(entry.kind, kind);
                     assert_eq!((entry.uid, entry.gid, entry.mode), (id, id, 0o7777));
                     assert_eq!(entry.mtime.secs(), mtime);
                     assert_eq!(entry.xattrs, one.xattrs);
@@ -417,17 +396,17 @@ mod tests {
             length: 3,
         };
         let kinds = [
-            (Kind::File(3), &b"abc"[..]),
+            (EntryKind::File(3), &b"abc"[..]),
             (
-                Kind::Sparse(Map::new(1 << 40, vec![piece], 3).unwrap()),
+                EntryKind::Sparse(Map::new(1 << 40, vec![piece], 3).unwrap()),
                 b"abc",
             ),
-            (Kind::Directory, b""),
-            (Kind::Symlink(b"./a//b".into()), b""),
-            (Kind::HardLink(vec![0xff; 101]), b""),
-            (Kind::Char(device), b""),
-            (Kind::Block(device), b""),
-            (Kind::Fifo, b""),
+            (EntryKind::Directory, b""),
+            (EntryKind::Symlink(b"./a//b".into()), b""),
+            (EntryKind::HardLink(vec![0xff; 101]), b""),
+            (EntryKind::Char(device), b""),
+            (EntryKind::Block(device), b""),
+            (EntryKind::Fifo, b""),
         ];
         let prefixed = format!("{}/{}", "p".repeat(150), "n".repeat(100));
         let mut bytes = Vec::new();
@@ -443,7 +422,7 @@ mod tests {
         }
         let huge = Header {
             mtime: 1 << 33,
-            ..header("huge", Kind::File(1 << 33))
+            ..header("huge", EntryKind::File(1 << 33))
         };
         TarWriter::new(&mut bytes).header(&huge).unwrap();
         assert_eq!(
@@ -469,7 +448,7 @@ mod tests {
             },
         ];
         let map = Map::new(1 << 40, pieces, 5).unwrap();
-        let bytes = written(&header("s", Kind::Sparse(map.clone())), b"abcde");
+        let bytes = written(&header("s", EntryKind::Sparse(map.clone())), b"abcde");
         assert!(bytes.len() < 8192);
         let (entry, data) = read(&bytes);
         assert_eq!(

@@ -12,8 +12,8 @@ use std::process::Command;
 use rustix::fs::XattrFlags;
 
 use orc_base::{Kind, Time};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::pack::blob::blob;
 use crate::pack::changes::changes;
 use crate::pack::layer::{PackOptions, Packed, RootLook, layer, layer_without};
@@ -341,7 +341,7 @@ fn changes_are_what_differs() {
     let told: Vec<String> = changes(&top.join("upper"), &leftovers)
         .unwrap()
         .into_iter()
-        .map(|one| format!("{:?} {}", one.kind, one.path.display()))
+        .map(|one| format!("{:?} {}", one.kind, one.path.strip_prefix('/').unwrap()))
         .collect();
     let expected = [
         "Added dev",
@@ -379,7 +379,7 @@ fn changes_are_what_differs() {
     let nothing = orc_linux::root::Root::open(&top.join("nothing")).unwrap();
     let told = changes(&bare, &Leftovers::new(nothing, places)).unwrap();
     assert_eq!(told.len(), 1);
-    assert_eq!(told[0].path, Path::new("upper-empty"));
+    assert_eq!(told[0].path, "/upper-empty");
 }
 
 #[test]

@@ -9,11 +9,11 @@ use reqwest::Url;
 use reqwest::header::{HeaderValue, WWW_AUTHENTICATE};
 
 use orc_base::{Context, Error, Result};
+use orc_host::image::Credentials;
 
-use crate::credentials::Credentials;
-use crate::credentials::config_file;
 use crate::credentials::helper;
 use crate::credentials::helper_path::Program;
+use crate::credentials::{basic_auth, config_file, secrets};
 use crate::registry::address::origin;
 use crate::registry::challenge::{self, Challenge};
 use crate::registry::config::RegistryConfig;
@@ -60,7 +60,7 @@ impl Auth {
     /// Whether there are credentials, and the texts to redact from errors.
     pub(crate) fn secrets(&self) -> (bool, Vec<String>) {
         let known = self.credentials.as_ref();
-        let mut secrets = known.map(Credentials::secrets).unwrap_or_default();
+        let mut secrets = known.map(secrets).unwrap_or_default();
         let sent = self.headers.values();
         secrets
             .extend(sent.filter_map(|value| Some(value.to_str().ok()?.split(' ').nth(1)?.into())));
@@ -128,7 +128,7 @@ impl Auth {
             (Challenge::Basic, Some(credentials)) => {
                 // Recorded so that a later switch to a token service counts as a change.
                 self.admit(http, target, &target.home.url);
-                token::secret_value(&credentials.basic_value())?
+                token::secret_value(&basic_auth(&credentials))?
             }
             (
                 Challenge::Bearer {

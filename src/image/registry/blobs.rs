@@ -8,8 +8,8 @@ use reqwest::{Method, StatusCode};
 use tokio::time::{Instant, timeout};
 
 use orc_base::{Context, Error, Result};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::oci::manifest::Descriptor;
 use crate::registry::config::Limits;
 use crate::registry::http::{Answer, Ask};

@@ -12,9 +12,8 @@ use ipnet::IpNet;
 use reqwest::Url;
 
 use orc_base::{Error, Result};
-
-use crate::oci::reference::{DEFAULT_REGISTRY, Reference};
-use crate::registry::proxy::Proxies;
+use orc_host::proxy::Proxies;
+use orc_spec::reference::{DEFAULT_REGISTRY, Reference};
 
 /// Whom to trust, and how long to wait.
 #[derive(Debug, Clone, Default)]

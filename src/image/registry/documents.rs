@@ -5,8 +5,9 @@ use reqwest::Method;
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue};
 
 use orc_base::{Context, Error, Result};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
-use crate::oci::digest::Digest;
 use crate::oci::manifest::{self, Descriptor, Document, MAX_DOCUMENT_BYTES};
 use crate::registry::http::{Ask, Payload};
 use crate::registry::refusal::Asked;
@@ -23,9 +24,13 @@ pub(crate) struct Fetched {
 }
 
 impl Session {
-    /// What a tag leads to now.
-    pub(crate) async fn tagged(&self, tag: &str) -> Result<Fetched> {
-        self.document(tag, None, &[]).await
+    /// The manifest or index that `reference` names. Its digest takes precedence over its tag.
+    pub(crate) async fn manifest(&self, reference: &Reference) -> Result<Fetched> {
+        match (reference.digest(), reference.tag()) {
+            (Some(digest), _) => self.document(digest.as_str(), Some(digest), &[]).await,
+            (None, Some(tag)) => self.document(tag, None, &[]).await,
+            (None, None) => Err(Error::invalid("the reference has no tag or digest")),
+        }
     }
 
     /// The digest behind a tag, by HEAD, which Docker Hub does not count against its pull limit.
@@ -34,11 +39,6 @@ impl Session {
         let make = |at: &Endpoint| request(at, Method::HEAD, tag);
         let answer = self.once(&make, Asked::Manifest, &[]).await.ok()?;
         Digest::parse(answer.header(DIGEST_HEADER)?).ok()
-    }
-
-    /// What a digest names.
-    pub(crate) async fn pinned(&self, digest: &Digest) -> Result<Fetched> {
-        self.document(digest.as_str(), Some(digest), &[]).await
     }
 
     /// What an entry of an index names.

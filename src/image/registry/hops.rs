@@ -8,8 +8,8 @@
 use reqwest::Url;
 
 use orc_base::{Error, Result};
+use orc_spec::reference::DEFAULT_REGISTRY;
 
-use crate::oci::reference::DEFAULT_REGISTRY;
 use crate::registry::address::{AddressScope, is_loopback, literal, origin, place_of};
 use crate::registry::config::{HostConfig, Mirror, RegistryConfig};
 

@@ -119,7 +119,7 @@ pub(crate) fn retry_after(header: &str, now: Time) -> Option<Duration> {
 }
 
 /// `Sun, 06 Nov 1994 08:49:37 GMT`; the two older forms that the RFC also knows are not read.
-fn http_date(text: &str) -> Option<Time> {
+pub(crate) fn http_date(text: &str) -> Option<Time> {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
     ];

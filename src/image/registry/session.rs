@@ -24,14 +24,15 @@ use reqwest::{Method, Url};
 use tokio::sync::Mutex;
 
 use orc_base::{Error, Kind, Result, id};
+use orc_host::image::Credentials;
+use orc_spec::reference::Reference;
 
-use crate::credentials::Credentials;
-use crate::oci::reference::Reference;
 use crate::registry::address::origin;
 use crate::registry::auth::{Auth, Target};
 use crate::registry::config::{Mirror, RegistryConfig};
 use crate::registry::hops::{self, Home, Whose};
 use crate::registry::http::{Answer, Ask, Http};
+use crate::registry::proxy;
 use crate::registry::refusal::{Asked, Refusal};
 use crate::registry::retry::{Failure, Tries};
 
@@ -275,7 +276,12 @@ impl Session {
                     return Ok(());
                 }
                 // A failing proxy explains more than a failed direct attempt at the other scheme.
-                Err(error) if !matches!(self.http.config.proxies.select(&home.url), Ok(None)) => {
+                Err(error)
+                    if !matches!(
+                        proxy::select(&self.http.config.proxies, &home.url),
+                        Ok(None)
+                    ) =>
+                {
                     first_failure = Some(error);
                 }
                 Err(error) => {

@@ -6,8 +6,8 @@ use reqwest::header::{HeaderMap, LINK};
 use serde::Deserialize;
 
 use orc_base::{Context, Error, Result};
+use orc_spec::reference::Reference;
 
-use crate::oci::reference::Reference;
 use crate::registry::http::Ask;
 use crate::registry::refusal::Asked;
 use crate::registry::session::{Endpoint, Session};

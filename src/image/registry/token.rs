@@ -9,8 +9,9 @@ use reqwest::{Method, Url};
 use serde::Deserialize;
 
 use orc_base::Error;
+use orc_host::image::Credentials;
 
-use crate::credentials::Credentials;
+use crate::credentials::{basic_auth, secrets};
 use crate::registry::hops::{self, Home};
 use crate::registry::http::{Answer, Ask, Http, Payload};
 use crate::registry::refusal::{Asked, Refusal};
@@ -46,7 +47,7 @@ pub(crate) async fn fetch(http: &Http, wanted: &Wanted<'_>) -> Result<HeaderValu
     };
     let basic = match shown {
         Some(credentials) if credentials.identity_token.is_empty() => {
-            Some(secret_value(&credentials.basic_value())?)
+            Some(secret_value(&basic_auth(credentials))?)
         }
         _ => None,
     };
@@ -124,10 +125,7 @@ async fn refuse(
     answer: Answer,
     had_credentials: bool,
 ) -> Failure {
-    let secrets = wanted
-        .credentials
-        .map(Credentials::secrets)
-        .unwrap_or_default();
+    let secrets = wanted.credentials.map(secrets).unwrap_or_default();
     let (status, via) = (answer.status(), answer.via.clone());
     let retry_after = answer.retry_after();
     let body = answer.beginning(MAX_ERROR_BYTES, http.limits()).await;

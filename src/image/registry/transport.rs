@@ -14,7 +14,7 @@ use crate::registry::config::RegistryConfig;
 use crate::registry::hops::{self, Home, Whose};
 use crate::registry::retry::{Failure, Hope};
 use crate::registry::tls::Tls;
-use crate::registry::{address, refusal};
+use crate::registry::{address, proxy, refusal};
 
 /// How a host is reached.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -34,7 +34,7 @@ impl Route {
         url: &Url,
         whose: Whose,
     ) -> Result<Self> {
-        let proxy = config.proxies.select(url)?;
+        let proxy = proxy::select(&config.proxies, url)?;
         let settings = |url| hops::own_tls(url, config).map(|(_, host)| host);
         let own = settings(url);
         let hosts = own.into_iter().chain(settings(&home.url));

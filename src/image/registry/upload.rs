@@ -15,8 +15,8 @@ use reqwest::header::{CONTENT_RANGE, CONTENT_TYPE, HeaderValue, LOCATION, RANGE}
 use reqwest::{Method, StatusCode, Url};
 
 use orc_base::{Error, Kind, Result};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::registry::http::{self, Answer, Ask, Payload};
 use crate::registry::refusal::Asked;
 use crate::registry::retry::{Failure, Hope, Tries};

@@ -19,10 +19,11 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::time::{Instant, timeout};
 
 use orc_base::{Error, Kind, url};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
-use crate::oci::digest::Digest;
+use crate::archive::pipe::blocking;
 use crate::oci::manifest::{Document, MAX_DOCUMENT_BYTES, OCI_INDEX};
-use crate::oci::reference::Reference;
 use crate::serve::lease::Lease;
 use crate::serve::options::InUse;
 use crate::serve::page;
@@ -495,11 +496,4 @@ fn accepts<'a>(
         }
     }
     !said
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> orc_base::Result<T> + Send + 'static,
-) -> Result<T, Refusal> {
-    let done = tokio::task::spawn_blocking(work).await;
-    Ok(done.map_err(|error| Error::internal(format!("request handler failed: {error}")))??)
 }

@@ -5,11 +5,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use hyper::StatusCode;
 
 use orc_base::{Context, Kind};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
-use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::oci::digest::Digest;
 use crate::oci::manifest::{self, Descriptor, Document, Manifest};
-use crate::oci::reference::Reference;
 use crate::serve::refusal::Refusal;
 use crate::store::content::Content;
 use crate::store::{Commit, Ingest};
@@ -48,7 +47,8 @@ pub(super) async fn keep(
     for blob in blobs {
         check(content, blob)?;
     }
-    let config = ConfigFile::parse(&content.read(&manifest.config.digest, MAX_CONFIG_BYTES)?)
+    let config = content
+        .config(&manifest.config.digest)
         .context(|| "image config")?;
     if config.diff_ids.len() != manifest.layers.len() {
         return Err(Refusal::manifest_invalid(format!(
@@ -71,18 +71,7 @@ pub(super) async fn keep(
         let digest = Digest::of(&bytes);
         let content = ingest.store().content();
         content.write_whole(&digest, &bytes)?;
-        let layers: Vec<Digest> = manifest
-            .layers
-            .iter()
-            .map(|layer| layer.digest.clone())
-            .collect();
-        let commit = Commit {
-            reference: Some(&reference),
-            target: None,
-            manifest: &digest,
-            config: &manifest.config.digest,
-            blobs: &layers,
-        };
+        let commit = Commit::new(&digest, &manifest, Some(&reference));
         ingest.store().commit(&ingest, &commit)?;
         Ok(digest)
     });

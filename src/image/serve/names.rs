@@ -10,7 +10,8 @@
 //! Whoever uses this registry as a mirror says of which other one (`?ns=docker.io`, as containerd and
 //! orc do), and then exactly that name is looked for, ports included.
 
-use crate::oci::reference::Reference;
+use orc_spec::reference::Reference;
+
 use crate::serve::refusal::Refusal;
 
 /// The registry's own name, in a domain that is never on the internet (ICANN's resolution of

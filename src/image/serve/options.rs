@@ -13,8 +13,8 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 
 use orc_base::{Context, Error, Result};
-
-use crate::oci::digest::Digest;
+use orc_host::registry::ServeTls;
+use orc_spec::digest::Digest;
 
 /// Says which container needs the image of an id, if one does.
 pub type InUse = Arc<dyn Fn(&Digest) -> Option<String> + Send + Sync>;
@@ -27,20 +27,9 @@ pub struct ServeOptions {
     /// Whether pushes are taken and what was pushed may be removed.
     pub writable: bool,
     /// The texts of certificates and keys (PEM), for TLS.
-    pub tls: Option<TlsTexts>,
+    pub tls: Option<ServeTls>,
     /// Asked before an image is removed.
     pub in_use: InUse,
-}
-
-/// Certificates and keys as PEM.
-#[derive(Clone)]
-pub struct TlsTexts {
-    /// The server's certificate, and those between it and its authority.
-    pub certificate: String,
-    /// Its key.
-    pub key: String,
-    /// Whoever comes must show a certificate that one of these signed.
-    pub client_authorities: Option<String>,
 }
 
 impl fmt::Debug for ServeOptions {
@@ -70,40 +59,38 @@ impl ServeOptions {
     }
 }
 
-impl TlsTexts {
-    /// What rustls needs.
-    pub(crate) fn server_config(&self) -> Result<ServerConfig> {
-        // One that is there already is as good.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let chain = certificates(&self.certificate, "server certificate")?;
-        let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes())
-            .map_err(|_| Error::invalid("the server key is not a PEM private key"))?;
-        let builder = ServerConfig::builder();
-        let builder = match &self.client_authorities {
-            None => builder.with_no_client_auth(),
-            Some(text) => {
-                let mut roots = RootCertStore::empty();
-                for one in certificates(text, "client CA")? {
-                    roots
-                        .add(one)
-                        .map_err(|error| Error::invalid(error.to_string()))
-                        .context(|| "client CA")?;
-                }
-                let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).build();
-                builder.with_client_cert_verifier(
-                    verifier
-                        .map_err(|error| Error::invalid(error.to_string()))
-                        .context(|| "client CA")?,
-                )
+/// What rustls needs.
+pub(crate) fn server_config(tls: &ServeTls) -> Result<ServerConfig> {
+    // One that is there already is as good.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let chain = certificates(&tls.certificate, "server certificate")?;
+    let key = PrivateKeyDer::from_pem_slice(tls.key.as_bytes())
+        .map_err(|_| Error::invalid("the server key is not a PEM private key"))?;
+    let builder = ServerConfig::builder();
+    let builder = match &tls.client_authorities {
+        None => builder.with_no_client_auth(),
+        Some(text) => {
+            let mut roots = RootCertStore::empty();
+            for one in certificates(text, "client CA")? {
+                roots
+                    .add(one)
+                    .map_err(|error| Error::invalid(error.to_string()))
+                    .context(|| "client CA")?;
             }
-        };
-        let mut config = builder
-            .with_single_cert(chain, key)
-            .map_err(|error| Error::invalid(error.to_string()))
-            .context(|| "server certificate and key")?;
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(config)
-    }
+            let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).build();
+            builder.with_client_cert_verifier(
+                verifier
+                    .map_err(|error| Error::invalid(error.to_string()))
+                    .context(|| "client CA")?,
+            )
+        }
+    };
+    let mut config = builder
+        .with_single_cert(chain, key)
+        .map_err(|error| Error::invalid(error.to_string()))
+        .context(|| "server certificate and key")?;
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(config)
 }
 
 fn certificates(text: &str, what: &str) -> Result<Vec<CertificateDer<'static>>> {
@@ -119,7 +106,7 @@ fn certificates(text: &str, what: &str) -> Result<Vec<CertificateDer<'static>>> 
 mod tests {
     use super::*;
 
-    fn options(listen: &str, tls: Option<TlsTexts>) -> ServeOptions {
+    fn options(listen: &str, tls: Option<ServeTls>) -> ServeOptions {
         ServeOptions {
             listen: listen.parse().unwrap(),
             writable: false,
@@ -131,7 +118,7 @@ mod tests {
     #[test]
     fn beyond_loopback_it_must_know_who_comes() {
         let tls = |authorities: Option<&str>| {
-            Some(TlsTexts {
+            Some(ServeTls {
                 certificate: String::new(),
                 key: String::new(),
                 client_authorities: authorities.map(str::to_owned),
@@ -159,12 +146,12 @@ mod tests {
 
     #[test]
     fn texts_that_are_no_certificates_are_named() {
-        let texts = TlsTexts {
+        let texts = ServeTls {
             certificate: "nonsense".into(),
             key: "s3cr3t".into(),
             client_authorities: None,
         };
-        let error = texts.server_config().unwrap_err().to_string();
+        let error = server_config(&texts).unwrap_err().to_string();
         assert!(error.contains("server certificate"), "{error}");
         assert!(!error.contains("s3cr3t"));
     }

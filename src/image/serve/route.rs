@@ -3,8 +3,9 @@
 //! Names, digests and ids become the types that cannot be built unchecked here, so that nothing of an
 //! address is ever used as a path (CVE-2017-11468, CVE-2024-3727).
 
-use crate::oci::digest::Digest;
-use crate::oci::reference::Reference;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
+
 use crate::serve::names::OWN;
 use crate::serve::refusal::Refusal;
 

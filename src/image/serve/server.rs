@@ -24,7 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use orc_base::{Context, Result, server};
 
 use crate::serve::handler::Handler;
-use crate::serve::options::ServeOptions;
+use crate::serve::options::{ServeOptions, server_config};
 use crate::store::Store;
 
 /// How many connections may be open; more wait to be accepted.
@@ -67,7 +67,7 @@ impl Server {
     pub(crate) async fn start(store: &Store, options: ServeOptions) -> Result<Self> {
         options.check()?;
         let tls = match &options.tls {
-            Some(texts) => Some(TlsAcceptor::from(Arc::new(texts.server_config()?))),
+            Some(texts) => Some(TlsAcceptor::from(Arc::new(server_config(texts)?))),
             None => None,
         };
         let listener = TcpListener::bind(options.listen)

@@ -17,8 +17,8 @@ use tokio::sync::{Mutex as AsyncMutex, MutexGuard as AsyncGuard, mpsc};
 use tokio::time::{Instant, timeout};
 
 use orc_base::{Error, id};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::serve::refusal::Refusal;
 use crate::store::content::Content;
 use crate::store::partial::Incoming;

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use orc_base::clock::SystemClock;
 use orc_base::fs::{self, Durability};
 use orc_base::{Clock, Context, Error, Kind, Result};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::store::cache_mount::{CacheMount, Sharing};
 use crate::store::cache_records::{
     CacheEntry, CacheKind, CachePrune, CachePruned, CacheRecord, Records, doomed,

@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 use orc_base::{Context, Error, Kind, Result, fs, id};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::store::removal;
 
 const GONE: &str = ".gone-";

@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use orc_base::format::Format;
 use orc_base::{Error, Result, Time};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
+use crate::oci::manifest::Descriptor;
 
 const VERSION: u32 = 1;
 /// The format of `cache.json`.
@@ -86,6 +87,16 @@ pub struct CachedBlob {
     pub size: u64,
     /// What a manifest calls it.
     pub media_type: String,
+}
+
+impl From<&Descriptor> for CachedBlob {
+    fn from(blob: &Descriptor) -> Self {
+        Self {
+            digest: blob.digest.clone(),
+            size: blob.size,
+            media_type: blob.media_type.clone(),
+        }
+    }
 }
 
 impl CacheRecord {

@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use serde::{Deserialize, Serialize};
 
 use orc_base::{Error, Kind, Result};
+use orc_host::image::Removal;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
-use crate::image::{Facts, Removal};
-use crate::oci::digest::Digest;
-use crate::oci::reference::Reference;
+use crate::image::Image;
+use crate::oci::config::ConfigFile;
 
 const VERSION: u32 = 1;
 /// The fewest digits that may stand for an image; Docker takes any.
@@ -205,14 +207,29 @@ impl Catalog {
         self.images.iter().map(parts).collect()
     }
 
-    pub(crate) fn facts(&self, id: &Digest) -> Result<Facts> {
+    /// The image `id`, given its parsed config.
+    pub(crate) fn image(&self, id: &Digest, file: ConfigFile) -> Result<Image> {
         let record = self.record(id)?;
-        Ok(Facts {
+        let layer_sizes: Vec<u64> = record.layers.iter().map(|layer| layer.size_bytes).collect();
+        Ok(Image {
             id: id.clone(),
             manifest: record.manifest.clone(),
             references: record.references.keys().cloned().collect(),
-            repo_digests: record.repo_digests.iter().cloned().collect(),
-            layer_sizes: record.layers.iter().map(|layer| layer.size_bytes).collect(),
+            repo_digests: record
+                .repo_digests
+                .iter()
+                .map(Reference::familiar)
+                .collect(),
+            created: file.created,
+            size_bytes: layer_sizes.iter().sum(),
+            architecture: file.architecture,
+            os: file.os,
+            variant: file.variant,
+            author: file.author,
+            config: file.config,
+            layers: file.diff_ids,
+            layer_sizes,
+            history: file.history,
         })
     }
 
@@ -431,7 +448,7 @@ impl Catalog {
         }
         if last && user.is_none() {
             self.images.remove(&id);
-            removals.push(Removal::Deleted(id));
+            removals.push(Removal::Deleted(id.to_string()));
         }
         Ok(removals)
     }
@@ -539,7 +556,7 @@ mod tests {
     fn untagged(removals: &[Removal]) -> Vec<String> {
         let name = |one: &Removal| match one {
             Removal::Untagged(name) => name.clone(),
-            Removal::Deleted(id) => format!("-{}", id.short()),
+            Removal::Deleted(id) => format!("-{}", Digest::parse(id).unwrap().short()),
         };
         removals.iter().map(name).collect()
     }
@@ -597,7 +614,7 @@ mod tests {
         let new = add(&mut catalog, "new", &[]);
         let moved = catalog.tag(&new, &reference("app:1"), &digest("new manifest"));
         assert_eq!(moved.unwrap(), Some(old.clone()));
-        assert!(catalog.facts(&old).unwrap().references.is_empty());
+        assert!(catalog.record(&old).unwrap().references.is_empty());
         let again = catalog.tag(&new, &reference("app:1"), &digest("new manifest"));
         assert_eq!(again.unwrap(), None);
         let pinned = reference(&format!("app@{old}"));
@@ -670,7 +687,7 @@ mod tests {
         let removed = catalog.remove(id.short(), true, &somebody).unwrap();
         assert_eq!(untagged(&removed), ["app:1", "b:1"]);
         let removed = catalog.remove(id.short(), true, &nobody).unwrap();
-        assert_eq!(removed, [Removal::Deleted(id)]);
+        assert_eq!(removed, [Removal::Deleted(id.to_string())]);
     }
 
     #[test]

@@ -11,16 +11,16 @@
 //! and people wrote is never touched.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufReader, Read};
+use std::io::BufReader;
 use std::sync::Arc;
 
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Error, Kind, Result};
+use orc_host::storage::CheckOutcome::{Dropped, Left, Mended};
+use orc_host::storage::{CheckFinding, CheckOptions, CheckOutcome, CheckReport};
+use orc_spec::digest::Digest;
 
 use crate::archive::pipe::blocking;
-use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::oci::digest::Digest;
-use crate::oci::manifest::{Document, MAX_DOCUMENT_BYTES};
 use crate::registry::http::Http;
 use crate::store::cache_records::CacheKind;
 use crate::store::catalog::{Need, Parts, Role};
@@ -30,17 +30,10 @@ use crate::transfer::refetch::{BadBlob, fetch_again};
 use crate::unpack::stream::Watch;
 
 const CHUNK_BYTES: usize = 1 << 20;
-
-/// What to look at, and what to do about it.
-#[derive(Debug, Clone, Default)]
-pub struct CheckOptions {
-    /// Reads no contents: whether everything is there, and the documents.
-    pub quick: bool,
-    /// Mends what can be mended, and drops what cannot and nobody uses.
-    pub repair: bool,
-    /// Which containers there are, and of which images.
-    pub users: Vec<User>,
-}
+/// The values of [`CheckFinding::part`], in the order of the report.
+const PARTS: [&str; 7] = [
+    "catalog", "blob", "manifest", "config", "layer", "cache", "download",
+];
 
 /// A container of an image.
 #[derive(Debug, Clone)]
@@ -53,93 +46,18 @@ pub struct User {
     pub runs: bool,
 }
 
-/// What kind of thing is damaged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Part {
-    /// The list of images.
-    Catalog,
-    /// The compressed bytes of a layer.
-    Blob,
-    /// The manifest of an image.
-    Manifest,
-    /// The config of an image.
-    Config,
-    /// The files of a layer.
-    Layer,
-    /// What is remembered of build steps.
-    Cache,
-    /// A download.
-    Download,
-}
-
-impl Part {
-    /// One word.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Catalog => "catalog",
-            Self::Blob => "blob",
-            Self::Manifest => "manifest",
-            Self::Config => "config",
-            Self::Layer => "layer",
-            Self::Cache => "cache",
-            Self::Download => "download",
-        }
-    }
-}
-
-/// What became of it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
-    /// Nothing yet: what can be done.
-    Left(String),
-    /// It is good again, and why.
-    Mended(String),
-    /// It is gone, and what follows.
-    Dropped(String),
-}
-
-/// One thing that is not as it should be.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    /// Its kind.
-    pub part: Part,
-    /// Its digest or file.
-    pub name: String,
-    /// What is wrong with it.
-    pub problem: String,
-    /// The images that need it.
-    pub images: Vec<String>,
-    /// What became of it.
-    pub outcome: Outcome,
-}
-
-/// What was looked at, and what was found.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Report {
-    /// How many images there are.
-    pub images: u64,
-    /// How many blobs.
-    pub blobs: u64,
-    /// How many layers.
-    pub layers: u64,
-    /// How many bytes were read and compared.
-    pub bytes: u64,
-    /// What is not as it should be.
-    pub findings: Vec<Finding>,
-}
-
 /// Looks at everything of the store.
 pub(crate) async fn check(
     http: &Arc<Http>,
     store: &Store,
     options: CheckOptions,
-) -> Result<Report> {
+    users: Vec<User>,
+) -> Result<CheckReport> {
     let ingest = store.begin();
     ingest.settle();
-    let options = Arc::new(options);
-    let (inner, asked) = (ingest.clone(), Arc::clone(&options));
+    let inner = ingest.clone();
     let (mut report, mut bad) = blocking(move || {
-        let mut check = Check::new(&inner, &asked);
+        let mut check = Check::new(&inner, options, &[]);
         check.catalog()?;
         let bad = check.blobs()?;
         Ok((check.report, bad))
@@ -148,19 +66,20 @@ pub(crate) async fn check(
     if options.repair {
         fetch_again(http, store, &mut bad).await?;
     }
-    let (inner, asked) = (ingest.clone(), Arc::clone(&options));
+    let inner = ingest.clone();
     report = blocking(move || {
-        let mut check = Check::new(&inner, &asked);
+        let mut check = Check::new(&inner, options, &users);
         check.report = report;
         check.judge_blobs(&bad)?;
         let documents = check.documents(&bad)?;
         let layers = check.layers(&bad)?;
         check.leftovers()?;
         check.drop_hopeless(&documents.into_iter().chain(layers).collect())?;
-        check.report.findings.sort_by(|a, b| {
-            let key = |one: &Finding| (one.part, one.name.clone());
-            key(a).cmp(&key(b))
-        });
+        let rank = |one: &CheckFinding| PARTS.iter().position(|part| *part == one.part);
+        check
+            .report
+            .findings
+            .sort_by_key(|one| (rank(one), one.name.clone()));
         Ok(check.report)
     })
     .await?;
@@ -171,40 +90,39 @@ pub(crate) async fn check(
 struct Check<'a> {
     ingest: &'a Ingest,
     store: &'a Store,
-    options: &'a CheckOptions,
+    options: CheckOptions,
+    users: &'a [User],
     images: Vec<Parts>,
     /// Blobs that came with manifests that were forgotten: whether they are collected now or later,
     /// they were told.
     forgotten: BTreeSet<String>,
-    report: Report,
+    report: CheckReport,
 }
 
 impl<'a> Check<'a> {
-    fn new(ingest: &'a Ingest, options: &'a CheckOptions) -> Self {
+    fn new(ingest: &'a Ingest, options: CheckOptions, users: &'a [User]) -> Self {
         let store = ingest.store();
         Self {
             ingest,
             store,
             options,
+            users,
             images: store.parts(),
             forgotten: BTreeSet::new(),
-            report: Report::default(),
+            report: CheckReport::default(),
         }
     }
 
     fn found(
         &mut self,
-        part: Part,
+        part: &str,
         name: impl Into<String>,
         problem: impl Into<String>,
-    ) -> &mut Finding {
-        self.report.findings.push(Finding {
-            part,
-            name: name.into(),
-            problem: problem.into(),
-            images: Vec::new(),
-            outcome: Outcome::Left("run `orc system check --repair` to fix it".into()),
-        });
+    ) -> &mut CheckFinding {
+        let note = "run `orc system check --repair` to fix it";
+        self.report
+            .findings
+            .push(CheckFinding::new(part, name, problem, note));
         self.report.findings.last_mut().expect("it was just pushed")
     }
 
@@ -217,19 +135,18 @@ impl<'a> Check<'a> {
                 orc_base::fs::remove_file(&path)?;
             }
             let problem = "the image catalog was corrupt at daemon startup and was rebuilt from its backup or from the blobs";
-            let finding = self.found(Part::Catalog, path.display().to_string(), problem);
-            finding.outcome = match repair {
-                true => Outcome::Dropped("the corrupt file was removed".into()),
-                false => Outcome::Left(
-                    "run `orc system check --repair` to remove the corrupt file".into(),
-                ),
-            };
+            let finding = self.found("catalog", path.display().to_string(), problem);
+            if repair {
+                finding.resolve(Dropped, "the corrupt file was removed");
+            } else {
+                finding.note = "run `orc system check --repair` to remove the corrupt file".into();
+            }
         }
         for problem in self.store.record_problems(self.options.repair)? {
             let repair = self.options.repair;
-            let finding = self.found(Part::Catalog, problem.0, problem.1);
+            let finding = self.found("catalog", problem.0, problem.1);
             if repair {
-                finding.outcome = Outcome::Mended("rewritten".into());
+                finding.resolve(Mended, "rewritten");
             }
         }
         Ok(())
@@ -259,7 +176,7 @@ impl<'a> Check<'a> {
         if self.options.quick {
             return (!content.contains(digest)).then(|| "missing".to_owned());
         }
-        match hash(self.store, digest) {
+        match content.hash(digest) {
             Ok((found, bytes)) => {
                 self.report.bytes += bytes;
                 (found != *digest).then(|| format!("digest mismatch: got {found} ({bytes} bytes)"))
@@ -278,33 +195,40 @@ impl<'a> Check<'a> {
         let needs = self.images.iter().flat_map(Parts::blobs);
         let needed: BTreeSet<Digest> = needs.map(|need| need.blob).collect();
         for blob in bad {
-            let outcome = match (&blob.fetched, self.options.repair) {
-                (Ok(()), _) => Outcome::Mended("downloaded again from the registry".into()),
-                (Err(_), false) => Outcome::Left(
+            let (outcome, note) = match (&blob.fetched, self.options.repair) {
+                (Ok(()), _) => (Mended, "downloaded again from the registry".into()),
+                (Err(_), false) => (
+                    Left,
                     "run `orc system check --repair` to download it again if a registry has it"
                         .into(),
                 ),
                 (Err(error), true) if !needed.contains(&blob.digest) => {
                     self.store.content().remove(&blob.digest)?;
-                    Outcome::Dropped(format!(
-                        "along with the manifest that referenced it; the image has another, intact manifest ({error})"
-                    ))
+                    (
+                        Dropped,
+                        format!(
+                            "along with the manifest that referenced it; the image has another, intact manifest ({error})"
+                        ),
+                    )
                 }
                 (Err(error), true) if blob.part == Role::Blob => {
                     self.store.content().remove(&blob.digest)?;
-                    Outcome::Dropped(format!(
-                        "the image can still run, but cannot be pushed or saved until it is pulled again ({error})"
-                    ))
+                    (
+                        Dropped,
+                        format!(
+                            "the image can still run, but cannot be pushed or saved until it is pulled again ({error})"
+                        ),
+                    )
                 }
-                (Err(error), true) => Outcome::Left(format!("pull the image again ({error})")),
+                (Err(error), true) => (Left, format!("pull the image again ({error})")),
             };
             let finding = self.found(
                 part_of(blob.part),
                 blob.digest.as_str(),
                 blob.problem.clone(),
             );
-            finding.images = blob.names.iter().cloned().collect();
-            finding.outcome = outcome;
+            finding.needed_by = blob.names.iter().cloned().collect();
+            finding.resolve(outcome, note);
         }
         Ok(())
     }
@@ -342,8 +266,8 @@ impl<'a> Check<'a> {
                 continue;
             }
             if let Err(error) = self.compare_documents(&image) {
-                let finding = self.found(Part::Config, image.id.as_str(), error.to_string());
-                finding.images = vec![image.name()];
+                let finding = self.found("config", image.id.as_str(), error.to_string());
+                finding.needed_by = vec![image.name()];
                 hopeless.insert(image.id);
             }
         }
@@ -352,15 +276,12 @@ impl<'a> Check<'a> {
 
     fn compare_documents(&self, image: &Parts) -> Result<()> {
         let content = self.store.content();
-        let config = ConfigFile::parse(&content.read(&image.id, MAX_CONFIG_BYTES)?)?;
+        let config = content.config(&image.id)?;
         let layers: Vec<_> = image.layers.iter().map(|layer| &layer.diff_id).collect();
         if !config.diff_ids.iter().eq(layers) {
             return Err(Error::invalid("layers do not match the image catalog"));
         }
-        let manifest = content.read(&image.manifest, MAX_DOCUMENT_BYTES)?;
-        let Document::Manifest(manifest) = Document::parse(&manifest, &[])? else {
-            return Err(Error::invalid("expected an image manifest, found an index"));
-        };
+        let manifest = content.manifest(&image.manifest)?;
         let blobs = image.manifests.get(&image.manifest);
         let same =
             blobs.is_some_and(|blobs| manifest.layers.iter().map(|layer| &layer.digest).eq(blobs));
@@ -391,16 +312,16 @@ impl<'a> Check<'a> {
                 bad.all(|blob| blob.digest != *digest || blob.fetched.is_ok())
             });
             self.report.layers += 1;
-            let Some((problem, outcome)) = self.layer(&diff_id, &blobs, &images) else {
+            let Some((problem, outcome, note)) = self.layer(&diff_id, &blobs, &images) else {
                 continue;
             };
             // Nothing is left to make it from.
             if blobs.is_empty() {
                 hopeless.extend(images.iter().map(|image| image.id.clone()));
             }
-            let finding = self.found(Part::Layer, diff_id.as_str(), problem);
-            finding.images = images.iter().map(Parts::name).collect();
-            finding.outcome = outcome;
+            let finding = self.found("layer", diff_id.as_str(), problem);
+            finding.needed_by = images.iter().map(Parts::name).collect();
+            finding.resolve(outcome, note);
         }
         Ok(hopeless)
     }
@@ -410,7 +331,7 @@ impl<'a> Check<'a> {
         diff_id: &Digest,
         blobs: &BTreeSet<Digest>,
         images: &[Parts],
-    ) -> Option<(String, Outcome)> {
+    ) -> Option<(String, CheckOutcome, String)> {
         let layers = self.store.layers();
         let shallow = match layers.contains(diff_id) {
             false => Some("layer directory is missing".to_owned()),
@@ -423,10 +344,10 @@ impl<'a> Check<'a> {
         let Some(blob) = blobs.first() else {
             // Without its blob nobody can say what its files should be.
             let problem = shallow?;
-            return Some((problem, Outcome::Left("pull the image again".into())));
+            return Some((problem, Left, "pull the image again".into()));
         };
         if self.options.quick {
-            return Some((shallow?, Outcome::Left(hint.into())));
+            return Some((shallow?, Left, hint.into()));
         }
         let (problem, staged) = match self.unpack_again(diff_id, blob) {
             Err(error) => (format!("cannot verify: {error}"), None),
@@ -436,20 +357,21 @@ impl<'a> Check<'a> {
                 (None, false) => (differences.join(", "), Some(staged)),
             },
         };
-        let outcome = match staged {
-            None => Outcome::Left("fix the error and run the check again".into()),
-            Some(_) if !self.options.repair => Outcome::Left(hint.into()),
+        let (outcome, note) = match staged {
+            None => (Left, "fix the error and run the check again".into()),
+            Some(_) if !self.options.repair => (Left, hint.into()),
             Some(staged) => match self.busy(images).filter(|_| layers.contains(diff_id)) {
-                Some(name) => Outcome::Left(format!(
-                    "in use by running container {name}: stop it, then repair again"
-                )),
+                Some(name) => (
+                    Left,
+                    format!("in use by running container {name}: stop it, then repair again"),
+                ),
                 None => match layers.replace(staged) {
-                    Ok(()) => Outcome::Mended("unpacked again from its blob".into()),
-                    Err(error) => Outcome::Left(format!("cannot replace the layer: {error}")),
+                    Ok(()) => (Mended, "unpacked again from its blob".into()),
+                    Err(error) => (Left, format!("cannot replace the layer: {error}")),
                 },
             },
         };
-        Some((problem, outcome))
+        Some((problem, outcome, note))
     }
 
     fn unpack_again(
@@ -481,7 +403,7 @@ impl<'a> Check<'a> {
 
     fn users(&self, images: &[Parts]) -> impl Iterator<Item = &User> {
         let ids: Vec<_> = images.iter().map(|image| image.id.to_string()).collect();
-        let users = self.options.users.iter();
+        let users = self.users.iter();
         users.filter(move |user| ids.contains(&user.image))
     }
 
@@ -496,24 +418,28 @@ impl<'a> Check<'a> {
             }
             let user = self.users(std::slice::from_ref(&image)).next();
             let (id, name, names) = (image.id.as_str(), image.name(), image.names());
-            let outcome = match user {
-                Some(user) => Outcome::Left(format!(
-                    "container {} uses image {name}: remove the container, then repair again or pull the image",
-                    user.name
-                )),
+            let (outcome, note) = match user {
+                Some(user) => (
+                    Left,
+                    format!(
+                        "container {} uses image {name}: remove the container, then repair again or pull the image",
+                        user.name
+                    ),
+                ),
                 None => {
                     self.store.remove(id, true, &|_| None)?;
-                    Outcome::Dropped(format!(
-                        "image {name} could not be repaired and was removed"
-                    ))
+                    (
+                        Dropped,
+                        format!("image {name} could not be repaired and was removed"),
+                    )
                 }
             };
             let findings = self.report.findings.iter_mut();
             let concerned = findings.filter(|one| {
-                let concerned = one.images.iter().any(|name| names.contains(name));
-                concerned && matches!(one.outcome, Outcome::Left(_))
+                let concerned = one.needed_by.iter().any(|name| names.contains(name));
+                concerned && one.outcome == Left
             });
-            concerned.for_each(|one| one.outcome = outcome.clone());
+            concerned.for_each(|one| one.resolve(outcome, &note));
         }
         Ok(())
     }
@@ -540,10 +466,9 @@ impl<'a> Check<'a> {
                 "the cached files of step `{}` are missing",
                 record.description
             );
-            let finding = self.found(Part::Cache, record.key.as_str(), problem);
+            let finding = self.found("cache", record.key.as_str(), problem);
             if repair {
-                finding.outcome =
-                    Outcome::Dropped("the step will run again in the next build".into());
+                finding.resolve(Dropped, "the step will run again in the next build");
                 lost.push(record.key);
             }
         }
@@ -555,7 +480,7 @@ impl<'a> Check<'a> {
             }
             let finding = self.found(part_of(part), name, "unreferenced");
             if repair {
-                finding.outcome = Outcome::Dropped("removed".into());
+                finding.resolve(Dropped, "removed");
             }
         }
         if repair {
@@ -589,28 +514,12 @@ fn bad_blob(digest: Digest, problem: String, needs: Vec<(Need, Parts)>) -> BadBl
     bad
 }
 
-fn part_of(role: Role) -> Part {
+fn part_of(role: Role) -> &'static str {
     match role {
-        Role::Config => Part::Config,
-        Role::Manifest => Part::Manifest,
-        Role::Blob => Part::Blob,
-        Role::Layer => Part::Layer,
-        Role::Download => Part::Download,
-    }
-}
-
-/// The digest that the bytes of a blob really have, and how many there are.
-fn hash(store: &Store, digest: &Digest) -> Result<(Digest, u64)> {
-    let mut file = store.content().open_blob(digest)?;
-    let mut hasher = digest.hasher();
-    let mut buffer = vec![0; CHUNK_BYTES];
-    let mut total = 0;
-    loop {
-        let count = file.read(&mut buffer)?;
-        if count == 0 {
-            return Ok((hasher.finish(), total));
-        }
-        hasher.update(&buffer[..count]);
-        total += count as u64;
+        Role::Config => "config",
+        Role::Manifest => "manifest",
+        Role::Blob => "blob",
+        Role::Layer => "layer",
+        Role::Download => "download",
     }
 }

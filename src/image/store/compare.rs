@@ -5,18 +5,17 @@
 //! describe each directory it implies. Works on open directories and follows no link.
 
 use std::collections::BTreeMap;
-use std::ffi::{CStr, CString, OsStr};
+use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::io::Read;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
-use rustix::io::Errno;
 
 use orc_base::{Context, Error, Result};
 
+use crate::pack::look;
 use crate::unpack::attributes;
 
 /// Differences that are told; one is enough to know.
@@ -228,21 +227,13 @@ fn open(directory: &OwnedFd, name: &CStr, flags: OFlags) -> Result<OwnedFd> {
 
 /// The attributes that a layer brings, and the one by which overlayfs hides what is below.
 fn attributes_of(file: BorrowedFd<'_>) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
-    let mut names = vec![0; 64 << 10];
-    let length = match rustix::fs::flistxattr(file, &mut names[..]) {
-        Err(Errno::OPNOTSUPP) => 0,
-        other => other?,
-    };
     let mut attributes = BTreeMap::new();
-    let names = names[..length].split(|byte| *byte == 0);
-    for name in names.filter(|name| !name.is_empty()) {
-        if !attributes::is_kept(name) && name != b"trusted.overlay.opaque" {
-            continue;
+    for name in look::names(file)? {
+        if (attributes::is_kept(&name) || name == b"trusted.overlay.opaque")
+            && let Some(value) = look::xattr(file, &name)?
+        {
+            attributes.insert(name, value);
         }
-        let mut value = vec![0; 64 << 10];
-        let length = rustix::fs::fgetxattr(file, OsStr::from_bytes(name), &mut value[..])?;
-        value.truncate(length);
-        attributes.insert(name.to_vec(), value);
     }
     Ok(attributes)
 }

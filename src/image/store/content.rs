@@ -12,14 +12,18 @@
 //! because a power loss may have eaten them.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::{Context, Error, Kind, Result, Time, fs};
+use orc_spec::digest::{Algorithm, Digest};
 
-use crate::oci::digest::{Algorithm, Digest};
+use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use crate::oci::manifest::{
+    Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest, OCI_CONFIG, OCI_MANIFEST,
+};
 use crate::store::partial::{Incoming, Partial};
 use crate::transfer::flight::{Flight, Flights};
 
@@ -88,17 +92,45 @@ impl Content {
 
     /// Whether the bytes of a blob still have its digest. Reads all of them.
     pub fn is_sound(&self, digest: &Digest) -> Result<bool> {
-        let mut file = self.open_blob(digest)?;
+        let hashed = self.hash(digest).context(|| format!("read blob {digest}"));
+        Ok(hashed?.0 == *digest)
+    }
+
+    /// The actual digest and size of a stored blob.
+    pub(crate) fn hash(&self, digest: &Digest) -> Result<(Digest, u64)> {
+        let mut file = BufReader::with_capacity(256 << 10, self.open_blob(digest)?);
         let mut hasher = digest.hasher();
-        let mut buffer = vec![0; 256 << 10];
-        loop {
-            match file.read(&mut buffer) {
-                Ok(0) => return Ok(hasher.finish() == *digest),
-                Ok(count) => hasher.update(&buffer[..count]),
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error).context(|| format!("read blob {digest}")),
-            }
+        let size = std::io::copy(&mut file, &mut hasher)?;
+        Ok((hasher.finish(), size))
+    }
+
+    /// Reads and parses an image config.
+    pub fn config(&self, id: &Digest) -> Result<ConfigFile> {
+        ConfigFile::parse(&self.read(id, MAX_CONFIG_BYTES)?)
+    }
+
+    /// Reads and parses an image manifest.
+    pub fn manifest(&self, digest: &Digest) -> Result<Manifest> {
+        match Document::parse(&self.read(digest, MAX_DOCUMENT_BYTES)?, &[])? {
+            Document::Manifest(manifest) => Ok(manifest),
+            Document::Index(_) => Err(Error::internal(
+                "expected an image manifest, found an index",
+            )),
         }
+    }
+
+    /// Stores the config and the OCI manifest of a new image. Returns the manifest with its descriptor.
+    pub fn write_image(
+        &self,
+        config: &ConfigFile,
+        layers: Vec<Descriptor>,
+    ) -> Result<(Descriptor, Manifest)> {
+        let write = |media_type: &str, bytes: Vec<u8>| {
+            let blob = Descriptor::of(media_type, &bytes);
+            self.write_whole(&blob.digest, &bytes).map(|()| blob)
+        };
+        let manifest = Manifest::new(write(OCI_CONFIG, config.render()?)?, layers);
+        Ok((write(OCI_MANIFEST, manifest.to_bytes())?, manifest))
     }
 
     /// Keeps bytes that are all here already.
@@ -207,19 +239,8 @@ impl Content {
 
     /// Removes downloads that nobody went on with for longer than `age`.
     pub fn remove_stale_partials(&self, now: Time, age: Duration) -> Result<()> {
-        for path in fs::list(&self.directory.join("partial"))? {
-            if Incoming::owns(&path) {
-                continue;
-            }
-            let Ok(metadata) = std::fs::symlink_metadata(&path) else {
-                continue;
-            };
-            let touched = metadata.modified().map_or(Time::EPOCH, Time::from);
-            if now.since(touched) >= age {
-                fs::remove_file(&path)?;
-            }
-        }
-        Ok(())
+        let (stale, _) = self.strays(now, age)?;
+        stale.iter().try_for_each(|path| fs::remove_file(path))
     }
 
     fn partial_path(&self, digest: &Digest) -> PathBuf {

@@ -6,38 +6,12 @@
 use std::collections::{HashMap, HashSet};
 
 use orc_base::Result;
+use orc_host::storage::{CacheUsage, DiskUsage, ImageUsage};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::store::cache_records::{CacheEntry, CacheKind};
 use crate::store::usage::Usage;
 use crate::store::{Store, lock};
-
-/// The space that images and the build cache take.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Footprint {
-    /// Each image.
-    pub images: Vec<ImageFootprint>,
-    /// What all images take together.
-    pub images_bytes: u64,
-    /// What of that no image in use needs.
-    pub images_unused_bytes: u64,
-    /// What may be used again in builds. A record's size is what its removal frees; that of one whose
-    /// layer an image has is what the image has as well.
-    pub cache: Vec<CacheEntry>,
-    /// What the records take besides the images.
-    pub cache_bytes: u64,
-}
-
-/// The space that an image takes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ImageFootprint {
-    /// The image.
-    pub id: Digest,
-    /// All its layers and blobs.
-    pub bytes: u64,
-    /// What of that other images have as well.
-    pub shared_bytes: u64,
-}
 
 /// A layer or a blob.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -48,7 +22,7 @@ enum Piece {
 
 impl Store {
     /// Counts the space that images and the build cache take. `used` are ids of images that must stay.
-    pub(crate) fn footprint(&self, used: &HashSet<String>) -> Result<Footprint> {
+    pub fn footprint(&self, used: &HashSet<String>) -> Result<DiskUsage> {
         let images: Vec<(Digest, HashSet<Piece>)> = self
             .parts()
             .into_iter()
@@ -76,14 +50,14 @@ impl Store {
         let in_use = images.iter().filter(|(id, _)| used.contains(id.as_str()));
         let needed: HashSet<&Piece> = in_use.flat_map(|(_, pieces)| pieces).collect();
         let unused = sizes.iter().filter(|(piece, _)| !needed.contains(piece));
-        let mut footprint = Footprint {
+        let mut footprint = DiskUsage {
             images_bytes: sizes.values().sum(),
             images_unused_bytes: unused.map(|(_, bytes)| bytes).sum(),
-            ..Footprint::default()
+            ..DiskUsage::default()
         };
         for (id, pieces) in &images {
-            footprint.images.push(ImageFootprint {
-                id: id.clone(),
+            footprint.images.push(ImageUsage {
+                id: id.to_string(),
                 bytes: sum(pieces, &|_| true),
                 shared_bytes: sum(pieces, &|piece| users[piece] > 1),
             });
@@ -95,7 +69,7 @@ impl Store {
 
     fn cache_footprint(
         &self,
-        footprint: &mut Footprint,
+        footprint: &mut DiskUsage,
         images: &HashMap<Piece, u64>,
     ) -> Result<()> {
         let mut counted = HashSet::new();
@@ -109,7 +83,7 @@ impl Store {
             if record.kind != CacheKind::Mount {
                 record.size_bytes = 0;
             } else {
-                footprint.cache_bytes += record.size_bytes;
+                footprint.build_cache_bytes += record.size_bytes;
             }
             for piece in layer.into_iter().chain(blob) {
                 let bytes = match images.get(&piece) {
@@ -118,10 +92,10 @@ impl Store {
                 };
                 record.size_bytes += bytes;
                 if !images.contains_key(&piece) && counted.insert(piece) {
-                    footprint.cache_bytes += bytes;
+                    footprint.build_cache_bytes += bytes;
                 }
             }
-            footprint.cache.push(entry);
+            footprint.build_cache.push(cache_usage(entry));
         }
         Ok(())
     }
@@ -146,5 +120,25 @@ impl Store {
     fn forget_sizes(&self) {
         let mut sizes = lock(&self.0.layer_sizes);
         sizes.retain(|id, _| self.0.layers.contains(id));
+    }
+}
+
+fn cache_usage(entry: CacheEntry) -> CacheUsage {
+    let record = entry.record;
+    CacheUsage {
+        id: record.key.hex().to_owned(),
+        parents: record
+            .parents
+            .iter()
+            .map(|key| key.hex().to_owned())
+            .collect(),
+        kind: record.kind.name().into(),
+        description: record.description,
+        in_use: entry.in_use,
+        shared: entry.shared,
+        bytes: record.size_bytes,
+        created: record.created,
+        last_used: record.last_used,
+        uses: record.uses,
     }
 }

@@ -4,9 +4,8 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 
 use orc_base::{Result, Time, fs};
+use orc_spec::digest::Digest;
 
-use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::oci::digest::Digest;
 use crate::oci::platform::Platform;
 use crate::store::catalog::{Parts, Role};
 use crate::store::{Ingest, RESUME_WITHIN, Store, Sweep, lock};
@@ -27,9 +26,7 @@ impl Store {
 
     /// What an image is for, when its config can be read.
     pub(crate) fn platform(&self, id: &Digest) -> Option<Platform> {
-        let bytes = self.0.content.read(id, MAX_CONFIG_BYTES).ok()?;
-        let config = ConfigFile::parse(&bytes).ok()?;
-        let platform = Platform::new(&config.os, &config.architecture, &config.variant);
+        let platform = self.0.content.config(id).ok()?.platform();
         Some(platform).filter(|platform| !platform.architecture.is_empty())
     }
 

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use orc_base::format::Format;
 use orc_base::{Context, Error, Kind, Result, Time, fs, id};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::pack::adopt;
 use crate::pack::layer::{Packed, RootLook};
 use crate::store::catalog::Layer;

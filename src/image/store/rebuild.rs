@@ -4,10 +4,9 @@
 //! their ids, by which containers know them, are not.
 
 use orc_base::Result;
+use orc_spec::digest::Digest;
 
-use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::oci::digest::Digest;
-use crate::oci::manifest::{Document, MAX_DOCUMENT_BYTES};
+use crate::oci::manifest::MAX_DOCUMENT_BYTES;
 use crate::store::catalog::{Addition, Catalog};
 use crate::store::content::Content;
 use crate::store::layers::Layers;
@@ -27,12 +26,9 @@ fn image(content: &Content, layers: &Layers, manifest: &Digest) -> Option<Additi
     if content.size(manifest).ok()? > MAX_DOCUMENT_BYTES {
         return None;
     }
-    let bytes = content.read(manifest, MAX_DOCUMENT_BYTES).ok()?;
-    let Ok(Document::Manifest(document)) = Document::parse(&bytes, &[]) else {
-        return None;
-    };
+    let document = content.manifest(manifest).ok()?;
     let id = document.config.digest;
-    let config = ConfigFile::parse(&content.read(&id, MAX_CONFIG_BYTES).ok()?).ok()?;
+    let config = content.config(&id).ok()?;
     let blobs: Vec<Digest> = document.layers.into_iter().map(|one| one.digest).collect();
     if blobs.len() != config.diff_ids.len() || !blobs.iter().all(|blob| content.contains(blob)) {
         return None;

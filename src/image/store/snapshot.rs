@@ -11,14 +11,15 @@
 
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Gid, Mode, OFlags, Uid};
+use rustix::fs::{Mode, OFlags};
 
 use orc_base::{Context, Error, Id, Kind, Result, fs, id};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::store::layers::Layers;
 use crate::store::removal;
 use crate::store::usage::Usage;
+use crate::unpack::attributes::set_owner_and_mode;
 
 const NEW: &str = ".new-";
 const GONE: &str = ".gone-";
@@ -155,10 +156,7 @@ fn like_the_image(upper: &Path, layers: &Layers, diff_ids: &[Digest]) -> Result<
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let upper = rustix::fs::open(upper, flags, Mode::empty())?;
     let root = layers.root_look(diff_ids)?;
-    let (uid, gid) = (Uid::from_raw(root.uid), Gid::from_raw(root.gid));
-    rustix::fs::fchown(&upper, Some(uid), Some(gid))?;
-    rustix::fs::fchmod(&upper, Mode::from_raw_mode(root.mode))?;
-    Ok(())
+    set_owner_and_mode(upper, (root.uid, root.gid), root.mode)
 }
 
 /// The directories of an image's layers, topmost first. `NotFound` when one is not there.

@@ -1,8 +1,10 @@
 //! The store through its face: what is visible, what is kept and what is collected.
 
+use orc_host::image::ImageConfig;
+
 use super::*;
-use crate::oci::config::ImageConfig;
-use crate::oci::manifest::{Descriptor, Manifest, OCI_CONFIG, OCI_LAYER_GZIP};
+use crate::oci::config::ConfigFile;
+use crate::oci::manifest::{Descriptor, Manifest, OCI_LAYER_GZIP};
 use crate::testing::{gzip, tape};
 use crate::unpack::stream::Watch;
 
@@ -14,7 +16,7 @@ pub(super) struct Bench {
 /// An image whose parts are in the store.
 pub(super) struct Parts {
     pub(super) manifest: Digest,
-    pub(super) config: Digest,
+    document: Manifest,
     pub(super) blobs: Vec<Digest>,
     pub(super) diff_ids: Vec<Digest>,
 }
@@ -69,20 +71,16 @@ impl Bench {
             diff_ids: diff_ids.clone(),
             ..ConfigFile::default()
         };
-        let bytes = file.render().unwrap();
-        let config = keep(&bytes);
-        let blobs = descriptors.iter().map(|one| one.digest.clone()).collect();
-        let descriptor = Descriptor {
-            media_type: OCI_CONFIG.into(),
-            digest: config.clone(),
-            size: bytes.len() as u64,
-            platform: None,
-        };
-        let manifest = keep(&Manifest::new(descriptor, descriptors).to_bytes());
+        let (manifest, document) = self
+            .store
+            .content()
+            .write_image(&file, descriptors)
+            .unwrap();
+        let blobs = document.layers.iter().map(|one| one.digest.clone());
         Parts {
-            manifest,
-            config,
-            blobs,
+            manifest: manifest.digest,
+            blobs: blobs.collect(),
+            document,
             diff_ids,
         }
     }
@@ -95,9 +93,8 @@ impl Bench {
             &Commit {
                 reference: Some(&reference),
                 target: Some(&parts.manifest),
-                manifest: &parts.manifest,
-                config: &parts.config,
-                blobs: &parts.blobs,
+                digest: &parts.manifest,
+                manifest: &parts.document,
             },
         )
     }
@@ -149,7 +146,7 @@ fn an_image_that_lacks_a_part_is_refused() {
     let error = bench.commit("app", &parts).unwrap_err();
     assert!(error.to_string().contains("not unpacked"), "{error}");
     let mut parts = bench.put("app", &["one"]);
-    parts.blobs.clear();
+    parts.document.layers.clear();
     assert!(bench.commit("app", &parts).is_err());
     assert!(bench.store.list().unwrap().is_empty());
 }
@@ -166,8 +163,8 @@ fn the_last_image_takes_all_with_it() {
         [
             Removal::Untagged("first:latest".into()),
             Removal::Untagged(first.repo_digests[0].clone()),
-            Removal::Deleted(first.id),
-            Removal::Deleted(first.layers[1].clone()),
+            Removal::Deleted(first.id.to_string()),
+            Removal::Deleted(first.layers[1].to_string()),
         ]
     );
     assert_eq!(bench.counts(), (4, 2, 0));
@@ -216,9 +213,8 @@ fn nothing_goes_while_an_image_is_put_together() {
     let commit = Commit {
         reference: Some(&reference),
         target: None,
-        manifest: &parts.manifest,
-        config: &parts.config,
-        blobs: &parts.blobs,
+        digest: &parts.manifest,
+        manifest: &parts.document,
     };
     bench.store.commit(&ingest, &commit).unwrap();
     drop(ingest);

@@ -30,23 +30,6 @@ pub struct Usage {
     pub inodes: u64,
 }
 
-impl std::ops::AddAssign for Usage {
-    fn add_assign(&mut self, other: Self) {
-        self.disk_bytes += other.disk_bytes;
-        self.file_bytes += other.file_bytes;
-        self.inodes += other.inodes;
-    }
-}
-
-impl std::iter::Sum for Usage {
-    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::default(), |mut sum, one| {
-            sum += one;
-            sum
-        })
-    }
-}
-
 impl Usage {
     /// Counts the file or tree at `path`, which is ours, as far as it is on one file system; nothing
     /// when it is not there.

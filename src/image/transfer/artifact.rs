@@ -1,21 +1,25 @@
-//! Names on a registry without moving an image: what one leads to, and artefacts, which are no images
-//! but a few small documents under one manifest (image-spec, `manifest.md`, "Guidelines for Artifact
-//! Usage").
+//! Resolves a reference without pulling it, and pushes and pulls OCI artifacts (image-spec,
+//! `manifest.md`, "Guidelines for Artifact Usage").
+//!
+//! An artifact is a few text documents. It is held in memory, so its size is tightly bounded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::Serialize;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
 
 use orc_base::{Context, Error, Kind, Result};
+use orc_host::image::Credentials;
+use orc_host::registry::{Artifact, ArtifactLayer, Found, PulledArtifact};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
-use crate::credentials::Credentials;
 use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::oci::digest::Digest;
 use crate::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, OCI_MANIFEST};
 use crate::oci::platform::Platform;
-use crate::oci::reference::Reference;
+use crate::registry::documents::Fetched;
 use crate::registry::http::Http;
 use crate::registry::session::{Access, Session};
 use crate::transfer::push::Pushed;
@@ -26,102 +30,73 @@ const EMPTY_CONFIG: &str = "application/vnd.oci.empty.v1+json";
 const EMPTY: &[u8] = b"{}";
 /// The most platforms of an index that are told.
 const MAX_PLATFORMS: usize = 200;
+/// The most documents of an artefact.
+const MAX_DOCUMENTS: usize = 200;
+/// The most bytes of all its documents.
+const MAX_BYTES: u64 = 8 << 20;
+/// How many documents are fetched at once.
+const AT_ONCE: usize = 8;
 
-/// What a name leads to on its registry.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
-    /// The digest of the manifest or index.
-    pub digest: Digest,
-    /// Its media type.
-    pub media_type: String,
-    /// How many bytes it has.
-    pub size_bytes: u64,
-    /// What it can run on; empty when it is no image.
-    pub platforms: Vec<Platform>,
-}
-
-/// Some documents to be kept under one name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Artifact {
-    /// What kind of thing it is.
-    pub media_type: String,
-    /// The media type of a config of its own, for registries that do not know `artifactType`
-    /// (image-spec 1.0); the empty config of image-spec 1.1 when absent.
-    pub config_type: Option<String>,
-    /// The documents, in order.
-    pub layers: Vec<ArtifactLayer>,
-    /// What is said about the whole.
-    pub annotations: BTreeMap<String, String>,
-}
-
-/// One document of an artefact.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ArtifactLayer {
-    /// What kind of document it is.
-    pub media_type: String,
-    /// The document.
-    pub bytes: Bytes,
-    /// What is said about it.
-    pub annotations: BTreeMap<String, String>,
-}
-
-#[derive(Serialize)]
+/// An image manifest with the fields that [`Document`] does not keep.
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Manifest<'a> {
+struct Manifest {
+    #[serde(skip_deserializing)]
     schema_version: u32,
-    media_type: &'a str,
+    #[serde(skip_deserializing)]
+    media_type: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    artifact_type: Option<&'a str>,
-    config: Entry<'a>,
-    layers: Vec<Entry<'a>>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    annotations: &'a BTreeMap<String, String>,
+    artifact_type: Option<String>,
+    config: Descriptor,
+    layers: Vec<Layer>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    annotations: Option<BTreeMap<String, String>>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
+struct Layer {
+    #[serde(flatten)]
+    descriptor: Descriptor,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    annotations: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Deserialize)]
+struct Index {
+    manifests: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Entry<'a> {
-    media_type: &'a str,
-    digest: Digest,
-    size: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    annotations: Option<&'a BTreeMap<String, String>>,
+struct Entry {
+    #[serde(default)]
+    artifact_type: Option<String>,
+    #[serde(flatten)]
+    descriptor: Descriptor,
 }
 
-impl Artifact {
-    /// The manifest's bytes; equal artefacts have equal bytes.
-    fn manifest(&self) -> Result<Vec<u8>> {
-        let own = self.config_type.as_deref();
-        let manifest = Manifest {
-            schema_version: 2,
-            media_type: OCI_MANIFEST,
-            artifact_type: own.is_none().then_some(self.media_type.as_str()),
-            config: Entry {
-                media_type: own.unwrap_or(EMPTY_CONFIG),
-                digest: Digest::of(EMPTY),
-                size: EMPTY.len() as u64,
-                annotations: None,
-            },
-            layers: self
-                .layers
-                .iter()
-                .map(|layer| Entry {
-                    media_type: &layer.media_type,
-                    digest: Digest::of(&layer.bytes),
-                    size: layer.bytes.len() as u64,
-                    annotations: Some(&layer.annotations).filter(|all| !all.is_empty()),
-                })
-                .collect(),
-            annotations: &self.annotations,
-        };
-        let bytes = serde_json::to_vec(&manifest)?;
-        match bytes.len() as u64 > MAX_DOCUMENT_BYTES {
-            true => Err(Error::exhausted(format!(
-                "the artifact manifest exceeds {MAX_DOCUMENT_BYTES} bytes"
-            ))),
-            false => Ok(bytes),
-        }
+/// The manifest's bytes; equal artifacts have equal bytes.
+fn manifest(artifact: &Artifact) -> Result<Vec<u8>> {
+    let config_type = artifact.config_type.as_deref();
+    let non_empty = |all: &BTreeMap<String, String>| (!all.is_empty()).then(|| all.clone());
+    let layers = artifact.layers.iter().map(|layer| Layer {
+        descriptor: Descriptor::of(&layer.media_type, layer.text.as_bytes()),
+        annotations: non_empty(&layer.annotations),
+    });
+    let bytes = serde_json::to_vec(&Manifest {
+        schema_version: 2,
+        media_type: OCI_MANIFEST.into(),
+        artifact_type: config_type.is_none().then(|| artifact.media_type.clone()),
+        config: Descriptor::of(config_type.unwrap_or(EMPTY_CONFIG), EMPTY),
+        layers: layers.collect(),
+        annotations: non_empty(&artifact.annotations),
+    })?;
+    if bytes.len() as u64 > MAX_DOCUMENT_BYTES {
+        return Err(Error::exhausted(format!(
+            "the artifact manifest exceeds {MAX_DOCUMENT_BYTES} bytes"
+        )));
     }
+    Ok(bytes)
 }
 
 /// Sends an artefact: its documents, then the manifest under the tag of `reference`.
@@ -137,9 +112,12 @@ pub(crate) async fn push(
                 "cannot push an artifact by digest: specify a tag",
             ));
         };
-        let manifest = artifact.manifest()?;
+        let manifest = manifest(artifact)?;
         let session = Session::open(http, reference, Access::Push, &[], credentials).await?;
-        let documents = artifact.layers.iter().map(|layer| layer.bytes.clone());
+        let documents = artifact
+            .layers
+            .iter()
+            .map(|layer| Bytes::from(layer.text.clone()));
         for bytes in documents.chain([Bytes::from_static(EMPTY)]) {
             let digest = Digest::of(&bytes);
             if !session.has_blob(&digest, bytes.len() as u64).await? {
@@ -160,6 +138,93 @@ pub(crate) async fn push(
         .context(|| format!("push {}", reference.familiar()))
 }
 
+/// Fetches an artefact. Of an index, the last manifest of that `media_type` is meant.
+pub(crate) async fn pull(
+    http: &Arc<Http>,
+    reference: &Reference,
+    media_type: &str,
+    credentials: Option<Credentials>,
+) -> Result<PulledArtifact> {
+    let fetch = async {
+        let session = Session::open(http, reference, Access::Pull, &[], credentials).await?;
+        let root = session.manifest(reference).await?;
+        let found = descend(&session, root, media_type).await?;
+        let manifest: Manifest = serde_json::from_slice(&found.bytes)?;
+        refuse_many(&manifest.layers)?;
+        let fetches = manifest.layers.into_iter();
+        let layers = stream::iter(fetches.map(|layer| document(&session, layer)))
+            .buffered(AT_ONCE)
+            .try_collect()
+            .await?;
+        let own = manifest.artifact_type.filter(|own| !own.is_empty());
+        Ok::<_, Error>(PulledArtifact {
+            digest: found.digest.to_string(),
+            artifact: Artifact {
+                config_type: match own {
+                    Some(_) => None,
+                    None => Some(manifest.config.media_type),
+                },
+                media_type: own.unwrap_or_default(),
+                layers,
+                annotations: manifest.annotations.unwrap_or_default(),
+            },
+        })
+    };
+    fetch
+        .await
+        .context(|| format!("pull {}", reference.familiar()))
+}
+
+/// The manifest itself, or the one that an index has of that type.
+async fn descend(session: &Session, root: Fetched, media_type: &str) -> Result<Fetched> {
+    let Document::Index(_) = &root.document else {
+        return Ok(root);
+    };
+    let index: Index = serde_json::from_slice(&root.bytes)?;
+    let mut entries = index.manifests.into_iter().rev();
+    let meant = entries.find(|entry| entry.artifact_type.as_deref() == Some(media_type));
+    let Some(entry) = meant else {
+        return Err(Error::not_found(format!(
+            "the index has no manifest of type `{media_type}`"
+        )));
+    };
+    let found = session.described(&entry.descriptor).await?;
+    match found.document {
+        Document::Manifest(_) => Ok(found),
+        Document::Index(_) => Err(Error::invalid(
+            "nested indexes are not supported for artifacts",
+        )),
+    }
+}
+
+/// By what is announced, before anything is fetched.
+fn refuse_many(layers: &[Layer]) -> Result<()> {
+    if layers.len() > MAX_DOCUMENTS {
+        return Err(Error::exhausted(format!(
+            "the artifact has too many layers: {} (limit {MAX_DOCUMENTS})",
+            layers.len()
+        )));
+    }
+    let sizes = layers.iter().map(|layer| layer.descriptor.size);
+    let total = sizes.fold(0_u64, u64::saturating_add);
+    if total > MAX_BYTES {
+        return Err(Error::exhausted(format!(
+            "the artifact is too large: {total} bytes (limit {MAX_BYTES})"
+        )));
+    }
+    Ok(())
+}
+
+async fn document(session: &Session, layer: Layer) -> Result<ArtifactLayer> {
+    let bytes = session.small_blob(&layer.descriptor, MAX_BYTES).await?;
+    Ok(ArtifactLayer {
+        text: String::from_utf8(bytes.into())
+            .map_err(|_| Error::invalid("artifact layer is not valid UTF-8"))?,
+        media_type: layer.descriptor.media_type,
+        annotations: layer.annotations.unwrap_or_default(),
+    })
+}
+
 /// Looks a name up on its registry.
 pub(crate) async fn look(
     http: &Arc<Http>,
@@ -168,12 +233,8 @@ pub(crate) async fn look(
 ) -> Result<Found> {
     let look = async {
         let session = Session::open(http, reference, Access::Pull, &[], credentials).await?;
-        let fetched = match (reference.digest(), reference.tag()) {
-            (Some(digest), _) => session.pinned(digest).await?,
-            (None, Some(tag)) => session.tagged(tag).await?,
-            (None, None) => return Err(Error::invalid("the reference has no tag or digest")),
-        };
-        let platforms = match &fetched.document {
+        let fetched = session.manifest(reference).await?;
+        let platforms: Vec<Platform> = match &fetched.document {
             Document::Index(index) => {
                 let entries = index.manifests.iter();
                 let platforms = entries.filter_map(|entry| entry.platform.clone());
@@ -183,11 +244,11 @@ pub(crate) async fn look(
             }
             Document::Manifest(manifest) => platform(&session, &manifest.config).await?,
         };
-        Ok(Found {
-            digest: fetched.digest,
+        Ok::<_, Error>(Found {
+            digest: fetched.digest.to_string(),
             media_type: fetched.document.media_type().to_owned(),
             size_bytes: fetched.bytes.len() as u64,
-            platforms,
+            platforms: platforms.iter().map(Platform::to_string).collect(),
         })
     };
     look.await
@@ -204,7 +265,7 @@ async fn platform(session: &Session, config: &Descriptor) -> Result<Vec<Platform
     };
     let file = ConfigFile::parse(&bytes);
     let known = file.ok().filter(|file| !file.os.is_empty());
-    let platform = known.map(|file| Platform::new(&file.os, &file.architecture, &file.variant));
+    let platform = known.map(|file| file.platform());
     Ok(platform.into_iter().collect())
 }
 
@@ -218,7 +279,7 @@ mod tests {
             config_type: config_type.map(str::to_owned),
             layers: vec![ArtifactLayer {
                 media_type: "text/plain".into(),
-                bytes: Bytes::from_static(b"hello"),
+                text: "hello".into(),
                 annotations: [("k".to_owned(), "v".to_owned())].into(),
             }],
             annotations: BTreeMap::new(),
@@ -229,14 +290,14 @@ mod tests {
     fn manifests_of_both_versions() {
         let hello = Digest::of(b"hello");
         let empty = Digest::of(b"{}");
-        let new = String::from_utf8(artifact(None).manifest().unwrap()).unwrap();
+        let new = String::from_utf8(manifest(&artifact(None)).unwrap()).unwrap();
         assert_eq!(
             new,
             format!(
                 r#"{{"schemaVersion":2,"mediaType":"{OCI_MANIFEST}","artifactType":"application/vnd.example.thing","config":{{"mediaType":"{EMPTY_CONFIG}","digest":"{empty}","size":2}},"layers":[{{"mediaType":"text/plain","digest":"{hello}","size":5,"annotations":{{"k":"v"}}}}]}}"#
             )
         );
-        let old = String::from_utf8(artifact(Some("x/config")).manifest().unwrap()).unwrap();
+        let old = String::from_utf8(manifest(&artifact(Some("x/config"))).unwrap()).unwrap();
         assert!(!old.contains("artifactType") && old.contains(r#""mediaType":"x/config""#));
         Document::parse(new.as_bytes(), &[]).expect("a manifest that is read back");
     }

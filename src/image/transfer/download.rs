@@ -11,8 +11,9 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use orc_base::{Error, Kind, Result};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
+use crate::archive::pipe::blocking;
 use crate::oci::manifest::Descriptor;
 use crate::registry::retry::{Failure, Tries};
 use crate::registry::session::Session;
@@ -208,7 +209,9 @@ async fn stream(
     }
     .await;
     drop(chunks);
-    let (held, written) = writer.await.map_err(|error| lost(&error))?;
+    let (held, written) = writer
+        .await
+        .map_err(|error| Error::internal(format!("transfer thread failed: {error}")))?;
     Ok((held, written.map_err(Failure::last).and(read)))
 }
 
@@ -237,17 +240,4 @@ pub(crate) fn check_size(content: &Content, blob: &Descriptor) -> Result<()> {
 pub(crate) async fn is_sound(content: &Content, digest: &Digest) -> Result<bool> {
     let (content, digest) = (content.clone(), digest.clone());
     blocking(move || content.is_sound(&digest)).await
-}
-
-/// Runs work that waits for the disk on a thread of its own.
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|error| lost(&error))?
-}
-
-fn lost(error: &tokio::task::JoinError) -> Error {
-    Error::internal(format!("transfer thread failed: {error}"))
 }

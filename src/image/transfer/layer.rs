@@ -16,10 +16,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Semaphore;
 
 use orc_base::{Error, Kind, Result};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
+use crate::archive::pipe::blocking;
 use crate::oci::manifest::Descriptor;
-use crate::progress::Phase;
+use crate::progress::{DOWNLOADING, EXTRACTING};
 use crate::registry::session::Session;
 use crate::store::Ingest;
 use crate::store::layers::Staged;
@@ -62,17 +63,17 @@ impl Layer {
     /// Brings it here, once `lanes` lets it.
     pub async fn bring(self, lanes: &Semaphore) -> Result<()> {
         if self.is_here() {
-            self.line.phase(Phase::AlreadyExists);
+            self.line.phase("Already exists");
             return Ok(());
         }
-        self.line.phase(Phase::Waiting);
+        self.line.phase("Waiting");
         let _lane = lanes.acquire().await;
         let content = self.ingest.store().content();
         let flight = Arc::new(content.lock(&self.blob.digest).await);
         if !content.contains(&self.blob.digest) || !self.unpack_kept().await? {
             self.fetch(&flight).await?;
         }
-        self.line.phase(Phase::PullComplete);
+        self.line.phase("Pull complete");
         Ok(())
     }
 
@@ -143,7 +144,7 @@ impl Layer {
             None => unpacking.wait().await,
         }?;
         let layers = layers.clone();
-        download::blocking(move || layers.show(staged)).await?;
+        blocking(move || layers.show(staged)).await?;
         Ok(())
     }
 
@@ -171,10 +172,7 @@ impl Layer {
 
     async fn download(&self, held: Held) -> Result<Held> {
         let total = self.blob.size;
-        let arrived = |current| {
-            let phase = || Phase::Downloading { current, total };
-            self.line.count(phase, current == total);
-        };
+        let arrived = |current| self.line.count(DOWNLOADING, current, total);
         let held = download::complete(&self.session, &self.blob, held, &arrived).await;
         held.map_err(|error| match error.kind() {
             Kind::NotFound if is_foreign(&self.blob) => Error::unsupported(format!(
@@ -186,7 +184,7 @@ impl Layer {
     }
 
     async fn finish(&self, held: Held) -> Result<(), Spoilt> {
-        self.line.phase(Phase::Verifying);
+        self.line.phase("Verifying Checksum");
         let pieced = held.is_pieced();
         let finished = held.finish(self.blob.size).await;
         finished.map_err(|error| Spoilt {
@@ -200,7 +198,7 @@ impl Layer {
         let (line, total) = (Arc::clone(&self.line), self.blob.size);
         move |current| {
             if when.load(Ordering::Relaxed) {
-                line.count(|| Phase::Extracting { current, total }, current == total);
+                line.count(EXTRACTING, current, total);
             }
         }
     }

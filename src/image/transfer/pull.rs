@@ -17,18 +17,16 @@ use tokio::task::JoinSet;
 
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Result};
+use orc_host::image::{Credentials, Progress};
+use orc_spec::reference::Reference;
 
-use crate::credentials::Credentials;
+use crate::archive::pipe::blocking;
 use crate::image::Image;
-use crate::oci::digest::Digest;
-use crate::oci::manifest::Descriptor;
 use crate::oci::platform::Platform;
-use crate::oci::reference::Reference;
-use crate::progress::{Phase, Progress, ProgressEvent};
+use crate::progress::ProgressSink;
 use crate::registry::http::Http;
 use crate::registry::session::{Access, Session};
 use crate::store::{Commit, Ingest, Store};
-use crate::transfer::download;
 use crate::transfer::layer::Layer;
 use crate::transfer::relay::{self, Line};
 use crate::transfer::resolve::{self, Resolved};
@@ -48,7 +46,7 @@ pub async fn pull(
     store: &Store,
     reference: &Reference,
     options: &PullOptions,
-    progress: &dyn Progress,
+    progress: &dyn ProgressSink,
 ) -> Result<Image> {
     fetch(http, store, reference, options, progress)
         .await
@@ -60,11 +58,11 @@ async fn fetch(
     store: &Store,
     reference: &Reference,
     options: &PullOptions,
-    progress: &dyn Progress,
+    progress: &dyn ProgressSink,
 ) -> Result<Image> {
     let credentials = options.credentials.clone();
     let session = Session::open(http, reference, Access::Pull, &[], credentials).await?;
-    progress.report(ProgressEvent::message(format!(
+    progress.report(Progress::message(format!(
         "{}: Pulling from {}",
         reference.version(),
         session.repository()
@@ -76,7 +74,7 @@ async fn fetch(
     // So far nothing was written, so there is nothing to remove.
     let image = image.inspect_err(|_| ingest.settle())?;
     if let Some(other) = &image.mismatch {
-        progress.report(ProgressEvent::message(format!(
+        progress.report(Progress::message(format!(
             "WARNING: the image platform ({other}) does not match the host platform ({})",
             Platform::host()
         )));
@@ -89,7 +87,7 @@ async fn fetch(
     failpoint("pull", "committed");
     ingest.end().await;
     let kept = kept?;
-    progress.report(ProgressEvent::message(format!("Digest: {target}")));
+    progress.report(Progress::message(format!("Digest: {target}")));
     Ok(kept)
 }
 
@@ -99,13 +97,13 @@ async fn take(
     ingest: &Ingest,
     reference: &Reference,
     image: Resolved,
-    progress: &dyn Progress,
+    progress: &dyn ProgressSink,
 ) -> Result<Image> {
     failpoint("pull", "resolved");
     fetch_layers(session, ingest, &image, progress).await?;
     failpoint("pull", "layers");
     let (ingest, reference) = (ingest.clone(), reference.clone());
-    download::blocking(move || keep(&ingest, &reference, &image)).await
+    blocking(move || keep(&ingest, &reference, &image)).await
 }
 
 /// Makes the image visible. Waits for the disk.
@@ -118,22 +116,17 @@ fn keep(ingest: &Ingest, reference: &Reference, image: &Resolved) -> Result<Imag
     let commit = Commit {
         reference: Some(reference),
         target: Some(&image.target),
-        manifest: &image.digest,
-        config: &manifest.config.digest,
-        blobs: &digests(&manifest.layers),
+        digest: &image.digest,
+        manifest,
     };
     ingest.store().commit(ingest, &commit)
-}
-
-fn digests(layers: &[Descriptor]) -> Vec<Digest> {
-    layers.iter().map(|layer| layer.digest.clone()).collect()
 }
 
 async fn fetch_layers(
     session: Session,
     ingest: &Ingest,
     image: &Resolved,
-    progress: &dyn Progress,
+    progress: &dyn ProgressSink,
 ) -> Result<()> {
     let (reports, events) = mpsc::unbounded_channel();
     let lanes = Arc::new(Semaphore::new(session.http().limits().parallel.max(1)));
@@ -145,7 +138,7 @@ async fn fetch_layers(
             continue;
         }
         let line = Arc::new(Line::new(blob.digest.short(), &reports));
-        line.phase(Phase::Pulling);
+        line.phase("Pulling fs layer");
         let layer = Layer {
             session: Arc::clone(&session),
             ingest: ingest.clone(),

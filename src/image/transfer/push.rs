@@ -14,12 +14,12 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 use orc_base::{Context, Error, Kind, Result};
+use orc_host::image::{Credentials, Progress};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
-use crate::credentials::Credentials;
-use crate::oci::digest::Digest;
 use crate::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest};
-use crate::oci::reference::Reference;
-use crate::progress::{Phase, Progress, ProgressEvent};
+use crate::progress::ProgressSink;
 use crate::registry::http::Http;
 use crate::registry::session::{Access, Session};
 use crate::registry::upload::Local;
@@ -56,7 +56,7 @@ pub async fn push(
     http: &Arc<Http>,
     content: &Content,
     push: Push<'_>,
-    progress: &dyn Progress,
+    progress: &dyn ProgressSink,
 ) -> Result<Pushed> {
     let reference = push.reference;
     send(http, content, push, progress)
@@ -68,7 +68,7 @@ async fn send(
     http: &Arc<Http>,
     content: &Content,
     push: Push<'_>,
-    progress: &dyn Progress,
+    progress: &dyn ProgressSink,
 ) -> Result<Pushed> {
     let tag = match (push.reference.tag(), push.reference.digest()) {
         (Some(tag), None) => tag,
@@ -87,7 +87,7 @@ async fn send(
         digest: push.manifest.clone(),
         size_bytes: bytes.len() as u64,
     };
-    progress.report(ProgressEvent::message(format!(
+    progress.report(Progress::message(format!(
         "The push refers to repository [{}]",
         push.reference.name()
     )));
@@ -122,7 +122,7 @@ async fn send_blobs(
     content: &Content,
     manifest: &Manifest,
     sisters: Vec<String>,
-    progress: &dyn Progress,
+    progress: &dyn ProgressSink,
 ) -> Result<Arc<Session>> {
     let (reports, events) = mpsc::unbounded_channel();
     let permits = Arc::new(Semaphore::new(session.http().limits().parallel.max(1)));
@@ -144,7 +144,7 @@ async fn send_blobs(
         };
         let permits = Arc::clone(&permits);
         tasks.spawn(async move {
-            job.phase(Phase::Preparing);
+            job.phase("Preparing");
             let _permit = permits.acquire_owned().await;
             let blob = job.blob.clone();
             job.run()
@@ -168,27 +168,27 @@ struct Job {
 }
 
 impl Job {
-    fn phase(&self, phase: Phase) {
+    fn phase(&self, status: &str) {
         if let Some(line) = &self.line {
-            line.phase(phase);
+            line.phase(status);
         }
     }
 
     async fn run(self) -> Result<()> {
         let Descriptor { digest, size, .. } = &self.blob;
         if self.session.has_blob(digest, *size).await? {
-            self.phase(Phase::LayerAlreadyExists);
+            self.phase("Layer already exists");
             return Ok(());
         }
         for sister in self.sisters.iter() {
             if self.session.mount_blob(digest, sister).await? {
-                self.phase(Phase::Mounted(sister.clone()));
+                self.phase(&format!("Mounted from {sister}"));
                 return Ok(());
             }
         }
         let path = self.local()?;
         self.send(&path).await?;
-        self.phase(Phase::Pushed);
+        self.phase("Pushed");
         Ok(())
     }
 
@@ -217,12 +217,11 @@ impl Job {
         let sending = self.session.send_blob(&local, &sent);
         tokio::pin!(sending);
         loop {
-            match tokio::time::timeout(TICK, &mut sending).await {
-                Ok(result) => return result,
-                Err(_) => self.phase(Phase::Pushing {
-                    current: sent.load(Ordering::Relaxed),
-                    total: *size,
-                }),
+            if let Ok(result) = tokio::time::timeout(TICK, &mut sending).await {
+                return result;
+            }
+            if let Some(line) = &self.line {
+                line.send("Pushing", Some((sent.load(Ordering::Relaxed), *size)));
             }
         }
     }

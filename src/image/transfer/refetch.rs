@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use orc_base::{Error, Result};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
-use crate::oci::digest::Digest;
-use crate::oci::reference::Reference;
 use crate::progress::Silent;
 use crate::registry::http::Http;
 use crate::store::Store;

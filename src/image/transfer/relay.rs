@@ -11,20 +11,18 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use orc_base::{Error, Result};
+use orc_host::image::Progress;
 
-use crate::progress::{Phase, Progress, ProgressEvent};
+use crate::progress::{ProgressSink, Reports};
 
 /// How often at most one layer tells its byte count.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Where the tasks send.
-pub type Reports = mpsc::UnboundedSender<ProgressEvent>;
-
 /// Waits for all tasks and reports what they send. The first error ends them all.
 pub(crate) async fn run<T: 'static>(
     mut tasks: JoinSet<Result<T>>,
-    mut events: mpsc::UnboundedReceiver<ProgressEvent>,
-    progress: &dyn Progress,
+    mut events: mpsc::UnboundedReceiver<Progress>,
+    progress: &dyn ProgressSink,
 ) -> Result<Vec<T>> {
     let mut done = Vec::new();
     loop {
@@ -69,20 +67,27 @@ impl Line {
     }
 
     /// Sends a change of phase.
-    pub(crate) fn phase(&self, phase: Phase) {
+    pub(crate) fn phase(&self, status: &str) {
+        self.send(status, None);
+    }
+
+    /// Sends an event without rate limiting. `bytes` are the current and the total count.
+    pub(crate) fn send(&self, status: &str, bytes: Option<(u64, u64)>) {
         // Nobody listens any more when another layer failed.
-        let _ = self
-            .reports
-            .send(ProgressEvent::layer(self.layer.clone(), phase));
+        let _ = self.reports.send(Progress {
+            layer: Some(self.layer.clone()),
+            bytes,
+            ..Progress::message(status)
+        });
     }
 
     /// Sends a count, unless one was sent just now. The last one of a phase is always worth it.
-    pub(crate) fn count(&self, phase: impl FnOnce() -> Phase, last: bool) {
+    pub(crate) fn count(&self, status: &str, current: u64, total: u64) {
         let now = self.start.elapsed().as_millis() as u64;
-        if last || now >= self.next.load(Ordering::Relaxed) {
+        if current == total || now >= self.next.load(Ordering::Relaxed) {
             self.next
                 .store(now + INTERVAL.as_millis() as u64, Ordering::Relaxed);
-            self.phase(phase());
+            self.send(status, Some((current, total)));
         }
     }
 }

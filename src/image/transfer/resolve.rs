@@ -6,12 +6,12 @@
 use bytes::Bytes;
 
 use orc_base::{Context, Error, Result};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::oci::digest::Digest;
 use crate::oci::manifest::{self, Document, MAX_DEPTH, Manifest};
-use crate::oci::platform::{self, Platform};
-use crate::oci::reference::Reference;
+use crate::oci::platform::Platform;
 use crate::registry::documents::Fetched;
 use crate::registry::session::Session;
 use crate::store::Store;
@@ -48,11 +48,7 @@ pub async fn resolve(
     let (target, root) = match unchanged(session, store, reference, &wanted).await {
         Some(local) => local,
         None => {
-            let root = match (reference.digest(), reference.tag()) {
-                (Some(digest), _) => session.pinned(digest).await?,
-                (None, Some(tag)) => session.tagged(tag).await?,
-                (None, None) => return Err(Error::invalid("the reference has no tag or digest")),
-            };
+            let root = session.manifest(reference).await?;
             (root.digest.clone(), root)
         }
     };
@@ -132,13 +128,7 @@ async fn descend(
             }
             Document::Index(index) => index,
         };
-        let offered: Vec<_> = index
-            .manifests
-            .iter()
-            .map(|entry| entry.platform.clone())
-            .collect();
-        let chosen = platform::choose(wanted, &offered)?;
-        fetched = session.described(&index.manifests[chosen]).await?;
+        fetched = session.described(index.select(wanted)?).await?;
     }
     Err(Error::invalid(format!(
         "image indexes are nested more than {MAX_DEPTH} levels deep"
@@ -188,7 +178,7 @@ fn judge_platform(
     wanted: &Platform,
     insisted: bool,
 ) -> Result<Option<Platform>> {
-    let image = Platform::new(&config.os, &config.architecture, &config.variant);
+    let image = config.platform();
     if !image.os.is_empty() && image.os != wanted.os {
         return Err(Error::not_found(format!(
             "no matching manifest for {wanted}; the image platform is {image}"

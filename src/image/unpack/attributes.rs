@@ -39,6 +39,12 @@ pub(crate) fn own(file: BorrowedFd<'_>, entry: &Entry, needs: Needs) -> Result<(
     Ok(())
 }
 
+/// Sets the owner and then the mode: chown(2) clears the set-id bits.
+pub fn set_owner_and_mode(file: impl AsFd, (uid, gid): (u32, u32), mode: u32) -> Result<()> {
+    rustix::fs::fchown(&file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?;
+    Ok(rustix::fs::fchmod(&file, Mode::from_raw_mode(mode))?)
+}
+
 /// Owner and time of what cannot be opened without side effects.
 pub(crate) fn describe(parent: &OwnedFd, name: &OsStr, entry: &Entry, needs: Needs) -> Result<()> {
     let flags = AtFlags::SYMLINK_NOFOLLOW;
@@ -81,7 +87,7 @@ pub(crate) fn mode(entry: &Entry) -> Mode {
 }
 
 /// Both times of a file.
-pub(crate) fn times(mtime: Time) -> Timestamps {
+pub fn times(mtime: Time) -> Timestamps {
     let time = Timespec {
         tv_sec: mtime.secs(),
         tv_nsec: mtime.nanos().rem_euclid(1_000_000_000),

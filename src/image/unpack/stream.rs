@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 
 use orc_base::{Error, Kind, Result};
+use orc_spec::digest::{Digest, Hasher};
 
-use crate::oci::digest::{Digest, Hasher};
 use crate::unpack::compression::{Compression, MAGIC_BYTES};
 use crate::unpack::frames::Frames;
 use crate::unpack::limits::Limits;

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use tokio::task::JoinHandle;
 
 use orc_base::{Context, Error, Result};
+use orc_spec::digest::Digest;
 
-use crate::oci::digest::Digest;
 use crate::store::Ingest;
 use crate::store::layers::Staged;
 use crate::transfer::flight::Flight;

@@ -16,8 +16,8 @@ use orc_base::{Context, Error, Result};
 use orc_compose::load::remote::Fetched;
 use orc_host::Host;
 use orc_host::registry::Artifact;
-use orc_image::oci::digest::Digest;
-use orc_image::oci::reference::Reference;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 use crate::remote::cache::Cache;
 

@@ -8,7 +8,7 @@
 use orc_base::fs::{Durability, write_atomic};
 use orc_base::{Error, Result};
 use orc_compose::model::{Foreign, Project};
-use orc_image::oci::digest::Digest;
+use orc_spec::digest::Digest;
 use orc_ui::prompt;
 use orc_ui::{escape, out, terminal};
 

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use orc_base::Result;
-use orc_image::oci::config::{ConfigFile, History};
+use orc_host::image::History;
+use orc_image::oci::config::ConfigFile;
 use orc_image::oci::platform::Platform;
 
 use crate::dockerfile::ast::Dockerfile;
@@ -111,7 +112,7 @@ fn base(source: &Source) -> Option<ConfigFile> {
         ..ConfigFile::default()
     };
     file.config.env = vec!["PATH=/bin".into()];
-    file.config.cmd = Some(vec!["/bin/sh".into()]);
+    file.config.command = Some(vec!["/bin/sh".into()]);
     file.history = vec![History {
         created_by: format!("base {short}"),
         ..History::default()

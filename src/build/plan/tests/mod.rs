@@ -3,6 +3,7 @@
 
 mod bad;
 mod bounds;
+mod display;
 mod golden;
 mod instructions;
 mod plans;

@@ -1,12 +1,13 @@
 //! Bytes that are not what was announced.
 
 use orc_base::Kind;
+use orc_host::image::Progress;
+use orc_spec::digest::Digest;
 use serde_json::{Value, json};
 
-use crate::oci::digest::Digest;
 use crate::oci::manifest::{DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
 use crate::oci::platform::Platform;
-use crate::progress::{Phase, Silent};
+use crate::progress::Silent;
 use crate::testing::tape;
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::{Fixture, docker_style};
@@ -25,7 +26,7 @@ async fn a_good_image_arrives_whole() {
     assert_eq!(image.id, fixture.config);
     assert_eq!(image.manifest, fixture.manifest);
     assert_eq!(image.layers, fixture.diff_ids);
-    assert_eq!(image.config.cmd, Some(vec!["/file-0".to_owned()]));
+    assert_eq!(image.config.command, Some(vec!["/file-0".to_owned()]));
     let repo_digest = format!("{}/test/app@{}", server.host(), fixture.manifest);
     assert_eq!(image.repo_digests, [repo_digest]);
     for (index, diff_id) in fixture.diff_ids.iter().enumerate() {
@@ -41,14 +42,15 @@ async fn a_good_image_arrives_whole() {
     assert_eq!(words, [pulling, format!("Digest: {}", fixture.manifest)]);
     for layer in &fixture.layers {
         let phases = recorder.phases(layer);
-        assert_eq!(phases.first(), Some(&Phase::Pulling));
-        assert_eq!(phases.last(), Some(&Phase::PullComplete));
+        assert_eq!(phases[0], "Pulling fs layer");
+        assert_eq!(phases.last().unwrap(), "Pull complete");
         let total = fixture.blobs[layer].len() as u64;
-        let whole = Phase::Downloading {
-            current: total,
-            total,
+        let whole = Progress {
+            layer: Some(layer.short().into()),
+            bytes: Some((total, total)),
+            ..Progress::message("Downloading")
         };
-        assert!(phases.contains(&whole), "{phases:?}");
+        assert!(recorder.0.lock().unwrap().contains(&whole), "{phases:?}");
         assert_eq!(server.count("GET", layer.hex()), 1);
     }
     let before = server.requests().len();

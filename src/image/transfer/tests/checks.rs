@@ -4,14 +4,24 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use orc_host::storage::{CheckFinding, CheckOptions, CheckOutcome, CheckReport};
+
 use super::*;
 use crate::oci::manifest::OCI_MANIFEST;
-use crate::store::check::{CheckOptions, Finding, Outcome, Part, Report, User, check};
+use crate::store::check::{User, check};
 use crate::testing::{tape, zstd};
 use crate::unpack::compression::Compression;
 
-async fn look(bench: &Bench, options: CheckOptions) -> Report {
-    check(&bench.http, &bench.store, options).await.unwrap()
+async fn look(bench: &Bench, options: CheckOptions) -> CheckReport {
+    check(&bench.http, &bench.store, options, Vec::new())
+        .await
+        .unwrap()
+}
+
+async fn repair_in_use(bench: &Bench, users: Vec<User>) -> CheckReport {
+    check(&bench.http, &bench.store, repair(), users)
+        .await
+        .unwrap()
 }
 
 fn repair() -> CheckOptions {
@@ -78,7 +88,7 @@ fn class(places: &Places, name: &str) -> PathBuf {
     }
 }
 
-fn only(report: &Report) -> &Finding {
+fn only(report: &CheckReport) -> &CheckFinding {
     assert_eq!(report.findings.len(), 1, "{:#?}", report.findings);
     &report.findings[0]
 }
@@ -100,12 +110,12 @@ async fn a_sound_store_has_no_findings() {
 #[tokio::test]
 async fn a_flipped_bit_is_named_and_mended() {
     for (name, part) in [
-        ("config", Part::Config),
-        ("manifest", Part::Manifest),
-        ("blob", Part::Blob),
-        ("file", Part::Layer),
-        ("facts", Part::Layer),
-        ("list", Part::Catalog),
+        ("config", "config"),
+        ("manifest", "manifest"),
+        ("blob", "blob"),
+        ("file", "layer"),
+        ("facts", "layer"),
+        ("list", "catalog"),
     ] {
         let (damaged, whole) = (Fixture::new(1), Fixture::new(2));
         let server = spoiled(&damaged, |_, _, honest| honest).await;
@@ -117,15 +127,18 @@ async fn a_flipped_bit_is_named_and_mended() {
         let report = look(&bench, CheckOptions::default()).await;
         let finding = only(&report);
         assert_eq!(finding.part, part, "{name}: {finding:?}");
-        assert!(matches!(finding.outcome, Outcome::Left(_)), "{finding:?}");
-        if part != Part::Catalog {
-            assert!(finding.images[0].contains(REPOSITORY), "{finding:?}");
+        assert!(finding.outcome == CheckOutcome::Left, "{finding:?}");
+        if part != "catalog" {
+            assert!(finding.needed_by[0].contains(REPOSITORY), "{finding:?}");
         }
         let found = bench.store.find(unharmed.id.as_str()).unwrap();
         assert_eq!(found.id, unharmed.id, "{name}");
         let report = look(&bench, repair()).await;
-        let outcome = &only(&report).outcome;
-        assert!(matches!(outcome, Outcome::Mended(_)), "{name}: {outcome:?}");
+        let finding = only(&report);
+        assert!(
+            finding.outcome == CheckOutcome::Mended,
+            "{name}: {finding:?}"
+        );
         let report = look(&bench, CheckOptions::default()).await;
         assert_eq!(report.findings, [], "{name}");
         assert_eq!(
@@ -144,30 +157,33 @@ async fn what_no_registry_has_is_dropped_unless_a_container_needs_it() {
         let image = bench.pull(&server).await.unwrap();
         drop(server);
         flip(&class(&places(&bench, &image), name));
-        let mut options = repair();
+        let mut users = Vec::new();
         if used {
-            options.users.push(User {
+            users.push(User {
                 name: "web-1".into(),
                 image: image.id.to_string(),
                 runs: false,
             });
         }
-        let report = look(&bench, options).await;
-        let outcome = only(&report).outcome.clone();
+        let report = repair_in_use(&bench, users).await;
+        let finding = only(&report);
         let ids: Vec<_> = bench.store.parts().into_iter().map(|one| one.id).collect();
         match (name, used) {
             ("config", false) => {
-                assert!(matches!(&outcome, Outcome::Dropped(text) if text.contains("removed")));
+                assert!(
+                    finding.outcome == CheckOutcome::Dropped && finding.note.contains("removed")
+                );
                 assert!(ids.is_empty());
                 assert!(bench.files().is_empty(), "{:?}", bench.files());
             }
             ("config", true) => {
-                assert!(matches!(&outcome, Outcome::Left(text) if text.contains("web-1")));
+                assert!(finding.outcome == CheckOutcome::Left && finding.note.contains("web-1"));
                 assert_eq!(ids, [image.id]);
             }
             _ => {
                 assert!(
-                    matches!(&outcome, Outcome::Dropped(text) if text.contains("can still run"))
+                    finding.outcome == CheckOutcome::Dropped
+                        && finding.note.contains("can still run")
                 );
                 assert!(bench.store.find(image.id.as_str()).is_ok());
             }
@@ -184,17 +200,16 @@ async fn a_layer_that_is_mounted_is_left_alone() {
     let places = places(&bench, &image);
     flip(&places.file);
     let bad = std::fs::read(&places.file).unwrap();
-    let mut options = repair();
-    options.users.push(User {
+    let users = vec![User {
         name: "web-1".into(),
         image: image.id.to_string(),
         runs: true,
-    });
-    let report = look(&bench, options).await;
-    let outcome = &only(&report).outcome;
+    }];
+    let report = repair_in_use(&bench, users).await;
+    let finding = only(&report);
     assert!(
-        matches!(outcome, Outcome::Left(text) if text.contains("web-1")),
-        "{outcome:?}"
+        finding.outcome == CheckOutcome::Left && finding.note.contains("web-1"),
+        "{finding:?}"
     );
     assert_eq!(std::fs::read(&places.file).unwrap(), bad);
     look(&bench, repair()).await;
@@ -214,13 +229,17 @@ async fn what_is_missing_is_found_without_reading_contents() {
         quick: true,
         ..CheckOptions::default()
     };
-    let report = look(&bench, quick.clone()).await;
-    let parts: Vec<_> = report.findings.iter().map(|one| one.part).collect();
-    assert_eq!(parts, [Part::Blob, Part::Layer]);
+    let report = look(&bench, quick).await;
+    let parts: Vec<_> = report
+        .findings
+        .iter()
+        .map(|one| one.part.as_str())
+        .collect();
+    assert_eq!(parts, ["blob", "layer"]);
     assert_eq!(report.bytes, 0);
     let report = look(&bench, repair()).await;
     for finding in &report.findings {
-        assert!(matches!(finding.outcome, Outcome::Mended(_)), "{finding:?}");
+        assert!(finding.outcome == CheckOutcome::Mended, "{finding:?}");
     }
     assert_eq!(look(&bench, quick).await.findings, []);
     assert_eq!(look(&bench, CheckOptions::default()).await.findings, []);
@@ -238,8 +257,12 @@ async fn what_nobody_needs_is_found_and_removed() {
         .unwrap();
     std::mem::forget(content.incoming().unwrap());
     let report = look(&bench, CheckOptions::default()).await;
-    let parts: Vec<_> = report.findings.iter().map(|one| one.part).collect();
-    assert_eq!(parts, [Part::Blob, Part::Download]);
+    let parts: Vec<_> = report
+        .findings
+        .iter()
+        .map(|one| one.part.as_str())
+        .collect();
+    assert_eq!(parts, ["blob", "download"]);
     // Someone may need them.
     let ingest = bench.store.begin();
     assert_eq!(look(&bench, CheckOptions::default()).await.findings, []);
@@ -249,10 +272,7 @@ async fn what_nobody_needs_is_found_and_removed() {
         .unwrap();
     let report = look(&bench, repair()).await;
     for finding in &report.findings {
-        assert!(
-            matches!(finding.outcome, Outcome::Dropped(_)),
-            "{finding:?}"
-        );
+        assert!(finding.outcome == CheckOutcome::Dropped, "{finding:?}");
     }
     assert_eq!(report.findings.len(), 2);
     assert!(!content.contains(&Digest::of(b"stray")));
@@ -288,18 +308,19 @@ async fn of_two_manifests_the_one_that_lost_a_blob_goes() {
     let lose = || std::fs::remove_file(bench.store.content().path(&blob)).unwrap();
     lose();
     let report = look(&bench, CheckOptions::default()).await;
-    assert_eq!(only(&report).images, [twin.as_str()]);
+    assert_eq!(only(&report).needed_by, [twin.as_str()]);
     let report = look(&bench, repair()).await;
-    let outcome = &only(&report).outcome;
-    assert!(matches!(outcome, Outcome::Mended(_)), "{outcome:?}");
+    let finding = only(&report);
+    assert!(finding.outcome == CheckOutcome::Mended, "{finding:?}");
     // Only the registry that is away has it.
     drop(server);
     lose();
     let report = look(&bench, repair()).await;
     let finding = only(&report);
-    assert_eq!(finding.images, [twin.as_str()]);
+    assert_eq!(finding.needed_by, [twin.as_str()]);
     assert!(
-        matches!(&finding.outcome, Outcome::Dropped(text) if text.contains("another, intact manifest")),
+        finding.outcome == CheckOutcome::Dropped
+            && finding.note.contains("another, intact manifest"),
         "{finding:?}"
     );
     let (found, manifest) = bench.store.find_manifest(&twin).unwrap();

@@ -1,8 +1,8 @@
 //! Secrets and requests go where they belong and nowhere else.
 
 use orc_base::Kind;
+use orc_host::image::Credentials;
 
-use crate::credentials::Credentials;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::scripted::{Reply, Request, Server};
 use crate::transfer::tests::{Bench, assert_error, spoiled, spoiled_at};

@@ -1,8 +1,8 @@
 //! Who is shown which secret, and how often.
 
 use orc_base::Kind;
+use orc_host::image::Credentials;
 
-use crate::credentials::Credentials;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::scripted::{Reply, Request, Server};
 use crate::transfer::tests::{Bench, assert_error, spoiled};

@@ -1,10 +1,10 @@
 //! Mirrors: asked first, trusted with nothing, and left when they fail.
 
 use orc_base::{Error, Kind, Result};
+use orc_host::image::Credentials;
+use orc_spec::reference::Reference;
 
-use crate::credentials::Credentials;
 use crate::image::Image;
-use crate::oci::reference::Reference;
 use crate::registry::config::{HostConfig, Mirror, RegistryConfig};
 use crate::registry::session::{Access, Session};
 use crate::transfer::tests::fixture::Fixture;

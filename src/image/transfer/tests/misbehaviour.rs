@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use orc_base::Kind;
+use orc_spec::digest::Digest;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::oci::digest::Digest;
 use crate::oci::manifest::{DOCKER_MANIFEST, OCI_INDEX};
 use crate::oci::platform::Platform;
 use crate::progress::Silent;

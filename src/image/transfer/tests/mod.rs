@@ -27,13 +27,13 @@ use std::time::Duration;
 
 use orc_base::fs::Durability;
 use orc_base::{Error, Result};
+use orc_host::image::{Credentials, Progress};
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
-use crate::credentials::Credentials;
 use crate::image::Image;
-use crate::oci::digest::Digest;
 use crate::oci::platform::Platform;
-use crate::oci::reference::Reference;
-use crate::progress::{Phase, Progress, ProgressEvent, Silent};
+use crate::progress::{ProgressSink, Silent};
 use crate::registry::config::{Limits, RegistryConfig};
 use crate::registry::http::Http;
 use crate::registry::realms::Realms;
@@ -129,7 +129,7 @@ impl Bench {
         &self,
         name: &str,
         options: &PullOptions,
-        progress: &dyn Progress,
+        progress: &dyn ProgressSink,
     ) -> Result<Image> {
         let reference = Reference::parse(name).unwrap();
         let work = pull(&self.http, &self.store, &reference, options, progress);
@@ -248,10 +248,10 @@ fn assert_error(error: &Error, kind: orc_base::Kind, part: &str) {
 
 /// Remembers what was reported.
 #[derive(Default)]
-struct Recorder(Mutex<Vec<ProgressEvent>>);
+struct Recorder(Mutex<Vec<Progress>>);
 
-impl Progress for Recorder {
-    fn report(&self, event: ProgressEvent) {
+impl ProgressSink for Recorder {
+    fn report(&self, event: Progress) {
         self.0.lock().unwrap().push(event);
     }
 }
@@ -260,19 +260,16 @@ impl Recorder {
     /// The sentences about the whole.
     fn words(&self) -> Vec<String> {
         let events = self.0.lock().unwrap();
-        let words = events.iter().filter_map(|event| match &event.phase {
-            Phase::Message(text) => Some(text.clone()),
-            _ => None,
-        });
-        words.collect()
+        let words = events.iter().filter(|event| event.layer.is_none());
+        words.map(|event| event.status.clone()).collect()
     }
 
-    fn phases(&self, layer: &Digest) -> Vec<Phase> {
+    fn phases(&self, layer: &Digest) -> Vec<String> {
         let events = self.0.lock().unwrap();
         events
             .iter()
             .filter(|event| event.layer.as_deref() == Some(layer.short()))
-            .map(|event| event.phase.clone())
+            .map(|event| event.status.clone())
             .collect()
     }
 }

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use orc_base::{Kind, Result};
+use orc_host::image::Credentials;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
-use crate::credentials::Credentials;
 use crate::image::Image;
-use crate::oci::digest::Digest;
-use crate::oci::reference::Reference;
 use crate::transfer::push::Pushed;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::scripted::{Reply, Request, Server, Then};

@@ -8,9 +8,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use orc_base::Kind;
+use orc_host::image::Credentials;
+use orc_spec::reference::Reference;
 
-use crate::credentials::Credentials;
-use crate::oci::reference::Reference;
 use crate::progress::Silent;
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::Fixture;

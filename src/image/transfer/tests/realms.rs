@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use orc_base::{Kind, Result};
+use orc_host::image::Credentials;
 
-use crate::credentials::Credentials;
 use crate::registry::session::Session;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::logins::{BASIC, ann, bearer, registry, token};

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::Kind;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 use reqwest::{Client, Method, Response};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::image::Image;
-use crate::oci::digest::Digest;
 use crate::oci::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
-use crate::oci::reference::Reference;
 use crate::progress::Silent;
 use crate::serve::options::ServeOptions;
 use crate::serve::server::Server;

@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use orc_base::Kind;
+use orc_spec::digest::Digest;
 use serde_json::{Value, json};
 
-use crate::oci::digest::Digest;
 use crate::oci::manifest::OCI_MANIFEST;
-use crate::progress::{Phase, Silent};
+use crate::progress::Silent;
 use crate::testing::{gzip, tape};
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::Fixture;
@@ -471,7 +471,7 @@ async fn only_what_is_missing_is_fetched() {
     assert_eq!(server.count("GET", above.layers[0].hex()), 0);
     assert_eq!(server.count("GET", above.layers[1].hex()), 1);
     let phases = recorder.phases(&above.layers[0]);
-    assert_eq!(phases, [Phase::Pulling, Phase::AlreadyExists]);
+    assert_eq!(phases, ["Pulling fs layer", "Already exists"]);
 
     // The layer is here and its blob is not: the bytes are fetched, nothing is unpacked.
     bench.store.content().remove(&above.layers[0]).unwrap();
@@ -491,12 +491,10 @@ async fn a_layer_is_downloaded_first_and_extracted_then() {
     let bench = Bench::new();
     bench.pull_with(&name, &options, &recorder).await.unwrap();
     let phases = recorder.phases(&fixture.layers[0]);
-    let place = |wanted: &dyn Fn(&Phase) -> bool| phases.iter().rposition(wanted);
-    let downloading = place(&|phase| matches!(phase, Phase::Downloading { .. })).unwrap();
-    let verifying = place(&|phase| *phase == Phase::Verifying).unwrap();
+    let last = |status: &str| phases.iter().rposition(|phase| phase == status).unwrap();
+    let (downloading, verifying) = (last("Downloading"), last("Verifying Checksum"));
     assert!(downloading < verifying, "{phases:?}");
-    let first = |phase: &Phase| matches!(phase, Phase::Extracting { .. });
-    if let Some(extracting) = phases.iter().position(first) {
+    if let Some(extracting) = phases.iter().position(|phase| phase == "Extracting") {
         assert!(verifying < extracting, "{phases:?}");
     }
 }

@@ -2,13 +2,15 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use orc_host::storage::CheckOptions;
+
 use super::fixture::Fixture;
 use super::scripted::Server;
 use super::*;
 use crate::archive::load::load;
 use crate::archive::save::Saving;
 use crate::store::cache_records::{CachePrune, CacheRecord};
-use crate::store::check::{CheckOptions, check};
+use crate::store::check::check;
 use crate::testing::tape;
 
 /// A small generator: the same seed gives the same wishes, if not the same order of deeds.
@@ -124,7 +126,12 @@ async fn what_many_hands_leave_is_whole() {
         }
         let count = done.load(Ordering::Relaxed);
         assert!(count > 100, "seed {seed}: only {count} deeds succeeded");
-        let report = check(&bench.http, &bench.store, CheckOptions::default());
+        let report = check(
+            &bench.http,
+            &bench.store,
+            CheckOptions::default(),
+            Vec::new(),
+        );
         let report = report.await.unwrap();
         assert_eq!(report.findings, [], "seed {seed}");
         for image in bench.store.list().unwrap() {

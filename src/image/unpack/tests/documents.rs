@@ -2,9 +2,9 @@
 //! pull and through a load.
 
 use orc_base::Result;
+use orc_spec::digest::Digest;
 
 use crate::oci::config::MAX_CONFIG_BYTES;
-use crate::oci::digest::Digest;
 use crate::testing::tape;
 use crate::unpack::tests::readers::{Machine, load_docker_as, pull_as};
 

@@ -14,14 +14,14 @@ use orc_hostile::model::Style;
 use orc_hostile::registry::Registry;
 use orc_hostile::trap::Trap;
 use orc_linux::root::Root;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
 
 use crate::archive::files::{self, Files};
 use crate::archive::import::ImportOptions;
 use crate::image::Image;
 use crate::images::Images;
-use crate::oci::digest::Digest;
 use crate::oci::manifest::{OCI_CONFIG, OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
-use crate::oci::reference::Reference;
 use crate::progress::Silent;
 use crate::registry::config::RegistryConfig;
 use crate::store::layers::Layers;

@@ -1,4 +1,4 @@
-//! A plan as text, for people and for golden files: the same text as long as the plan is the same.
+//! A plan as text, for golden files: the same text as long as the plan is the same.
 
 use std::fmt;
 
