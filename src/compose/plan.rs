@@ -34,6 +34,7 @@ use orc_base::Result;
 use orc_host::container::ContainerSpec;
 use orc_host::exec::ExecSpec;
 use orc_host::network::NetworkSpec;
+use orc_host::swarm::FailureAction;
 use orc_host::volume::VolumeSpec;
 
 use crate::image_build::{ImageBuild, Overrides};
@@ -443,22 +444,11 @@ pub struct FailurePolicy {
     /// How many replicas of the service may fail without anything coming of it but a warning.
     pub allowed_failures: usize,
     /// What comes of one more.
-    pub on_failure: OnFailure,
+    pub on_failure: FailureAction,
     /// The container that runs until this one has proved itself, when both run side by side.
     pub beside: Option<String>,
     /// The digest of what the container was made from whose place this one takes.
     pub was: Option<String>,
-}
-
-/// What comes of an update when a replica fails.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OnFailure {
-    /// It ends there.
-    Pause,
-    /// It goes on.
-    Continue,
-    /// It ends there, and the service becomes what it was before.
-    RollBack,
 }
 
 /// How far containers have to be.

@@ -414,7 +414,24 @@ pub enum FailureAction {
     Rollback,
 }
 
+/// How many of `total` updated tasks may fail before the failure action applies. As in Swarm, it applies
+/// once the share of failed tasks exceeds `max_failure_ratio`.
+pub fn allowed_failures(max_failure_ratio: f64, total: usize) -> usize {
+    // 0.29 of 100 is 29, although the product of the floats is slightly less.
+    (max_failure_ratio * total as f64 + 1e-9).floor() as usize
+}
+
 impl FailureAction {
+    /// Parses Docker's name for it; empty means the default. A rollback cannot itself be rolled back.
+    pub fn parse(name: &str, of_rollback: bool) -> Option<Self> {
+        match name {
+            "" | "pause" => Some(Self::Pause),
+            "continue" => Some(Self::Continue),
+            "rollback" if !of_rollback => Some(Self::Rollback),
+            _ => None,
+        }
+    }
+
     /// Docker's word for it.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -735,6 +752,18 @@ pub struct Source {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_update_fails_only_above_the_ratio() {
+        for (ratio, total, allowed) in [(0.0, 10, 0), (0.29, 100, 29), (0.5, 3, 1), (1.0, 4, 4)] {
+            assert_eq!(
+                allowed_failures(ratio, total),
+                allowed,
+                "{ratio} of {total}"
+            );
+        }
+        assert_eq!(allowed_failures(0.0, usize::MAX), 0);
+    }
 
     #[test]
     fn found_by_name_or_by_the_beginning_of_an_id() {

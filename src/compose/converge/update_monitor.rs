@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
+use orc_host::swarm::FailureAction;
 
-use crate::plan::{Action, FailurePolicy, OnFailure, Operation, Plan};
+use crate::plan::{Action, FailurePolicy, Operation, Plan};
 
 /// What the end of a step means.
 #[derive(Debug)]
@@ -98,10 +99,10 @@ impl<'p> UpdateMonitor<'p> {
         *failures += 1;
         let forgiven = *failures <= trial.allowed_failures;
         match trial.on_failure {
-            OnFailure::Continue => {}
+            FailureAction::Continue => {}
             _ if forgiven => {}
-            OnFailure::Pause => return Verdict::Failed(error),
-            OnFailure::RollBack => {
+            FailureAction::Pause => return Verdict::Failed(error),
+            FailureAction::Rollback => {
                 self.back.insert(service, trial.was.as_deref());
                 return Verdict::Failed(error);
             }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_host::image::Image;
+use orc_host::swarm::{FailureAction, allowed_failures};
 use orc_spec::port::host_ports;
 
 use crate::model::Project;
 use crate::model::service::{Healthcheck, Service};
 use crate::model::update::UpdateConfig;
-use crate::plan::OnFailure;
 
 /// How long a replica has to stand when nothing checks its health: Swarm's number.
 const STEADY: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ pub(super) struct Course {
     /// The new one starts before the old one stops.
     pub(super) start_first: bool,
     /// What a failure leads to.
-    pub(super) on_failure: OnFailure,
+    pub(super) on_failure: FailureAction,
     /// How many may fail before.
     pub(super) allowed_failures: usize,
 }
@@ -85,16 +85,14 @@ pub(super) fn check(service: &Service) -> Result<()> {
     }
 }
 
-fn on_failure(config: &UpdateConfig, back: bool) -> Result<OnFailure> {
-    match config.failure_action.as_deref() {
-        None | Some("pause" | "") => Ok(OnFailure::Pause),
-        Some("continue") => Ok(OnFailure::Continue),
-        Some("rollback") if !back => Ok(OnFailure::RollBack),
-        Some(other) => Err(Error::invalid(format!(
-            "failure_action: invalid value `{other}`: use pause, continue{}",
+fn on_failure(config: &UpdateConfig, back: bool) -> Result<FailureAction> {
+    let name = config.failure_action.as_deref().unwrap_or_default();
+    FailureAction::parse(name, back).ok_or_else(|| {
+        Error::invalid(format!(
+            "failure_action: invalid value `{name}`: use pause, continue{}",
             if back { "" } else { " or rollback" }
-        ))),
-    }
+        ))
+    })
 }
 
 /// How many of `total` may fail: more than that is more than the ratio.
@@ -105,8 +103,7 @@ fn allowed(config: &UpdateConfig, total: usize) -> Result<usize> {
             "max_failure_ratio: must be between 0 and 1, not `{ratio}`"
         )));
     }
-    // A ratio like 0.3 of 10 is 3, whatever binary fractions say.
-    Ok((ratio * total as f64 + 1e-9).floor() as usize)
+    Ok(allowed_failures(ratio, total))
 }
 
 /// Whether somebody checks the health of the service's containers.

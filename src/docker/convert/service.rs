@@ -298,16 +298,12 @@ fn policy_from_wire(
     Ok(UpdatePolicy {
         parallelism: *parallelism,
         delay: duration("Delay", *delay)?,
-        on_failure: match failure_action.as_str() {
-            "" | "pause" => FailureAction::Pause,
-            "continue" => FailureAction::Continue,
-            // A way back that fails has none of its own.
-            "rollback" if member == "UpdateConfig" => FailureAction::Rollback,
-            other => {
+        on_failure: FailureAction::parse(failure_action, member != "UpdateConfig").ok_or_else(
+            || {
                 let known = "pause, continue or (for updates only) rollback";
-                return Err(not_a(&named("FailureAction"), other, known));
-            }
-        },
+                not_a(&named("FailureAction"), failure_action, known)
+            },
+        )?,
         monitor: duration("Monitor", *monitor)?,
         max_failure_ratio: *max_failure_ratio,
         start_first: match order.as_str() {

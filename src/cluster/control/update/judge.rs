@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use orc_base::Time;
-use orc_host::swarm::UpdatePolicy;
+use orc_host::swarm::{UpdatePolicy, allowed_failures};
 
 use crate::cache::Cache;
 use crate::control::replica_set::wanted;
@@ -107,8 +107,8 @@ pub(super) fn judge(course: &Course<'_>, policy: &UpdatePolicy, now: Time) -> Ve
         .iter()
         .filter(|pod| has_failed(pod, policy))
         .collect();
-    let share = failed.len() as f64 / course.wanted.max(1) as f64;
-    if let Some(first) = failed.first().filter(|_| share > policy.max_failure_ratio) {
+    let allowed = allowed_failures(policy.max_failure_ratio, course.wanted.max(1));
+    if let Some(first) = failed.first().filter(|_| failed.len() > allowed) {
         return Verdict::Failed {
             task: first.uid().to_owned(),
         };
