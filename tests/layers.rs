@@ -15,8 +15,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("spec", &["base", "host"]),
     ("image", &["base", "linux", "host", "spec"]),
     ("build", &["base", "linux", "host", "spec", "image"]),
-    ("runtime", &["base", "linux"]),
-    ("net", &["base", "linux"]),
+    ("runtime", &["base", "linux", "host"]),
+    ("net", &["base", "linux", "host"]),
     (
         "engine",
         &[

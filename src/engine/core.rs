@@ -28,6 +28,7 @@ use crate::container::registry::Registry;
 use crate::image::pulls::Pulls;
 use crate::network::networks::Networks;
 use crate::sandbox::sandboxes::Sandboxes;
+use crate::state::records::NetworkRecord;
 use crate::state::store::Store;
 use crate::stdio::execs::Execs;
 use crate::stdio::tails::Tails;
@@ -164,6 +165,17 @@ impl Core {
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
             .collect();
         self.events.say(subject, action, id, attributes);
+    }
+
+    /// Emits a network event.
+    pub(crate) fn say_network(&self, action: &str, record: &NetworkRecord) {
+        let more = [("name", record.network.name.as_str()), ("type", "bridge")];
+        self.say_of(Subject::Network, action, record.network.id.as_str(), &more);
+    }
+
+    /// Emits a volume event.
+    pub(crate) fn say_volume(&self, action: &str, name: &str) {
+        self.say_of(Subject::Volume, action, name, &[("driver", "local")]);
     }
 
     /// A container's cgroup below each hierarchy. A parent that its spec names is below orc's own.

@@ -10,7 +10,7 @@ use orc_host::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
 };
 use orc_host::doctor::{BlockedPort, Check};
-use orc_host::event::{Event, EventFilter, Subject};
+use orc_host::event::{Event, EventFilter};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::image::{Credentials, Image, ImportSource, Progress, Removal};
 use orc_host::image_build::{BuildEvent, BuildRequest};
@@ -438,9 +438,8 @@ impl orc_host::Networks for Engine {
         let (core, spec) = (self.core.clone(), spec.clone());
         whole(async move {
             let record = core.networks.create(&core.net, &spec, core.now()).await?;
-            let id = record.network.id.to_string();
-            say_network(&core, "create", &id, &spec.name);
-            Ok(id)
+            core.say_network("create", &record);
+            Ok(record.network.id.to_string())
         })
         .await
     }
@@ -449,12 +448,7 @@ impl orc_host::Networks for Engine {
         let (core, name) = (self.core.clone(), name.to_owned());
         whole(async move {
             let record = core.networks.remove(&core.net, &name).await?;
-            say_network(
-                &core,
-                "destroy",
-                record.network.id.as_str(),
-                record.network.name.as_str(),
-            );
+            core.say_network("destroy", &record);
             Ok(())
         })
         .await
@@ -500,7 +494,7 @@ impl orc_host::Volumes for Engine {
         blocking(move || {
             let (volume, new) = core.volumes.create(&spec, false, core.now())?;
             if new {
-                say_volume(&core, "create", &volume.name);
+                core.say_volume("create", &volume.name);
             }
             Ok(volume)
         })
@@ -512,7 +506,7 @@ impl orc_host::Volumes for Engine {
         blocking(move || {
             let removed = core.volumes.remove(&name, |name| core.volume_user(name));
             match removed {
-                Ok(()) => say_volume(&core, "destroy", &name),
+                Ok(()) => core.say_volume("destroy", &name),
                 Err(error) if force && error.kind() == orc_base::Kind::NotFound => {}
                 Err(error) => return Err::<(), Error>(error),
             }
@@ -533,13 +527,4 @@ impl orc_host::Volumes for Engine {
         let (core, name, content) = (self.core.clone(), name.to_owned(), content.clone());
         blocking(move || core.volumes.write(&name, &content)).await
     }
-}
-
-fn say_network(core: &Core, action: &str, id: &str, name: &str) {
-    let more = [("name", name), ("type", "bridge")];
-    core.say_of(Subject::Network, action, id, &more);
-}
-
-pub(crate) fn say_volume(core: &Core, action: &str, name: &str) {
-    core.say_of(Subject::Volume, action, name, &[("driver", "local")]);
 }

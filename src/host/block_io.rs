@@ -22,6 +22,18 @@ pub struct BlockIo {
     pub write_operations: Vec<DeviceRate>,
 }
 
+impl BlockIo {
+    /// The device of each weight and rate.
+    pub fn paths(&self) -> impl Iterator<Item = &String> {
+        let rates = self.read_bytes.iter().chain(&self.write_bytes);
+        let rates = rates
+            .chain(&self.read_operations)
+            .chain(&self.write_operations);
+        let weights = self.device_weights.iter().map(|one| &one.path);
+        weights.chain(rates.map(|one| &one.path))
+    }
+}
+
 /// A weight on one device.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -43,7 +43,7 @@ pub struct Member {
 }
 
 /// One port of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServicePort {
     /// The service's own addresses.
     pub addresses: Vec<Ipv4Addr>,

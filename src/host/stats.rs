@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use orc_base::Time;
 
 /// A moment's use. What the machine does not count is none.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stats {
     /// When somebody looked.
     pub read: Time,

@@ -16,7 +16,7 @@ use orc_base::{Context, Error, Result, fs};
 use orc_runtime::cgroup::Cgroup;
 use orc_runtime::spec::{
     ContainerSpec, Device, DeviceKind, Mount, Namespace, Namespaces, ProcessSpec, Propagation,
-    Resources, Rootfs, Seccomp, Stdio, Submounts,
+    Rootfs, Seccomp, Submounts,
 };
 use orc_runtime::{Adopted, Config, Monitor, Runtime, capability, signal};
 
@@ -32,8 +32,6 @@ const DEVICES: [(&str, u32, u32); 3] = [
     ("/dev/kmsg", 1, 11),
     ("/dev/net/tun", 10, 200),
 ];
-/// The size of its `/dev/shm`.
-const SHM_BYTES: u64 = 64 << 20;
 /// How long a machine may take to end.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The last part of the control group that a machine's own processes are in; its containers are beside it.
@@ -310,17 +308,17 @@ fn spec(blueprint: &Blueprint<'_>) -> ContainerSpec {
         gid: 0,
         access: "rwm".into(),
     };
-    ContainerSpec {
-        id: node.id.clone(),
+    let rootfs = Rootfs {
+        lowers: vec![places.empty()],
+        upper: home.join("root"),
+        work: home.join("work"),
+        readonly: false,
+        volatile: true,
+    };
+    let cgroup = format!("{}/{OWN_GROUP}", group(&record.cgroup, node));
+    let state_dir = places.monitor(node);
+    let mut spec = ContainerSpec {
         hostname: node.name.to_string(),
-        domainname: None,
-        rootfs: Rootfs {
-            lowers: vec![places.empty()],
-            upper: home.join("root"),
-            work: home.join("work"),
-            readonly: false,
-            volatile: true,
-        },
         mounts: mounts(blueprint, &home),
         namespaces: Namespaces {
             net: Namespace::Path(places.namespaces().join(node.id.as_str())),
@@ -328,22 +326,11 @@ fn spec(blueprint: &Blueprint<'_>) -> ContainerSpec {
             cgroup: Namespace::Host,
             ..Namespaces::default()
         },
-        process,
-        resources: Resources::default(),
-        cgroup: format!("{}/{OWN_GROUP}", group(&record.cgroup, node)),
         devices: blueprint.devices.iter().map(device).collect(),
-        device_rules: Vec::new(),
-        sysctls: BTreeMap::new(),
-        masked_paths: Vec::new(),
-        readonly_paths: Vec::new(),
-        privileged: true,
-        init: false,
-        oom_score_adj: None,
-        shm_bytes: SHM_BYTES,
-        stdio: Stdio::default(),
-        log: None,
-        state_dir: places.monitor(node),
-    }
+        ..ContainerSpec::new(node.id.clone(), rootfs, process, cgroup, state_dir)
+    };
+    spec.make_privileged();
+    spec
 }
 
 fn mounts(blueprint: &Blueprint<'_>, home: &Path) -> Vec<Mount> {

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use orc_base::subnet::{Address, Subnet, Subnet6};
 use orc_base::{Error, Id, Name, Result};
+pub use orc_host::network::{Ipv6Endpoint, Link, Protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::addressing::address::Mac;
@@ -170,16 +171,7 @@ pub struct EndpointSpec {
     /// Further addresses that mean something on this wire only, of `169.254.0.0/16` or `fe80::/10`.
     pub link_local: Vec<IpAddr>,
     /// What this container alone calls others on the network.
-    pub links: Vec<PeerAlias>,
-}
-
-/// A name that one container has for another one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerAlias {
-    /// What it says.
-    pub alias: String,
-    /// A name or id of the other one on the network, looked up when the alias is.
-    pub peer: String,
+    pub links: Vec<Link>,
 }
 
 impl EndpointSpec {
@@ -227,18 +219,7 @@ pub struct Endpoint {
     pub link_local: Vec<IpAddr>,
     /// See [`EndpointSpec::links`].
     #[serde(default)]
-    pub links: Vec<PeerAlias>,
-}
-
-/// A container's IPv6 address on one network.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ipv6Endpoint {
-    /// Its address.
-    pub address: Ipv6Addr,
-    /// The prefix length of the network.
-    pub prefix: u8,
-    /// The way out of the network; `None` on an internal one.
-    pub gateway: Option<Ipv6Addr>,
+    pub links: Vec<Link>,
 }
 
 impl Endpoint {
@@ -257,35 +238,6 @@ impl Endpoint {
             }
         }
         all
-    }
-}
-
-/// The two protocols whose ports can be published.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Protocol {
-    /// TCP.
-    Tcp,
-    /// UDP.
-    Udp,
-}
-
-impl Protocol {
-    /// Its number in the IP header.
-    pub fn number(self) -> u8 {
-        match self {
-            Self::Tcp => 6,
-            Self::Udp => 17,
-        }
-    }
-}
-
-impl fmt::Display for Protocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-        })
     }
 }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use orc_base::task::Tasks;
 use orc_base::{Context, Error, Id, Name, Result};
+use orc_host::cluster::ServicePort;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 
@@ -21,7 +22,7 @@ use crate::addressing::pools::{BridgeAddress, Pool};
 use crate::cluster::overlay::{self, Overlay};
 use crate::cluster::partition::Cut;
 use crate::cluster::segments::{self, Segment};
-use crate::cluster::services::{self, Service};
+use crate::cluster::services;
 use crate::dns::cluster::ClusterNames;
 use crate::dns::forward::Forwarder;
 use crate::dns::listeners::Listeners;
@@ -340,7 +341,7 @@ impl Net {
 
     /// Makes these all the services there are. Until the first call those that an earlier daemon set
     /// go on. A port of this node that one of its programs has stays that program's: the errors say whose.
-    pub async fn set_services(&self, services: Vec<Service>) -> Result<Vec<Error>> {
+    pub async fn set_services(&self, services: Vec<ServicePort>) -> Result<Vec<Error>> {
         self.worker
             .run(move |runner| runner.set_services(services))
             .await

@@ -15,6 +15,7 @@ use std::os::fd::AsFd;
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 use orc_base::{Context, Error, Id, Kind, Name, Result};
+use orc_host::cluster::ServicePort;
 use tokio::sync::oneshot;
 
 use crate::addressing::host_subnets;
@@ -23,7 +24,7 @@ use crate::addressing::pools::{BridgeAddress, Pool};
 use crate::cluster::overlay::{self, Overlay};
 use crate::cluster::partition::{self, Cut};
 use crate::cluster::segments::{self, Own, Segment};
-use crate::cluster::services::{self, Service};
+use crate::cluster::services;
 use crate::dns::cluster::{Cluster, ClusterNames};
 use crate::dns::listeners::Listeners;
 use crate::dns::zone::Zone;
@@ -69,7 +70,7 @@ pub(crate) struct Runner {
     ports: BTreeMap<Id, Ports>,
     overlay: Option<Overlay>,
     /// Unknown until somebody says; what an earlier daemon set goes on until then.
-    services: Option<Vec<Service>>,
+    services: Option<Vec<ServicePort>>,
     node_ports: NodePorts,
     /// As `services`.
     segments: Option<Vec<Segment>>,
@@ -687,7 +688,7 @@ impl Runner {
 
     /// Makes these the services; UDP clients of endpoints that are gone meet others at once. Returns why some do
     /// not answer on a port of this node.
-    pub(crate) fn set_services(&mut self, mut services: Vec<Service>) -> Result<Vec<Error>> {
+    pub(crate) fn set_services(&mut self, mut services: Vec<ServicePort>) -> Result<Vec<Error>> {
         let refusals = {
             let _runtime = self.runtime.enter();
             self.node_ports.hold(&mut services)

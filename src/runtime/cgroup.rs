@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use orc_base::{Context, Error, Kind, Result};
+use orc_host::stats::Stats;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal};
@@ -19,7 +20,7 @@ use rustix::process::{Pid, PidfdFlags, Signal};
 use crate::cgroup::devices::Filter;
 use crate::cgroup::files::{read_file, write_file, write_lines};
 use crate::cgroup::layout::Tree;
-use crate::spec::{DeviceRule, Resources};
+use crate::spec::{BlockDevices, DeviceRule, Resources};
 use crate::sys::linux::Alone;
 
 mod apply;
@@ -32,7 +33,7 @@ mod placement;
 mod stats;
 
 pub use crate::cgroup::layout::Layout;
-pub use crate::cgroup::stats::Stats;
+pub(crate) use crate::cgroup::layout::unescape;
 
 /// Controllers of the second version that limit something here.
 const LIMITING: [&str; 5] = ["cpu", "cpuset", "io", "memory", "pids"];
@@ -99,6 +100,7 @@ impl Cgroup {
     pub(crate) fn create_rest(
         &self,
         resources: &Resources,
+        block_devices: &BlockDevices,
         devices: Option<&[DeviceRule]>,
     ) -> Result<Vec<String>> {
         for tree in self
@@ -109,7 +111,7 @@ impl Cgroup {
             self.create_in(tree)?;
         }
         let mut warnings = Vec::new();
-        for write in limits::writes(&self.layout, resources)? {
+        for write in limits::writes(&self.layout, resources, block_devices)? {
             warnings.extend(self.limit(&write)?);
         }
         if let Some(rules) = devices {
@@ -181,7 +183,8 @@ impl Cgroup {
         }
     }
 
-    /// What the group uses now.
+    /// The group's counters. Members about the host and its network are left at their defaults, and
+    /// an unlimited `memory_limit_bytes` is `u64::MAX`.
     pub fn stats(&self) -> Result<Stats> {
         stats::read(&self.layout, |tree, file| self.read(tree, file))
     }
@@ -598,11 +601,14 @@ mod tests {
             "empty: replaced"
         );
         let wanted = Resources {
-            pids_max: Some(7),
+            pids: Some(7),
             ..Resources::default()
         };
         let rules = devices::rules(&[], &[]);
-        let warnings = group.0.create_rest(&wanted, Some(&rules)).unwrap();
+        let warnings = group
+            .0
+            .create_rest(&wanted, &BlockDevices::new(), Some(&rules))
+            .unwrap();
         // Only a machine whose second version has the controller keeps the limit.
         assert_eq!(
             warnings.is_empty(),
@@ -649,7 +655,10 @@ mod tests {
             memory_bytes: Some(64 << 20),
             ..Resources::default()
         };
-        let error = group.0.create_rest(&wanted, None).unwrap_err();
+        let error = group
+            .0
+            .create_rest(&wanted, &BlockDevices::new(), None)
+            .unwrap_err();
         assert_eq!(error.kind(), Kind::Unsupported);
         assert!(error.to_string().contains("`memory`"), "{error}");
     }

@@ -20,9 +20,11 @@ const MAX_ITEMS: usize = 4096;
 
 /// Refuses a container that cannot be meant.
 pub(crate) fn container(spec: &ContainerSpec, state_root: &Path, parent: &str) -> Result<()> {
+    // Without a program, init is the pause process of a sandbox.
     if !(spec.init && spec.process.args.is_empty()) {
-        process(&spec.process)?;
+        command(&spec.process)?;
     }
+    process(&spec.process)?;
     for (what, name) in [
         ("hostname", Some(&spec.hostname)),
         ("domain name", spec.domainname.as_ref()),
@@ -45,7 +47,6 @@ pub(crate) fn container(spec: &ContainerSpec, state_root: &Path, parent: &str) -
         inside("masked or read-only path", path)?;
     }
     cgroup(&spec.cgroup, parent)?;
-    oom_score(spec.oom_score_adj)?;
     if !spec.state_dir.starts_with(state_root) || spec.state_dir == state_root {
         return Err(Error::invalid(format!(
             "state directory {} is not under {}",
@@ -58,16 +59,20 @@ pub(crate) fn container(spec: &ContainerSpec, state_root: &Path, parent: &str) -
 
 /// Refuses an exec that cannot be meant.
 pub(crate) fn exec(spec: &ExecSpec) -> Result<()> {
-    process(&spec.process)?;
-    oom_score(spec.oom_score_adj)
+    command(&spec.process)?;
+    process(&spec.process)
 }
 
-fn process(process: &ProcessSpec) -> Result<()> {
+fn command(process: &ProcessSpec) -> Result<()> {
     if process.args.first().is_none_or(String::is_empty) {
         return Err(Error::invalid(
             "no command specified, and the image has no default command",
         ));
     }
+    Ok(())
+}
+
+fn process(process: &ProcessSpec) -> Result<()> {
     for text in process.args.iter().chain(&process.env) {
         no_nul("an argument or environment variable", text)?;
     }
@@ -84,22 +89,7 @@ fn process(process: &ProcessSpec) -> Result<()> {
     if !process.cwd.is_empty() {
         inside("working directory", &process.cwd)?;
     }
-    for limit in &process.rlimits {
-        crate::confine::resource(&limit.name)?;
-        let (soft, hard) = (
-            limit.soft.unwrap_or(u64::MAX),
-            limit.hard.unwrap_or(u64::MAX),
-        );
-        if soft > hard {
-            return Err(Error::invalid(format!(
-                "ulimit `{}`: soft limit {soft} exceeds hard limit {hard}",
-                limit.name
-            )));
-        }
-    }
-    if process.umask.is_some_and(|mask| mask > 0o777) {
-        return Err(Error::invalid("invalid umask: the maximum is 0777"));
-    }
+    process.limits.check()?;
     at_most("groups", process.groups.len())
 }
 
@@ -154,10 +144,12 @@ fn mount(mount: &Mount) -> Result<()> {
         ));
     }
     match mount {
-        Mount::Bind { source, .. } if !source.is_absolute() => Err(Error::invalid(format!(
-            "mount source {} is not an absolute path",
-            source.display()
-        ))),
+        Mount::Bind { source, .. } | Mount::Copy { source, .. } if !source.is_absolute() => {
+            Err(Error::invalid(format!(
+                "mount source {} is not an absolute path",
+                source.display()
+            )))
+        }
         Mount::Within { directory, .. } => absolute(std::slice::from_ref(directory)),
         Mount::Joined {
             namespace, path, ..
@@ -165,10 +157,6 @@ fn mount(mount: &Mount) -> Result<()> {
             inside("mount source", path)?;
             absolute(std::slice::from_ref(namespace))
         }
-        Mount::Copy { source, .. } if !source.is_absolute() => Err(Error::invalid(format!(
-            "mount source {} is not an absolute path",
-            source.display()
-        ))),
         Mount::Copy { mode, .. } if *mode > 0o7777 => Err(Error::invalid(format!(
             "invalid mode {mode:o} for file {}: the maximum is 7777",
             mount.target()
@@ -211,15 +199,6 @@ fn cgroup(path: &str, parent: &str) -> Result<()> {
         )));
     }
     Ok(())
-}
-
-fn oom_score(score: Option<i32>) -> Result<()> {
-    match score {
-        Some(score) if !(-1000..=1000).contains(&score) => Err(Error::invalid(format!(
-            "oom_score_adj {score} is out of range: use -1000 to 1000"
-        ))),
-        _ => Ok(()),
-    }
 }
 
 fn inside(what: &str, path: &str) -> Result<()> {
@@ -265,40 +244,24 @@ mod tests {
     use orc_base::{Id, Kind};
 
     use super::*;
-    use crate::spec::{
-        DeviceKind, Namespaces, Propagation, Resources, Rlimit, Rootfs, Stdio, Submounts,
-    };
+    use crate::spec::{DeviceKind, Propagation, Rootfs, Submounts, Ulimit};
 
     fn spec() -> ContainerSpec {
-        ContainerSpec {
-            id: Id::random(),
-            hostname: "web-1".into(),
-            domainname: None,
-            rootfs: Rootfs {
-                lowers: vec!["/l".into()],
-                upper: "/u".into(),
-                work: "/w".into(),
-                readonly: false,
-                volatile: false,
-            },
-            mounts: Vec::new(),
-            namespaces: Namespaces::default(),
-            process: ProcessSpec::new(["true"]),
-            resources: Resources::default(),
-            cgroup: "/orc/x".into(),
-            devices: Vec::new(),
-            device_rules: Vec::new(),
-            sysctls: Default::default(),
-            masked_paths: Vec::new(),
-            readonly_paths: Vec::new(),
-            privileged: false,
-            init: false,
-            oom_score_adj: None,
-            shm_bytes: 64 << 20,
-            stdio: Stdio::default(),
-            log: None,
-            state_dir: "/run/orc/x".into(),
-        }
+        let rootfs = Rootfs {
+            lowers: vec!["/l".into()],
+            upper: "/u".into(),
+            work: "/w".into(),
+            readonly: false,
+            volatile: false,
+        };
+        let process = ProcessSpec::new(["true"]);
+        ContainerSpec::new(
+            Id::random(),
+            rootfs,
+            process,
+            "/orc/x".into(),
+            "/run/orc/x".into(),
+        )
     }
 
     fn refused(change: impl FnOnce(&mut ContainerSpec), text: &str) {
@@ -323,7 +286,6 @@ mod tests {
         refused(|s| s.process.env = vec!["=x".into()], "NAME=value");
         refused(|s| s.process.env = vec!["x".into()], "NAME=value");
         refused(|s| s.process.cwd = "relative".into(), "absolute");
-        refused(|s| s.process.umask = Some(0o1000), "umask");
         refused(|s| s.hostname = "a b".into(), "hostname");
         refused(|s| s.hostname = "x".repeat(1 << 20), "hostname");
         refused(
@@ -336,7 +298,10 @@ mod tests {
         refused(|s| s.cgroup = "/other/x".into(), "not under");
         refused(|s| s.cgroup = "/orcx/x".into(), "not under");
         refused(|s| s.cgroup = "/orc".into(), "not under");
-        refused(|s| s.oom_score_adj = Some(-1001), "oom_score_adj");
+        refused(
+            |s| s.process.limits.oom_score_adj = Some(-1001),
+            "oom_score_adj",
+        );
         refused(|s| s.state_dir = "/tmp/x".into(), "state directory");
         refused(|s| s.masked_paths = vec!["proc".into()], "absolute");
         refused(
@@ -347,10 +312,10 @@ mod tests {
         );
         refused(
             |s| {
-                s.process.rlimits = vec![Rlimit {
+                s.process.limits.ulimits = vec![Ulimit {
                     name: "nofile".into(),
-                    soft: None,
-                    hard: Some(5),
+                    soft: -1,
+                    hard: 5,
                 }];
             },
             "exceeds hard limit",

@@ -16,6 +16,7 @@ use crate::cgroup::Cgroup;
 use crate::handshake::{Channel, ChildMessage};
 use crate::program::Program;
 use crate::rootfs::build::{Site, build};
+use crate::rootfs::target::{PROC_MAGIC, magic};
 use crate::seccomp::Filter;
 use crate::spec::{ContainerSpec, ExecSpec, Namespace, ProcessSpec};
 use crate::stdio::ProgramSide;
@@ -54,10 +55,8 @@ impl Child<'_> {
         if !spec.rootfs.volatile {
             self.channel.hand_root(built.root.as_fd())?;
         }
-        if let Some(score) = spec.oom_score_adj {
-            self.warn(confine::oom_score(&built.proc, score)?)?;
-        }
-        let prepared = self.prepare(&built.root, &spec.process, built.terminal.as_ref())?;
+        let (proc, terminal) = (|| Ok(built.proc), built.terminal.as_ref());
+        let prepared = self.prepare(&built.root, proc, &spec.process, terminal)?;
         namespaces::enter_cgroup(self.alone, &spec.namespaces, cgroup_namespace.as_ref())?;
         self.confine(&spec.process, &prepared)?;
         match spec.init {
@@ -83,21 +82,17 @@ impl Child<'_> {
         cgroup.enter(self.alone)?;
         namespaces::join_container_rest(container)?;
         let root = Root::open(Path::new("/"))?;
-        let terminal = match spec.terminal {
+        let terminal = match spec.stdio.terminal {
             true => {
-                let terminal = Terminal::open_in(&root, spec.size)?;
+                let terminal = Terminal::open_in(&root, spec.stdio.size)?;
                 self.channel.hand_terminal(&terminal.master)?;
                 Some(terminal.user)
             }
             false => None,
         };
-        if let Some(score) = spec.oom_score_adj {
-            let proc = own_proc(&root)?;
-            self.warn(confine::oom_score(&proc, score)?)?;
-        }
         root.create_dir_all(cwd(&spec.process), 0o755)
             .context(|| format!("create directory {}", spec.process.cwd))?;
-        let prepared = self.prepare(&root, &spec.process, terminal.as_ref())?;
+        let prepared = self.prepare(&root, || own_proc(&root), &spec.process, terminal.as_ref())?;
         self.confine(&spec.process, &prepared)?;
         self.execute(&prepared.program)
     }
@@ -106,6 +101,7 @@ impl Child<'_> {
     fn prepare(
         &self,
         root: &Root,
+        proc: impl FnOnce() -> Result<Root>,
         process: &ProcessSpec,
         terminal: Option<&OwnedFd>,
     ) -> Result<Prepared> {
@@ -113,7 +109,7 @@ impl Child<'_> {
         let program = Program::new(&process.args, &process.env, &identity.home)?;
         enter_directory(root, cwd(process))?;
         stdio::connect(self.stdio, terminal, identity.uid)?;
-        for warning in confine::limit(&process.rlimits)? {
+        for warning in process.limits.apply(proc)? {
             self.channel.warn(&warning)?;
         }
         // Not every kernel has keyrings, and a shared one is no reason not to start.
@@ -127,7 +123,8 @@ impl Child<'_> {
 
     fn confine(&self, process: &ProcessSpec, prepared: &Prepared) -> Result<()> {
         let filter = prepared.filter.as_ref();
-        self.warn(confine::confine(process, &prepared.identity, filter)?)
+        let warning = confine::confine(process, &prepared.identity, filter)?;
+        warning.map_or(Ok(()), |warning| self.channel.warn(&warning))
     }
 
     fn execute(&self, program: &Program) -> Result<Infallible> {
@@ -135,10 +132,6 @@ impl Child<'_> {
         self.channel.tell(&ChildMessage::Executing)?;
         disposition::restore()?;
         Err(program.execute())
-    }
-
-    fn warn(&self, warning: Option<Error>) -> Result<()> {
-        warning.map_or(Ok(()), |warning| self.channel.warn(&warning))
     }
 }
 
@@ -189,11 +182,9 @@ fn enter_directory(root: &Root, path: &str) -> Result<()> {
 
 /// The container's procfs, if it is one.
 fn own_proc(root: &Root) -> Result<Root> {
-    const PROC_MAGIC: u32 = 0x9fa0;
     let flags = OFlags::PATH | OFlags::DIRECTORY;
     let proc = root.open_at("/proc", flags, Mode::empty())?;
-    let magic = rustix::fs::fstatfs(&proc)?.f_type as u32;
-    match magic {
+    match magic(&proc)? {
         PROC_MAGIC => Ok(Root::from_fd(proc)),
         _ => Err(Error::invalid("/proc in the container is not procfs")),
     }

@@ -38,14 +38,7 @@ impl Exec {
         stdio: Handed,
         fds: Vec<OwnedFd>,
     ) -> Result<Self> {
-        if fds.len() != 1 + stdio.count() {
-            return Err(Error::internal(
-                "the shim sent the wrong number of file descriptors",
-            ));
-        }
-        let mut fds = fds.into_iter();
-        let pidfd = fds.next();
-        let pidfd = pidfd.ok_or_else(|| Error::internal("the shim did not send a pidfd"))?;
+        let (pidfd, mut fds) = stdio.split(fds)?;
         let (sender, exit) = watch::channel(None);
         let watcher = tokio::spawn(watch(control, sender)).abort_handle();
         let mut exec = Self {
@@ -96,11 +89,6 @@ impl Exec {
             Ok(code) => code.expect("waited for it"),
             Err(_) => std::future::pending().await,
         }
-    }
-
-    /// The exit code, when it has ended.
-    pub fn exited(&self) -> Option<i32> {
-        *self.exit.borrow()
     }
 }
 

@@ -14,6 +14,7 @@
 pub mod capability;
 pub mod cgroup;
 pub mod log;
+pub mod process_limits;
 pub mod process_state;
 pub mod rebind;
 pub mod sandbox;
@@ -47,6 +48,7 @@ mod sys;
 mod sysctl;
 mod task;
 mod terminal;
+mod thread;
 pub mod visit;
 mod wire;
 

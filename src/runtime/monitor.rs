@@ -44,14 +44,8 @@ impl Monitor {
         fds: Vec<OwnedFd>,
         state: StateDir,
     ) -> Result<Self> {
-        if fds.len() != 1 + stdio.count() {
-            return Err(Error::internal(
-                "the shim sent the wrong number of file descriptors",
-            ));
-        }
-        let mut fds = fds.into_iter();
-        let pidfd = fds.next().map(Arc::new);
-        let pidfd = pidfd.ok_or_else(|| Error::internal("the shim did not send a pidfd"))?;
+        let (pidfd, mut fds) = stdio.split(fds)?;
+        let pidfd = Arc::new(pidfd);
         let (mut terminal, mut stdin) = (None, None);
         match stdio {
             Handed::Terminal => terminal = fds.next(),

@@ -50,9 +50,7 @@ pub fn reset() -> Result<()> {
         .or_else(|_| std::fs::write(OOM_SCORE_FILE, "0"));
     for (resource, current, maximum) in LIMITS {
         if setrlimit(resource, Rlimit { current, maximum }).is_err() {
-            let maximum = getrlimit(resource).maximum;
-            let current = current.into_iter().chain(maximum).min();
-            let _ = setrlimit(resource, Rlimit { current, maximum });
+            let _ = crate::process_limits::set_capped(resource, Rlimit { current, maximum });
         }
     }
     Ok(())

@@ -5,7 +5,7 @@
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use orc_base::{Error, Result};
+use orc_base::Result;
 use orc_linux::root::Root;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags};
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags};
@@ -13,6 +13,7 @@ use rustix::thread::ThreadNameSpaceType;
 
 use crate::monitor::Monitor;
 use crate::sys::linux::{self, MountAttributes};
+use crate::thread::on_a_thread;
 
 /// Mounts `source` at `target` in the container, if a deleted socket is mounted there. Blocks.
 pub fn socket(container: &Monitor, source: &Path, target: &Path, readonly: bool) -> Result<()> {
@@ -48,10 +49,5 @@ pub fn socket(container: &Monitor, source: &Path, target: &Path, readonly: bool)
         Ok(rustix::mount::move_mount(&mount, c"", CWD, name, flags)?)
     };
     // Namespaces belong to threads, so this one is discarded.
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().spawn_scoped(scope, replace)?;
-        thread
-            .join()
-            .map_err(|_| Error::internal("the socket mount thread panicked"))?
-    })
+    on_a_thread("socket mount", replace)
 }

@@ -9,8 +9,8 @@ use std::fmt;
 use std::path::PathBuf;
 
 use orc_base::Result;
+use orc_linux::root::clean;
 
-use crate::rootfs::target::clean;
 use crate::spec::{
     ContainerSpec, Device, DeviceKind, Mount, Namespace, Propagation, Rootfs, Submounts,
 };
@@ -19,7 +19,7 @@ pub(crate) mod build;
 pub(crate) mod mount;
 pub(crate) mod overlay;
 mod source;
-mod target;
+pub(crate) mod target;
 
 /// One thing to do.
 #[derive(Debug, Clone, PartialEq)]
@@ -359,7 +359,7 @@ impl fmt::Display for Step {
             } => {
                 let depth = match submounts {
                     Submounts::Leave => "non-recursive",
-                    Submounts::Follow => "recursive",
+                    Submounts::Follow | Submounts::ReadOnly => "recursive",
                     Submounts::Writable => "recursive, rw submounts",
                 };
                 write!(
@@ -491,20 +491,18 @@ mod tests {
     use orc_base::Id;
 
     use super::*;
-    use crate::spec::{Namespaces, ProcessSpec, Resources, Stdio};
+    use crate::spec::{ProcessSpec, Stdio};
 
     fn spec() -> ContainerSpec {
+        let rootfs = Rootfs {
+            lowers: vec!["/l2".into(), "/l1".into()],
+            upper: "/u".into(),
+            work: "/w".into(),
+            readonly: true,
+            volatile: false,
+        };
+        let process = ProcessSpec::new(["true"]);
         ContainerSpec {
-            id: Id::random(),
-            hostname: "web".into(),
-            domainname: None,
-            rootfs: Rootfs {
-                lowers: vec!["/l2".into(), "/l1".into()],
-                upper: "/u".into(),
-                work: "/w".into(),
-                readonly: true,
-                volatile: false,
-            },
             mounts: vec![
                 Mount::Bind {
                     source: "/srv/data".into(),
@@ -535,25 +533,21 @@ mod tests {
                     exec: false,
                 },
             ],
-            namespaces: Namespaces::default(),
-            process: ProcessSpec::new(["true"]),
-            resources: Resources::default(),
-            cgroup: "/orc/x".into(),
-            devices: Vec::new(),
-            device_rules: Vec::new(),
             sysctls: [("net.core.somaxconn".into(), "9".into())].into(),
             masked_paths: vec!["/proc/kcore".into()],
             readonly_paths: vec!["/proc/sys".into()],
-            privileged: false,
-            init: false,
-            oom_score_adj: None,
             shm_bytes: 64,
             stdio: Stdio {
                 terminal: true,
                 ..Stdio::default()
             },
-            log: None,
-            state_dir: "/run/orc/x".into(),
+            ..ContainerSpec::new(
+                Id::random(),
+                rootfs,
+                process,
+                "/orc/x".into(),
+                "/run/orc/x".into(),
+            )
         }
     }
 

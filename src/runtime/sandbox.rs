@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Result};
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, UnmountFlags, mount_bind, move_mount};
@@ -25,6 +25,7 @@ use crate::namespaces;
 use crate::rootfs::mount::{NODEV, NOEXEC, NOSUID, filesystem};
 use crate::spec::{Namespace, Namespaces};
 use crate::sys::linux;
+use crate::thread::on_a_thread;
 use crate::{check, sysctl};
 
 /// More mounts than this on one directory are not ours.
@@ -57,7 +58,7 @@ impl Sandbox {
     pub fn create(&self, spec: &SandboxSpec) -> Result<()> {
         let settings = settings(spec)?;
         self.remove()?;
-        let made = on_a_thread(|| self.make(spec, &settings));
+        let made = on_a_thread("sandbox", || self.make(spec, &settings));
         if made.is_err() {
             let _ = self.remove();
         }
@@ -160,16 +161,6 @@ fn settings(spec: &SandboxSpec) -> Result<Vec<(PathBuf, &str)>> {
     settings.collect()
 }
 
-fn on_a_thread(work: impl FnOnce() -> Result<()> + Send) -> Result<()> {
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("sandbox".into());
-        let thread = thread.spawn_scoped(scope, work)?;
-        thread
-            .join()
-            .map_err(|_| Error::internal("the sandbox setup thread panicked"))?
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -210,7 +201,7 @@ mod tests {
             assert_eq!(most.trim(), "77");
             Ok(())
         };
-        on_a_thread(inside).unwrap();
+        on_a_thread("sandbox", inside).unwrap();
         let file = sandbox.shared_memory().join("x");
         std::fs::write(&file, vec![0; 2 << 20]).unwrap_err();
         std::fs::write(&file, "shared").unwrap();

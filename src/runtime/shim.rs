@@ -128,7 +128,7 @@ impl Start<'_> {
                 child.container(spec, cgroup)
             },
             |say| {
-                let warnings = cgroup.create_rest(&spec.resources, rules)?;
+                let warnings = cgroup.create_rest(&spec.resources, &spec.block_devices, rules)?;
                 say(ParentMessage::Created);
                 Ok(warnings)
             },
@@ -156,14 +156,14 @@ impl Start<'_> {
     /// Starts one more process of a running container.
     fn exec(&self, spec: &ExecSpec, container: BorrowedFd<'_>, children: OwnedFd) -> Result<Watch> {
         let cgroup = Cgroup::new(&self.common.layout, &spec.cgroup)?;
-        let (program, mut sides) = stdio::open(spec.terminal, spec.stdin, true)?;
+        let (program, mut sides) = stdio::open(spec.stdio.terminal, spec.stdio.stdin, true)?;
         let unified = cgroup.for_exec(container)?.open_unified()?;
         namespaces::join_container_for_children(container)?;
         let birth = Spawn {
             alone: self.alone,
             namespaces: UnshareFlags::empty(),
             cgroup: unified.as_ref().map(AsFd::as_fd),
-            terminal: spec.terminal,
+            terminal: spec.stdio.terminal,
             waiting: self.control,
         };
         let born = birth.bear(

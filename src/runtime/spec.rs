@@ -8,9 +8,17 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use orc_base::{Id, Time};
+pub use orc_host::container::{Resources, Submounts, Ulimit};
 use serde::{Deserialize, Serialize};
 
 use crate::capability::Set;
+use crate::process_limits::ProcessLimits;
+
+/// The default size of `/dev/shm`.
+pub const SHM_BYTES: u64 = 64 << 20;
+
+/// The major and minor number of each device path in [`Resources::block_io`].
+pub type BlockDevices = BTreeMap<String, (u32, u32)>;
 
 /// One container, ready to start.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -31,6 +39,8 @@ pub struct ContainerSpec {
     pub process: ProcessSpec,
     /// Limits on memory, processor and processes.
     pub resources: Resources,
+    /// The devices that `resources` refers to.
+    pub block_devices: BlockDevices,
     /// The control group below each hierarchy's root, such as `/orc/<id>`. It must lie below the
     /// parent that the [`Runtime`](crate::Runtime) was given.
     pub cgroup: String,
@@ -40,10 +50,9 @@ pub struct ContainerSpec {
     pub device_rules: Vec<DeviceRule>,
     /// Kernel settings, dots as in `sysctl`; only those that belong to a new namespace.
     pub sysctls: BTreeMap<String, String>,
-    /// What is covered so that it cannot be read: see [`default_masked_paths`]. One component may end
-    /// in `*`.
+    /// What is covered so that it cannot be read. One component may end in `*`.
     pub masked_paths: Vec<String>,
-    /// What is remounted read-only: see [`default_readonly_paths`].
+    /// What is remounted read-only.
     pub readonly_paths: Vec<String>,
     /// All devices, `/sys` and cgroups writable. The caller also chooses capabilities, seccomp
     /// and empty mask lists.
@@ -51,8 +60,6 @@ pub struct ContainerSpec {
     /// Whether a small first process forwards signals and reaps. Without `args` it is all that runs: it keeps a PID
     /// namespace for others until it is killed.
     pub init: bool,
-    /// The kernel's preference for killing this container when memory runs out, -1000 to 1000.
-    pub oom_score_adj: Option<i32>,
     /// The size of `/dev/shm`.
     pub shm_bytes: u64,
     /// Terminal and standard input.
@@ -61,6 +68,48 @@ pub struct ContainerSpec {
     pub log: Option<LogSpec>,
     /// Where the monitor's socket and the exit status live. Exists, belongs to this container only.
     pub state_dir: PathBuf,
+}
+
+impl ContainerSpec {
+    /// A container with new namespaces and the default confinement, and without mounts, limits or a log.
+    pub fn new(
+        id: Id,
+        rootfs: Rootfs,
+        process: ProcessSpec,
+        cgroup: String,
+        state_dir: PathBuf,
+    ) -> Self {
+        Self {
+            hostname: id.short().into(),
+            id,
+            domainname: None,
+            rootfs,
+            mounts: Vec::new(),
+            namespaces: Namespaces::default(),
+            process,
+            resources: Resources::default(),
+            block_devices: BlockDevices::new(),
+            cgroup,
+            devices: Vec::new(),
+            device_rules: Vec::new(),
+            sysctls: BTreeMap::new(),
+            masked_paths: MASKED_PATHS.map(String::from).into(),
+            readonly_paths: READONLY_PATHS.map(String::from).into(),
+            privileged: false,
+            init: false,
+            shm_bytes: SHM_BYTES,
+            stdio: Stdio::default(),
+            log: None,
+            state_dir,
+        }
+    }
+
+    /// Makes the container [privileged](Self::privileged), with no masked or read-only paths.
+    pub fn make_privileged(&mut self) {
+        self.privileged = true;
+        self.masked_paths.clear();
+        self.readonly_paths.clear();
+    }
 }
 
 /// A root stacked with overlayfs.
@@ -172,18 +221,6 @@ impl Mount {
     }
 }
 
-/// What becomes of mounts below the source of a bind mount.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum Submounts {
-    /// They stay behind.
-    Leave,
-    /// They come along, read-only when the source is.
-    #[default]
-    Follow,
-    /// They come along and are written as on the host, also when the source is read-only.
-    Writable,
-}
-
 /// Which later mounts pass between the host and a bind mount (mount_namespaces(7)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Propagation {
@@ -255,10 +292,8 @@ pub struct ProcessSpec {
     pub no_new_privs: bool,
     /// Which system calls are let through.
     pub seccomp: Seccomp,
-    /// Resource limits of setrlimit(2).
-    pub rlimits: Vec<Rlimit>,
-    /// File mode creation mask; 0022 unless given.
-    pub umask: Option<u32>,
+    /// Its ulimits and OOM score.
+    pub limits: ProcessLimits,
 }
 
 impl ProcessSpec {
@@ -273,8 +308,7 @@ impl ProcessSpec {
             capabilities: Set::DEFAULT,
             no_new_privs: false,
             seccomp: Seccomp::Default,
-            rlimits: Vec::new(),
-            umask: None,
+            limits: ProcessLimits::default(),
         }
     }
 }
@@ -292,92 +326,15 @@ pub enum Seccomp {
     Profile(String),
 }
 
-/// One limit of setrlimit(2).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rlimit {
-    /// The limit's name as in `ulimits`: `nofile`, `nproc`, `core`, … (with or without `RLIMIT_`).
-    pub name: String,
-    /// In force; none is unlimited.
-    pub soft: Option<u64>,
-    /// How far the process may raise it; none is unlimited.
-    pub hard: Option<u64>,
-}
-
-/// How the container's first process is connected.
+/// How a process is connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Stdio {
     /// A terminal instead of pipes; output is then one stream.
     pub terminal: bool,
     /// Whether standard input is kept open for someone to attach; else it is empty.
     pub stdin: bool,
-    /// Whether standard input ends with the first attachment: for the engine, which calls
-    /// [`Monitor::close_stdin`](crate::Monitor::close_stdin) then.
-    pub stdin_once: bool,
     /// The terminal's first size, rows then columns.
     pub size: Option<(u16, u16)>,
-}
-
-/// Limits; `None` leaves the kernel's default.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Resources {
-    /// The most memory.
-    pub memory_bytes: Option<u64>,
-    /// The most memory and swap together; -1 is unlimited swap.
-    pub memory_swap_bytes: Option<i64>,
-    /// Memory that is reclaimed from others first.
-    pub memory_reservation_bytes: Option<u64>,
-    /// Processor time in billionths of a processor; instead of quota and period.
-    pub nano_cpus: Option<u64>,
-    /// Processor time per period; negative is unlimited.
-    pub cpu_quota_us: Option<i64>,
-    /// The period of the quota, 100 ms unless given.
-    pub cpu_period_us: Option<u64>,
-    /// Weight among others when processors are busy, 2 to 262144, 1024 is usual.
-    pub cpu_shares: Option<u64>,
-    /// Which processors, such as `0-2,4`.
-    pub cpuset_cpus: Option<String>,
-    /// Which memory nodes, such as `0`.
-    pub cpuset_mems: Option<String>,
-    /// The most processes and threads; negative or zero is unlimited.
-    pub pids_max: Option<i64>,
-    /// How willingly memory is swapped out, 0 to 100.
-    pub memory_swappiness: Option<u64>,
-    /// Whether processes wait for memory instead of being killed when the limit is reached.
-    pub oom_kill_disable: bool,
-    /// Time that real-time processes may run in a period.
-    pub cpu_realtime_runtime_us: Option<i64>,
-    /// That period.
-    pub cpu_realtime_period_us: Option<u64>,
-    /// Shares of block devices, and limits on them.
-    pub block_io: BlockIo,
-}
-
-/// What a container may ask of block devices.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct BlockIo {
-    /// Weight against others on every device, 10 to 1000.
-    pub weight: Option<u16>,
-    /// Weights on single devices.
-    pub device_weights: Vec<OnDevice>,
-    /// Bytes read in a second.
-    pub read_bytes: Vec<OnDevice>,
-    /// Bytes written in a second.
-    pub write_bytes: Vec<OnDevice>,
-    /// Reads in a second.
-    pub read_operations: Vec<OnDevice>,
-    /// Writes in a second.
-    pub write_operations: Vec<OnDevice>,
-}
-
-/// A number that is about one block device.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OnDevice {
-    /// Major number of the whole device.
-    pub major: u32,
-    /// Minor number.
-    pub minor: u32,
-    /// The weight or rate.
-    pub value: u64,
 }
 
 /// A device node and what may be done with it.
@@ -454,16 +411,10 @@ impl LogSpec {
 pub struct ExecSpec {
     /// The program.
     pub process: ProcessSpec,
-    /// Whether standard input is connected; else it is empty.
-    pub stdin: bool,
-    /// A terminal instead of pipes.
-    pub terminal: bool,
-    /// The terminal's first size, rows then columns.
-    pub size: Option<(u16, u16)>,
+    /// Terminal and standard input.
+    pub stdio: Stdio,
     /// The container's control group, as in [`ContainerSpec::cgroup`].
     pub cgroup: String,
-    /// As [`ContainerSpec::oom_score_adj`].
-    pub oom_score_adj: Option<i32>,
 }
 
 /// How a container ended.
@@ -478,37 +429,29 @@ pub struct Exit {
 }
 
 /// What Docker and Podman hide, together. A `*` stands for the rest of a name.
-pub fn default_masked_paths() -> Vec<String> {
-    [
-        "/proc/acpi",
-        "/proc/asound",
-        "/proc/interrupts",
-        "/proc/kcore",
-        "/proc/keys",
-        "/proc/latency_stats",
-        "/proc/sched_debug",
-        "/proc/scsi",
-        "/proc/timer_list",
-        "/proc/timer_stats",
-        "/sys/dev/block",
-        "/sys/devices/system/cpu/cpu*/thermal_throttle",
-        "/sys/devices/virtual/powercap",
-        "/sys/firmware",
-        "/sys/fs/selinux",
-    ]
-    .map(String::from)
-    .into()
-}
+const MASKED_PATHS: [&str; 15] = [
+    "/proc/acpi",
+    "/proc/asound",
+    "/proc/interrupts",
+    "/proc/kcore",
+    "/proc/keys",
+    "/proc/latency_stats",
+    "/proc/sched_debug",
+    "/proc/scsi",
+    "/proc/timer_list",
+    "/proc/timer_stats",
+    "/sys/dev/block",
+    "/sys/devices/system/cpu/cpu*/thermal_throttle",
+    "/sys/devices/virtual/powercap",
+    "/sys/firmware",
+    "/sys/fs/selinux",
+];
 
 /// What Docker and Podman make read-only besides `/sys`.
-pub fn default_readonly_paths() -> Vec<String> {
-    [
-        "/proc/bus",
-        "/proc/fs",
-        "/proc/irq",
-        "/proc/sys",
-        "/proc/sysrq-trigger",
-    ]
-    .map(String::from)
-    .into()
-}
+const READONLY_PATHS: [&str; 5] = [
+    "/proc/bus",
+    "/proc/fs",
+    "/proc/irq",
+    "/proc/sys",
+    "/proc/sysrq-trigger",
+];

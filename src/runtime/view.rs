@@ -16,7 +16,7 @@
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use orc_base::{Context, Error, Result};
 use orc_linux::root::Root;
@@ -24,10 +24,12 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxFlags};
 use rustix::mount::{MountPropagationFlags, UnmountFlags};
 use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};
 
+use crate::cgroup::unescape;
 use crate::monitor::Monitor;
 use crate::rootfs;
 use crate::spec::{Mount, Rootfs};
 use crate::sys::linux;
+use crate::thread::on_a_thread;
 
 /// The most bytes of a list of mounts: the kernel allows 100 000 of them by default.
 const MAX_MOUNTINFO: u64 = 64 << 20;
@@ -45,30 +47,21 @@ impl View {
     /// without all other mounts. Blocks.
     pub fn of_running(monitor: &Monitor, targets: &[String]) -> Result<Self> {
         let process = monitor.pidfd().as_fd();
-        on_a_thread(|| running(process, targets))
+        on_a_thread("view", || running(process, targets))
             .context(|| "open the running container's filesystem")
     }
 
     /// The files of a container that does not run, with what `mounts` binds into it. Nobody may start
     /// it meanwhile. Missing places for the mounts are made, as a start makes them. Blocks.
     pub fn of_stopped(rootfs: &Rootfs, mounts: &[Mount]) -> Result<Self> {
-        on_a_thread(|| stopped(rootfs, mounts)).context(|| "mount the container's filesystem")
+        on_a_thread("view", || stopped(rootfs, mounts))
+            .context(|| "mount the container's filesystem")
     }
 
     /// The root directory of the container.
     pub fn root(&self) -> &Root {
         &self.root
     }
-}
-
-fn on_a_thread(work: impl FnOnce() -> Result<View> + Send) -> Result<View> {
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("view".into());
-        let thread = thread.spawn_scoped(scope, work)?;
-        thread.join().map_err(|_| {
-            Error::internal("the thread that opens the container's filesystem panicked")
-        })?
-    })
 }
 
 fn stopped(rootfs: &Rootfs, mounts: &[Mount]) -> Result<View> {
@@ -203,30 +196,10 @@ fn parse(line: &[u8]) -> Option<Listed> {
     })
 }
 
-/// Blanks and backslashes are written as `\` and three octal digits.
-fn unescape(text: &[u8]) -> PathBuf {
-    use std::os::unix::ffi::OsStrExt;
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((first, more)) = rest.split_first() {
-        let code = more.get(..3).filter(|_| *first == b'\\');
-        let code = code.and_then(|digits| std::str::from_utf8(digits).ok());
-        match code.and_then(|digits| u8::from_str_radix(digits, 8).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &more[3..];
-            }
-            None => {
-                bytes.push(*first);
-                rest = more;
-            }
-        }
-    }
-    Path::new(std::ffi::OsStr::from_bytes(&bytes)).into()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     const MOUNTS: &str = "\

@@ -86,6 +86,17 @@ pub(crate) enum Handed {
 }
 
 impl Handed {
+    /// Splits the descriptors of [`Report::Running`] into the pidfd and those of stdio.
+    pub(crate) fn split(self, fds: Vec<OwnedFd>) -> Result<(OwnedFd, std::vec::IntoIter<OwnedFd>)> {
+        let mut fds = fds.into_iter();
+        match fds.next() {
+            Some(pidfd) if fds.len() == self.count() => Ok((pidfd, fds)),
+            _ => Err(Error::internal(
+                "the shim sent the wrong number of file descriptors",
+            )),
+        }
+    }
+
     pub(crate) fn count(self) -> usize {
         match self {
             Self::Nothing => 0,
@@ -377,11 +388,8 @@ mod tests {
     fn an_order_is_read_back_and_bounded() {
         let exec = |arg: String| ExecSpec {
             process: ProcessSpec::new([arg]),
-            stdin: false,
-            terminal: false,
-            size: None,
+            stdio: Default::default(),
             cgroup: "/orc/x".into(),
-            oom_score_adj: None,
         };
         let long = "y".repeat(1 << 20);
         let fd = pack(&OrderRef::Exec(&exec(long.clone()))).unwrap();

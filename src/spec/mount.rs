@@ -97,24 +97,42 @@ impl FromStr for VolumeSpec {
     }
 }
 
-/// A tmpfs mount at `target` with options such as `size=64m,mode=1777,noexec`. Options other than
-/// `size` and `mode` are passed on for the engine to check.
-pub fn tmpfs(target: &str, options: &str) -> Result<Mount> {
-    let (mut size_bytes, mut mode, mut others) = (None, None, Vec::new());
-    for option in options.split(',').filter(|option| !option.is_empty()) {
-        match option.split_once('=') {
-            Some(("size", size)) => size_bytes = Some(units::parse_bytes(size)?),
-            Some(("mode", digits)) => mode = Some(file_mode(digits)?),
-            // `rw` is the default, unless it overrides an earlier `ro`.
-            None if option == "rw" => others.retain(|other| other != "ro"),
-            _ => others.push(option.to_owned()),
+/// The options of a tmpfs, such as `size=64m,mode=1777,noexec`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TmpfsOptions {
+    /// `size=`.
+    pub size_bytes: Option<u64>,
+    /// `mode=`.
+    pub mode: Option<u32>,
+    /// The other options, for the engine to check. `rw` is left out, with any `ro` that it overrides.
+    pub others: Vec<String>,
+}
+
+impl FromStr for TmpfsOptions {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let mut parsed = Self::default();
+        for option in text.split(',').filter(|option| !option.is_empty()) {
+            match option.split_once('=') {
+                Some(("size", size)) => parsed.size_bytes = Some(units::parse_bytes(size)?),
+                Some(("mode", digits)) => parsed.mode = Some(file_mode(digits)?),
+                None if option == "rw" => parsed.others.retain(|other| other != "ro"),
+                _ => parsed.others.push(option.to_owned()),
+            }
         }
+        Ok(parsed)
     }
+}
+
+/// A tmpfs mount at `target` with [`TmpfsOptions`].
+pub fn tmpfs(target: &str, options: &str) -> Result<Mount> {
+    let options: TmpfsOptions = options.parse()?;
     Ok(Mount::Tmpfs {
         target: target.to_owned(),
-        size_bytes: size_bytes.filter(|size| *size > 0),
-        mode,
-        options: others,
+        size_bytes: options.size_bytes.filter(|size| *size > 0),
+        mode: options.mode,
+        options: options.others,
     })
 }
 

@@ -337,7 +337,7 @@ impl Run {
             hostname,
             mounts,
             devices: Vec::new(),
-            block_io: Default::default(),
+            block_devices: Default::default(),
             machine: self.core.machine.clone(),
         };
         let mut spec = translate::container(&self.record, facts)?;

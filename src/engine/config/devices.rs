@@ -7,9 +7,9 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
 use orc_base::{Context, Error, Result};
-use orc_host::block_io::{BlockIo, DeviceRate};
+use orc_host::block_io::BlockIo;
 use orc_host::container;
-use orc_runtime::spec::{self, Device, DeviceKind, DeviceRule, OnDevice};
+use orc_runtime::spec::{BlockDevices, Device, DeviceKind, DeviceRule};
 
 /// How deep a directory of devices is read.
 const MAX_DEPTH: usize = 8;
@@ -136,40 +136,27 @@ fn rule(line: &str) -> Result<DeviceRule> {
 }
 
 /// Finds the numbers of the block devices that limits are about.
-pub(crate) fn block_io(wanted: &BlockIo) -> Result<spec::BlockIo> {
-    let rates = |rates: &[DeviceRate]| -> Result<Vec<OnDevice>> {
-        rates.iter().map(|one| block(&one.path, one.rate)).collect()
+pub(crate) fn block_devices(wanted: &BlockIo) -> Result<BlockDevices> {
+    let number = |path: &String| {
+        let metadata = look(path)?;
+        if kind(&metadata) != Some(DeviceKind::Block) {
+            return Err(Error::invalid(format!(
+                "{path} is not a block device: I/O limits apply to whole disks such as /dev/sda"
+            )));
+        }
+        let device = metadata.rdev();
+        Ok((
+            path.clone(),
+            (rustix::fs::major(device), rustix::fs::minor(device)),
+        ))
     };
-    Ok(spec::BlockIo {
-        weight: wanted.weight.filter(|weight| *weight > 0),
-        device_weights: wanted
-            .device_weights
-            .iter()
-            .map(|one| block(&one.path, one.weight.into()))
-            .collect::<Result<_>>()?,
-        read_bytes: rates(&wanted.read_bytes)?,
-        write_bytes: rates(&wanted.write_bytes)?,
-        read_operations: rates(&wanted.read_operations)?,
-        write_operations: rates(&wanted.write_operations)?,
-    })
-}
-
-fn block(path: &str, value: u64) -> Result<OnDevice> {
-    let metadata = look(path)?;
-    match kind(&metadata) {
-        Some(DeviceKind::Block) => Ok(OnDevice {
-            major: rustix::fs::major(metadata.rdev()),
-            minor: rustix::fs::minor(metadata.rdev()),
-            value,
-        }),
-        _ => Err(Error::invalid(format!(
-            "{path} is not a block device: I/O limits apply to whole disks such as /dev/sda"
-        ))),
-    }
+    wanted.paths().map(number).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use orc_host::block_io::DeviceRate;
+
     use super::*;
 
     fn device(source: &str) -> container::Device {
@@ -250,8 +237,11 @@ mod tests {
             }],
             ..BlockIo::default()
         };
-        let error = block_io(&wanted).unwrap_err().to_string();
+        let error = block_devices(&wanted).unwrap_err().to_string();
         assert!(error.contains("/dev/null is not a block device"), "{error}");
-        assert_eq!(block_io(&BlockIo::default()).unwrap(), Default::default());
+        assert_eq!(
+            block_devices(&BlockIo::default()).unwrap(),
+            Default::default()
+        );
     }
 }

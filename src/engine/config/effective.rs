@@ -10,6 +10,7 @@ use orc_base::{Error, Id, Result};
 use orc_host::container::ContainerSpec;
 use orc_host::image::{Healthcheck, ImageConfig};
 use orc_host::network::Port;
+use orc_linux::root::clean;
 use serde::{Deserialize, Serialize};
 
 /// The most bytes that arguments and environment may have together; execve(2) takes little more.
@@ -222,22 +223,14 @@ fn volumes(spec: &ContainerSpec, image: &ImageConfig) -> Result<BTreeSet<String>
     spec.anonymous_volumes
         .iter()
         .cloned()
-        .chain(image.volumes.iter().map(|path| rooted(path)))
+        .chain(
+            image
+                .volumes
+                .iter()
+                .map(|path| clean(path).display().to_string()),
+        )
         .map(|target| mount_target(&target))
         .collect()
-}
-
-/// Docker resolves the path of a `VOLUME` lexically, from the root.
-fn rooted(path: &str) -> String {
-    let mut parts = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => drop(parts.pop()),
-            name => parts.push(name),
-        }
-    }
-    format!("/{}", parts.join("/"))
 }
 
 /// Checks where something is mounted and brings it to one spelling: absolute, no empty or `.` part,

@@ -35,14 +35,11 @@ pub(crate) fn warnings(core: &Core, spec: &ContainerSpec) -> Result<Vec<String>>
     if !asks_for_rare_limits(&spec.resources) {
         return Ok(warnings);
     }
-    let wanted = translate::resources(
-        &spec.resources,
-        devices::block_io(&spec.resources.block_io)?,
-    );
+    let devices = devices::block_devices(&resources.block_io)?;
     let group = core
         .runtime
         .cgroup(&format!("{}/limits", core.cgroup_parent))?;
-    warnings.extend(group.unkept(&wanted)?);
+    warnings.extend(group.unkept(&translate::resources(resources), &devices)?);
     Ok(warnings)
 }
 
@@ -126,14 +123,14 @@ async fn change(
 ) -> Result<Vec<String>> {
     let group = core.runtime.cgroup(&core.cgroup_of(cell.id()))?;
     let in_kernel = |resources: &Resources| -> Result<_> {
-        let block_io = devices::block_io(&resources.block_io)?;
-        Ok(translate::resources(resources, block_io))
+        let devices = devices::block_devices(&resources.block_io)?;
+        Ok((translate::resources(resources), devices))
     };
-    let (old, new) = (in_kernel(old)?, in_kernel(new)?);
+    let ((old, old_devices), (new, new_devices)) = (in_kernel(old)?, in_kernel(new)?);
     blocking(move || {
-        group.update(&new).inspect_err(|_| {
+        group.update(&new, &new_devices).inspect_err(|_| {
             // The refusal is what matters.
-            let _ = group.update(&old);
+            let _ = group.update(&old, &old_devices);
         })
     })
     .await

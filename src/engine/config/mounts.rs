@@ -11,7 +11,7 @@ use orc_spec::digest::Digest;
 
 use crate::config::api_socket;
 use crate::config::effective::{Effective, mount_target};
-use crate::config::option_strings::{propagation_of, tmpfs_options};
+use crate::config::option_strings::{propagation_of, tmpfs};
 use crate::config::secret_files::given;
 use crate::core::Core;
 use crate::state::records::ContainerRecord;
@@ -169,11 +169,7 @@ fn find(mount: &Mount, core: &Core, user: &Id) -> Result<spec::Mount> {
                 source: source.to_owned(),
                 target: target.clone(),
                 readonly: *read_only,
-                submounts: match submounts {
-                    Submounts::Follow | Submounts::ReadOnly => spec::Submounts::Follow,
-                    Submounts::Leave => spec::Submounts::Leave,
-                    Submounts::Writable => spec::Submounts::Writable,
-                },
+                submounts: *submounts,
                 propagation: propagation_of(propagation.as_deref())?,
             })
         }
@@ -209,7 +205,7 @@ fn find(mount: &Mount, core: &Core, user: &Id) -> Result<spec::Mount> {
                 source,
                 target: target.clone(),
                 readonly,
-                submounts: spec::Submounts::Follow,
+                submounts: Submounts::Follow,
                 propagation: Propagation::Private,
             })
         }
@@ -227,18 +223,7 @@ fn find(mount: &Mount, core: &Core, user: &Id) -> Result<spec::Mount> {
             size_bytes,
             mode,
             options,
-        } => {
-            let options = tmpfs_options(options)?;
-            Ok(spec::Mount::Tmpfs {
-                target: target.clone(),
-                size_bytes: size_bytes.or(options.size_bytes),
-                mode: mode.or(options.mode),
-                uid: options.uid,
-                gid: options.gid,
-                readonly: options.read_only,
-                exec: options.exec,
-            })
-        }
+        } => tmpfs(target, *size_bytes, *mode, options),
     }
 }
 
@@ -292,7 +277,10 @@ pub(crate) fn present(mount: &Mount, volumes: &Volumes) -> MountPoint {
             name: None,
             source: String::new(),
             target: target.clone(),
-            read_only: tmpfs_options(options).is_ok_and(|options| options.read_only),
+            read_only: matches!(
+                tmpfs(target, None, None, options),
+                Ok(spec::Mount::Tmpfs { readonly: true, .. })
+            ),
             propagation: String::new(),
         },
     }

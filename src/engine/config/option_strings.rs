@@ -4,7 +4,8 @@
 
 use orc_base::{Error, Result};
 use orc_host::container::LogConfig;
-use orc_runtime::spec::Propagation;
+use orc_runtime::spec::{Mount, Propagation};
+use orc_spec::mount::TmpfsOptions;
 
 /// The size at which a log file is rotated, and how many there are.
 pub(crate) fn log_size(log: &LogConfig) -> Result<(u64, u32)> {
@@ -51,51 +52,43 @@ pub(crate) fn propagation_of(word: Option<&str>) -> Result<Propagation> {
     }
 }
 
-/// Options of a tmpfs.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct TmpfsOptions {
-    /// `size=`.
-    pub size_bytes: Option<u64>,
-    /// `mode=`.
-    pub mode: Option<u32>,
-    /// `uid=`.
-    pub uid: Option<u32>,
-    /// `gid=`.
-    pub gid: Option<u32>,
-    /// `ro`.
-    pub read_only: bool,
-    /// `exec`.
-    pub exec: bool,
-}
-
-/// Reads the options of a tmpfs mount; each may hold several, with commas between.
-pub(crate) fn tmpfs_options(options: &[String]) -> Result<TmpfsOptions> {
-    let mut read = TmpfsOptions::default();
-    let refuse = |option: &str| {
-        Error::unsupported(format!(
-            "tmpfs option `{}` is not supported: use size, mode, uid, gid, ro, rw, exec and noexec",
-            option.escape_default()
-        ))
-    };
-    for option in options.iter().flat_map(|options| options.split(',')) {
+/// A tmpfs mount for the runtime. `size_bytes` and `mode` take precedence over `options`, each of which
+/// may be a comma-separated list.
+pub(crate) fn tmpfs(
+    target: &str,
+    size_bytes: Option<u64>,
+    mode: Option<u32>,
+    options: &[String],
+) -> Result<Mount> {
+    let options: TmpfsOptions = options.join(",").parse()?;
+    let (mut uid, mut gid, mut readonly, mut exec) = (None, None, false, false);
+    for option in &options.others {
+        let unsupported = || {
+            Error::unsupported(format!(
+                "tmpfs option `{}` is not supported: use size, mode, uid, gid, ro, rw, exec and noexec",
+                option.escape_default()
+            ))
+        };
         let (key, value) = option.split_once('=').unwrap_or((option, ""));
         match key {
-            "size" => read.size_bytes = Some(orc_base::units::parse_bytes(value)?),
-            "mode" => {
-                read.mode = Some(u32::from_str_radix(value, 8).map_err(|_| refuse(option))?);
-            }
-            "uid" => read.uid = Some(value.parse().map_err(|_| refuse(option))?),
-            "gid" => read.gid = Some(value.parse().map_err(|_| refuse(option))?),
-            "ro" => read.read_only = true,
-            "rw" => read.read_only = false,
-            "exec" => read.exec = true,
-            "noexec" => read.exec = false,
+            "uid" => uid = Some(value.parse().map_err(|_| unsupported())?),
+            "gid" => gid = Some(value.parse().map_err(|_| unsupported())?),
+            "ro" | "rw" => readonly = key == "ro",
+            "exec" | "noexec" => exec = key == "exec",
             // They are always so.
             "" | "nosuid" | "nodev" => {}
-            _ => return Err(refuse(option)),
+            _ => return Err(unsupported()),
         }
     }
-    Ok(read)
+    Ok(Mount::Tmpfs {
+        target: target.into(),
+        size_bytes: size_bytes.or(options.size_bytes),
+        mode: mode.or(options.mode),
+        uid,
+        gid,
+        readonly,
+        exec,
+    })
 }
 
 #[cfg(test)]
@@ -106,15 +99,17 @@ mod tests {
 
     #[test]
     fn reads_options() {
-        let read = tmpfs_options(&["size=64m,mode=0755,noexec".into(), "ro,uid=5".into()]);
+        let options = ["size=64m,mode=0755,noexec".into(), "ro,uid=5".into()];
+        let read = tmpfs("/t", None, None, &options);
         assert_eq!(
             read.unwrap(),
-            TmpfsOptions {
+            Mount::Tmpfs {
+                target: "/t".into(),
                 size_bytes: Some(64 << 20),
                 mode: Some(0o755),
                 uid: Some(5),
                 gid: None,
-                read_only: true,
+                readonly: true,
                 exec: false
             }
         );

@@ -7,26 +7,24 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use orc_base::Result;
-use orc_host::container::{NetworkMode, Ulimit};
+use orc_host::container::{self as host, NetworkMode, Ulimit};
 use orc_host::exec::ExecSpec;
 use orc_runtime::capability::Set;
+use orc_runtime::process_limits::ProcessLimits;
 use orc_runtime::spec::{
-    self, BlockIo, ContainerSpec, Device, LogSpec, Mount, Namespaces, ProcessSpec, Propagation,
-    Resources, Rlimit, Rootfs, Seccomp, Stdio, Submounts,
+    self, BlockDevices, ContainerSpec, Device, LogSpec, Mount, Namespaces, ProcessSpec,
+    Propagation, Resources, Rootfs, SHM_BYTES, Seccomp, Stdio, Submounts,
 };
 
 use crate::config::devices;
 use crate::config::effective::merge_env;
 use crate::config::option_strings::log_size;
-use crate::config::validate::capabilities;
 use crate::state::records::ContainerRecord;
 
 /// How many processes a container may have unless it is said otherwise.
 const PIDS: i64 = 2048;
 /// How many open files a process may have. As in Docker 28, the soft limit equals the hard one.
-const NOFILE: u64 = 524_288;
-/// The size of `/dev/shm`.
-pub(crate) const SHM_BYTES: u64 = 64 << 20;
+const NOFILE: i64 = 524_288;
 /// How much of an output is kept that only `attach` can see.
 const UNKEPT_LOG_BYTES: u64 = 1 << 20;
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -52,8 +50,8 @@ pub(crate) struct Facts {
     pub mounts: Vec<Mount>,
     /// Its devices.
     pub devices: Vec<Device>,
-    /// Its limits on block devices.
-    pub block_io: BlockIo,
+    /// The devices that its I/O limits refer to.
+    pub block_devices: BlockDevices,
     /// What this machine lets be set.
     pub machine: Machine,
 }
@@ -68,40 +66,37 @@ pub(crate) struct Machine {
 /// The order for the runtime to run a container.
 pub(crate) fn container(record: &ContainerRecord, facts: Facts) -> Result<ContainerSpec> {
     let spec = &record.spec;
-    let (masked_paths, readonly_paths) = match spec.privileged {
-        true => (Vec::new(), Vec::new()),
-        false => (spec::default_masked_paths(), spec::default_readonly_paths()),
-    };
-    let log = log_spec(record, facts.log, facts.json_log)?;
-    let sysctls = sysctls(record);
-    Ok(ContainerSpec {
-        id: record.id.clone(),
-        process: process(record, &facts.hostname, &facts.machine)?,
+    let process = process(record, &facts.hostname, &facts.machine)?;
+    let id = record.id.clone();
+    let mut container = ContainerSpec {
         hostname: facts.hostname,
         domainname: spec.domainname.clone(),
-        rootfs: facts.rootfs,
         mounts: facts.mounts,
         namespaces: facts.namespaces,
-        resources: resources(&spec.resources, facts.block_io),
-        cgroup: facts.cgroup,
+        resources: resources(&spec.resources),
+        block_devices: facts.block_devices,
         devices: facts.devices,
         device_rules: devices::rules(&spec.device_rules)?,
-        sysctls,
-        masked_paths,
-        readonly_paths,
-        privileged: spec.privileged,
+        sysctls: sysctls(record),
         init: spec.init,
-        oom_score_adj: spec.oom_score_adj,
-        shm_bytes: spec.shm_bytes.filter(|size| *size > 0).unwrap_or(SHM_BYTES),
+        shm_bytes: shm_bytes(spec.shm_bytes),
         stdio: Stdio {
             terminal: spec.tty,
             stdin: spec.open_stdin,
-            stdin_once: spec.stdin_once,
             size: None,
         },
-        log: Some(log),
-        state_dir: facts.state_dir,
-    })
+        log: Some(log_spec(record, facts.log, facts.json_log)?),
+        ..ContainerSpec::new(id, facts.rootfs, process, facts.cgroup, facts.state_dir)
+    };
+    if spec.privileged {
+        container.make_privileged();
+    }
+    Ok(container)
+}
+
+/// The size of `/dev/shm`; 0 means the default.
+pub(crate) fn shm_bytes(wanted: Option<u64>) -> u64 {
+    wanted.filter(|size| *size > 0).unwrap_or(SHM_BYTES)
 }
 
 fn process(record: &ContainerRecord, hostname: &str, machine: &Machine) -> Result<ProcessSpec> {
@@ -119,8 +114,7 @@ fn process(record: &ContainerRecord, hostname: &str, machine: &Machine) -> Resul
             Some(profile) => Seccomp::Profile(profile.clone()),
             None => Seccomp::Default,
         },
-        rlimits: rlimits(&spec.ulimits, machine),
-        umask: None,
+        limits: process_limits(spec, machine),
     })
 }
 
@@ -157,46 +151,50 @@ pub(crate) fn exec(
     }
     Ok(spec::ExecSpec {
         process,
-        stdin: wanted.stdin,
-        terminal: wanted.tty,
-        size: wanted.size.map(|size| (size.rows, size.columns)),
+        stdio: Stdio {
+            stdin: wanted.stdin,
+            terminal: wanted.tty,
+            size: wanted.size.map(|size| (size.rows, size.columns)),
+        },
         cgroup: cgroup.into(),
-        oom_score_adj: record.spec.oom_score_adj,
     })
 }
 
 /// The wanted limits over the default ones, none above what this machine lets be set.
-fn rlimits(wanted: &[Ulimit], machine: &Machine) -> Vec<Rlimit> {
-    let number = |value: i64| u64::try_from(value).ok();
-    let mut limits: Vec<Rlimit> = wanted
-        .iter()
-        .map(|limit| Rlimit {
-            name: limit.name.clone(),
-            soft: number(limit.soft),
-            hard: number(limit.hard),
-        })
-        .collect();
-    if !wanted.iter().any(|limit| limit.name == "nofile") {
-        limits.push(Rlimit {
+pub(crate) fn process_limits(spec: &host::ContainerSpec, machine: &Machine) -> ProcessLimits {
+    let mut ulimits = spec.ulimits.clone();
+    if !ulimits.iter().any(|limit| limit.name == "nofile") {
+        ulimits.push(Ulimit {
             name: "nofile".into(),
-            soft: Some(NOFILE),
-            hard: Some(NOFILE),
+            soft: NOFILE,
+            hard: NOFILE,
         });
     }
-    for limit in &mut limits {
+    for limit in &mut ulimits {
         if let Some(most) = machine.hard_limits.get(&limit.name) {
-            limit.hard = Some(limit.hard.map_or(*most, |hard| hard.min(*most)));
-            limit.soft = Some(limit.soft.map_or(*most, |soft| soft.min(*most)));
+            // As an unsigned number, -1 (unlimited) is above every limit.
+            let cap = |value: i64| i64::try_from((value as u64).min(*most)).unwrap_or(i64::MAX);
+            (limit.soft, limit.hard) = (cap(limit.soft), cap(limit.hard));
         }
     }
-    limits
+    ProcessLimits {
+        ulimits,
+        oom_score_adj: spec.oom_score_adj,
+    }
+}
+
+/// The capabilities of a container's program.
+pub(crate) fn capabilities(spec: &host::ContainerSpec) -> Result<Set> {
+    let base = if spec.privileged {
+        Set::ALL
+    } else {
+        Set::DEFAULT
+    };
+    base.apply(&spec.cap_add, &spec.cap_drop)
 }
 
 /// What is said to someone who asks for what this machine does not let be set.
-pub(crate) fn machine_warnings(
-    spec: &orc_host::container::ContainerSpec,
-    machine: &Machine,
-) -> Vec<String> {
+pub(crate) fn machine_warnings(spec: &host::ContainerSpec, machine: &Machine) -> Vec<String> {
     let lowered = spec.ulimits.iter().filter_map(|limit| {
         let most = *machine.hard_limits.get(&limit.name)?;
         let above = u64::try_from(limit.hard).map_or(true, |hard| hard > most);
@@ -215,35 +213,16 @@ pub(crate) fn machine_warnings(
     lowered.chain(score).collect()
 }
 
-/// Limits in the words of the runtime.
-pub(crate) fn resources(wanted: &orc_host::container::Resources, block_io: BlockIo) -> Resources {
-    let positive = |value: Option<u64>| value.filter(|value| *value > 0);
-    let text = |value: &Option<String>| value.clone().filter(|value| !value.is_empty());
-    Resources {
-        memory_bytes: positive(wanted.memory_bytes),
-        memory_swap_bytes: swap(wanted),
-        memory_reservation_bytes: positive(wanted.memory_reservation_bytes),
-        nano_cpus: positive(wanted.nano_cpus),
-        cpu_quota_us: wanted.cpu_quota_us.filter(|quota| *quota != 0),
-        cpu_period_us: positive(wanted.cpu_period_us),
-        cpu_shares: positive(wanted.cpu_shares),
-        cpuset_cpus: text(&wanted.cpuset_cpus),
-        cpuset_mems: text(&wanted.cpuset_mems),
-        // 0 is Docker's word for the default.
-        pids_max: Some(wanted.pids.filter(|pids| *pids != 0).unwrap_or(PIDS)),
-        memory_swappiness: wanted.memory_swappiness,
-        oom_kill_disable: wanted.oom_kill_disable == Some(true),
-        cpu_realtime_runtime_us: wanted.cpu_realtime_runtime_us.filter(|time| *time != 0),
-        cpu_realtime_period_us: positive(wanted.cpu_realtime_period_us),
-        block_io,
-    }
-}
-
-/// Memory and swap together. Who limits memory alone may swap as much again, as with Docker.
-fn swap(wanted: &orc_host::container::Resources) -> Option<i64> {
+/// `wanted` with the defaults for processes and swap. As in Docker, 0 means the default, and a container
+/// with only a memory limit may swap as much again.
+pub(crate) fn resources(wanted: &Resources) -> Resources {
     let memory = wanted.memory_bytes.filter(|memory| *memory > 0);
     let twice = memory.and_then(|memory| i64::try_from(memory.checked_mul(2)?).ok());
-    wanted.memory_swap_bytes.filter(|swap| *swap != 0).or(twice)
+    Resources {
+        memory_swap_bytes: wanted.memory_swap_bytes.filter(|swap| *swap != 0).or(twice),
+        pids: Some(wanted.pids.filter(|pids| *pids != 0).unwrap_or(PIDS)),
+        ..wanted.clone()
+    }
 }
 
 fn sysctls(record: &ContainerRecord) -> BTreeMap<String, String> {
@@ -345,7 +324,7 @@ mod tests {
             hostname: "web".into(),
             mounts: Vec::new(),
             devices: Vec::new(),
-            block_io: BlockIo::default(),
+            block_devices: BlockDevices::new(),
             machine,
         };
         container(&record(spec), facts).unwrap()
@@ -357,15 +336,15 @@ mod tests {
         assert_eq!(order.process.capabilities, Set::DEFAULT);
         assert_eq!(order.process.seccomp, Seccomp::Default);
         assert!(!order.masked_paths.is_empty() && !order.readonly_paths.is_empty());
-        assert_eq!(order.resources.pids_max, Some(2048));
+        assert_eq!(order.resources.pids, Some(2048));
         assert_eq!(order.shm_bytes, 64 << 20);
         assert_eq!(order.sysctls["net.ipv4.ip_unprivileged_port_start"], "0");
         assert_eq!(
-            order.process.rlimits,
-            [Rlimit {
+            order.process.limits.ulimits,
+            [Ulimit {
                 name: "nofile".into(),
-                soft: Some(524_288),
-                hard: Some(524_288)
+                soft: 524_288,
+                hard: 524_288
             }]
         );
         assert_eq!(order.process.env, [PATH, "HOSTNAME=web", "A=1"]);
@@ -408,24 +387,19 @@ mod tests {
         let order = order(wanted, machine);
         let limits: Vec<_> = order
             .process
-            .rlimits
+            .limits
+            .ulimits
             .iter()
             .map(|limit| (limit.name.as_str(), limit.soft, limit.hard))
             .collect();
-        assert_eq!(
-            limits,
-            [
-                ("core", Some(0), Some(0)),
-                ("nofile", Some(4096), Some(4096))
-            ]
-        );
+        assert_eq!(limits, [("core", 0, 0), ("nofile", 4096, 4096)]);
     }
 
     #[test]
     fn memory_alone_allows_as_much_swap() {
         let swap = |memory, swap| {
             let wanted = Wanted {
-                resources: orc_host::container::Resources {
+                resources: Resources {
                     memory_bytes: memory,
                     memory_swap_bytes: swap,
                     ..Default::default()

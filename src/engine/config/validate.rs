@@ -13,11 +13,11 @@ use orc_host::container::{
 };
 use orc_host::network::{EndpointSpec, PortBinding};
 use orc_host::sandbox::{SandboxSpec, check_member};
-use orc_runtime::capability::Set;
 
 use crate::config::devices;
 use crate::config::effective::mount_target;
-use crate::config::option_strings::{propagation_of, tmpfs_options};
+use crate::config::option_strings::{propagation_of, tmpfs};
+use crate::config::translate::{Machine, capabilities, process_limits};
 use crate::stdio::log_config::check_log_config;
 
 /// The least memory that a container can be limited to, as Docker's.
@@ -193,24 +193,7 @@ fn ports(wanted: &[PortBinding]) -> Result<()> {
 
 fn confinement(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
     capabilities(spec)?;
-    for limit in &spec.ulimits {
-        let known = ULIMITS.contains(&limit.name.as_str());
-        if !known || limit.soft < -1 || limit.hard < -1 {
-            return Err(Error::invalid(format!(
-                "invalid ulimit {}={}:{}: the name must be one of {}, and each limit a number or -1",
-                limit.name.escape_default(),
-                limit.soft,
-                limit.hard,
-                ULIMITS.join(", ")
-            )));
-        }
-        if limit.hard != -1 && (limit.soft == -1 || limit.soft > limit.hard) {
-            return Err(Error::invalid(format!(
-                "ulimit {}: soft limit {} exceeds hard limit {}",
-                limit.name, limit.soft, limit.hard
-            )));
-        }
-    }
+    process_limits(spec, &Machine::default()).check()?;
     if let NamespaceMode::Container(_) = spec.cgroup {
         return Err(Error::unsupported(
             "joining another container's cgroup namespace is not supported",
@@ -236,14 +219,6 @@ fn confinement(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
             )));
         }
     }
-    if spec
-        .oom_score_adj
-        .is_some_and(|adj| !(-1000..=1000).contains(&adj))
-    {
-        return Err(Error::invalid(
-            "oom_score_adj is out of range: use -1000 to 1000",
-        ));
-    }
     if let Some(profile) = &spec.seccomp_profile {
         orc_runtime::seccomp::check_profile(profile)?;
     }
@@ -255,35 +230,6 @@ fn confinement(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
         );
     }
     Ok(())
-}
-
-/// The names that setrlimit(2) knows.
-const ULIMITS: [&str; 16] = [
-    "as",
-    "core",
-    "cpu",
-    "data",
-    "fsize",
-    "locks",
-    "memlock",
-    "msgqueue",
-    "nice",
-    "nofile",
-    "nproc",
-    "rss",
-    "rtprio",
-    "rttime",
-    "sigpending",
-    "stack",
-];
-
-/// The capabilities of a container's program.
-pub(crate) fn capabilities(spec: &ContainerSpec) -> Result<Set> {
-    let base = match spec.privileged {
-        true => Set::ALL,
-        false => Set::DEFAULT,
-    };
-    base.apply(&spec.cap_add, &spec.cap_drop)
 }
 
 fn resources(spec: &ContainerSpec) -> Result<()> {
@@ -398,24 +344,28 @@ fn check_mount(mount: &Mount) -> Result<()> {
             if !name.is_empty() {
                 name.parse::<orc_base::Name>()?;
             }
-            match subpath {
-                Some(path) if path.starts_with('/') || path.contains('\0') => {
-                    Err(Error::invalid(format!(
-                        "volume subpath `{}` must be relative",
-                        path.escape_default()
-                    )))
-                }
-                _ => Ok(()),
-            }
+            relative("volume", subpath.as_deref())
         }
-        Mount::Image { image, subpath, .. } => match subpath {
-            _ if image.is_empty() => Err(Error::invalid("an image mount requires a source image")),
-            Some(path) if path.starts_with('/') || path.contains('\0') => Err(Error::invalid(
-                format!("image subpath `{}` must be relative", path.escape_default()),
-            )),
-            _ => Ok(()),
-        },
-        Mount::Tmpfs { options, .. } => tmpfs_options(options).map(drop),
+        Mount::Image { image, .. } if image.is_empty() => {
+            Err(Error::invalid("an image mount requires a source image"))
+        }
+        Mount::Image { subpath, .. } => relative("image", subpath.as_deref()),
+        Mount::Tmpfs {
+            target,
+            size_bytes,
+            mode,
+            options,
+        } => tmpfs(target, *size_bytes, *mode, options).map(drop),
+    }
+}
+
+fn relative(what: &str, subpath: Option<&str>) -> Result<()> {
+    match subpath {
+        Some(path) if path.starts_with('/') || path.contains('\0') => Err(Error::invalid(format!(
+            "{what} subpath `{}` must be relative",
+            path.escape_default()
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -8,7 +8,7 @@
 
 use std::ffi::OsString;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::TryStreamExt;
@@ -16,7 +16,7 @@ use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::archive::{PathArchive, PathStat, WriteOptions};
 use orc_host::stream::{Bytes, Stream};
 use orc_image::archive::files::{self, Source};
-use orc_linux::root::Root;
+use orc_linux::root::{Root, clean};
 use orc_runtime::spec::{Mount, Rootfs};
 use orc_runtime::view::View;
 use orc_spec::digest::Digest;
@@ -352,19 +352,6 @@ fn destination(root: &Root, path: &str) -> Result<PathBuf> {
 fn mount_of(file: impl AsFd) -> Result<u64> {
     let (flags, wanted) = (AtFlags::EMPTY_PATH, StatxFlags::MNT_ID);
     Ok(rustix::fs::statx(file, c"", flags, wanted)?.stx_mnt_id)
-}
-
-/// The absolute path without `.`, `..` and doubled slashes, as text: links play no part yet.
-fn clean(path: &str) -> PathBuf {
-    let mut cleaned = PathBuf::from("/");
-    for part in Path::new(path).components() {
-        match part {
-            Component::Normal(name) => cleaned.push(name),
-            Component::ParentDir => drop(cleaned.pop()),
-            Component::CurDir | Component::RootDir | Component::Prefix(_) => {}
-        }
-    }
-    cleaned
 }
 
 #[cfg(test)]

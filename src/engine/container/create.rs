@@ -9,7 +9,6 @@ use orc_base::failpoint::failpoint;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Id, Name, Result};
 use orc_host::container::{ContainerSpec, Created, GivenFile, Mount, NamespaceMode, NetworkMode};
-use orc_host::event::Subject;
 use orc_host::volume::VolumeSpec;
 use orc_image::image::Image;
 
@@ -178,12 +177,7 @@ async fn create_volumes(core: &Arc<Core>, record: &ContainerRecord) -> Result<()
         for (spec, anonymous) in wanted {
             let (volume, new) = core.volumes.provide(&spec, anonymous, core.now())?;
             if new {
-                core.say_of(
-                    Subject::Volume,
-                    "create",
-                    &volume.name,
-                    &[("driver", "local")],
-                );
+                core.say_volume("create", &volume.name);
             }
         }
         Ok(())

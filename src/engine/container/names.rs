@@ -54,6 +54,38 @@ pub(crate) fn shown(typed: &str) -> String {
         .collect()
 }
 
+/// Holds a name while a container or sandbox is being created. Dropping it releases the name.
+pub(crate) struct Reservation<'a> {
+    name: Name,
+    release: Option<Release<'a>>,
+}
+
+type Release<'a> = Box<dyn FnOnce(&Name) + Send + Sync + 'a>;
+
+impl<'a> Reservation<'a> {
+    pub(crate) fn new(name: Name, release: impl FnOnce(&Name) + Send + Sync + 'a) -> Self {
+        let release: Option<Release<'a>> = Some(Box::new(release));
+        Self { name, release }
+    }
+
+    pub(crate) fn name(&self) -> &Name {
+        &self.name
+    }
+
+    /// Keeps the name: its owner now exists.
+    pub(crate) fn keep(mut self) {
+        self.release = None;
+    }
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        if let Some(release) = self.release.take() {
+            release(&self.name);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use orc_base::Kind;

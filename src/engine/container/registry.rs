@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use orc_base::{Error, Id, Name, Result, random_name};
 
 use crate::container::cell::Cell;
-use crate::container::names;
+use crate::container::names::{self, Reservation};
 
 /// The containers of one engine.
 #[derive(Default)]
@@ -16,13 +16,6 @@ pub(crate) struct Registry(Mutex<Entries>);
 struct Entries {
     names: BTreeMap<Name, Id>,
     cells: BTreeMap<Id, Arc<Cell>>,
-}
-
-/// A name that is kept for a container being made; dropping it frees the name.
-pub(crate) struct Reservation<'a> {
-    registry: &'a Registry,
-    name: Name,
-    kept: bool,
 }
 
 impl Registry {
@@ -38,11 +31,7 @@ impl Registry {
         };
         entries.take(&name, id)?;
         drop(entries);
-        Ok(Reservation {
-            registry: self,
-            name,
-            kept: false,
-        })
+        Ok(Reservation::new(name, |name| self.release(name)))
     }
 
     /// Adds a container that has its records; its name was reserved or is on disk.
@@ -107,26 +96,6 @@ impl Entries {
         }
         self.names.insert(name.clone(), id.clone());
         Ok(())
-    }
-}
-
-impl Reservation<'_> {
-    /// The name.
-    pub(crate) fn name(&self) -> &Name {
-        &self.name
-    }
-
-    /// The container exists now and has the name.
-    pub(crate) fn keep(mut self) {
-        self.kept = true;
-    }
-}
-
-impl Drop for Reservation<'_> {
-    fn drop(&mut self) {
-        if !self.kept {
-            self.registry.release(&self.name);
-        }
     }
 }
 

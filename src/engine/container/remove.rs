@@ -6,7 +6,6 @@ use orc_base::failpoint::failpoint;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Kind, Name, Result};
 use orc_host::container::RemoveOptions;
-use orc_host::event::Subject;
 
 use crate::container::actions::tear_down;
 use crate::container::cell::Cell;
@@ -88,7 +87,7 @@ fn remove_volumes(core: &Core, record: &crate::state::records::ContainerRecord) 
     for name in &record.anonymous {
         let user = |name: &str| core.volume_user_but(name, Some(&record.id));
         match core.volumes.remove(name, user) {
-            Ok(()) => core.say_of(Subject::Volume, "destroy", name, &[("driver", "local")]),
+            Ok(()) => core.say_volume("destroy", name),
             Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Conflict) => {}
             Err(error) => return Err(error),
         }

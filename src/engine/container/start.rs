@@ -12,14 +12,14 @@ use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::{NamespaceMode, NetworkMode};
 use orc_net::model::{AttachRequest, Sandbox};
 use orc_runtime::capability;
-use orc_runtime::spec::{Mount, Namespace, Namespaces, Propagation, Rootfs, Submounts};
+use orc_runtime::spec::{Mount, Namespace, Namespaces, Rootfs};
 use orc_spec::digest::Digest;
 
 use crate::config::api_socket::DOCKER_SOCKET;
 use crate::config::effective::mount_target;
 use crate::config::etc_files::{self, Subject};
+use crate::config::translate::capabilities;
 use crate::config::translate::{self, Facts};
-use crate::config::validate::capabilities;
 use crate::config::{devices, mounts};
 use crate::container::actions::{perform, tear_down};
 use crate::container::cell::{Cell, Run};
@@ -29,7 +29,6 @@ use crate::container::supervise::supervise;
 use crate::core::{Core, blocking};
 use crate::network::endpoints;
 use crate::sandbox::namespaces;
-use crate::sandbox::namespaces::Joined;
 use crate::state::records::{ContainerRecord, StateRecord};
 use crate::system::info::hostname;
 
@@ -162,7 +161,7 @@ async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
                 hostname,
                 mounts: order(files, prepared.mounts),
                 devices: devices::found(&record.spec.devices)?,
-                block_io: devices::block_io(&record.spec.resources.block_io)?,
+                block_devices: devices::block_devices(&record.spec.resources.block_io)?,
                 machine: core.machine.clone(),
             })
         };
@@ -246,25 +245,20 @@ async fn connect(
         NamespaceMode::Host => Ok(Namespace::Host),
         NamespaceMode::Container(other) => of_other(core, other, name),
     };
-    let Joined { net, ipc, uts, pid } = match &record.sandbox {
+    let mut namespaces = match &record.sandbox {
         Some(sandbox) => namespaces::joined(core, sandbox).await?,
-        None => Joined {
+        None => Namespaces {
             net: network(core, cell, record).await?,
             ipc: of(&record.spec.ipc, "ipc")?,
             uts: of(&record.spec.uts, "uts")?,
-            pid: Namespace::New,
+            ..Namespaces::default()
         },
     };
-    Ok(Namespaces {
-        net,
-        ipc,
-        uts,
-        pid: match &record.spec.pid {
-            NamespaceMode::Private => pid,
-            named => of(named, "pid")?,
-        },
-        cgroup: of(&record.spec.cgroup, "cgroup")?,
-    })
+    if record.spec.pid != NamespaceMode::Private {
+        namespaces.pid = of(&record.spec.pid, "pid")?;
+    }
+    namespaces.cgroup = of(&record.spec.cgroup, "cgroup")?;
+    Ok(namespaces)
 }
 
 async fn network(
@@ -345,13 +339,11 @@ fn generate(
         mounts.push(translate::generated(path, &mount_target(target)?, false));
     }
     if record.spec.api_socket {
-        mounts.push(Mount::Bind {
-            source: core.socket.clone(),
-            target: DOCKER_SOCKET.into(),
-            readonly: false,
-            submounts: Submounts::Leave,
-            propagation: Propagation::Private,
-        });
+        mounts.push(translate::generated(
+            core.socket.clone(),
+            DOCKER_SOCKET,
+            false,
+        ));
     }
     mounts.extend(shared_memory(core, record)?);
     Ok(mounts)
@@ -368,13 +360,7 @@ fn owner_of_files(core: &Core, record: &ContainerRecord) -> Result<PathBuf> {
 
 /// POSIX shared memory goes with the IPC namespace; a container with one of its own has its own.
 fn shared_memory(core: &Core, record: &ContainerRecord) -> Result<Option<Mount>> {
-    let bound = |source: PathBuf| Mount::Bind {
-        source,
-        target: SHM.into(),
-        readonly: false,
-        submounts: Submounts::Leave,
-        propagation: Propagation::Private,
-    };
+    let bound = |source| translate::generated(source, SHM, false);
     if let Some(sandbox) = &record.sandbox {
         let shared = namespaces::shared(core, sandbox);
         return Ok(Some(bound(shared.shared_memory())));

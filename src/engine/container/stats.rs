@@ -3,16 +3,14 @@
 //! The files are read here; what is in them is understood by pure functions below.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use orc_base::{Result, Time};
 use orc_host::stats::{NetworkUse, Stats};
 use orc_runtime::cgroup::Cgroup;
 
+use crate::system::host_file::read;
 use crate::system::info;
 
-/// The most bytes of one file in procfs.
-const MAX_FILE: u64 = 1 << 20;
 /// The most interfaces of one container that are told.
 const MAX_INTERFACES: usize = 1000;
 /// Nanoseconds of a tick of procfs's clocks, a hundredth of a second on all architectures that orc is
@@ -23,33 +21,16 @@ const TICK_NS: u64 = 10_000_000;
 /// network of its own.
 pub(crate) fn look(group: &Cgroup, pid: Option<i32>, now: Time) -> Result<Stats> {
     let used = group.stats()?;
-    let (machine_cpu_ns, cpus) = processors(&read(Path::new("/proc/stat")));
-    let interfaces = pid.map(|pid| read(&Path::new("/proc").join(format!("{pid}/net/dev"))));
-    let machine = info::memory_bytes();
+    let (machine_cpu_ns, cpus) = processors(&read("/proc/stat"));
+    let interfaces = pid.map(|pid| read(format!("/proc/{pid}/net/dev")));
     Ok(Stats {
         read: now,
-        cpu_ns: used.cpu_ns,
-        cpu_user_ns: used.cpu_user_ns,
-        cpu_system_ns: used.cpu_system_ns,
         machine_cpu_ns,
         cpus,
-        memory_bytes: used.memory_bytes,
-        memory_inactive_file_bytes: used.memory_inactive_file_bytes,
-        memory_limit_bytes: used
-            .memory_limit_bytes
-            .map_or(machine, |limit| limit.min(machine)),
-        pids: used.pids,
-        pids_max: used.pids_max,
-        read_bytes: used.read_bytes,
-        written_bytes: used.written_bytes,
+        memory_limit_bytes: used.memory_limit_bytes.min(info::memory_bytes()),
         networks: networks(&interfaces.unwrap_or_default()),
+        ..used
     })
-}
-
-fn read(path: &Path) -> String {
-    orc_base::fs::read_limited(path, MAX_FILE)
-        .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-        .unwrap_or_default()
 }
 
 /// The time all processors have spent, and how many they are (proc_stat(5)). Guests' time is in the
@@ -124,7 +105,7 @@ mod tests {
 
     #[test]
     fn this_machine_has_processors() {
-        let (first, cpus) = processors(&read(Path::new("/proc/stat")));
+        let (first, cpus) = processors(&read("/proc/stat"));
         assert!(first > 0 && cpus > 0);
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use orc_base::{Result, Time};
 use orc_host::container::Top;
 
-/// The most bytes of one file in procfs, and of the machine's passwd.
-const MAX_FILE: u64 = 1 << 20;
+use crate::system::host_file::{read, try_read};
+
 /// The unit of times in procfs, the same on all architectures that orc is built for (time(7)).
 const USER_HZ: u64 = 100;
 const TITLES: [&str; 8] = ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"];
@@ -37,8 +37,8 @@ struct Machine {
 
 impl Machine {
     fn look(now: Time) -> Self {
-        let passwd = read(Path::new("/etc/passwd")).unwrap_or_default();
-        let uptime = read(Path::new("/proc/uptime")).unwrap_or_default();
+        let passwd = read("/etc/passwd");
+        let uptime = read("/proc/uptime");
         let up = uptime
             .split_whitespace()
             .next()
@@ -67,9 +67,9 @@ fn users(passwd: &str) -> HashMap<u32, String> {
 
 fn row(pid: i32, machine: &Machine) -> Option<Vec<String>> {
     let directory = Path::new("/proc").join(pid.to_string());
-    let stat = read(&directory.join("stat"))?;
-    let status = read(&directory.join("status"))?;
-    let command = read(&directory.join("cmdline"))?;
+    let stat = try_read(directory.join("stat"))?;
+    let status = try_read(directory.join("status"))?;
+    let command = try_read(directory.join("cmdline"))?;
     let uid = status
         .lines()
         .find_map(|line| line.strip_prefix("Uid:"))?
@@ -143,11 +143,6 @@ fn start_text(started: Time, now: Time) -> String {
 fn clock_text(duration: Duration) -> String {
     let secs = duration.as_secs();
     format!("{:02}:{:02}:{:02}", secs / 3600, secs / 60 % 60, secs % 60)
-}
-
-fn read(path: &Path) -> Option<String> {
-    let bytes = orc_base::fs::read_limited(path, MAX_FILE).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 #[cfg(test)]

@@ -9,13 +9,11 @@ use std::sync::Arc;
 
 use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Kind, Result};
-use orc_host::cluster::{self, ClusterNetwork, NameTarget, POD_NETWORK};
-use orc_host::event::Subject;
-use orc_host::network::{AddressPool, NetworkSpec, Protocol};
+use orc_host::cluster::{self, ClusterNetwork, POD_NETWORK};
+use orc_host::network::{AddressPool, NetworkSpec};
+use orc_net::ClusterNames;
 use orc_net::cluster::overlay::{OVERHEAD, Overlay, PORT, Peer};
 use orc_net::cluster::segments::Segment;
-use orc_net::cluster::services::Service;
-use orc_net::{ClusterNames, HostName, PortName, ServiceName, model};
 
 use crate::core::{Core, blocking};
 use crate::network::networks::OF_CLUSTER;
@@ -88,13 +86,12 @@ async fn join(
         core.net.set_overlay(Some(overlay(wanted, mtu))).await?;
     }
     core.net.set_segments(segments(core, wanted)).await?;
-    let services = wanted.services.iter().map(service);
-    let refusals = core.net.set_services(services.collect()).await?;
+    let refusals = core.net.set_services(wanted.services.clone()).await?;
     let names = |network: &ClusterNetwork| (network.domain.clone(), network.names.clone());
     if before.is_none_or(|before| names(before) != names(wanted)) {
         let names = ClusterNames {
             domain: wanted.domain.clone(),
-            services: wanted.names.iter().map(name).collect(),
+            services: wanted.names.clone(),
         };
         core.net.set_cluster_names(Some(names)).await?;
     }
@@ -127,7 +124,7 @@ async fn provide(core: &Arc<Core>, pods: Subnet, mtu: u32) -> Result<()> {
         ..NetworkSpec::default()
     };
     let made = core.networks.create(&core.net, &spec, core.now()).await?;
-    say(core, "create", made.network.id.as_str());
+    core.say_network("create", &made);
     Ok(())
 }
 
@@ -137,16 +134,11 @@ async fn remove(core: &Arc<Core>) -> Result<()> {
         .remove_of_cluster(&core.net, POD_NETWORK)
         .await
     {
-        Ok(removed) => say(core, "destroy", removed.network.id.as_str()),
+        Ok(removed) => core.say_network("destroy", &removed),
         Err(error) if error.kind() == Kind::NotFound => {}
         Err(error) => return Err(error),
     }
     Ok(())
-}
-
-fn say(core: &Core, action: &str, id: &str) {
-    let more = [("name", POD_NETWORK), ("type", "bridge")];
-    core.say_of(Subject::Network, action, id, &more);
 }
 
 /// Takes all of it away, as far as that goes.
@@ -203,49 +195,4 @@ fn segments(core: &Core, network: &ClusterNetwork) -> Vec<Segment> {
         segment.pods.insert(pod);
     }
     all.into_values().collect()
-}
-
-fn service(port: &cluster::ServicePort) -> Service {
-    Service {
-        addresses: port.addresses.clone(),
-        port: port.port,
-        protocol: protocol(port.protocol),
-        node_port: port.node_port,
-        loopback: port.loopback,
-        endpoints: port.endpoints.clone(),
-        remembers_clients: port.remembers_clients,
-    }
-}
-
-fn name(service: &cluster::ServiceName) -> ServiceName {
-    let ports = service.ports.iter().map(|port| PortName {
-        name: port.name.clone(),
-        protocol: protocol(port.protocol),
-        port: port.port,
-    });
-    let hosts = service.hosts.iter().map(|host| HostName {
-        name: host.name.clone(),
-        address: host.address.into(),
-    });
-    ServiceName {
-        name: service.name.clone(),
-        namespace: service.namespace.clone(),
-        addresses: match &service.target {
-            NameTarget::Addresses(all) => all.iter().copied().map(Into::into).collect(),
-            NameTarget::Hosts | NameTarget::Name(_) => Vec::new(),
-        },
-        alias_of: match &service.target {
-            NameTarget::Name(name) => Some(name.clone()),
-            NameTarget::Hosts | NameTarget::Addresses(_) => None,
-        },
-        ports: ports.collect(),
-        hosts: hosts.collect(),
-    }
-}
-
-fn protocol(protocol: Protocol) -> model::Protocol {
-    match protocol {
-        Protocol::Tcp => model::Protocol::Tcp,
-        Protocol::Udp => model::Protocol::Udp,
-    }
 }

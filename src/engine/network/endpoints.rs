@@ -7,10 +7,8 @@ use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
 use orc_host::container::ContainerSpec;
-use orc_host::network::{
-    Endpoint, EndpointSpec, Ipv6Endpoint, Port, PortBinding, Protocol, PublishedPort,
-};
-use orc_net::model::{self, PeerAlias, PortRange, PortSpec, Sandbox};
+use orc_host::network::{Endpoint, EndpointSpec, Port, PortBinding, PublishedPort};
+use orc_net::model::{self, PortRange, PortSpec, Sandbox};
 
 use crate::config::effective::Effective;
 use crate::network::networks::DEFAULT;
@@ -113,11 +111,7 @@ pub(crate) fn known_as(place: &Attachment, names: Vec<String>) -> Result<model::
     wish.names = names;
     wish.ipv6 = place.spec.ipv6;
     wish.link_local.clone_from(&place.spec.link_local);
-    let links = place.spec.links.iter().map(|link| PeerAlias {
-        alias: link.alias.clone(),
-        peer: link.peer.clone(),
-    });
-    wish.links = links.collect();
+    wish.links.clone_from(&place.spec.links);
     Ok(wish)
 }
 
@@ -162,10 +156,7 @@ pub(crate) fn port(binding: &PortBinding) -> Result<PortSpec> {
             .map(|(first, last)| PortRange::new(first, last))
             .transpose()?,
         container_port: binding.port.number,
-        protocol: match binding.port.protocol {
-            Protocol::Tcp => model::Protocol::Tcp,
-            Protocol::Udp => model::Protocol::Udp,
-        },
+        protocol: binding.port.protocol,
     })
 }
 
@@ -216,13 +207,7 @@ fn seen(
         address: now.map(|endpoint| endpoint.address),
         prefix: now.map_or(0, |endpoint| endpoint.prefix),
         gateway: now.and_then(|endpoint| endpoint.gateway),
-        ipv6: now
-            .and_then(|endpoint| endpoint.ipv6)
-            .map(|place| Ipv6Endpoint {
-                address: place.address,
-                prefix: place.prefix,
-                gateway: place.gateway,
-            }),
+        ipv6: now.and_then(|endpoint| endpoint.ipv6),
         mac: now.map(|endpoint| endpoint.mac.to_string()),
         dns_names,
     }
@@ -236,10 +221,7 @@ pub(crate) fn published(sandbox: Option<&Sandbox>) -> Vec<PublishedPort> {
         .map(|port| PublishedPort {
             port: Port {
                 number: port.container_port,
-                protocol: match port.protocol {
-                    model::Protocol::Tcp => Protocol::Tcp,
-                    model::Protocol::Udp => Protocol::Udp,
-                },
+                protocol: port.protocol,
             },
             host_ip: port.host_ip,
             host_port: port.host_port,

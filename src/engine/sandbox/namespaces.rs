@@ -12,11 +12,11 @@ use orc_base::{Context, Error, Id, Name, Result, fs};
 use orc_host::sandbox::{Connection, Sandbox, SandboxSpec};
 use orc_net::model::{self, AttachRequest};
 use orc_runtime::sandbox::{Sandbox as Shared, SandboxSpec as SharedSpec};
-use orc_runtime::spec::Namespace;
+use orc_runtime::spec::{Namespace, Namespaces};
 use tokio::net::TcpStream;
 
 use crate::config::etc_files::{self, Subject};
-use crate::config::translate::{SHM_BYTES, with_defaults};
+use crate::config::translate::{shm_bytes, with_defaults};
 use crate::config::validate;
 use crate::container::actions::leave_networks;
 use crate::core::{Core, blocking};
@@ -105,11 +105,7 @@ async fn share(core: &Core, record: &SandboxRecord, network: Option<PathBuf>) ->
     let shared = shared(core, &record.id);
     let spec = SharedSpec {
         hostname: record.hostname.clone(),
-        shm_bytes: record
-            .spec
-            .shm_bytes
-            .filter(|bytes| *bytes > 0)
-            .unwrap_or(SHM_BYTES),
+        shm_bytes: shm_bytes(record.spec.shm_bytes),
         sysctls: with_defaults(network.is_some(), &record.spec.sysctls),
         network,
     };
@@ -232,21 +228,14 @@ pub(crate) async fn connect(core: &Core, typed: &str, port: u16) -> Result<Box<d
     Ok(Box::new(connection))
 }
 
-/// What the containers of a sandbox join.
-pub(crate) struct Joined {
-    pub net: Namespace,
-    pub ipc: Namespace,
-    pub uts: Namespace,
-    pub pid: Namespace,
-}
-
 /// The namespaces of a sandbox. `Conflict` when it went with the last run of the machine.
-pub(crate) async fn joined(core: &Core, id: &Id) -> Result<Joined> {
+pub(crate) async fn joined(core: &Core, id: &Id) -> Result<Namespaces> {
     let record = core.sandboxes.get(id).ok_or_else(|| {
         Error::conflict("the container's sandbox no longer exists: remove the container and recreate it in a new sandbox")
     })?;
     let shared = shared(core, id);
-    Ok(Joined {
+    Ok(Namespaces {
+        cgroup: Namespace::New,
         net: match record.spec.host_network {
             true => Namespace::Host,
             false => Namespace::Path(core.net.namespace_path(id)),

@@ -4,17 +4,13 @@
 //! It is a container without a record, an image or a program, under the id of its sandbox. Nothing of it is kept in
 //! memory: it is looked for when it is needed, and started when it is not there, or not any more.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use orc_base::{Context, Error, Id, Result, fs};
 use orc_runtime::capability::Set;
-use orc_runtime::spec::{
-    self, ContainerSpec, Namespace, Namespaces, ProcessSpec, Resources, Rootfs, Stdio,
-};
+use orc_runtime::spec::{ContainerSpec, Namespace, ProcessSpec, Rootfs};
 use orc_runtime::{Adopted, signal};
 
-use crate::config::translate::SHM_BYTES;
 use crate::core::{Core, blocking};
 
 /// The user of Kubernetes' `pause`, whom no image has.
@@ -72,38 +68,23 @@ fn prepare(core: &Core, id: &Id, scratch: &Path) -> Result<ContainerSpec> {
     for directory in [&lower, &upper, &work, &state_dir] {
         fs::create_dir_all(directory, 0o700)?;
     }
+    let rootfs = Rootfs {
+        lowers: vec![lower],
+        upper,
+        work,
+        readonly: true,
+        volatile: true,
+    };
+    let mut process = ProcessSpec {
+        user: USER.into(),
+        capabilities: Set::EMPTY,
+        no_new_privs: true,
+        ..ProcessSpec::new(None::<String>)
+    };
+    process.limits.oom_score_adj = Some(OOM_SCORE);
     Ok(ContainerSpec {
-        id: id.clone(),
         hostname: "pause".into(),
-        domainname: None,
-        rootfs: Rootfs {
-            lowers: vec![lower],
-            upper,
-            work,
-            readonly: true,
-            volatile: true,
-        },
-        mounts: Vec::new(),
-        namespaces: Namespaces::default(),
-        process: ProcessSpec {
-            user: USER.into(),
-            capabilities: Set::EMPTY,
-            no_new_privs: true,
-            ..ProcessSpec::new(None::<String>)
-        },
-        resources: Resources::default(),
-        cgroup: core.cgroup_of(id),
-        devices: Vec::new(),
-        device_rules: Vec::new(),
-        sysctls: BTreeMap::new(),
-        masked_paths: spec::default_masked_paths(),
-        readonly_paths: spec::default_readonly_paths(),
-        privileged: false,
         init: true,
-        oom_score_adj: Some(OOM_SCORE),
-        shm_bytes: SHM_BYTES,
-        stdio: Stdio::default(),
-        log: None,
-        state_dir,
+        ..ContainerSpec::new(id.clone(), rootfs, process, core.cgroup_of(id), state_dir)
     })
 }

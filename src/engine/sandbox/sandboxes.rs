@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use orc_base::{Error, Id, Name, Result};
 use orc_net::model;
 
-use crate::container::names;
+use crate::container::names::{self, Reservation};
 use crate::state::records::SandboxRecord;
 
 /// The sandboxes of one engine.
@@ -31,13 +31,6 @@ struct Entry {
     doomed: bool,
 }
 
-/// A name that is kept for a sandbox being made; dropping it frees the name.
-pub(crate) struct Reservation<'a> {
-    sandboxes: &'a Sandboxes,
-    name: Name,
-    kept: bool,
-}
-
 /// The right to make a container in a sandbox.
 pub(crate) struct JoinGuard<'a> {
     sandboxes: &'a Sandboxes,
@@ -54,11 +47,8 @@ impl Sandboxes {
         }
         entries.names.insert(name.clone(), id.clone());
         drop(entries);
-        Ok(Reservation {
-            sandboxes: self,
-            name: name.clone(),
-            kept: false,
-        })
+        let release = |name: &Name| drop(self.lock().names.remove(name));
+        Ok(Reservation::new(name.clone(), release))
     }
 
     /// Adds a sandbox that is whole; its name was reserved or is on disk.
@@ -161,26 +151,6 @@ impl Entries {
         let records = self.sandboxes.values().map(|entry| &entry.record);
         let named = records.map(|record| (&record.id, &record.name));
         names::resolve_as("sandbox", typed, named).cloned()
-    }
-}
-
-impl Reservation<'_> {
-    /// The name.
-    pub(crate) fn name(&self) -> &Name {
-        &self.name
-    }
-
-    /// The sandbox exists now and has the name.
-    pub(crate) fn keep(mut self) {
-        self.kept = true;
-    }
-}
-
-impl Drop for Reservation<'_> {
-    fn drop(&mut self) {
-        if !self.kept {
-            self.sandboxes.lock().names.remove(&self.name);
-        }
     }
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::stream;
 use orc_base::{Error, Kind, Result};
-use orc_host::stream::{Begin, Chunk, LogLine, LogOptions, Output, Stream};
-use orc_runtime::log::{self, LogReader, Record};
+use orc_host::stream::{Begin, Chunk, LogLine, LogOptions, Stream};
+use orc_runtime::log::{LogReader, Record};
 use tokio::time::Instant;
 
 use crate::container::cell::Cell;
@@ -100,7 +100,7 @@ pub(crate) fn chunks(core: &Core, cell: &Arc<Cell>, from: Begin) -> Result<Strea
             match follower.next().await {
                 Ok(Some(record)) => {
                     let chunk = Chunk {
-                        output: output(record.stream),
+                        output: record.stream,
                         bytes: record.bytes.into(),
                     };
                     Some((Ok(chunk), Some(follower)))
@@ -223,7 +223,7 @@ impl Lines {
     fn take(&mut self, record: &Record) {
         let (options, ready) = (&self.options, &mut self.ready);
         self.assembler
-            .push(output(record.stream), record.at, &record.bytes, |line| {
+            .push(record.stream, record.at, &record.bytes, |line| {
                 if lines::wanted(options, &line) {
                     ready.push_back(line);
                 }
@@ -237,12 +237,5 @@ impl Lines {
                 self.ready.push_back(line);
             }
         }
-    }
-}
-
-fn output(stream: log::Stream) -> Output {
-    match stream {
-        log::Stream::Stdout => Output::Stdout,
-        log::Stream::Stderr => Output::Stderr,
     }
 }

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use orc_base::{Error, Result, Time, units};
 use orc_host::doctor::{BlockedPort, Check, Status};
-use orc_host::network::Protocol;
 use orc_net::doctor::probe::{Need, Trial, probe};
 use rustix::mount::{FsOpenFlags, fsopen};
 
@@ -56,10 +55,7 @@ pub(crate) async fn blocked_ports(core: &Core) -> Result<Vec<BlockedPort>> {
     let ports = ports.map(|(container, port)| BlockedPort {
         container: container.map(|id| id.to_string()),
         port: port.host_port,
-        protocol: match port.protocol {
-            orc_net::model::Protocol::Tcp => Protocol::Tcp,
-            orc_net::model::Protocol::Udp => Protocol::Udp,
-        },
+        protocol: port.protocol,
     });
     Ok(ports.collect())
 }

@@ -1,19 +1,16 @@
 //! Facts about the machine, and what it lacks.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use orc_host::container::{NamespaceMode, NetworkMode};
 use orc_host::system::Info;
-use rustix::process::Resource;
 
 use crate::config::translate::Machine;
 use crate::container::lifecycle::Phase;
 use crate::core::Core;
 use crate::state::records::ContainerRecord;
+use crate::system::host_file::read;
 
-/// The most bytes of a file that says something about the machine.
-const MAX_FILE: u64 = 64 << 10;
 /// The bit of `CAP_SYS_RESOURCE` in `/proc/self/status`, capabilities(7).
 const SYS_RESOURCE: u32 = 24;
 
@@ -80,31 +77,7 @@ pub(crate) fn machine() -> Machine {
     if has_capability(&read("/proc/self/status"), SYS_RESOURCE) {
         return Machine::default();
     }
-    let limits = [
-        ("as", Resource::As),
-        ("core", Resource::Core),
-        ("cpu", Resource::Cpu),
-        ("data", Resource::Data),
-        ("fsize", Resource::Fsize),
-        ("locks", Resource::Locks),
-        ("memlock", Resource::Memlock),
-        ("msgqueue", Resource::Msgqueue),
-        ("nice", Resource::Nice),
-        ("nofile", Resource::Nofile),
-        ("nproc", Resource::Nproc),
-        ("rss", Resource::Rss),
-        ("rtprio", Resource::Rtprio),
-        ("rttime", Resource::Rttime),
-        ("sigpending", Resource::Sigpending),
-        ("stack", Resource::Stack),
-    ];
-    let hard_limits: BTreeMap<String, u64> = limits
-        .into_iter()
-        .filter_map(|(name, resource)| {
-            let most = rustix::process::getrlimit(resource).maximum?;
-            Some((name.to_owned(), most))
-        })
-        .collect();
+    let hard_limits = orc_runtime::process_limits::hard_limits();
     Machine { hard_limits }
 }
 
@@ -171,12 +144,6 @@ fn operating_system(os_release: &str) -> String {
         .find_map(|line| line.strip_prefix("PRETTY_NAME="))
         .map_or("Linux", |name| name.trim_matches('"'))
         .to_owned()
-}
-
-fn read(path: &str) -> String {
-    orc_base::fs::read_limited(Path::new(path), MAX_FILE)
-        .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-        .unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 pub(crate) mod doctor;
 pub(crate) mod events;
+pub(crate) mod host_file;
 pub(crate) mod in_flight;
 pub(crate) mod info;
 pub(crate) mod pressure;

@@ -20,7 +20,6 @@ use tokio_util::io::StreamReader;
 
 use crate::core::{Core, blocking};
 use crate::engine::Engine;
-use crate::host::say_volume;
 use crate::tar_stream::tar_stream;
 use crate::volume::replica::Replica;
 
@@ -45,7 +44,7 @@ impl Engine {
                 .volumes
                 .install(&replica.directory, &spec, core.now(), replace)?
             {
-                say_volume(&core, "create", &spec.name);
+                core.say_volume("create", &spec.name);
             }
             Ok(())
         })

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use orc_base::subnet::Subnet;
+use orc_host::cluster::ServicePort;
 
 use crate::firewall::ruleset::{
     By, Chain, Elements, Family, Field, HookKind, HookPoint, MapTo, Rule, Ruleset, Set, Statement,
@@ -33,25 +34,6 @@ const BEFORE_PUBLISHED: i32 = -105;
 /// Before networks decide about the source.
 const BEFORE_NETWORKS: i32 = 95;
 
-/// One port of a service.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Service {
-    /// The addresses it answers on.
-    pub addresses: Vec<Ipv4Addr>,
-    /// The port on these.
-    pub port: u16,
-    /// TCP or UDP.
-    pub protocol: Protocol,
-    /// The port on all addresses of every node.
-    pub node_port: Option<u16>,
-    /// Whether that is on 127.0.0.1 alone.
-    pub loopback: bool,
-    /// Who answers now.
-    pub endpoints: Vec<SocketAddrV4>,
-    /// Whether a client meets the same endpoint again.
-    pub remembers_clients: bool,
-}
-
 /// What the table of services is called beside the one of networks.
 pub(crate) fn table(networks: &str) -> String {
     format!("{networks}_services")
@@ -59,8 +41,8 @@ pub(crate) fn table(networks: &str) -> String {
 
 /// The endpoints of UDP services that are no longer any. Conversations with them would go on as long
 /// as their clients talk.
-pub(crate) fn gone_for_udp(before: &[Service], after: &[Service]) -> BTreeSet<Ipv4Addr> {
-    let endpoints = |services: &[Service]| -> BTreeSet<Ipv4Addr> {
+pub(crate) fn gone_for_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<Ipv4Addr> {
+    let endpoints = |services: &[ServicePort]| -> BTreeSet<Ipv4Addr> {
         let udp = services.iter().filter(|s| s.protocol == Protocol::Udp);
         let endpoints = udp.flat_map(|service| &service.endpoints);
         endpoints.map(|endpoint| *endpoint.ip()).collect()
@@ -72,7 +54,7 @@ pub(crate) fn gone_for_udp(before: &[Service], after: &[Service]) -> BTreeSet<Ip
 /// the same everywhere, and `overlay` is the interface to other nodes.
 pub(crate) fn render(
     table: &str,
-    services: &[Service],
+    services: &[ServicePort],
     pods: Option<Subnet>,
     overlay: Option<&str>,
 ) -> Ruleset {
@@ -102,17 +84,17 @@ struct Targets<'s>(BTreeMap<String, Target<'s>>);
 
 /// A service that is led somewhere, with its endpoints in order and once each.
 struct Target<'s> {
-    service: &'s Service,
+    service: &'s ServicePort,
     endpoints: Vec<SocketAddrV4>,
 }
 
 impl<'s> Targets<'s> {
     /// Named by what is unique about a service, so that a change of one leaves the names of others.
-    fn of(services: &'s [Service]) -> Self {
+    fn of(services: &'s [ServicePort]) -> Self {
         let named = services
             .iter()
             .filter(|service| !service.endpoints.is_empty());
-        let target = |service: &'s Service| {
+        let target = |service: &'s ServicePort| {
             let endpoints: BTreeSet<_> = service.endpoints.iter().copied().collect();
             Target {
                 service,
@@ -167,7 +149,7 @@ impl<'s> Targets<'s> {
 }
 
 /// What is answered by a refusal unless it was led somewhere.
-fn refused(services: &[Service]) -> [Set; 2] {
+fn refused(services: &[ServicePort]) -> [Set; 2] {
     let addresses = services.iter().flat_map(|service| &service.addresses);
     let addresses: BTreeSet<_> = addresses
         .map(|address| vec![Value::Address(IpAddr::V4(*address))])
@@ -194,8 +176,8 @@ fn refused(services: &[Service]) -> [Set; 2] {
 }
 
 /// An address or a node port belongs to one service, so either names it.
-fn name(service: &Service) -> String {
-    let Service { protocol, port, .. } = service;
+fn name(service: &ServicePort) -> String {
+    let ServicePort { protocol, port, .. } = service;
     match (service.addresses.first(), service.node_port) {
         (Some(address), _) => {
             let [a, b, c, d] = address.octets();
@@ -313,8 +295,8 @@ fn base_chains(pods: Option<Subnet>, overlay: Option<&str>) -> Vec<Chain> {
 mod tests {
     use super::*;
 
-    fn service(address: u8, port: u16, endpoints: &[&str]) -> Service {
-        Service {
+    fn service(address: u8, port: u16, endpoints: &[&str]) -> ServicePort {
+        ServicePort {
             addresses: vec![Ipv4Addr::new(10, 96, 0, address)],
             port,
             protocol: Protocol::Tcp,
@@ -329,15 +311,15 @@ mod tests {
     fn reads_as_one_table() {
         let services = [
             service(1, 443, &["192.0.2.1:6443"]),
-            Service {
+            ServicePort {
                 node_port: Some(30080),
                 ..service(7, 80, &["10.1.0.9:8080", "10.1.0.2:80", "10.1.0.9:8080"])
             },
-            Service {
+            ServicePort {
                 node_port: Some(30081),
                 ..service(8, 80, &[])
             },
-            Service {
+            ServicePort {
                 addresses: vec![],
                 node_port: Some(8080),
                 loopback: true,

@@ -12,52 +12,14 @@ use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
 use hickory_proto::rr::RecordType;
+use orc_host::cluster::{HostName, NameTarget, ServiceName};
 
 use crate::dns::answer::Answer;
-use crate::model::Protocol;
 
 /// What the records of [`ClusterNames`] say the specification is.
 const VERSION: &str = "1.1.0";
 /// Names that stand for names that stand for names, at most.
 const ALIASES: usize = 8;
-
-/// The name of one service and what it stands for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServiceName {
-    /// What it is called within its namespace.
-    pub name: String,
-    /// Its namespace.
-    pub namespace: String,
-    /// Its own addresses; without any the name stands for the hosts.
-    pub addresses: Vec<IpAddr>,
-    /// Another name, of this cluster or of the world, that it stands for instead.
-    pub alias_of: Option<String>,
-    /// Its ports that have names.
-    pub ports: Vec<PortName>,
-    /// Who answers now.
-    pub hosts: Vec<HostName>,
-}
-
-/// A port with a name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PortName {
-    /// What it is called within its service.
-    pub name: String,
-    /// TCP or UDP.
-    pub protocol: Protocol,
-    /// The number.
-    pub port: u16,
-}
-
-/// A container behind a service.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HostName {
-    /// What it is called within a service without addresses of its own; its address with dashes when
-    /// `None`.
-    pub name: Option<String>,
-    /// Its address.
-    pub address: IpAddr,
-}
 
 /// All names of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,21 +77,22 @@ impl Cluster {
         } = service;
         let own = format!("{name}.{namespace}.svc{}", self.domain).to_ascii_lowercase();
         let swarm = format!("{namespace}_{name}").to_ascii_lowercase();
-        if let Some(other) = &service.alias_of {
-            let other = other.trim_end_matches('.').to_ascii_lowercase();
-            self.aliases
-                .extend([own, swarm].map(|name| (name, other.clone())));
-            return;
-        }
+        let addresses = match &service.target {
+            NameTarget::Addresses(addresses) => addresses.as_slice(),
+            NameTarget::Hosts => &[],
+            NameTarget::Name(other) => {
+                let other = other.trim_end_matches('.').to_ascii_lowercase();
+                self.aliases
+                    .extend([own, swarm].map(|name| (name, other.clone())));
+                return;
+            }
+        };
         let mut answering = Vec::new();
-        for address in &service.addresses {
-            self.addresses
-                .entry(own.clone())
-                .or_default()
-                .push(*address);
-            self.names.insert(*address, own.clone());
+        for address in addresses.iter().copied().map(IpAddr::V4) {
+            self.addresses.entry(own.clone()).or_default().push(address);
+            self.names.insert(address, own.clone());
         }
-        match service.addresses.is_empty() {
+        match addresses.is_empty() {
             false => answering.push(own.clone()),
             true => {
                 // There is such a name even while nobody answers.
@@ -141,7 +104,11 @@ impl Cluster {
         }
         let all = self.addresses[&own].clone();
         self.addresses.insert(swarm.clone(), all);
-        let hosts: Vec<IpAddr> = service.hosts.iter().map(|host| host.address).collect();
+        let hosts: Vec<IpAddr> = service
+            .hosts
+            .iter()
+            .map(|host| host.address.into())
+            .collect();
         for name in [own.clone(), swarm] {
             // One of a service's hosts may be called so.
             let tasks = self.addresses.entry(format!("tasks.{name}"));
@@ -155,17 +122,16 @@ impl Cluster {
     }
 
     fn add_host(&mut self, service: &str, host: &HostName) -> String {
-        let label = host.name.clone().unwrap_or_else(|| dashed(host.address));
+        let address = IpAddr::V4(host.address);
+        let label = host.name.clone().unwrap_or_else(|| dashed(address));
         let name = format!("{label}.{service}").to_ascii_lowercase();
         for name in [service, &name] {
             self.addresses
                 .entry(name.to_owned())
                 .or_default()
-                .push(host.address);
+                .push(address);
         }
-        self.names
-            .entry(host.address)
-            .or_insert_with(|| name.clone());
+        self.names.entry(address).or_insert_with(|| name.clone());
         name
     }
 
@@ -250,7 +216,10 @@ fn dashed(address: IpAddr) -> String {
 
 #[cfg(test)]
 mod tests {
+    use orc_host::cluster::PortName;
+
     use super::*;
+    use crate::model::Protocol;
 
     fn cluster() -> Cluster {
         let ip = |text: &str| text.parse().unwrap();
@@ -263,16 +232,19 @@ mod tests {
             name: name.map(Into::into),
             address: ip(address),
         };
-        let service = |name: &str, addresses: Vec<IpAddr>, hosts| ServiceName {
+        let service = |name: &str, addresses: Vec<_>, hosts| ServiceName {
             name: name.into(),
             namespace: "shop".into(),
-            addresses,
-            alias_of: None,
+            target: if addresses.is_empty() {
+                NameTarget::Hosts
+            } else {
+                NameTarget::Addresses(addresses)
+            },
             ports: vec![port("http", 80)],
             hosts,
         };
         let alias = |name: &str, other: &str| ServiceName {
-            alias_of: Some(other.into()),
+            target: NameTarget::Name(other.into()),
             ..service(name, vec![], vec![])
         };
         Cluster::new(&ClusterNames {

@@ -316,7 +316,7 @@ mod tests {
 
     use super::*;
     use crate::addressing::address::Mac;
-    use crate::model::{Endpoint, Ipv6Endpoint, PeerAlias, Plan};
+    use crate::model::{Endpoint, Ipv6Endpoint, Link, Plan};
 
     /// Networks `front` (10.0.0.0/24), `back` (10.0.1.0/24) and the internal `inner` (10.0.2.0/24).
     struct World {
@@ -415,7 +415,7 @@ mod tests {
             let mut sandboxes = self.sandboxes.values_mut();
             let sandbox = sandboxes.find(|sandbox| &*sandbox.name == name).unwrap();
             for endpoint in &mut sandbox.endpoints {
-                let link = |(peer, alias): &(&str, &str)| PeerAlias {
+                let link = |(peer, alias): &(&str, &str)| Link {
                     alias: (*alias).to_owned(),
                     peer: (*peer).to_owned(),
                 };

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use orc_base::{Error, Id, Result};
+use orc_host::cluster::ServicePort;
 
 use crate::addressing::address::Mac;
 use crate::cluster::overlay::{self, OVERHEAD};
 use crate::cluster::partition::{self, Cut};
-use crate::cluster::services::{self, Service};
+use crate::cluster::services;
 use crate::firewall::ruleset::{Chain, Family, HookKind, HookPoint, Ruleset, Statement, Table};
 use crate::kernel::netns;
 use crate::kernel::nft::Nft;
@@ -53,7 +54,7 @@ pub fn probe() -> Result<Vec<Trial>> {
             mac,
             mtu: 1500 - OVERHEAD,
         };
-        let service = Service {
+        let service = ServicePort {
             addresses: vec![address],
             port: 80,
             protocol: Protocol::Tcp,

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use orc_base::{Error, Result};
+use orc_host::cluster::ServicePort;
 
-use crate::cluster::services::Service;
 use crate::model::{Protocol, PublishedPort};
 use crate::ports::port::{self, Reservation};
 use crate::ports::relay::Relays;
@@ -30,7 +30,7 @@ impl NodePorts {
 
     /// Holds the ports of these services and no others. What somebody else has is taken out of the services; the
     /// errors say who it is. Must be called within a runtime, as [`Relays::start`].
-    pub(crate) fn hold(&mut self, services: &mut [Service]) -> Vec<Error> {
+    pub(crate) fn hold(&mut self, services: &mut [ServicePort]) -> Vec<Error> {
         let mut before = std::mem::take(&mut self.0);
         let mut refusals = Vec::new();
         for service in services {
@@ -98,7 +98,7 @@ mod tests {
             let there = TcpListener::bind("[::]:0").unwrap();
             let busy = there.local_addr().unwrap().port();
             let free = if busy == 30_080 { 30_081 } else { 30_080 };
-            let service = |port| Service {
+            let service = |port| ServicePort {
                 addresses: vec![],
                 port: 80,
                 protocol: Protocol::Tcp,

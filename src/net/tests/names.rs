@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use orc_base::Id;
+use orc_host::cluster::{NameTarget, PortName, ServiceName};
 
 use super::lab::{Lab, inside_of, on_a_machine};
+use crate::ClusterNames;
 use crate::dns::resolv::EMBEDDED;
 use crate::model::{EndpointSpec, Ipv6Spec, Protocol};
-use crate::{ClusterNames, PortName, ServiceName};
 
 /// How long an answer may take on a machine that is busy with other tests.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -398,8 +399,7 @@ fn services_of_the_cluster_have_names() {
         let away = ServiceName {
             name: "away".into(),
             namespace: "default".into(),
-            addresses: vec![],
-            alias_of: Some("example.com".into()),
+            target: NameTarget::Name("example.com".into()),
             ports: vec![],
             hosts: vec![],
         };
@@ -410,8 +410,7 @@ fn services_of_the_cluster_have_names() {
                 ServiceName {
                     name: "shop".into(),
                     namespace: "default".into(),
-                    addresses: vec![Ipv4Addr::new(10, 96, 0, 7).into()],
-                    alias_of: None,
+                    target: NameTarget::Addresses(vec![Ipv4Addr::new(10, 96, 0, 7)]),
                     ports: vec![PortName {
                         name: "http".into(),
                         protocol: Protocol::Tcp,

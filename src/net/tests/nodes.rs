@@ -5,13 +5,14 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use orc_host::cluster::ServicePort;
+
 use super::lab::{
     Lab, MACHINE, NEIGHBOUR, ask, inside_of, is_silent, on_a_machine, tcp, udp, until,
 };
 use crate::cluster::overlay::{OVERHEAD, Overlay, Peer};
 use crate::cluster::segments::Segment;
 use crate::cluster::services;
-use crate::cluster::services::Service;
 use crate::kernel::route::{self, Routes};
 use crate::kernel::{netns, nft};
 use crate::model::{Network, Protocol, Sandbox};
@@ -22,8 +23,8 @@ fn endpoint(sandbox: &Sandbox) -> SocketAddrV4 {
     SocketAddrV4::new(sandbox.endpoints[0].address, 80)
 }
 
-fn service(protocol: Protocol, endpoints: &[&Sandbox]) -> Service {
-    Service {
+fn service(protocol: Protocol, endpoints: &[&Sandbox]) -> ServicePort {
+    ServicePort {
         addresses: vec![CLUSTER_IP],
         port: 8000,
         protocol,
@@ -34,7 +35,7 @@ fn service(protocol: Protocol, endpoints: &[&Sandbox]) -> Service {
     }
 }
 
-fn set(lab: &Lab, services: Vec<Service>) {
+fn set(lab: &Lab, services: Vec<ServicePort>) {
     lab.run(lab.net.set_services(services)).unwrap();
 }
 
@@ -314,7 +315,7 @@ fn pods_hear_those_of_their_networks() {
                 segment(false, &[near_at, far_at]),
             ]
         };
-        let published = || Service {
+        let published = || ServicePort {
             endpoints: vec![SocketAddrV4::new(db_at, 80)],
             ..service(Protocol::Tcp, &[])
         };

@@ -10,15 +10,15 @@ use crate::cgroup::files::{read_file, write_file};
 use crate::cgroup::layout::Tree;
 use crate::cgroup::limits::{Need, REALTIME_RUNTIME, SOFT_LIMIT, Write};
 use crate::cgroup::{Cgroup, limits};
-use crate::spec::Resources;
+use crate::spec::{BlockDevices, Resources};
 
 impl Cgroup {
     /// Changes the limits of a group that is in use. Some kernels take two limits in one order only,
     /// which depends on whether they rise or fall: what is refused first is tried again after the
     /// others. Returns warnings as [`Cgroup::create_rest`] does.
-    pub fn update(&self, resources: &Resources) -> Result<Vec<String>> {
+    pub fn update(&self, resources: &Resources, devices: &BlockDevices) -> Result<Vec<String>> {
         let (mut warnings, mut refused) = (Vec::new(), Vec::new());
-        let writes = limits::writes(&self.layout, resources)?;
+        let writes = limits::writes(&self.layout, resources, devices)?;
         for write in &writes {
             match self.limit(write) {
                 // What need not be kept is refused by the order, too.
@@ -34,9 +34,9 @@ impl Cgroup {
 
     /// What of `resources` this machine cannot keep for want of a file that works, one sentence
     /// each. Makes the group's parents: the kernel shows these files below the root only.
-    pub fn unkept(&self, resources: &Resources) -> Result<Vec<String>> {
+    pub fn unkept(&self, resources: &Resources, devices: &BlockDevices) -> Result<Vec<String>> {
         let mut unkept = Vec::new();
-        let writes = limits::writes(&self.layout, resources)?;
+        let writes = limits::writes(&self.layout, resources, devices)?;
         for write in writes.iter().filter(|write| write.need == Need::IfThere) {
             let known = match self.layout.tree_of(write.controller) {
                 Some(tree) => {

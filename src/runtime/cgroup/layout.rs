@@ -63,7 +63,7 @@ impl Layout {
                 continue;
             };
             let (kind, options) = (right.next(), right.nth(1).unwrap_or(""));
-            let mount = PathBuf::from(unescape(mount));
+            let mount = unescape(mount.as_bytes());
             match kind {
                 Some("cgroup2") if layout.v2.is_none() => {
                     layout.v2 = Some(Tree {
@@ -150,26 +150,26 @@ impl Layout {
     }
 }
 
-/// Undoes the kernel's `\040` for a blank and the like.
-fn unescape(text: &str) -> String {
-    let mut parts = text.split('\\');
-    let mut plain = parts.next().unwrap_or("").to_owned();
-    for part in parts {
-        let code = part
-            .get(..3)
-            .and_then(|code| u8::from_str_radix(code, 8).ok());
-        match code {
-            Some(code) => {
-                plain.push(code.into());
-                plain.push_str(&part[3..]);
+/// Decodes a path of mountinfo, where blanks and backslashes are written as `\` and three octal digits.
+pub(crate) fn unescape(text: &[u8]) -> PathBuf {
+    use std::os::unix::ffi::OsStrExt;
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text;
+    while let Some((first, more)) = rest.split_first() {
+        let code = more.get(..3).filter(|_| *first == b'\\');
+        let code = code.and_then(|digits| std::str::from_utf8(digits).ok());
+        match code.and_then(|digits| u8::from_str_radix(digits, 8).ok()) {
+            Some(byte) => {
+                bytes.push(byte);
+                rest = &more[3..];
             }
             None => {
-                plain.push('\\');
-                plain.push_str(part);
+                bytes.push(*first);
+                rest = more;
             }
         }
     }
-    plain
+    std::ffi::OsStr::from_bytes(&bytes).into()
 }
 
 #[cfg(test)]

@@ -3,9 +3,10 @@
 use std::fmt;
 
 use orc_base::{Error, Result};
+use orc_host::block_io::BlockIo;
 
 use crate::cgroup::layout::Layout;
-use crate::spec::{BlockIo, OnDevice, Resources};
+use crate::spec::{BlockDevices, Resources};
 
 /// The period of the processor quota when none is given.
 const PERIOD_US: u64 = 100_000;
@@ -45,7 +46,11 @@ impl fmt::Display for Write {
 }
 
 /// What has to be written, in order.
-pub(crate) fn writes(layout: &Layout, resources: &Resources) -> Result<Vec<Write>> {
+pub(crate) fn writes(
+    layout: &Layout,
+    resources: &Resources,
+    devices: &BlockDevices,
+) -> Result<Vec<Write>> {
     let unified = |controller| {
         layout
             .tree_of(controller)
@@ -62,7 +67,7 @@ pub(crate) fn writes(layout: &Layout, resources: &Resources) -> Result<Vec<Write
             writes.push(required("cpuset", file, list(value)?));
         }
     }
-    if let Some(most) = resources.pids_max {
+    if let Some(most) = resources.pids {
         let value = match most {
             1.. => most.to_string(),
             _ => "max".into(),
@@ -72,10 +77,8 @@ pub(crate) fn writes(layout: &Layout, resources: &Resources) -> Result<Vec<Write
             ..required("pids", "pids.max", value)
         });
     }
-    match layout.v1_tree_of("blkio") {
-        Some(_) => block_io_v1(&resources.block_io, &mut writes),
-        None => block_io_v2(&resources.block_io, &mut writes),
-    }
+    let unified_io = layout.v1_tree_of("blkio").is_none();
+    block_io(&resources.block_io, devices, unified_io, &mut writes)?;
     Ok(writes)
 }
 
@@ -120,7 +123,7 @@ fn memory(resources: &Resources, unified: bool, writes: &mut Vec<Write>) -> Resu
         let value = swappiness.to_string();
         writes.push(if_there("memory", "memory.swappiness", value));
     }
-    if resources.oom_kill_disable {
+    if resources.oom_kill_disable == Some(true) {
         writes.push(if_there("memory", "memory.oom_control", "1".into()));
     }
     Ok(())
@@ -169,59 +172,74 @@ fn cpu_weight(shares: u64) -> u64 {
 }
 
 /// Weights have one file for each scheduler that knows them; limits are the block layer's own.
-fn block_io_v1(wanted: &BlockIo, writes: &mut Vec<Write>) {
-    let mut push = |file, value: String, or: Option<&'static str>| {
-        writes.push(Write {
-            or: or.map(|file| (file, value.clone())),
-            ..if_there("blkio", file, value)
-        });
+fn block_io(
+    wanted: &BlockIo,
+    devices: &BlockDevices,
+    unified: bool,
+    writes: &mut Vec<Write>,
+) -> Result<()> {
+    let BlockIo {
+        weight,
+        device_weights,
+        read_bytes,
+        write_bytes,
+        read_operations,
+        write_operations,
+    } = wanted;
+    let number = |path: &String| match devices.get(path) {
+        Some((major, minor)) => Ok(format!("{major}:{minor}")),
+        None => Err(Error::internal(format!("no device number for {path}"))),
     };
-    if let Some(weight) = wanted.weight {
-        push("blkio.weight", weight.to_string(), Some("blkio.bfq.weight"));
+    if let Some(weight) = weight.filter(|weight| *weight > 0) {
+        writes.push(io_weight(None, weight, unified));
     }
-    let on = |one: &OnDevice| format!("{}:{} {}", one.major, one.minor, one.value);
-    for one in &wanted.device_weights {
-        let or = Some("blkio.bfq.weight_device");
-        push("blkio.weight_device", on(one), or);
+    for one in device_weights {
+        writes.push(io_weight(Some(number(&one.path)?), one.weight, unified));
     }
-    for (file, rates) in [
-        ("blkio.throttle.read_bps_device", &wanted.read_bytes),
-        ("blkio.throttle.write_bps_device", &wanted.write_bytes),
-        ("blkio.throttle.read_iops_device", &wanted.read_operations),
-        ("blkio.throttle.write_iops_device", &wanted.write_operations),
+    for (v1_file, v2_key, rates) in [
+        ("blkio.throttle.read_bps_device", "rbps", read_bytes),
+        ("blkio.throttle.write_bps_device", "wbps", write_bytes),
+        ("blkio.throttle.read_iops_device", "riops", read_operations),
+        (
+            "blkio.throttle.write_iops_device",
+            "wiops",
+            write_operations,
+        ),
     ] {
         for one in rates {
-            push(file, on(one), None);
+            let (device, rate) = (number(&one.path)?, one.rate);
+            writes.push(if unified {
+                if_there("io", "io.max", format!("{device} {v2_key}={rate}"))
+            } else {
+                if_there("blkio", v1_file, format!("{device} {rate}"))
+            });
         }
     }
+    Ok(())
 }
 
-fn block_io_v2(wanted: &BlockIo, writes: &mut Vec<Write>) {
-    // 10..=1000 onto 1..=10000, as the runtimes of the OCI do it.
-    let spread = |weight: u64| 1 + weight.saturating_sub(10) * 9_999 / 990;
-    let mut weigh = |device: String, weight: u64| {
-        let or = format!("{device} {}", spread(weight));
-        writes.push(Write {
-            or: Some(("io.weight", or)),
+/// The weight on one device, or the default weight.
+fn io_weight(device: Option<String>, weight: u16, unified: bool) -> Write {
+    if unified {
+        let device = device.unwrap_or_else(|| "default".into());
+        // 10..=1000 onto 1..=10000, as the runtimes of the OCI do it.
+        let spread = 1 + u32::from(weight).saturating_sub(10) * 9_999 / 990;
+        return Write {
+            or: Some(("io.weight", format!("{device} {spread}"))),
             ..if_there("io", "io.bfq.weight", format!("{device} {weight}"))
-        });
+        };
+    }
+    let (file, bfq_file, value) = match device {
+        None => ("blkio.weight", "blkio.bfq.weight", weight.to_string()),
+        Some(device) => (
+            "blkio.weight_device",
+            "blkio.bfq.weight_device",
+            format!("{device} {weight}"),
+        ),
     };
-    if let Some(weight) = wanted.weight {
-        weigh("default".into(), weight.into());
-    }
-    for one in &wanted.device_weights {
-        weigh(format!("{}:{}", one.major, one.minor), one.value);
-    }
-    for (key, rates) in [
-        ("rbps", &wanted.read_bytes),
-        ("wbps", &wanted.write_bytes),
-        ("riops", &wanted.read_operations),
-        ("wiops", &wanted.write_operations),
-    ] {
-        for one in rates {
-            let value = format!("{}:{} {key}={}", one.major, one.minor, one.value);
-            writes.push(if_there("io", "io.max", value));
-        }
+    Write {
+        or: Some((bfq_file, value.clone())),
+        ..if_there("blkio", file, value)
     }
 }
 
@@ -285,12 +303,18 @@ fn if_there(controller: &'static str, file: &'static str, value: String) -> Writ
 
 #[cfg(test)]
 mod tests {
+    use orc_host::block_io::{DeviceRate, DeviceWeight};
+
     use super::*;
 
     const V1: &[&str] = &[
         "cpu", "cpuacct", "cpuset", "memory", "devices", "freezer", "pids", "blkio",
     ];
     const V2: &[&str] = &["cpuset", "cpu", "io", "memory", "pids"];
+
+    fn writes(layout: &Layout, resources: &Resources) -> Result<Vec<Write>> {
+        super::writes(layout, resources, &[("/dev/sdb".into(), (8, 16))].into())
+    }
 
     fn check(resources: &Resources, v1: &str, v2: &str) {
         let shown = |layout: &Layout| match writes(layout, resources) {
@@ -308,6 +332,24 @@ mod tests {
     #[test]
     fn nothing_asked_nothing_written() {
         check(&Resources::default(), "", "");
+        // In Docker's API, zero means unset.
+        let mut zeros = Resources {
+            memory_bytes: Some(0),
+            memory_swap_bytes: Some(0),
+            memory_reservation_bytes: Some(0),
+            nano_cpus: Some(0),
+            cpu_shares: Some(0),
+            cpu_quota_us: Some(0),
+            cpu_period_us: Some(0),
+            cpuset_cpus: Some(String::new()),
+            cpuset_mems: Some(String::new()),
+            oom_kill_disable: Some(false),
+            cpu_realtime_runtime_us: Some(0),
+            cpu_realtime_period_us: Some(0),
+            ..Resources::default()
+        };
+        zeros.block_io.weight = Some(0);
+        check(&zeros, "", "");
     }
 
     #[test]
@@ -316,7 +358,7 @@ mod tests {
             memory_bytes: Some(64 << 20),
             memory_swap_bytes: Some(128 << 20),
             memory_reservation_bytes: Some(32 << 20),
-            pids_max: Some(2048),
+            pids: Some(2048),
             ..Resources::default()
         };
         check(
@@ -326,7 +368,7 @@ mod tests {
         );
         let unlimited = Resources {
             memory_swap_bytes: Some(-1),
-            pids_max: Some(-1),
+            pids: Some(-1),
             ..Resources::default()
         };
         check(
@@ -365,15 +407,17 @@ mod tests {
 
     #[test]
     fn block_devices() {
-        let on = |value| OnDevice {
-            major: 8,
-            minor: 16,
-            value,
+        let on = |rate| DeviceRate {
+            path: "/dev/sdb".into(),
+            rate,
         };
         let resources = Resources {
             block_io: BlockIo {
                 weight: Some(300),
-                device_weights: vec![on(1000)],
+                device_weights: vec![DeviceWeight {
+                    path: "/dev/sdb".into(),
+                    weight: 1000,
+                }],
                 read_bytes: vec![on(1 << 20)],
                 write_bytes: vec![on(2 << 20)],
                 read_operations: vec![on(100)],
@@ -410,7 +454,7 @@ mod tests {
     fn what_only_one_version_knows_is_asked_of_both() {
         let resources = Resources {
             memory_swappiness: Some(0),
-            oom_kill_disable: true,
+            oom_kill_disable: Some(true),
             cpu_realtime_period_us: Some(1_000_000),
             cpu_realtime_runtime_us: Some(5_000),
             ..Resources::default()
@@ -457,7 +501,7 @@ mod tests {
             memory_bytes: Some(1 << 30),
             memory_swap_bytes: Some(2 << 30),
             nano_cpus: Some(1_000_000_000),
-            pids_max: Some(2048),
+            pids: Some(2048),
             ..Resources::default()
         };
         let optional: Vec<&str> = writes(&Layout::of(V1, None), &resources)

@@ -1,34 +1,9 @@
 //! What a group uses, in one shape for both versions.
 
 use orc_base::{Kind, Result};
-use serde::{Deserialize, Serialize};
+use orc_host::stats::Stats;
 
 use crate::cgroup::layout::{Layout, Tree};
-
-/// A moment's use. What the machine does not count is none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Stats {
-    /// Processor time since the start.
-    pub cpu_ns: Option<u64>,
-    /// Of that, in programs.
-    pub cpu_user_ns: Option<u64>,
-    /// Of that, in the kernel.
-    pub cpu_system_ns: Option<u64>,
-    /// Memory, page cache included.
-    pub memory_bytes: Option<u64>,
-    /// Of that, page cache that is not in use and can be dropped.
-    pub memory_inactive_file_bytes: Option<u64>,
-    /// The limit, none when unlimited.
-    pub memory_limit_bytes: Option<u64>,
-    /// Processes and threads.
-    pub pids: Option<u64>,
-    /// Their limit, none when unlimited.
-    pub pids_max: Option<u64>,
-    /// Read from devices since the start.
-    pub read_bytes: Option<u64>,
-    /// Written to devices since the start.
-    pub written_bytes: Option<u64>,
-}
 
 /// Above this the first version's memory limit means none: it is the largest page-aligned number.
 const NO_LIMIT: u64 = 1 << 62;
@@ -50,7 +25,8 @@ pub(crate) fn read(layout: &Layout, read: impl Fn(&Tree, &str) -> Result<String>
         memory_inactive_file_bytes: field(&memory_stat, "total_inactive_file")
             .or_else(|| field(&memory_stat, "inactive_file")),
         memory_limit_bytes: number(file("memory", "memory.limit_in_bytes", "memory.max")?)
-            .filter(|limit| *limit < NO_LIMIT),
+            .filter(|limit| *limit < NO_LIMIT)
+            .unwrap_or(u64::MAX),
         pids: number(file("pids", "pids.current", "pids.current")?),
         pids_max: number(file("pids", "pids.max", "pids.max")?),
         ..Stats::default()

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::format::Format;
 use orc_base::{Context, Error, Result, Time};
+pub use orc_host::stream::Output as Stream;
 use rustix::fs::{Mode, OFlags};
 
 /// The version of this framing. The data root records it.
@@ -27,15 +28,6 @@ pub(super) const MAX_DATA: usize = 1 << 20;
 /// The most files a log may have: bounds the search for them.
 pub const MAX_FILES: u32 = 64;
 
-/// Which of the container's outputs a record came from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stream {
-    /// Standard output, or the terminal.
-    Stdout,
-    /// Standard error.
-    Stderr,
-}
-
 /// One chunk of output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
@@ -47,21 +39,17 @@ pub struct Record {
     pub bytes: Vec<u8>,
 }
 
-impl Stream {
-    fn code(self) -> u8 {
-        match self {
-            Self::Stdout => 1,
-            Self::Stderr => 2,
-        }
+fn stream_code(stream: Stream) -> u8 {
+    match stream {
+        Stream::Stdout => 1,
+        Stream::Stderr => 2,
     }
+}
 
-    fn from_code(code: u8) -> Option<Self> {
-        match code {
-            1 => Some(Self::Stdout),
-            2 => Some(Self::Stderr),
-            _ => None,
-        }
-    }
+fn stream_of(code: u8) -> Option<Stream> {
+    [Stream::Stdout, Stream::Stderr]
+        .into_iter()
+        .find(|stream| stream_code(*stream) == code)
 }
 
 /// What stands at the beginning of some bytes of a log.
@@ -80,7 +68,7 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed {
         return Parsed::Partial;
     };
     let (length, stream, nanos) = split_header(header);
-    let Some(stream) = Stream::from_code(stream).filter(|_| length <= MAX_DATA) else {
+    let Some(stream) = stream_of(stream).filter(|_| length <= MAX_DATA) else {
         return Parsed::Damaged;
     };
     let Some(rest) = bytes[HEADER..].get(..length + 4) else {
@@ -103,7 +91,7 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed {
 pub(super) fn header(length: usize, stream: Stream, at: Time) -> [u8; HEADER] {
     let mut header = [0; HEADER];
     header[..4].copy_from_slice(&(length as u32).to_le_bytes());
-    header[4] = stream.code();
+    header[4] = stream_code(stream);
     header[5..].copy_from_slice(&at.nanos().to_le_bytes());
     header
 }
@@ -148,7 +136,7 @@ pub(super) fn whole_end(file: &File) -> Result<u64> {
         file.read_exact_at(&mut head, end)?;
         let (length, stream, _) = split_header(&head);
         let next = end + (length + FRAME) as u64;
-        if length > MAX_DATA || Stream::from_code(stream).is_none() || next > size {
+        if length > MAX_DATA || stream_of(stream).is_none() || next > size {
             break;
         }
         end = next;

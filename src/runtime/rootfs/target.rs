@@ -5,10 +5,10 @@
 //! target resolved anew inside the root.
 
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Kind, Result};
-use orc_linux::root::Root;
+use orc_linux::root::{Root, clean};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -29,7 +29,7 @@ const COVERABLE: [&str; 9] = [
     "/proc/uptime",
 ];
 /// `PROC_SUPER_MAGIC` (statfs(2)).
-const PROC_MAGIC: u32 = 0x9fa0;
+pub(crate) const PROC_MAGIC: u32 = 0x9fa0;
 
 /// What is to be mounted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,7 +84,7 @@ pub(super) fn shape(file: impl AsFd) -> Result<Shape> {
     clippy::cast_possible_truncation,
     reason = "magic numbers have 32 bits; the field is wider and signed on some machines"
 )]
-pub(super) fn magic(file: impl AsFd) -> Result<u32> {
+pub(crate) fn magic(file: impl AsFd) -> Result<u32> {
     Ok(rustix::fs::fstatfs(file)?.f_type as u32)
 }
 
@@ -140,21 +140,6 @@ fn followed(parent: &Path, target: &Path) -> PathBuf {
     let joined = parent.join(target);
     let text = joined.to_string_lossy();
     clean(&text)
-}
-
-/// The path without `.`, `..` and doubled slashes, as text: links play no part yet.
-pub(super) fn clean(path: &str) -> PathBuf {
-    let mut cleaned = PathBuf::from("/");
-    for part in Path::new(path).components() {
-        match part {
-            Component::Normal(name) => cleaned.push(name),
-            Component::ParentDir => {
-                cleaned.pop();
-            }
-            Component::CurDir | Component::RootDir | Component::Prefix(_) => {}
-        }
-    }
-    cleaned
 }
 
 /// Whether something at this path of a directory is the device `major:minor`.

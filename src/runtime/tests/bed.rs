@@ -1,7 +1,6 @@
 //! What every test lies in: a directory, a control group parent and a runtime of its own, all gone
 //! when it is dropped, also after a failure.
 
-use std::collections::BTreeMap;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,10 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use orc_base::Id;
 use orc_runtime::cgroup::{Cgroup, Layout};
 use orc_runtime::log::{LogReader, Stream};
-use orc_runtime::spec::{
-    ContainerSpec, ExecSpec, Exit, LogSpec, Namespaces, ProcessSpec, Resources, Rootfs, Stdio,
-    default_masked_paths, default_readonly_paths,
-};
+use orc_runtime::spec::{ContainerSpec, ExecSpec, Exit, LogSpec, ProcessSpec, Rootfs, Stdio};
 use orc_runtime::{Adopted, Config, Monitor, Runtime};
 
 const BUSYBOX: &str = "/bin/busybox";
@@ -93,37 +89,22 @@ impl Bed {
         for directory in [&upper, &work, &state] {
             std::fs::create_dir(directory).expect("a directory");
         }
+        let rootfs = Rootfs {
+            lowers: vec![self.image()],
+            upper,
+            work,
+            readonly: false,
+            volatile: false,
+        };
+        let process = ProcessSpec {
+            env: vec!["PATH=/bin".into()],
+            ..ProcessSpec::new(args)
+        };
+        let cgroup = format!("{}/{id}", self.parent);
         ContainerSpec {
             hostname: "bed".into(),
-            domainname: None,
-            rootfs: Rootfs {
-                lowers: vec![self.image()],
-                upper,
-                work,
-                readonly: false,
-                volatile: false,
-            },
-            mounts: Vec::new(),
-            namespaces: Namespaces::default(),
-            process: ProcessSpec {
-                env: vec!["PATH=/bin".into()],
-                ..ProcessSpec::new(args)
-            },
-            resources: Resources::default(),
-            cgroup: format!("{}/{id}", self.parent),
-            devices: Vec::new(),
-            device_rules: Vec::new(),
-            sysctls: BTreeMap::new(),
-            masked_paths: default_masked_paths(),
-            readonly_paths: default_readonly_paths(),
-            privileged: false,
-            init: false,
-            oom_score_adj: None,
-            shm_bytes: 64 << 20,
-            stdio: Stdio::default(),
             log: Some(LogSpec::at(own("log"))),
-            state_dir: state,
-            id,
+            ..ContainerSpec::new(id, rootfs, process, cgroup, state)
         }
     }
 
@@ -197,11 +178,8 @@ impl Bed {
                 env: vec!["PATH=/bin".into()],
                 ..ProcessSpec::new(["/bin/sh", "-c", script])
             },
-            stdin: false,
-            terminal: false,
-            size: None,
+            stdio: Stdio::default(),
             cgroup: container.cgroup.clone(),
-            oom_score_adj: None,
         }
     }
 

@@ -50,7 +50,7 @@ async fn connects_pipes(bed: Bed) {
     let spec = sleeper(&bed);
     let monitor = bed.start(&spec).await;
     let mut wanted = bed.exec_spec(&spec, "cat; echo err >&2; exit 3");
-    wanted.stdin = true;
+    wanted.stdio.stdin = true;
     let mut exec = bed.runtime.exec(&monitor, &wanted).await.unwrap();
     assert!(exec.pid() > 0 && exec.terminal.is_none());
     let mut stdin = std::fs::File::from(exec.stdin.take().unwrap());
@@ -60,7 +60,6 @@ async fn connects_pipes(bed: Bed) {
     assert_eq!(read_to_end(exec.stderr.take().unwrap()).await, "err\n");
     assert_eq!(exec.wait().await, 3);
     assert_eq!(exec.wait().await, 3);
-    assert_eq!(exec.exited(), Some(3));
     assert_eq!(exec.resize(1, 1).unwrap_err().kind(), Kind::Conflict);
 
     let mut exec = bed
@@ -84,8 +83,8 @@ async fn connects_a_terminal(bed: Bed) {
         &spec,
         "tty; stty size; read line; echo \"<$line>\"; stty size",
     );
-    wanted.terminal = true;
-    wanted.size = Some((10, 20));
+    wanted.stdio.terminal = true;
+    wanted.stdio.size = Some((10, 20));
     let mut exec = bed.runtime.exec(&monitor, &wanted).await.unwrap();
     assert!(exec.stdout.is_none() && exec.stderr.is_none());
     let terminal = exec.terminal.as_ref().unwrap().try_clone().unwrap();

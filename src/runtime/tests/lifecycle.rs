@@ -81,7 +81,6 @@ async fn a_terminal_is_a_terminal(bed: Bed) {
     spec.stdio = Stdio {
         terminal: true,
         stdin: true,
-        stdin_once: false,
         size: Some((33, 77)),
     };
     let monitor = bed.start(&spec).await;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use orc_base::Kind;
+use orc_host::block_io::{BlockIo, DeviceRate};
 use orc_runtime::signal;
-use orc_runtime::spec::{BlockIo, Device, DeviceKind, DeviceRule, OnDevice, Resources};
+use orc_runtime::spec::{Device, DeviceKind, DeviceRule, Resources};
 
 use crate::bed::Bed;
 
@@ -39,7 +40,7 @@ async fn memory_is_limited_and_the_killer_is_noticed(bed: Bed) {
 
 async fn processes_are_limited(bed: Bed) {
     let mut spec = bed.script("for i in 1 2 3 4 5 6 7 8; do sleep 5 & done; wait");
-    spec.resources.pids_max = Some(4);
+    spec.resources.pids = Some(4);
     let monitor = bed.start(&spec).await;
     while !bed
         .output(&spec, orc_runtime::log::Stream::Stderr)
@@ -81,7 +82,7 @@ fn knob(spec: &orc_runtime::spec::ContainerSpec, controller: &str, file: &str) -
 }
 
 /// A whole disk of this machine.
-fn disk() -> Option<OnDevice> {
+fn disk() -> Option<(u32, u32)> {
     let disks = std::fs::read_dir("/sys/block").ok()?;
     disks.flatten().find_map(|disk| {
         let read = |file: &str| std::fs::read_to_string(disk.path().join(file)).ok();
@@ -90,11 +91,7 @@ fn disk() -> Option<OnDevice> {
         }
         let numbers = read("dev")?;
         let (major, minor) = numbers.trim().split_once(':')?;
-        Some(OnDevice {
-            major: major.parse().ok()?,
-            minor: minor.parse().ok()?,
-            value: 1 << 20,
-        })
+        Some((major.parse().ok()?, minor.parse().ok()?))
     })
 }
 
@@ -103,17 +100,22 @@ async fn rare_limits_are_kept_or_named(bed: Bed) {
     spec.resources = Resources {
         memory_bytes: Some(64 << 20),
         memory_swappiness: Some(7),
-        oom_kill_disable: true,
+        oom_kill_disable: Some(true),
         block_io: BlockIo {
             weight: Some(300),
-            read_bytes: disk().into_iter().collect(),
+            read_bytes: Vec::from_iter(disk().map(|_| DeviceRate {
+                path: "/dev/disk".into(),
+                rate: 1 << 20,
+            })),
             ..BlockIo::default()
         },
         ..Resources::default()
     };
+    spec.block_devices
+        .extend(disk().map(|number| ("/dev/disk".into(), number)));
     let unkept = bed
         .cgroup(&spec)
-        .unkept(&spec.resources)
+        .unkept(&spec.resources, &spec.block_devices)
         .unwrap()
         .join("\n");
     let monitor = bed.start(&spec).await;
@@ -140,10 +142,10 @@ async fn rare_limits_are_kept_or_named(bed: Bed) {
             None => assert!(unkept.contains(files[0]), "{files:?}: {unkept}"),
         }
     }
-    if let Some(disk) = disk() {
+    if let Some((major, minor)) = disk() {
         let v1 = knob(&spec, "blkio", "blkio.throttle.read_bps_device");
         if let Some(text) = v1.or_else(|| knob(&spec, "io", "io.max")) {
-            let device = format!("{}:{}", disk.major, disk.minor);
+            let device = format!("{major}:{minor}");
             assert!(text.contains(&device) && text.contains("1048576"), "{text}");
         }
     }
@@ -156,7 +158,7 @@ async fn limits_change_while_a_container_runs(bed: Bed) {
     let limit = |megabytes: u64| Resources {
         memory_bytes: Some(megabytes << 20),
         memory_swap_bytes: Some((2 * (megabytes as i64)) << 20),
-        pids_max: Some(megabytes as i64),
+        pids: Some(megabytes as i64),
         nano_cpus: Some(megabytes * 10_000_000),
         ..Resources::default()
     };
@@ -165,9 +167,14 @@ async fn limits_change_while_a_container_runs(bed: Bed) {
     let group = bed.cgroup(&spec);
     // Up and down: the first version wants the two limits of memory in opposite orders.
     for megabytes in [256, 32, 64] {
-        assert_eq!(group.update(&limit(megabytes)).unwrap(), [""; 0]);
+        assert_eq!(
+            group
+                .update(&limit(megabytes), &spec.block_devices)
+                .unwrap(),
+            [""; 0]
+        );
         let stats = group.stats().unwrap();
-        assert_eq!(stats.memory_limit_bytes, Some(megabytes << 20));
+        assert_eq!(stats.memory_limit_bytes, megabytes << 20);
         assert_eq!(stats.pids_max, Some(megabytes));
         let quota =
             knob(&spec, "cpu", "cpu.cfs_quota_us").or_else(|| knob(&spec, "cpu", "cpu.max"));
@@ -179,7 +186,7 @@ async fn limits_change_while_a_container_runs(bed: Bed) {
     }
     let mut bad = limit(64);
     bad.cpuset_cpus = Some("4000".into());
-    let error = group.update(&bad).unwrap_err();
+    let error = group.update(&bad, &spec.block_devices).unwrap_err();
     assert!(error.to_string().contains("cpuset.cpus"), "{error}");
     monitor.signal(signal::KILL).unwrap();
     monitor.wait().await;
@@ -228,7 +235,7 @@ async fn use_is_counted(bed: Bed) {
     let mut spec =
         bed.script("i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done; echo ready; sleep 1000");
     spec.resources.memory_bytes = Some(64 << 20);
-    spec.resources.pids_max = Some(50);
+    spec.resources.pids = Some(50);
     let monitor = bed.start(&spec).await;
     bed.output_has(&spec, "ready").await;
     let stats = bed.runtime.cgroup(&spec.cgroup).unwrap().stats().unwrap();
@@ -236,7 +243,7 @@ async fn use_is_counted(bed: Bed) {
         stats.cpu_ns.unwrap() > 0 && stats.memory_bytes.unwrap() > 0,
         "{stats:?}"
     );
-    assert_eq!(stats.memory_limit_bytes, Some(64 << 20));
+    assert_eq!(stats.memory_limit_bytes, 64 << 20);
     assert!((1..=2).contains(&stats.pids.unwrap()), "{stats:?}");
     assert_eq!(stats.pids_max, Some(50));
     monitor.signal(signal::KILL).unwrap();

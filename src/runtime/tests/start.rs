@@ -1,7 +1,7 @@
 //! From a spec to a running program, and what is said when that fails.
 
 use orc_base::Kind;
-use orc_runtime::spec::{Mount, Propagation, Rlimit, Submounts};
+use orc_runtime::spec::{Mount, Propagation, Submounts, Ulimit};
 
 use crate::bed::Bed;
 
@@ -129,19 +129,19 @@ async fn sets_environment_directory_and_limits(bed: Bed) {
     let mut spec = bed.script("pwd; env | grep -E '^(HOME|A)='; ulimit -n; ulimit -c; umask; hostname; cat /proc/self/oom_score_adj");
     spec.process.env.push("A=b c".into());
     spec.process.cwd = "/made/here".into();
-    spec.process.rlimits = vec![
-        Rlimit {
+    spec.process.limits.ulimits = vec![
+        Ulimit {
             name: "nofile".into(),
-            soft: Some(100),
-            hard: Some(200),
+            soft: 100,
+            hard: 200,
         },
-        Rlimit {
-            name: "RLIMIT_CORE".into(),
-            soft: Some(0),
-            hard: Some(0),
+        Ulimit {
+            name: "core".into(),
+            soft: 0,
+            hard: 0,
         },
     ];
-    spec.oom_score_adj = Some(500);
+    spec.process.limits.oom_score_adj = Some(500);
     let outcome = bed.run(&spec).await;
     let mut lines: Vec<&str> = outcome.stdout.lines().collect();
     lines[1..3].sort_unstable();
