@@ -743,8 +743,7 @@ impl orc_host::Registries for Client {
     }
 
     async fn serve_registry(&self, spec: &ServeSpec) -> Result<Stream<ServeEvent>> {
-        let body = registry::serve_to_wire(spec);
-        let ask = Ask::post(Address::new("/orc/registry")).json(&body)?;
+        let ask = Ask::post(Address::new("/orc/registry")).json(spec)?;
         ask.lines(&self.connections).await
     }
 }

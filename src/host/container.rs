@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::block_io::BlockIo;
 use crate::image::Healthcheck;
+use crate::label::has_labels;
 use crate::network::{Endpoint, EndpointSpec, Port, PortBinding, PublishedPort};
 
 /// A container to make. `None` and empty values mean the image's or the machine's default.
@@ -387,7 +388,7 @@ pub struct Resources {
 }
 
 /// A limit of setrlimit(2).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Ulimit {
     /// `nofile`, `core`, …
     pub name: String,
@@ -398,7 +399,7 @@ pub struct Ulimit {
 }
 
 /// A device of the machine.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Device {
     /// Its path on the machine.
     pub source: String,
@@ -604,7 +605,7 @@ impl HealthStatus {
 }
 
 /// One probe.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Probe {
     /// When it began.
     pub start: Time,
@@ -703,12 +704,6 @@ impl ContainerFilter {
         let any = |wanted: &[String], holds: &dyn Fn(&str) -> bool| {
             wanted.is_empty() || wanted.iter().any(|wanted| holds(wanted))
         };
-        let labelled = |(key, value): &(String, Option<String>)| {
-            container
-                .labels
-                .get(key)
-                .is_some_and(|found| value.as_ref().is_none_or(|value| value == found))
-        };
         let health = container
             .health
             .as_ref()
@@ -719,7 +714,7 @@ impl ContainerFilter {
                     || container.id.starts_with(name)
             })
             && any(&self.ids, &|id| container.id.starts_with(id))
-            && self.labels.iter().all(labelled)
+            && has_labels(&container.labels, &self.labels)
             && any(&self.statuses, &|status| container.state.as_str() == status)
             && (self.exit_codes.is_empty()
                 || container

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use orc_base::Time;
 use serde::{Deserialize, Serialize};
 
+use crate::label::has_labels;
+
 /// What kind of thing something happened to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -75,12 +77,6 @@ impl EventFilter {
                     .get("name")
                     .is_some_and(|name| name == wanted)
         };
-        let labelled = |(key, value): &(String, Option<String>)| {
-            event
-                .attributes
-                .get(key)
-                .is_some_and(|found| value.as_ref().is_none_or(|value| value == found))
-        };
         self.since.is_none_or(|since| event.time >= since)
             && self.until.is_none_or(|until| event.time <= until)
             && (self.subjects.is_empty() || self.subjects.contains(&event.subject))
@@ -90,6 +86,6 @@ impl EventFilter {
                     .iter()
                     .any(|wanted| wanted == action || *wanted == event.action))
             && (self.names.is_empty() || self.names.iter().any(named))
-            && self.labels.iter().all(labelled)
+            && has_labels(&event.attributes, &self.labels)
     }
 }

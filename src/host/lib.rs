@@ -19,6 +19,7 @@ pub mod exec;
 pub mod fake;
 pub mod image;
 pub mod image_build;
+pub mod label;
 pub mod network;
 pub mod proxy;
 pub mod prune;

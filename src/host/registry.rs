@@ -6,24 +6,29 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 /// How a machine serves its images to others.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct ServeSpec {
     /// Where to listen.
     pub listen: SocketAddr,
     /// Whether pushes are taken.
+    #[serde(default)]
     pub writable: bool,
     /// For TLS; needed beyond loopback, with the authority of the clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ServeTls>,
 }
 
 /// Certificates and keys, as the texts of their files (PEM).
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct ServeTls {
     /// The server's certificate.
     pub certificate: String,
     /// Its key: secret.
     pub key: String,
     /// Who signs the certificates that clients have to show.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_authorities: Option<String>,
 }
 

@@ -6,6 +6,7 @@ use orc_base::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::image::Removal;
+use crate::label::{has_label, has_labels};
 
 /// Networks that are always there.
 pub const PREDEFINED_NETWORKS: [&str; 3] = ["bridge", "host", "none"];
@@ -63,13 +64,9 @@ pub struct Pruned {
 impl PruneFilter {
     /// Whether a thing that was made then and has these labels is meant.
     pub fn matches(&self, created: Option<Time>, labels: &BTreeMap<String, String>) -> bool {
-        let has = |(key, value): &(String, Option<String>)| {
-            let found = labels.get(key);
-            found.is_some_and(|found| value.as_ref().is_none_or(|value| value == found))
-        };
         self.until.is_none_or(|until| created < Some(until))
-            && self.labels.iter().all(has)
-            && !self.without.iter().any(has)
+            && has_labels(labels, &self.labels)
+            && !self.without.iter().any(|label| has_label(labels, label))
     }
 }
 

@@ -23,7 +23,7 @@ pub struct VolumeSpec {
 }
 
 /// A volume that exists.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Volume {
     /// Its name.
     pub name: String,

@@ -6,6 +6,7 @@
 use orc_base::{Context, Error, Result};
 use orc_host::container::{Container, ContainerSpec, Exit, State};
 
+use crate::convert::mapping::{decode, encode};
 use crate::convert::namespace::DEFAULT_NETWORK;
 use crate::convert::{create, endpoint, health, mount, port, time, unsupported};
 use crate::wire::container as wire;
@@ -66,11 +67,7 @@ pub(crate) fn from_wire(inspect: &wire::Inspect) -> Result<Container> {
             env: config.env.clone(),
             working_dir: config.working_dir.clone(),
             labels: config.labels.clone(),
-            healthcheck: config
-                .healthcheck
-                .as_ref()
-                .map(health::check_from_wire)
-                .transpose()?,
+            healthcheck: decode(&config.healthcheck)?,
             stop_signal: config.stop_signal.clone(),
             hostname: config.hostname.clone(),
             state: state_from_wire(&inspect.state)?,
@@ -115,7 +112,7 @@ fn config(container: &Container) -> wire::Config {
         env: container.env.clone(),
         cmd: Words(command),
         entrypoint: Words(entrypoint),
-        healthcheck: container.healthcheck.as_ref().map(health::check_to_wire),
+        healthcheck: encode(&container.healthcheck),
         working_dir: container.working_dir.clone(),
         labels: container.labels.clone(),
         stop_signal: container.stop_signal.clone(),
@@ -124,7 +121,7 @@ fn config(container: &Container) -> wire::Config {
             .stop_timeout
             .map(|timeout| timeout.as_secs_f64().ceil() as u64)
             .map(Into::into),
-        ..create::config(spec)
+        ..encode(spec)
     }
 }
 

@@ -8,17 +8,92 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use orc_base::{Context, Error, Result};
-use orc_host::container::{ContainerSpec, Device, LogConfig, NetworkMode, RestartPolicy, Ulimit};
-use orc_host::network::EndpointSpec;
+use orc_host::container::{ContainerSpec, Device, LogConfig, NetworkMode, RestartPolicy};
+use orc_host::network::{EndpointSpec, Port};
 use serde_json::Value;
 
+use crate::convert::mapping::{Field, decode, encode, field, mapping};
 use crate::convert::mount::Bind;
 use crate::convert::namespace::{self, Network};
 use crate::convert::unsupported::{self, Section};
-use crate::convert::{endpoint, given_file, health, mount, port, resources, time};
+use crate::convert::{endpoint, given_file, mount, port, resources, time};
 use crate::wire::container::{Config, NetworkingConfig};
 use crate::wire::host_config::{self as wire, HostConfig};
-use crate::wire::json::{Empty, Words};
+use crate::wire::json::{Empty, Ordered};
+
+mapping! {
+    ContainerSpec => Config {
+        image => image,
+        entrypoint => entrypoint,
+        command => cmd,
+        env => env,
+        working_dir => working_dir,
+        user => user,
+        hostname => hostname,
+        domainname => domainname,
+        labels => labels,
+        tty => tty,
+        open_stdin => open_stdin,
+        stdin_once => stdin_once,
+        stop_signal => stop_signal,
+        healthcheck => healthcheck,
+        exposed_ports => exposed_ports,
+        anonymous_volumes => volumes,
+    } => HostConfig {
+        groups => group_add,
+        annotations => annotations,
+        publish_all => publish_all_ports,
+        dns => dns,
+        dns_search => dns_search,
+        dns_options => dns_options,
+        restart => restart_policy,
+        restart_pace => orc_restart_pace,
+        auto_remove => auto_remove,
+        privileged => privileged,
+        read_only => readonly_rootfs,
+        cap_add => cap_add,
+        cap_drop => cap_drop,
+        ulimits => ulimits,
+        sysctls => sysctls,
+        devices => devices,
+        device_rules => device_cgroup_rules,
+        api_socket => orc_api_socket,
+        shm_bytes => shm_size,
+        oom_score_adj => oom_score_adj,
+        cgroup_parent => cgroup_parent,
+        log => log_config,
+    } except {
+        // Converted by the functions below.
+        platform, stop_timeout, mounts, volumes_from, files, ports, network_mode, networks, extra_hosts,
+        init, no_new_privileges, seccomp_unconfined, seccomp_profile, resources, ipc, pid, uts, cgroup,
+        // Only the node agent sets these, in process.
+        sandbox, last_words,
+    }
+}
+
+mapping! { LogConfig => wire::LogConfig { driver => r#type, options => config, } }
+
+mapping! {
+    Device => wire::Device {
+        source => path_on_host,
+        target => path_in_container,
+        permissions => cgroup_permissions,
+    }
+}
+
+field! { RestartPolicy => wire::RestartPolicy, |policy| restart_to_wire(*policy), |wire, _| restart_from_wire(wire) }
+
+field! {
+    BTreeSet<Port> => Ordered<Empty>,
+    |ports| ports.iter().map(|port| (port.to_string(), Empty)).collect(),
+    |wire, _| wire.0.iter().map(|(port, _)| port.parse::<Port>().context(|| "`ExposedPorts`")).collect(),
+}
+
+field! {
+    BTreeSet<String> => Ordered<Empty>,
+    |paths| paths.iter().map(|path| (path.clone(), Empty)).collect(),
+    |wire, _| Ok(wire.0.iter().map(|(path, _)| path.clone()).collect()),
+}
 
 /// The body that asks for `spec`; its platform belongs into the query.
 pub(crate) fn body(spec: &ContainerSpec) -> Result<Config> {
@@ -47,85 +122,29 @@ pub(crate) fn body(spec: &ContainerSpec) -> Result<Config> {
             .iter()
             .map(given_file::to_wire)
             .collect::<Result<_>>()?,
-        ..config(spec)
+        ..encode(spec)
     })
-}
-
-/// What a spec says of the program, without its stop timeout.
-pub(crate) fn config(spec: &ContainerSpec) -> Config {
-    Config {
-        hostname: spec.hostname.clone().unwrap_or_default(),
-        domainname: spec.domainname.clone().unwrap_or_default(),
-        user: spec.user.clone().unwrap_or_default(),
-        exposed_ports: spec
-            .exposed_ports
-            .iter()
-            .map(|port| (port.to_string(), Empty))
-            .collect(),
-        tty: spec.tty,
-        open_stdin: spec.open_stdin,
-        stdin_once: spec.stdin_once,
-        env: spec.env.clone(),
-        cmd: Words(spec.command.clone()),
-        healthcheck: spec.healthcheck.as_ref().map(health::check_to_wire),
-        image: spec.image.clone(),
-        volumes: spec
-            .anonymous_volumes
-            .iter()
-            .map(|path| (path.clone(), Empty))
-            .collect(),
-        working_dir: spec.working_dir.clone().unwrap_or_default(),
-        entrypoint: Words(spec.entrypoint.clone()),
-        labels: spec.labels.clone(),
-        stop_signal: spec.stop_signal.clone().unwrap_or_default(),
-        ..Default::default()
-    }
 }
 
 /// What a spec says of the machine, without its mounts.
 pub(crate) fn host_config(spec: &ContainerSpec) -> HostConfig {
     let first = spec.networks.first().map(|wish| wish.network.as_str());
     let mut config = HostConfig {
-        log_config: wire::LogConfig {
-            r#type: spec.log.driver.clone(),
-            config: spec.log.options.clone(),
-        },
         network_mode: namespace::network_to_wire(&spec.network_mode, first),
         port_bindings: port::bindings_to_wire(&spec.ports),
-        restart_policy: restart_to_wire(spec.restart),
-        auto_remove: spec.auto_remove,
-        cap_add: spec.cap_add.clone(),
-        cap_drop: spec.cap_drop.clone(),
-        cgroupns_mode: namespace::to_wire(&spec.cgroup, "private"),
-        dns: spec.dns.clone(),
-        dns_options: spec.dns_options.clone(),
-        dns_search: spec.dns_search.clone(),
         extra_hosts: spec
             .extra_hosts
             .iter()
             .map(|(name, address)| format!("{name}:{address}"))
             .collect(),
-        group_add: spec.groups.clone(),
         ipc_mode: namespace::to_wire(&spec.ipc, "private"),
-        oom_score_adj: spec.oom_score_adj.unwrap_or(0),
         pid_mode: namespace::to_wire(&spec.pid, ""),
-        privileged: spec.privileged,
-        publish_all_ports: spec.publish_all,
-        readonly_rootfs: spec.read_only,
-        security_opt: security_to_wire(spec),
         uts_mode: namespace::to_wire(&spec.uts, ""),
-        shm_size: resources::signed(spec.shm_bytes),
-        cgroup_parent: spec.cgroup_parent.clone().unwrap_or_default(),
-        devices: spec.devices.iter().map(device_to_wire).collect(),
-        device_cgroup_rules: spec.device_rules.clone(),
-        orc_api_socket: spec.api_socket,
-        orc_restart_pace: spec.restart_pace,
-        ulimits: spec.ulimits.iter().map(ulimit_to_wire).collect(),
+        cgroupns_mode: namespace::to_wire(&spec.cgroup, "private"),
+        security_opt: security_to_wire(spec),
         init: spec.init.then_some(true),
-        sysctls: spec.sysctls.clone(),
-        annotations: spec.annotations.clone(),
         volumes_from: spec.volumes_from.iter().map(mount::from_to_wire).collect(),
-        ..Default::default()
+        ..encode(spec)
     };
     resources::to_wire(&spec.resources, &mut config);
     config
@@ -142,74 +161,34 @@ pub(crate) fn spec(
     check_members(body, host, &mut warnings)?;
     let (network_mode, networks) = networks(body, host, &mut warnings)?;
     let mut spec = ContainerSpec {
-        image: body.image.clone(),
         platform: platform.filter(|platform| !platform.is_empty()),
-        entrypoint: body.entrypoint.0.clone().map(entrypoint),
-        command: body.cmd.0.clone(),
-        env: body.env.clone(),
-        working_dir: resources::text(&body.working_dir),
-        user: resources::text(&body.user),
-        groups: host.group_add.clone(),
-        hostname: resources::text(&body.hostname),
-        domainname: resources::text(&body.domainname),
-        labels: body.labels.clone(),
-        annotations: host.annotations.clone(),
-        tty: body.tty,
-        open_stdin: body.open_stdin,
-        stdin_once: body.stdin_once,
-        stop_signal: resources::text(&body.stop_signal),
         stop_timeout: body.stop_timeout.as_ref().map(stop_timeout).transpose()?,
-        healthcheck: body
-            .healthcheck
-            .as_ref()
-            .map(health::check_from_wire)
-            .transpose()?,
-        exposed_ports: exposed_ports(body)?,
-        anonymous_volumes: body
-            .volumes
-            .0
-            .iter()
-            .map(|(path, _)| path.clone())
-            .collect(),
         ports: port::bindings_from_wire(&host.port_bindings)?,
-        publish_all: host.publish_all_ports,
         network_mode,
         networks,
-        dns: host.dns.clone(),
-        dns_search: host.dns_search.clone(),
-        dns_options: host.dns_options.clone(),
         extra_hosts: host
             .extra_hosts
             .iter()
             .map(|line| extra_host(line))
             .collect::<Result<_>>()?,
-        restart: restart_from_wire(&host.restart_policy)?,
-        auto_remove: host.auto_remove,
-        privileged: host.privileged,
-        read_only: host.readonly_rootfs,
         init: host.init.unwrap_or(false),
-        cap_add: host.cap_add.clone(),
-        cap_drop: host.cap_drop.clone(),
         resources: resources::from_wire(host)?,
-        ulimits: host.ulimits.iter().map(ulimit_from_wire).collect(),
-        sysctls: host.sysctls.clone(),
-        devices: host.devices.iter().map(device_from_wire).collect(),
-        device_rules: host.device_cgroup_rules.clone(),
-        api_socket: host.orc_api_socket,
-        restart_pace: host.orc_restart_pace,
-        shm_bytes: resources::unsigned("ShmSize", host.shm_size)?,
         ipc: namespace::from_wire("IpcMode", &host.ipc_mode)?,
         pid: namespace::from_wire("PidMode", &host.pid_mode)?,
         uts: namespace::from_wire("UTSMode", &host.uts_mode)?,
         cgroup: namespace::from_wire("CgroupnsMode", &host.cgroupns_mode)?,
-        oom_score_adj: (host.oom_score_adj != 0).then_some(host.oom_score_adj),
-        cgroup_parent: resources::text(&host.cgroup_parent),
-        log: LogConfig {
-            driver: host.log_config.r#type.clone(),
-            options: host.log_config.config.clone(),
-        },
-        ..ContainerSpec::default()
+        ..decode(body)?
     };
+    spec.read(host)?;
+    spec.entrypoint = spec.entrypoint.map(entrypoint);
+    for device in &mut spec.devices {
+        if device.target.is_empty() {
+            device.target.clone_from(&device.source);
+        }
+        if device.permissions.is_empty() {
+            device.permissions = "rwm".into();
+        }
+    }
     security_from_wire(&host.security_opt, &mut spec)?;
     mounts(host, &mut spec, &mut warnings)?;
     spec.files = body
@@ -251,14 +230,6 @@ fn stop_timeout(value: &Value) -> Result<Duration> {
         ))
     })?;
     time::from_seconds("StopTimeout", seconds)
-}
-
-fn exposed_ports(body: &Config) -> Result<BTreeSet<orc_host::network::Port>> {
-    body.exposed_ports
-        .0
-        .iter()
-        .map(|(port, _)| port.parse().context(|| "`ExposedPorts`"))
-        .collect()
 }
 
 /// `name:address`; addresses may have colons, names have none.
@@ -358,7 +329,11 @@ fn mounts(host: &HostConfig, spec: &mut ContainerSpec, warnings: &mut Vec<String
         .iter()
         .map(|text| mount::from_from_wire(text))
         .collect::<Result<_>>()?;
-    spec.mounts.extend(mount::tmpfs_from_wire_map(&host.tmpfs)?);
+    for (target, options) in &host.tmpfs.0 {
+        let tmpfs = orc_spec::mount::tmpfs(target, options);
+        spec.mounts
+            .push(tmpfs.context(|| format!("`HostConfig.Tmpfs` at `{target}`"))?);
+    }
     // `docker run -v data:/data` names the target in `Volumes`, too, in some clients.
     for mount in &spec.mounts {
         spec.anonymous_volumes.remove(mount.target());
@@ -424,62 +399,22 @@ pub(crate) fn restart_from_wire(policy: &wire::RestartPolicy) -> Result<RestartP
     let retries = u32::try_from(policy.maximum_retry_count).map_err(|_| {
         Error::invalid("`HostConfig.RestartPolicy.MaximumRetryCount` is negative or too large")
     })?;
-    let only_on_failure = |policy| match retries {
-        0 => Ok(policy),
-        _ => Err(Error::invalid(
-            "`HostConfig.RestartPolicy.MaximumRetryCount` can only be used with on-failure",
-        )),
-    };
-    match policy.name.as_str() {
-        "" | "no" => only_on_failure(RestartPolicy::No),
-        "always" => only_on_failure(RestartPolicy::Always),
-        "unless-stopped" => only_on_failure(RestartPolicy::UnlessStopped),
-        "on-failure" => Ok(RestartPolicy::OnFailure {
+    let name = &policy.name;
+    // The `on-failure:3` notation is not valid here: the count has its own member.
+    match orc_spec::restart::parse(name)
+        .ok()
+        .filter(|_| !name.contains(':'))
+    {
+        Some(RestartPolicy::OnFailure { .. }) => Ok(RestartPolicy::OnFailure {
             max_retries: (retries > 0).then_some(retries),
         }),
-        other => Err(Error::invalid(format!(
-            "`HostConfig.RestartPolicy.Name`: invalid restart policy `{other}`: use no, always, unless-stopped or on-failure"
+        Some(policy) if retries == 0 => Ok(policy),
+        Some(_) => Err(Error::invalid(
+            "`HostConfig.RestartPolicy.MaximumRetryCount` can only be used with on-failure",
+        )),
+        None => Err(Error::invalid(format!(
+            "`HostConfig.RestartPolicy.Name`: invalid restart policy `{name}`: use no, always, unless-stopped or on-failure"
         ))),
-    }
-}
-
-fn device_to_wire(device: &Device) -> wire::Device {
-    wire::Device {
-        path_on_host: device.source.clone(),
-        path_in_container: device.target.clone(),
-        cgroup_permissions: device.permissions.clone(),
-    }
-}
-
-fn device_from_wire(device: &wire::Device) -> Device {
-    Device {
-        source: device.path_on_host.clone(),
-        target: match device.path_in_container.as_str() {
-            "" => device.path_on_host.clone(),
-            target => target.into(),
-        },
-        permissions: match device.cgroup_permissions.as_str() {
-            "" => "rwm".into(),
-            permissions => permissions.into(),
-        },
-    }
-}
-
-/// One of `Ulimits`.
-pub(crate) fn ulimit_to_wire(limit: &Ulimit) -> wire::Ulimit {
-    wire::Ulimit {
-        name: limit.name.clone(),
-        hard: limit.hard,
-        soft: limit.soft,
-    }
-}
-
-/// The inverse of [`ulimit_to_wire`].
-pub(crate) fn ulimit_from_wire(limit: &wire::Ulimit) -> Ulimit {
-    Ulimit {
-        name: limit.name.clone(),
-        soft: limit.soft,
-        hard: limit.hard,
     }
 }
 

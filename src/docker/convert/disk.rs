@@ -4,7 +4,7 @@ use orc_base::{Error, Result};
 use orc_host::storage::{CachePrune, CacheUsage, UsageOf};
 use orc_host::unused::{Prunable, Prune, PruneFilter};
 
-use crate::convert::filter::{Filters, Label};
+use crate::convert::filter::{Filters, label_text};
 use crate::convert::time;
 use crate::wire::disk as wire;
 
@@ -74,13 +74,9 @@ pub(crate) fn prune_filter(filters: &mut Filters, now: orc_base::Time) -> Result
 /// Where one asks for pruning, and with which filters.
 pub(crate) fn of_prune(prune: &Prune) -> (&'static str, Filters) {
     let mut filters = Filters::default();
-    let text = |(key, value): &Label| match value {
-        Some(value) => format!("{key}={value}"),
-        None => key.clone(),
-    };
     filters.put("until", prune.filter.until.map(time::seconds));
-    filters.put("label", prune.filter.labels.iter().map(text));
-    filters.put("label!", prune.filter.without.iter().map(text));
+    filters.put("label", prune.filter.labels.iter().map(label_text));
+    filters.put("label!", prune.filter.without.iter().map(label_text));
     let path = match prune.what {
         Prunable::Containers => "/containers/prune",
         Prunable::Networks => "/networks/prune",

@@ -4,25 +4,32 @@ use orc_base::{Error, Result};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::stream::TerminalSize;
 
-use crate::convert::resources;
+use crate::convert::mapping::{decode, encode, mapping};
 use crate::convert::unsupported::{self, Section};
 use crate::wire::exec as wire;
 use crate::wire::json::Words;
 
+mapping! {
+    ExecSpec => wire::CreateBody {
+        env => env,
+        working_dir => working_dir,
+        user => user,
+        tty => tty,
+        stdin => attach_stdin,
+        stdout => attach_stdout,
+        stderr => attach_stderr,
+        privileged => privileged,
+    } except {
+        command, size,
+    }
+}
+
 /// The body that asks for a process.
 pub(crate) fn body(spec: &ExecSpec) -> wire::CreateBody {
     wire::CreateBody {
-        user: spec.user.clone().unwrap_or_default(),
-        privileged: spec.privileged,
-        tty: spec.tty,
         console_size: spec.size.map(|size| [size.rows, size.columns]),
-        attach_stdin: spec.stdin,
-        attach_stderr: spec.stderr,
-        attach_stdout: spec.stdout,
-        env: spec.env.clone(),
-        working_dir: spec.working_dir.clone().unwrap_or_default(),
         cmd: Words(Some(spec.command.clone())),
-        ..Default::default()
+        ..encode(spec)
     }
 }
 
@@ -31,15 +38,8 @@ pub(crate) fn spec(body: &wire::CreateBody) -> Result<ExecSpec> {
     unsupported::refuse_all(Section::Exec, &body.other)?;
     Ok(ExecSpec {
         command: body.cmd.0.clone().unwrap_or_default(),
-        env: body.env.clone(),
-        working_dir: resources::text(&body.working_dir),
-        user: resources::text(&body.user),
-        tty: body.tty,
-        stdin: body.attach_stdin,
-        stdout: body.attach_stdout,
-        stderr: body.attach_stderr,
-        privileged: body.privileged,
         size: body.console_size.and_then(size),
+        ..decode(body)?
     })
 }
 

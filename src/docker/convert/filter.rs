@@ -8,15 +8,13 @@ use std::collections::BTreeMap;
 use orc_base::{Error, Result, Time};
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::event::{Event, EventFilter};
+pub(crate) use orc_host::label::{Label, has_labels};
 use orc_host::network::Port;
 use orc_spec::name_filter::{self, NameFilter};
 use serde::Deserialize;
 
 use crate::convert::unsupported::printable;
 use crate::convert::{event, time};
-
-/// A label that must be there, or must not be; no value matches any.
-pub(crate) type Label = (String, Option<String>);
 
 /// What a query filters by.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -125,7 +123,7 @@ fn label(text: String) -> Label {
     }
 }
 
-fn label_text((key, value): &Label) -> String {
+pub(crate) fn label_text((key, value): &Label) -> String {
     match value {
         Some(value) => format!("{key}={value}"),
         None => key.clone(),
@@ -147,13 +145,6 @@ pub(crate) fn known(key: &str, values: &[String], words: &[&str]) -> Result<()> 
             words.join(" or ")
         ))),
     }
-}
-
-/// Whether `labels` have `wanted`.
-pub(crate) fn labelled(labels: &BTreeMap<String, String>, wanted: &Label) -> bool {
-    labels
-        .get(&wanted.0)
-        .is_some_and(|found| wanted.1.as_ref().is_none_or(|value| value == found))
 }
 
 /// What the host's own filter cannot say about containers.

@@ -8,21 +8,14 @@ use base64::engine::general_purpose::STANDARD;
 use orc_base::{Error, Result};
 use orc_host::container::{Content, FileSource, GivenFile};
 
+use crate::convert::mount::text_of;
 use crate::wire::container as wire;
 
 /// One of `OrcFiles`.
 pub(crate) fn to_wire(file: &GivenFile) -> Result<wire::GivenFile> {
     let (source, content) = match &file.source {
         FileSource::Content(content) => (String::new(), Some(STANDARD.encode(&content.0))),
-        FileSource::Path(path) => {
-            let path = path.to_str().ok_or_else(|| {
-                Error::unsupported(format!(
-                    "cannot send path {} over the API: not valid UTF-8",
-                    path.display()
-                ))
-            })?;
-            (path.to_owned(), None)
-        }
+        FileSource::Path(path) => (text_of(path)?, None),
     };
     Ok(wire::GivenFile {
         target: file.target.clone(),

@@ -6,7 +6,8 @@ use base64::engine::{DecodePaddingMode, general_purpose};
 use orc_base::{Context, Error, Result};
 use orc_host::image::{Credentials, History, Image, ImageConfig, Removal};
 
-use crate::convert::{health, resources, time};
+use crate::convert::mapping::{decode, encode};
+use crate::convert::{resources, time};
 use crate::wire::container::GraphDriver;
 use crate::wire::image as wire;
 use crate::wire::json::{Empty, Words};
@@ -85,7 +86,7 @@ fn config_to_wire(config: &ImageConfig) -> wire::Config {
         env: config.env.clone(),
         entrypoint: Words(config.entrypoint.clone()),
         cmd: Words(config.command.clone()),
-        healthcheck: config.healthcheck.as_ref().map(health::check_to_wire),
+        healthcheck: encode(&config.healthcheck),
         volumes: keys(&config.volumes),
         working_dir: config.working_dir.clone(),
         labels: config.labels.clone(),
@@ -105,11 +106,7 @@ fn config_from_wire(config: &wire::Config) -> Result<ImageConfig> {
         volumes: keys(&config.volumes.0),
         labels: config.labels.clone(),
         stop_signal: resources::text(&config.stop_signal),
-        healthcheck: config
-            .healthcheck
-            .as_ref()
-            .map(health::check_from_wire)
-            .transpose()?,
+        healthcheck: decode(&config.healthcheck)?,
         shell: None,
         on_build: Vec::new(),
     })

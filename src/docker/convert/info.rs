@@ -9,6 +9,7 @@ use orc_host::system::Info;
 use serde_json::{Value, json};
 
 use crate::convert::cluster;
+use crate::convert::mapping::{decode, encode, mapping};
 use crate::wire::system as wire;
 
 /// The newest version of the API that is spoken.
@@ -21,30 +22,38 @@ pub(crate) fn version_text((major, minor): (u32, u32)) -> String {
     format!("{major}.{minor}")
 }
 
+mapping! {
+    Info => wire::Info {
+        name => name,
+        version => server_version,
+        kernel => kernel_version,
+        operating_system => operating_system,
+        architecture => architecture,
+        cpus => ncpu,
+        memory_bytes => mem_total,
+        data_root => docker_root_dir,
+        running => containers_running,
+        paused => containers_paused,
+        stopped => containers_stopped,
+        images => images,
+        warnings => warnings,
+    } except {
+        cgroup_version, proxies, pressure,
+    }
+}
+
 /// What `docker info` prints.
 pub(crate) fn to_wire(info: &Info, now: Time) -> wire::Info {
     wire::Info {
-        name: info.name.clone(),
-        server_version: info.version.clone(),
-        kernel_version: info.kernel.clone(),
-        operating_system: info.operating_system.clone(),
-        architecture: info.architecture.clone(),
-        ncpu: info.cpus,
-        mem_total: info.memory_bytes,
         cgroup_version: info.cgroup_version.to_string(),
-        docker_root_dir: info.data_root.clone(),
         http_proxy: info.proxies.http_proxy.clone(),
         https_proxy: info.proxies.https_proxy.clone(),
         no_proxy: info.proxies.no_proxy.clone(),
         containers: info.running + info.paused + info.stopped,
-        containers_running: info.running,
-        containers_paused: info.paused,
-        containers_stopped: info.stopped,
-        images: info.images,
-        warnings: info.warnings.clone(),
         system_time: now.to_string(),
         swarm: cluster::local(&LocalState::Inactive, None),
         other: constants(),
+        ..encode(info)
     }
 }
 
@@ -95,27 +104,15 @@ fn constants() -> BTreeMap<String, Value> {
 
 /// The inverse of [`to_wire`].
 pub(crate) fn from_wire(info: wire::Info) -> Result<Info> {
+    let mapped = decode(&info)?;
     Ok(Info {
-        name: info.name,
-        version: info.server_version,
-        kernel: info.kernel_version,
-        operating_system: info.operating_system,
-        architecture: info.architecture,
-        cpus: info.ncpu,
-        memory_bytes: info.mem_total,
         cgroup_version: info.cgroup_version.parse().unwrap_or(0),
-        data_root: info.docker_root_dir,
         proxies: Proxies {
             http_proxy: info.http_proxy,
             https_proxy: info.https_proxy,
             no_proxy: info.no_proxy,
         },
-        running: info.containers_running,
-        paused: info.containers_paused,
-        stopped: info.containers_stopped,
-        images: info.images,
-        warnings: info.warnings,
-        pressure: Default::default(),
+        ..mapped
     })
 }
 

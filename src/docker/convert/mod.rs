@@ -17,6 +17,7 @@ pub(crate) mod health;
 pub(crate) mod image;
 pub(crate) mod info;
 pub(crate) mod kind;
+pub(crate) mod mapping;
 pub(crate) mod mount;
 pub(crate) mod namespace;
 pub(crate) mod network;

@@ -9,11 +9,11 @@ use orc_base::{Context, Error, Result};
 use orc_host::container::{Mount, MountKind, MountPoint, Submounts, VolumesFrom};
 use orc_spec::mount::VolumeSpec;
 
+use crate::convert::mapping::{signed, unsigned};
 use crate::convert::resources;
 use crate::convert::unsupported::{self, Section};
 use crate::wire::container as wire_container;
 use crate::wire::host_config as wire;
-use crate::wire::json::Ordered;
 
 /// One of `HostConfig.Mounts`.
 pub(crate) fn to_wire(mount: &Mount) -> Result<wire::Mount> {
@@ -89,7 +89,7 @@ pub(crate) fn to_wire(mount: &Mount) -> Result<wire::Mount> {
             r#type: "tmpfs".into(),
             target: target.clone(),
             tmpfs_options: Some(wire::TmpfsOptions {
-                size_bytes: resources::signed(*size_bytes),
+                size_bytes: signed(*size_bytes),
                 mode: *mode,
                 options: options.iter().map(|option| words(option)).collect(),
                 ..Default::default()
@@ -99,7 +99,8 @@ pub(crate) fn to_wire(mount: &Mount) -> Result<wire::Mount> {
     })
 }
 
-fn text_of(path: &Path) -> Result<String> {
+/// A path as JSON can carry it.
+pub(crate) fn text_of(path: &Path) -> Result<String> {
     let text = path.to_str().ok_or_else(|| {
         Error::unsupported(format!(
             "cannot send path {} over the API: not valid UTF-8",
@@ -219,7 +220,10 @@ fn tmpfs_from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<Mo
     }
     Ok(Mount::Tmpfs {
         target: mount.target.clone(),
-        size_bytes: resources::unsigned("Mounts.TmpfsOptions.SizeBytes", options.size_bytes)?,
+        size_bytes: unsigned(
+            "HostConfig.Mounts.TmpfsOptions.SizeBytes",
+            options.size_bytes,
+        )?,
         mode: options.mode,
         options: flags,
     })
@@ -262,11 +266,6 @@ pub(crate) fn from_to_wire(from: &VolumesFrom) -> String {
 pub(crate) fn from_from_wire(text: &str) -> Result<VolumesFrom> {
     orc_spec::mount::volumes_from(text)
         .context(|| format!("`HostConfig.VolumesFrom`: invalid value `{text}`"))
-}
-
-/// One of `HostConfig.Tmpfs`: `size=64m,mode=1777,noexec`.
-pub(crate) fn tmpfs_from_text(target: &str, text: &str) -> Result<Mount> {
-    orc_spec::mount::tmpfs(target, text).context(|| format!("`HostConfig.Tmpfs` at `{target}`"))
 }
 
 /// `Binds` and `Mounts` of an inspected container: what `docker run -v PATH:PATH` asks for is shown
@@ -346,15 +345,6 @@ pub(crate) fn point_from_wire(point: &wire_container::MountPoint) -> Result<Moun
         read_only: !point.rw,
         propagation: point.propagation.clone(),
     })
-}
-
-/// `HostConfig.Tmpfs` as mounts.
-pub(crate) fn tmpfs_from_wire_map(tmpfs: &Ordered<String>) -> Result<Vec<Mount>> {
-    tmpfs
-        .0
-        .iter()
-        .map(|(target, options)| tmpfs_from_text(target, options))
-        .collect()
 }
 
 #[cfg(test)]

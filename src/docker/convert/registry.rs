@@ -1,11 +1,11 @@
-//! Logins and the registry that serves images.
+//! Logins, proxy settings and image lookups.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use orc_base::{Error, Result};
 use orc_host::image::Credentials;
 use orc_host::proxy::Proxies;
-use orc_host::registry::{Found, ServeSpec, ServeTls};
+use orc_host::registry::Found;
 use orc_spec::reference::{DEFAULT_REGISTRY, registry_host};
 
 use crate::convert::image;
@@ -99,32 +99,6 @@ pub(crate) fn found_from_wire(reply: wire::registry::Distribution) -> Found {
         media_type: reply.descriptor.media_type,
         size_bytes: reply.descriptor.size,
         platforms: reply.platforms.into_iter().map(platform).collect(),
-    }
-}
-
-/// What to serve, as it was sent.
-pub(crate) fn serve(body: wire::registry::Serve) -> ServeSpec {
-    ServeSpec {
-        listen: body.listen,
-        writable: body.writable,
-        tls: body.tls.map(|tls| ServeTls {
-            certificate: tls.certificate,
-            key: tls.key,
-            client_authorities: tls.client_authorities,
-        }),
-    }
-}
-
-/// The other way.
-pub(crate) fn serve_to_wire(spec: &ServeSpec) -> wire::registry::Serve {
-    wire::registry::Serve {
-        listen: spec.listen,
-        writable: spec.writable,
-        tls: spec.tls.as_ref().map(|tls| wire::registry::ServeTls {
-            certificate: tls.certificate.clone(),
-            key: tls.key.clone(),
-            client_authorities: tls.client_authorities.clone(),
-        }),
     }
 }
 

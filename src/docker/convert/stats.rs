@@ -4,6 +4,7 @@ use orc_base::{Error, Result};
 use orc_host::container::Container;
 use orc_host::stats::{NetworkUse, Stats};
 
+use crate::convert::mapping::{decode, encode, mapping};
 use crate::convert::time;
 use crate::wire::stats as wire;
 
@@ -62,7 +63,7 @@ pub(crate) fn to_wire(
         networks: now
             .networks
             .iter()
-            .map(|(name, used)| (name.clone(), network(used)))
+            .map(|(name, used)| (name.clone(), encode(used)))
             .collect(),
         ..none
     }
@@ -80,16 +81,16 @@ fn cpu(stats: &Stats) -> wire::Cpu {
     }
 }
 
-fn network(used: &NetworkUse) -> wire::Network {
-    wire::Network {
-        rx_bytes: used.received_bytes,
-        rx_packets: used.received_packets,
-        rx_errors: used.receive_errors,
-        rx_dropped: used.receive_dropped,
-        tx_bytes: used.sent_bytes,
-        tx_packets: used.sent_packets,
-        tx_errors: used.send_errors,
-        tx_dropped: used.send_dropped,
+mapping! {
+    NetworkUse => wire::Network {
+        received_bytes => rx_bytes,
+        received_packets => rx_packets,
+        receive_errors => rx_errors,
+        receive_dropped => rx_dropped,
+        sent_bytes => tx_bytes,
+        sent_packets => tx_packets,
+        send_errors => tx_errors,
+        send_dropped => tx_dropped,
     }
 }
 
@@ -106,19 +107,10 @@ pub(crate) fn from_wire(stats: wire::Stats) -> Result<Stats> {
         values.peek()?;
         Some(values.sum())
     };
-    let networks = stats.networks.iter().map(|(name, used)| {
-        let used = NetworkUse {
-            received_bytes: used.rx_bytes,
-            received_packets: used.rx_packets,
-            receive_errors: used.rx_errors,
-            receive_dropped: used.rx_dropped,
-            sent_bytes: used.tx_bytes,
-            sent_packets: used.tx_packets,
-            send_errors: used.tx_errors,
-            send_dropped: used.tx_dropped,
-        };
-        (name.clone(), used)
-    });
+    let networks = stats
+        .networks
+        .iter()
+        .map(|(name, used)| Ok((name.clone(), decode(used)?)));
     Ok(Stats {
         read,
         cpu_ns: Some(cpu.cpu_usage.total_usage),
@@ -133,6 +125,6 @@ pub(crate) fn from_wire(stats: wire::Stats) -> Result<Stats> {
         pids_max: stats.pids_stats.limit,
         read_bytes: block("read"),
         written_bytes: block("write"),
-        networks: networks.collect(),
+        networks: networks.collect::<Result<_>>()?,
     })
 }

@@ -13,9 +13,10 @@ use orc_host::container::{
 use orc_host::network::EndpointSpec;
 use orc_host::swarm::{Hooks, SourceFile, TaskSpec};
 
+use crate::convert::mapping::{Field, decode, encode, mapping, unsigned};
 use crate::convert::service::not_a;
 use crate::convert::unsupported::{self, Section};
-use crate::convert::{create, health, info, mount, resources, time};
+use crate::convert::{create, info, mount, time};
 use crate::wire::cluster::Platform;
 use crate::wire::service as wire;
 
@@ -23,6 +24,66 @@ use crate::wire::service as wire;
 pub(crate) const HOST: &str = "host";
 /// Where secrets without a directory appear.
 const SECRETS: &str = "/run/secrets/";
+
+mapping! {
+    ContainerSpec => wire::TaskContainer {
+        image => image,
+        env => env,
+        working_dir => dir,
+        user => user,
+        groups => groups,
+        hostname => hostname,
+        labels => labels,
+        tty => tty,
+        open_stdin => open_stdin,
+        stop_signal => stop_signal,
+        healthcheck => healthcheck,
+        read_only => read_only,
+        cap_add => capability_add,
+        cap_drop => capability_drop,
+        ulimits => ulimits,
+        sysctls => sysctls,
+        oom_score_adj => oom_score_adj,
+    } [command, args, privileges, init, mounts, stop_grace_period, hosts, dns_config, secrets, configs, other]
+    => wire::DnsConfig {
+        dns => nameservers,
+        dns_search => search,
+        dns_options => options,
+    } except {
+        // Converted by the functions below.
+        platform, entrypoint, command, stop_timeout, mounts, network_mode, networks, extra_hosts, restart,
+        restart_pace, init, no_new_privileges, seccomp_unconfined, seccomp_profile, resources, log,
+        // Not in the Docker API; `service_update` preserves them.
+        domainname, annotations, stdin_once, exposed_ports, anonymous_volumes, volumes_from, files, ports,
+        publish_all, sandbox, auto_remove, privileged, devices, device_rules, api_socket, shm_bytes, ipc,
+        pid, uts, cgroup, cgroup_parent, last_words,
+    }
+}
+
+mapping! {
+    Resources => wire::Amounts {
+        nano_cpus => nano_cpus,
+        memory_bytes => memory_bytes,
+        pids => pids,
+    } except {
+        // Not in the Docker API; `service_update` preserves them.
+        memory_swap_bytes, memory_reservation_bytes, cpu_shares, cpu_quota_us, cpu_period_us, cpuset_cpus,
+        cpuset_mems, memory_swappiness, oom_kill_disable, cpu_realtime_runtime_us, cpu_realtime_period_us,
+        block_io,
+    }
+}
+
+mapping! {
+    EndpointSpec => wire::Attachment {
+        network => target,
+        aliases => aliases,
+    } except {
+        // Not in the Docker API; `service_update` preserves them.
+        ipv4, ipv6, link_local, mac, gateway_priority, interface, links,
+    }
+}
+
+mapping! { LogConfig => wire::LogDriver { driver => name, options => options, } }
 
 /// The body that asks for `spec`.
 pub(crate) fn body(spec: &TaskSpec) -> Result<wire::TaskSpec> {
@@ -41,104 +102,30 @@ pub(crate) fn body(spec: &TaskSpec) -> Result<wire::TaskSpec> {
         hooks: _,
         beside: _,
     } = spec;
-    let ContainerSpec {
-        image,
-        platform,
-        entrypoint,
-        command,
-        env,
-        working_dir,
-        user,
-        groups,
-        hostname,
-        labels,
-        tty,
-        open_stdin,
-        stop_signal,
-        stop_timeout,
-        healthcheck,
-        mounts,
-        network_mode,
-        networks,
-        dns,
-        dns_search,
-        dns_options,
-        extra_hosts,
-        restart,
-        restart_pace,
-        read_only,
-        init,
-        cap_add,
-        cap_drop,
-        no_new_privileges,
-        seccomp_unconfined,
-        seccomp_profile,
-        resources: limits,
-        ulimits,
-        sysctls,
-        oom_score_adj,
-        log,
-        // Not in the Docker API; `service_update` preserves them.
-        domainname: _,
-        annotations: _,
-        stdin_once: _,
-        exposed_ports: _,
-        anonymous_volumes: _,
-        volumes_from: _,
-        files: _,
-        ports: _,
-        publish_all: _,
-        sandbox: _,
-        auto_remove: _,
-        privileged: _,
-        devices: _,
-        device_rules: _,
-        api_socket: _,
-        shm_bytes: _,
-        ipc: _,
-        pid: _,
-        uts: _,
-        cgroup: _,
-        cgroup_parent: _,
-        last_words: _,
-    } = container;
     // An empty word clears the image's, as in `docker service create --entrypoint ''`.
-    let entrypoint = match entrypoint {
+    let entrypoint = match &container.entrypoint {
         Some(words) if words.is_empty() => vec![String::new()],
         words => words.clone().unwrap_or_default(),
     };
     let container_spec = wire::TaskContainer {
-        image: image.clone(),
-        labels: labels.clone(),
         command: entrypoint,
-        args: command.clone().unwrap_or_default(),
-        hostname: hostname.clone().unwrap_or_default(),
-        env: env.clone(),
-        dir: working_dir.clone().unwrap_or_default(),
-        user: user.clone().unwrap_or_default(),
-        groups: groups.clone(),
-        privileges: privileges_to_wire(
-            seccomp_profile.as_deref(),
-            *seccomp_unconfined,
-            *no_new_privileges,
-        ),
-        init: Some(*init),
-        stop_signal: stop_signal.clone().unwrap_or_default(),
-        tty: *tty,
-        open_stdin: *open_stdin,
-        read_only: *read_only,
-        mounts: mounts.iter().map(mount::to_wire).collect::<Result<_>>()?,
-        stop_grace_period: stop_timeout.map(|timeout| time::nanos(Some(timeout))),
-        healthcheck: healthcheck.as_ref().map(health::check_to_wire),
-        hosts: extra_hosts
+        args: container.command.clone().unwrap_or_default(),
+        privileges: privileges_to_wire(container),
+        init: Some(container.init),
+        mounts: container
+            .mounts
+            .iter()
+            .map(mount::to_wire)
+            .collect::<Result<_>>()?,
+        stop_grace_period: container
+            .stop_timeout
+            .map(|timeout| time::nanos(Some(timeout))),
+        hosts: container
+            .extra_hosts
             .iter()
             .map(|(name, address)| format!("{address} {name}"))
             .collect(),
-        dns_config: Some(wire::DnsConfig {
-            nameservers: dns.clone(),
-            search: dns_search.clone(),
-            options: dns_options.clone(),
-        }),
+        dns_config: Some(encode(container)),
         secrets: secrets
             .iter()
             .map(|file| wire::SecretReference {
@@ -155,68 +142,33 @@ pub(crate) fn body(spec: &TaskSpec) -> Result<wire::TaskSpec> {
                 ..Default::default()
             })
             .collect(),
-        sysctls: sysctls.clone(),
-        capability_add: cap_add.clone(),
-        capability_drop: cap_drop.clone(),
-        ulimits: ulimits.iter().map(create::ulimit_to_wire).collect(),
-        oom_score_adj: oom_score_adj.unwrap_or(0),
-        ..Default::default()
+        ..encode(container)
     };
     Ok(wire::TaskSpec {
         container_spec: Some(container_spec),
         resources: Some(wire::Resources {
-            limits: Some(amounts_to_wire(limits)),
+            limits: Some(encode(&container.resources)),
             // Docker has no reservation of processes.
             reservations: Some(wire::Amounts {
                 pids: 0,
-                ..amounts_to_wire(reservation)
+                ..encode(reservation)
             }),
             ..Default::default()
         }),
-        restart_policy: Some(restart_to_wire(*restart, *restart_pace)),
+        restart_policy: Some(restart_to_wire(container.restart, container.restart_pace)),
         placement: Some(wire::Placement {
             constraints: constraints.clone(),
             preferences: spread.iter().map(|over| preference(over)).collect(),
             max_replicas: *max_per_node,
-            platforms: platform.iter().map(|text| platform_to_wire(text)).collect(),
+            platforms: Vec::from_iter(container.platform.as_deref().map(platform_to_wire)),
             ..Default::default()
         }),
-        networks: attachments(network_mode, networks),
-        log_driver: (*log != LogConfig::default()).then(|| wire::LogDriver {
-            name: log.driver.clone(),
-            options: log.options.clone(),
-        }),
+        networks: attachments(&container.network_mode, &container.networks),
+        log_driver: (container.log != LogConfig::default()).then(|| encode(&container.log)),
         force_update: *force_update,
         runtime: "container".into(),
         ..Default::default()
     })
-}
-
-fn amounts_to_wire(amounts: &Resources) -> wire::Amounts {
-    let Resources {
-        memory_bytes,
-        nano_cpus,
-        pids,
-        // Not in the Docker API; `service_update` preserves them.
-        memory_swap_bytes: _,
-        memory_reservation_bytes: _,
-        cpu_shares: _,
-        cpu_quota_us: _,
-        cpu_period_us: _,
-        cpuset_cpus: _,
-        cpuset_mems: _,
-        memory_swappiness: _,
-        oom_kill_disable: _,
-        cpu_realtime_runtime_us: _,
-        cpu_realtime_period_us: _,
-        block_io: _,
-    } = *amounts;
-    wire::Amounts {
-        nano_cpus: resources::signed(nano_cpus),
-        memory_bytes: resources::signed(memory_bytes),
-        pids: pids.unwrap_or(0),
-        ..Default::default()
-    }
 }
 
 fn preference(over: &str) -> wire::Preference {
@@ -244,27 +196,7 @@ fn attachments(mode: &NetworkMode, networks: &[EndpointSpec]) -> Vec<wire::Attac
             ..Default::default()
         }];
     }
-    networks.iter().map(attachment).collect()
-}
-
-fn attachment(endpoint: &EndpointSpec) -> wire::Attachment {
-    let EndpointSpec {
-        network,
-        aliases,
-        // Not in the Docker API; `service_update` preserves them.
-        ipv4: _,
-        mac: _,
-        gateway_priority: _,
-        interface: _,
-        ipv6: _,
-        link_local: _,
-        links: _,
-    } = endpoint;
-    wire::Attachment {
-        target: network.clone(),
-        aliases: aliases.clone(),
-        ..Default::default()
-    }
+    networks.iter().map(encode).collect()
 }
 
 /// What a body asks for; what of it is not done is added to `warnings`.
@@ -294,10 +226,7 @@ pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<
     (container.restart, container.restart_pace) =
         restart_from_wire(restart_policy.as_ref(), warnings)?;
     if let Some(log) = log_driver {
-        container.log = LogConfig {
-            driver: log.name.clone(),
-            options: log.options.clone(),
-        };
+        container.log = decode(log)?;
     }
     let none = wire::Placement::default();
     let placement = placement.as_ref().unwrap_or(&none);
@@ -356,89 +285,34 @@ pub(crate) fn join(
                     "`Networks`: a task without a network is not supported",
                 ));
             }
-            network => container.networks.push(EndpointSpec {
-                network: network.into(),
-                aliases: place.aliases.clone(),
-                ..EndpointSpec::default()
-            }),
+            _ => container.networks.push(decode(place)?),
         }
     }
     Ok(())
 }
 
 fn container_spec(body: &wire::TaskContainer, warnings: &mut Vec<String>) -> Result<ContainerSpec> {
-    let wire::TaskContainer {
-        image,
-        labels,
-        command,
-        args,
-        hostname,
-        env,
-        dir,
-        user,
-        groups,
-        privileges,
-        init,
-        stop_signal,
-        tty,
-        open_stdin,
-        read_only,
-        mounts,
-        stop_grace_period,
-        healthcheck,
-        hosts: host_lines,
-        dns_config,
-        sysctls,
-        capability_add,
-        capability_drop,
-        ulimits,
-        oom_score_adj,
-        other,
-        // Converted by `spec`.
-        secrets: _,
-        configs: _,
-    } = body;
-    unsupported::check(Section::TaskContainer, other, warnings)?;
+    unsupported::check(Section::TaskContainer, &body.other, warnings)?;
     let some = |words: &Vec<String>| (!words.is_empty()).then(|| words.clone());
-    let dns = dns_config.clone().unwrap_or_default();
+    let mounts = body
+        .mounts
+        .iter()
+        .map(|mount| mount::from_wire(mount, warnings));
     let mut spec = ContainerSpec {
-        image: image.clone(),
-        entrypoint: some(command).map(create::entrypoint),
-        command: some(args),
-        env: env.clone(),
-        working_dir: resources::text(dir),
-        user: resources::text(user),
-        groups: groups.clone(),
-        hostname: resources::text(hostname),
-        labels: labels.clone(),
-        tty: *tty,
-        open_stdin: *open_stdin,
-        stop_signal: resources::text(stop_signal),
-        stop_timeout: stop_grace_period.map(grace).transpose()?,
-        healthcheck: healthcheck
-            .as_ref()
-            .map(health::check_from_wire)
-            .transpose()?,
-        mounts: mounts
-            .iter()
-            .map(|mount| mount::from_wire(mount, warnings))
-            .collect::<Result<_>>()?,
-        dns: dns.nameservers,
-        dns_search: dns.search,
-        dns_options: dns.options,
-        read_only: *read_only,
-        init: init.unwrap_or(false),
-        cap_add: capability_add.clone(),
-        cap_drop: capability_drop.clone(),
-        ulimits: ulimits.iter().map(create::ulimit_from_wire).collect(),
-        sysctls: sysctls.clone(),
-        oom_score_adj: (*oom_score_adj != 0).then_some(*oom_score_adj),
-        ..ContainerSpec::default()
+        entrypoint: some(&body.command).map(create::entrypoint),
+        command: some(&body.args),
+        stop_timeout: body.stop_grace_period.map(grace).transpose()?,
+        mounts: mounts.collect::<Result<_>>()?,
+        init: body.init.unwrap_or(false),
+        ..decode(body)?
     };
-    for line in host_lines {
+    if let Some(dns) = &body.dns_config {
+        spec.read(dns)?;
+    }
+    for line in &body.hosts {
         spec.extra_hosts.extend(hosts(line)?);
     }
-    if let Some(privileges) = privileges {
+    if let Some(privileges) = &body.privileges {
         privileges_from_wire(privileges, &mut spec, warnings)?;
     }
     Ok(spec)
@@ -465,14 +339,11 @@ fn hosts(line: &str) -> Result<Vec<(String, String)>> {
     }
 }
 
-fn privileges_to_wire(
-    profile: Option<&str>,
-    unconfined: bool,
-    no_new_privileges: bool,
-) -> Option<wire::Privileges> {
-    let seccomp = match profile {
+fn privileges_to_wire(spec: &ContainerSpec) -> Option<wire::Privileges> {
+    let no_new_privileges = spec.no_new_privileges;
+    let seccomp = match &spec.seccomp_profile {
         Some(profile) => Some(("custom", STANDARD.encode(profile))),
-        None if unconfined => Some(("unconfined", String::new())),
+        None if spec.seccomp_unconfined => Some(("unconfined", String::new())),
         None => None,
     };
     (seccomp.is_some() || no_new_privileges).then(|| wire::Privileges {
@@ -577,13 +448,10 @@ fn amounts(
     let mut read = |member: &'static str, amounts: &Option<wire::Amounts>| -> Result<Resources> {
         let amounts = amounts.clone().unwrap_or_default();
         unsupported::check(Section::Other(member), &amounts.other, warnings)?;
-        let amount = |name: &str, value| resources::unsigned_at(&format!("{member}.{name}"), value);
-        Ok(Resources {
-            nano_cpus: amount("NanoCPUs", amounts.nano_cpus)?,
-            memory_bytes: amount("MemoryBytes", amounts.memory_bytes)?,
-            pids: (amounts.pids != 0).then_some(amounts.pids),
-            ..Resources::default()
-        })
+        // Checked here, so that the error names the section.
+        unsigned(format!("{member}.NanoCPUs"), amounts.nano_cpus)?;
+        unsigned(format!("{member}.MemoryBytes"), amounts.memory_bytes)?;
+        decode(&amounts)
     };
     Ok((
         read("Limits", &wish.limits)?,

@@ -62,12 +62,6 @@ const CONFIG: &[Row] = &[
 /// Members of `HostConfig.Mounts[]` beside those that are read.
 const MOUNT: &[Row] = &[Row("ClusterOptions", Then::Refuse, &[], "")];
 
-/// Members of `BindOptions`.
-const BIND: &[Row] = &[];
-
-/// Members of the body of a network's create.
-const NETWORK: &[Row] = &[];
-
 /// Members of the body of an exec's create.
 const EXEC: &[Row] = &[
     // The Python client repeats the address here.
@@ -96,9 +90,6 @@ const PRIVILEGES: &[Row] = &[
     Row("SELinuxContext", Then::Refuse, &[r#"{"Disable":true}"#], ""),
 ];
 
-/// Members where nothing is known beside what is read.
-const NOTHING_MORE: &[Row] = &[];
-
 /// Where a member was found.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Section {
@@ -125,31 +116,19 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    fn rows(self) -> &'static [Row] {
+    /// Its known members, and what precedes their names in messages.
+    fn describe(self) -> (&'static [Row], &'static str) {
         match self {
-            Self::HostConfig => HOST_CONFIG,
-            Self::Config => CONFIG,
-            Self::Mount => MOUNT,
-            Self::Bind => BIND,
-            Self::Network => NETWORK,
-            Self::Exec => EXEC,
-            Self::Task => TASK,
-            Self::TaskContainer => TASK_CONTAINER,
-            Self::Privileges => PRIVILEGES,
-            Self::Other(_) => NOTHING_MORE,
-        }
-    }
-
-    fn name(self, member: &str) -> String {
-        match self {
-            Self::HostConfig => format!("HostConfig.{member}"),
-            Self::Config | Self::Network | Self::Exec => member.into(),
-            Self::Mount => format!("HostConfig.Mounts.{member}"),
-            Self::Bind => format!("HostConfig.Mounts.BindOptions.{member}"),
-            Self::Task => format!("TaskTemplate.{member}"),
-            Self::TaskContainer => format!("ContainerSpec.{member}"),
-            Self::Privileges => format!("ContainerSpec.Privileges.{member}"),
-            Self::Other(place) => format!("{place}.{member}"),
+            Self::HostConfig => (HOST_CONFIG, "HostConfig"),
+            Self::Config => (CONFIG, ""),
+            Self::Mount => (MOUNT, "HostConfig.Mounts"),
+            Self::Bind => (&[], "HostConfig.Mounts.BindOptions"),
+            Self::Network => (&[], ""),
+            Self::Exec => (EXEC, ""),
+            Self::Task => (TASK, "TaskTemplate"),
+            Self::TaskContainer => (TASK_CONTAINER, "ContainerSpec"),
+            Self::Privileges => (PRIVILEGES, "ContainerSpec.Privileges"),
+            Self::Other(name) => (&[], name),
         }
     }
 }
@@ -160,17 +139,16 @@ pub(crate) fn check(
     members: &BTreeMap<String, Value>,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
+    let (rows, prefix) = place.describe();
+    let dot = if prefix.is_empty() { "" } else { "." };
     for (member, value) in members {
-        let row = place
-            .rows()
-            .iter()
-            .find(|row| row.0.eq_ignore_ascii_case(member));
+        let row = rows.iter().find(|row| row.0.eq_ignore_ascii_case(member));
         // An empty list of masked paths unmasks everything: only its absence is neutral.
         let empty_means_much = matches!(member.as_str(), "MaskedPaths" | "ReadonlyPaths");
         if value.is_null() || (is_neutral(value) && !empty_means_much) {
             continue;
         }
-        let shown = place.name(&printable(member));
+        let shown = format!("{prefix}{dot}{}", printable(member));
         match row {
             Some(Row(_, Then::Nothing, ..)) => {}
             Some(Row(_, _, neutral, _)) if neutral.contains(&value.to_string().as_str()) => {}

@@ -10,7 +10,8 @@ use orc_host::container::Resources;
 use orc_host::image_build::{BuildSpec, ContextSource, DockerfileSource};
 use serde::de::DeserializeOwned;
 
-use crate::convert::create::{extra_host, ulimit_from_wire};
+use crate::convert::create::extra_host;
+use crate::convert::mapping::decode;
 use crate::server::query::Query;
 use crate::wire::host_config::Ulimit;
 
@@ -42,11 +43,7 @@ pub(crate) fn from_query(query: &Query) -> Result<BuildSpec> {
             .map(|line| extra_host(line))
             .collect::<Result<_>>()?,
         shm_bytes: query.number("shmsize")?.filter(|bytes| *bytes > 0),
-        ulimits: json::<Option<Vec<Ulimit>>>(query, "ulimits")?
-            .unwrap_or_default()
-            .iter()
-            .map(ulimit_from_wire)
-            .collect(),
+        ulimits: decode(&json::<Option<Vec<Ulimit>>>(query, "ulimits")?.unwrap_or_default())?,
         resources: resources(query)?,
         network,
         ..BuildSpec::default()

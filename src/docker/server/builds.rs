@@ -7,13 +7,12 @@ use futures_util::{StreamExt, stream};
 use orc_base::{Error, Result};
 use orc_host::image_build::{BuildEvent, BuildRequest, BuildSpec, ContextSource};
 use orc_host::stream::Stream;
-use serde::Serialize;
 
 use crate::convert::build_log::Log;
 use crate::convert::{build, path};
 use crate::server::build_query;
 use crate::server::call::Call;
-use crate::server::reply::{self, Reply};
+use crate::server::reply::{self, Reply, line};
 use crate::wire::build::BUILD;
 
 /// The longest line that says what to build: secrets are in it.
@@ -73,12 +72,6 @@ fn uses_archive(spec: &BuildSpec) -> bool {
 
 fn lines(events: Stream<BuildEvent>) -> Stream<Bytes> {
     Box::pin(events.map(|event| line(&build::line(event), b"\n")))
-}
-
-pub(crate) fn line(value: &impl Serialize, end: &[u8]) -> Result<Bytes> {
-    let mut line = serde_json::to_vec(value)?;
-    line.extend_from_slice(end);
-    Ok(line.into())
 }
 
 /// Reads up to the first line feed; the rest comes as it comes.

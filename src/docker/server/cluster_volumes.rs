@@ -4,9 +4,8 @@ use futures_util::StreamExt;
 use hyper::StatusCode;
 use orc_base::Result;
 
-use crate::server::builds::line;
 use crate::server::call::Call;
-use crate::server::reply::{self, Reply};
+use crate::server::reply::{self, Reply, line};
 
 /// `GET /orc/v1/cluster/volumes`
 pub(crate) async fn list(call: Call) -> Result<Reply> {

@@ -299,7 +299,5 @@ fn waited_line(exit: Result<Exit>, extended: bool) -> Result<Bytes> {
             ..Default::default()
         },
     };
-    let mut line = serde_json::to_vec(&reply)?;
-    line.push(b'\n');
-    Ok(line.into())
+    reply::line(&reply, b"\n")
 }

@@ -67,10 +67,7 @@ impl Wanted {
         let fits = self
             .dangling
             .is_none_or(|dangling| dangling == found.tags.is_empty())
-            && self
-                .labels
-                .iter()
-                .all(|label| filter::labelled(&found.config.labels, label))
+            && filter::has_labels(&found.config.labels, &self.labels)
             && older(self.before)
             && older(self.until)
             && self.since.is_none_or(|time| found.created > Some(time));

@@ -103,10 +103,7 @@ impl Wanted {
             && filter::any(&self.drivers, |driver| driver == spec.driver)
             && filter::any(&self.scopes, |scope| scope == network::scope(network))
             && filter::any(&self.types, |wanted| wanted == kind)
-            && self
-                .labels
-                .iter()
-                .all(|label| filter::labelled(&spec.labels, label))
+            && filter::has_labels(&spec.labels, &self.labels)
     }
 }
 

@@ -60,10 +60,7 @@ impl Wanted {
             && filter::any(&self.ids, |id| node.id.starts_with(id))
             && filter::any(&self.names, |name| node.name.starts_with(name))
             && filter::any(&self.roles, |wanted| wanted == role)
-            && self
-                .labels
-                .iter()
-                .all(|label| filter::labelled(&node.spec.labels, label))
+            && filter::has_labels(&node.spec.labels, &self.labels)
     }
 }
 

@@ -82,12 +82,8 @@ pub(crate) async fn pull_artifact(call: Call) -> Result<Reply> {
 /// `POST /orc/registry`: a registry that lives as long as this connection. Lines say where it listens
 /// and what it answers.
 pub(crate) async fn serve(mut call: Call) -> Result<Reply> {
-    let spec = registry::serve(call.json().await?);
+    let spec = call.json().await?;
     let events = call.host.serve_registry(&spec).await?;
-    let lines = events.map(|event| {
-        let mut line = serde_json::to_vec(&event?)?;
-        line.push(b'\n');
-        Ok(line.into())
-    });
+    let lines = events.map(|event| reply::line(&event?, b"\n"));
     Ok(reply::stream("application/json", Box::pin(lines)))
 }

@@ -25,6 +25,13 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Result<Reply> 
     Ok(with_type(status, "application/json", body::whole(bytes)))
 }
 
+/// One line of a JSON stream, terminated by `end`.
+pub(crate) fn line(value: &impl Serialize, end: &[u8]) -> Result<Bytes> {
+    let mut line = serde_json::to_vec(value)?;
+    line.extend_from_slice(end);
+    Ok(line.into())
+}
+
 /// 200 and JSON.
 pub(crate) fn ok(value: &impl Serialize) -> Result<Reply> {
     json(StatusCode::OK, value)

@@ -107,10 +107,7 @@ impl Wanted {
         filter::any(&self.ids, |id| service.id.starts_with(id))
             && filter::any(&self.names, |name| service.spec.name.starts_with(name))
             && filter::any(&self.modes, |wanted| wanted == mode)
-            && self
-                .labels
-                .iter()
-                .all(|label| filter::labelled(&service.spec.labels, label))
+            && filter::has_labels(&service.spec.labels, &self.labels)
     }
 }
 

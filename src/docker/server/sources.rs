@@ -71,10 +71,7 @@ impl Wanted {
         filter::any(&self.ids, |id| source.id.starts_with(id))
             && filter::any(&self.begun, |name| spec.name.starts_with(name))
             && filter::any(&self.names, |name| spec.name == name)
-            && self
-                .labels
-                .iter()
-                .all(|label| filter::labelled(&spec.labels, label))
+            && filter::has_labels(&spec.labels, &self.labels)
     }
 }
 

@@ -12,7 +12,7 @@ use orc_host::stats::Stats;
 
 use crate::convert::stats;
 use crate::server::call::Call;
-use crate::server::reply::{self, Reply};
+use crate::server::reply::{self, Reply, line};
 
 /// Between two looks, as Docker has it.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -86,16 +86,10 @@ fn lines(watch: Watch) -> orc_host::stream::Stream<Bytes> {
                     let told =
                         stats::to_wire(&watch.container, now.as_ref(), watch.before.as_ref());
                     watch.before = now;
-                    line(&told)
+                    line(&told, b"\n")
                 }
             };
             Some((line, (watch, true)))
         },
     ))
-}
-
-fn line(stats: &crate::wire::stats::Stats) -> Result<Bytes> {
-    let mut line = serde_json::to_vec(stats)?;
-    line.push(b'\n');
-    Ok(line.into())
 }

@@ -7,9 +7,8 @@ use futures_util::StreamExt;
 use hyper::StatusCode;
 use orc_base::{Error, Result};
 
-use crate::server::builds::line;
 use crate::server::call::Call;
-use crate::server::reply::{self, Reply};
+use crate::server::reply::{self, Reply, line};
 use crate::storage::{MAX_HISTORY_BYTES, Storage};
 
 fn storage(call: &Call) -> Result<Arc<dyn Storage>> {

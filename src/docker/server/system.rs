@@ -61,18 +61,10 @@ pub(crate) async fn events(call: Call) -> Result<Reply> {
         filter::events(call.query.filters()?, moment("since")?, moment("until")?)?;
     let events = call.host.events(wanted).await?;
     let lines = events.filter_map(move |event| {
-        let line = match event {
+        std::future::ready(match event {
             Ok(event) if !further.matches(&event) => None,
-            Ok(event) => Some(serde_json::to_vec(&event::to_wire(&event)).map_err(Error::from)),
-            Err(error) => Some(Err(error)),
-        };
-        let line = line.map(|line| {
-            line.map(|mut line| {
-                line.push(b'\n');
-                line.into()
-            })
-        });
-        std::future::ready(line)
+            event => Some(event.and_then(|event| reply::line(&event::to_wire(&event), b"\n"))),
+        })
     });
     Ok(reply::stream("application/json", Box::pin(lines)))
 }

@@ -111,10 +111,7 @@ impl Wanted {
                 // Docker's name of a task, and the cluster's.
                 format!("{name}.{}", task.slot).starts_with(wanted) || task.name.starts_with(wanted)
             })
-            && self
-                .labels
-                .iter()
-                .all(|label| filter::labelled(labels, label))
+            && filter::has_labels(labels, &self.labels)
     }
 }
 

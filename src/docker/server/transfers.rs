@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use orc_base::{Error, Result};
@@ -14,8 +13,7 @@ use orc_spec::reference::familiar;
 use crate::convert::image::auth_from_header;
 use crate::convert::progress::{self, Style};
 use crate::server::call::Call;
-use crate::server::reply::{self, Reply};
-use crate::wire::message::Message;
+use crate::server::reply::{self, Reply, line};
 
 /// `POST /images/create`
 pub(crate) async fn create(call: Call) -> Result<Reply> {
@@ -219,19 +217,13 @@ async fn lines_for(extended: bool, mut progress: Stream<Progress>, style: Style)
             Ok(progress) => progress::to_wire(&progress, style),
             Err(error) => progress::failure(&error),
         };
-        line(&match extended {
+        let message = match extended {
             true => message,
             false => progress::plain(message),
-        })
+        };
+        line(&message, b"\r\n")
     });
     Ok(reply::stream("application/json", Box::pin(lines)))
-}
-
-/// A line ends with both, as Docker's do.
-fn line(message: &Message) -> Result<Bytes> {
-    let mut line = serde_json::to_vec(message)?;
-    line.extend_from_slice(b"\r\n");
-    Ok(line.into())
 }
 
 #[cfg(test)]

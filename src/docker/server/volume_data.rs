@@ -7,9 +7,8 @@ use hyper::StatusCode;
 use orc_base::{Error, Result};
 use orc_host::volume::VolumeData;
 
-use crate::server::builds::line;
 use crate::server::call::Call;
-use crate::server::reply::{self, Reply};
+use crate::server::reply::{self, Reply, line};
 
 const BINARY: &str = "application/octet-stream";
 

@@ -56,10 +56,7 @@ impl Wanted {
     fn matches(&self, volume: &Volume) -> bool {
         self.names.matches(&volume.name)
             && (self.drivers.is_empty() || self.drivers.contains(&volume.driver))
-            && self
-                .labels
-                .iter()
-                .all(|label| filter::labelled(&volume.labels, label))
+            && filter::has_labels(&volume.labels, &self.labels)
     }
 }
 

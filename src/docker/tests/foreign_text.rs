@@ -8,7 +8,7 @@ use tokio_util::codec::Decoder;
 
 use crate::convert::filter::{self, Filters};
 use crate::convert::image::auth_from_header;
-use crate::convert::mount::{bind_from_text, tmpfs_from_text};
+use crate::convert::mount::bind_from_text;
 use crate::convert::{create, path, time};
 use crate::server::query::Query;
 use crate::server::route::{find, split_version};
@@ -45,7 +45,7 @@ proptest! {
         let _ = time::moment("t", &text, Default::default());
         let _ = auth_from_header(&text);
         let _ = bind_from_text(&text, &mut Vec::new());
-        let _ = tmpfs_from_text("/t", &text);
+        let _ = orc_spec::mount::tmpfs("/t", &text);
         let _ = glob::matches(&text, &other);
         let _ = NameFilter::new(&[&text]).map(|filter| filter.matches(&other));
         let _ = split_version(&text);

@@ -1,6 +1,4 @@
-//! Logins, and what is orc's own: tags of a repository, and the registry that serves images.
-
-use std::net::SocketAddr;
+//! Logins, and what is orc's own: the tags of a repository.
 
 use serde::{Deserialize, Serialize};
 
@@ -70,25 +68,4 @@ wire! {
     Stored {
         digest: String,
     }
-}
-
-/// The body of `POST /orc/registry`.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub(crate) struct Serve {
-    pub(crate) listen: SocketAddr,
-    #[serde(default)]
-    pub(crate) writable: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) tls: Option<ServeTls>,
-}
-
-/// Texts of certificates and keys.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub(crate) struct ServeTls {
-    pub(crate) certificate: String,
-    pub(crate) key: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) client_authorities: Option<String>,
 }

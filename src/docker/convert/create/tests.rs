@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use orc_host::block_io::{BlockIo, DeviceRate, DeviceWeight};
 use orc_host::container::{
     Content, FileSource, GivenFile, Mount, NamespaceMode, Resources, RestartTiming, Submounts,
-    VolumesFrom,
+    Ulimit, VolumesFrom,
 };
 use orc_host::image::Healthcheck;
 use serde_json::json;
