@@ -15,7 +15,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::kubeconfig;
 use crate::node::{self, Nodes, Power};
-use crate::record::Shelf;
+use crate::record::{Record, Shelf};
 use crate::target::{self, Target};
 
 /// Variables of this machine's user that would lead programs away from the machine of the lab.
@@ -61,8 +61,8 @@ impl NodeCommand {
         let nodes = Nodes::open(record, &shelf.places(&record.name))?;
         let monitor = match nodes.look(node).await? {
             Power::On(monitor) => monitor,
-            Power::Off => return Err(asleep(name, "off", "start")),
-            Power::Paused(_) => return Err(asleep(name, "paused", "unpause")),
+            Power::Off => return Err(asleep(record, name, "off", "start")),
+            Power::Paused(_) => return Err(asleep(record, name, "paused", "unpause")),
         };
         let mut command = command(words);
         for name in FOREIGN {
@@ -106,9 +106,10 @@ impl Running {
     }
 }
 
-fn asleep(name: &str, state: &str, verb: &str) -> Error {
+fn asleep(lab: &Record, name: &str, state: &str, verb: &str) -> Error {
+    let lab = target::prefix(lab.name.as_str());
     Error::conflict(format!(
-        "node `{name}` is {state}: run `orc lab {verb} {name}` first"
+        "node `{name}` is {state}: run `orc lab {verb} {lab}{name}` first"
     ))
 }
 

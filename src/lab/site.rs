@@ -155,8 +155,9 @@ impl Site {
         match self.nodes.look(node).await? {
             Power::Off if paused => {
                 return Err(Error::conflict(format!(
-                    "cannot pause node `{0}` because it is off: start it with `orc lab start {0}`",
-                    node.name
+                    "cannot pause node `{0}` because it is off: start it with `orc lab start {1}{0}`",
+                    node.name,
+                    crate::target::prefix(self.record.name.as_str())
                 )));
             }
             Power::Off => return Ok(false),

@@ -45,6 +45,15 @@ impl Target {
     }
 }
 
+/// What precedes a node's name in a command: `LAB/`, or nothing for the default lab.
+pub fn prefix(lab: &str) -> String {
+    if lab == DEFAULT {
+        String::new()
+    } else {
+        format!("{lab}/")
+    }
+}
+
 /// The lab of that name; without a name the only one, or [`DEFAULT`].
 pub fn lab<'r>(labs: &'r [Record], name: Option<&str>) -> Result<&'r Record> {
     let named = |name: &str| labs.iter().find(|lab| lab.name.as_str() == name);
@@ -119,5 +128,11 @@ mod tests {
                 .contains("available labs: a")
         );
         assert!(found(&["a", "b"], None).unwrap_err().contains("a/n1"));
+    }
+
+    #[test]
+    fn hints_name_other_labs() {
+        assert_eq!(prefix(DEFAULT), "");
+        assert_eq!(prefix("shop"), "shop/");
     }
 }
