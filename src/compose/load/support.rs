@@ -566,16 +566,14 @@ fn sources(report: &mut Report, tree: &Node, files: &dyn Files) {
                     continue;
                 };
                 let path = file.text().unwrap_or_default();
-                if files.look(Path::new(path)) != Found::File {
-                    let section = Trail::ROOT.key(section);
-                    let trail = section.key(name);
-                    report.add(
-                        Severity::Missing,
-                        file,
-                        &trail.key("file"),
-                        &format!("file {path} does not exist"),
-                    );
-                }
+                let problem = match files.look(Path::new(path)) {
+                    Found::File => continue,
+                    Found::Directory => format!("{path} is a directory: specify a file"),
+                    Found::Nothing => format!("file {path} does not exist"),
+                };
+                let section = Trail::ROOT.key(section);
+                let trail = section.key(name);
+                report.add(Severity::Missing, file, &trail.key("file"), &problem);
             }
         }
     }

@@ -263,6 +263,10 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
             "services:\n  a: {image: x, configs: [c]}\nconfigs: {c: {file: ./gone}}\n",
             "compose.yaml:3:21: configs.c.file: file /home/demo/gone does not exist",
         ),
+        (
+            "services:\n  a: {image: x, secrets: [s]}\nsecrets: {s: {file: .}}\n",
+            "secrets.s.file: /home/demo is a directory: specify a file",
+        ),
     ] {
         let error = plan_of(&host, &project(text), &up())
             .await
