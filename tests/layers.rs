@@ -34,7 +34,13 @@ const LAYERS: &[(&str, &[&str])] = &[
             "base", "host", "net", "engine", "docker", "store", "kube", "cluster",
         ],
     ),
-    ("ui", &["base", "compose", "host"]),
+    ("ui", &["base", "compose", "host", "spec"]),
+    (
+        "client",
+        &[
+            "base", "build", "compose", "docker", "engine", "host", "image", "linux", "spec", "ui",
+        ],
+    ),
     (
         "lab",
         &[
@@ -50,7 +56,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "project",
         &[
-            "apply", "base", "build", "cluster", "kube", "spec", "compose", "docker", "engine",
+            "apply", "base", "build", "client", "cluster", "kube", "spec", "compose", "docker", "engine",
             "host", "image", "ui",
         ],
     ),

@@ -11,6 +11,7 @@ pub mod connect;
 pub mod deletion;
 pub mod files;
 pub mod kubeconfig;
+pub mod kubeconfig_file;
 pub mod manifest;
 pub mod prune;
 mod readiness;

@@ -1,45 +1,37 @@
-//! `build`: what was typed as a build, its progress, and what becomes of the image.
+//! `build`: turns the flags into a build request, runs it and exports the result.
 
-pub(crate) mod base_images;
-pub(crate) mod context;
 pub(crate) mod options;
-pub(crate) mod output;
-pub(crate) mod upload;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use futures_util::StreamExt;
-use orc_base::{Context, Error, Result, fs, units};
-use orc_host::Host;
+use orc_base::{Context, Error, Result, units};
+use orc_client::build::context::{self, BuildInput};
+use orc_client::build::secrets::{agent, secret};
+use orc_client::build::{output, progress};
+use orc_client::exit::{OK, Outcome};
+use orc_client::input;
 use orc_host::container::Resources;
-use orc_host::image_build::{
-    BuildEvent, BuildRequest, BuildSpec, ContextSource, DockerfileSource, MAX_SECRET, Secret,
-    SshAgent,
-};
-
-use crate::cli::build::context::{Material, identified, material, open_directory};
-use crate::cli::build::options::Build;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::parse::build::{self as parse, Output, SecretFrom};
-use crate::cli::parse::mount::absolute;
-use crate::cli::parse::{env, limits, network};
-use crate::cli::session::Session;
-use orc_ui::build::Display;
+use orc_host::image_build::{BuildRequest, BuildSpec, ContextSource, DockerfileSource};
+use orc_spec::flags::build::{self as parse, Output};
+use orc_spec::flags::{env, limits, network};
 use orc_ui::out;
-use orc_ui::progress::{Mode, TICK};
+use orc_ui::progress::Mode;
+
+use crate::cli::build::options::Build;
+use crate::cli::session::Session;
 
 impl Build {
     /// Builds, prints the id when `quiet`, and does what the outputs ask for.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let directory = std::env::current_dir().context(|| "get the working directory")?;
-        self.refuse()?;
+        let directory = input::current_dir()?;
+        self.validate()?;
         let outputs = self.outputs(&directory)?;
-        let Material {
+        let BuildInput {
             context,
             dockerfile,
             archive,
-        } = material(
+        } = context::resolve(
             &self.context,
             self.file.as_deref(),
             &directory,
@@ -60,7 +52,7 @@ impl Build {
         } else {
             self.progress
         };
-        let built = build(&*host, BuildRequest { spec, archive }, mode).await?;
+        let built = progress::build(&*host, BuildRequest { spec, archive }, mode).await?;
         let Some(image) = built.image else {
             return Ok(checked(check, built.warnings));
         };
@@ -71,7 +63,7 @@ impl Build {
             write(path, &metadata(&image, &tags))?;
         }
         for output in &outputs {
-            output::carry_out(&*host, output, &image, &tags, mode).await?;
+            output::export(&*host, output, &image, &tags, mode).await?;
         }
         if outputs.iter().any(is_files) && !outputs.iter().any(is_image) && tags.is_empty() {
             // Only its files were wanted. Somebody may have named or used it meanwhile.
@@ -87,7 +79,7 @@ impl Build {
         Ok(OK)
     }
 
-    fn refuse(&self) -> Result<()> {
+    fn validate(&self) -> Result<()> {
         match self.call.as_deref() {
             None | Some("build" | "check" | "lint") => {}
             Some(other) => {
@@ -162,7 +154,7 @@ impl Build {
         let bytes = |text: &Option<String>| text.as_deref().map(units::parse_bytes).transpose();
         let contexts = self.build_context.iter().map(|text| {
             let (name, source) = parse::context(text, directory)?;
-            Ok((name, seen(source)?))
+            Ok((name, context::identify(source)?))
         });
         Ok(BuildSpec {
             contexts: contexts.collect::<Result<_>>()?,
@@ -170,7 +162,7 @@ impl Build {
             dockerfile,
             target: self.target.clone().filter(|target| !target.is_empty()),
             tags: self.tag.clone(),
-            args: arguments(&self.build_arg)?,
+            args: input::build_args(&self.build_arg)?,
             labels: env::pairs("label", &self.label)?,
             platform: self.platform.first().cloned(),
             pull: self.pull,
@@ -254,130 +246,6 @@ fn checked(check: bool, warnings: usize) -> u8 {
     }
 }
 
-/// A directory is seen to be there, and which it is.
-fn seen(source: ContextSource) -> Result<ContextSource> {
-    match source {
-        ContextSource::Directory { path, .. } => identified(open_directory(&path)?),
-        other => Ok(other),
-    }
-}
-
-/// `NAME=value`, or `NAME` with the value it has here; without one it is not set.
-fn arguments(texts: &[String]) -> Result<BTreeMap<String, String>> {
-    let here = |name: &str| std::env::var(name).ok();
-    let mut arguments = BTreeMap::new();
-    for text in texts {
-        let variable = env::variable(text, &here)?;
-        if let Some((name, value)) = variable.split_once('=') {
-            arguments.insert(name.into(), value.into());
-        }
-    }
-    Ok(arguments)
-}
-
-fn secret(text: &str, directory: &Path) -> Result<Secret> {
-    let (id, from) = parse::secret(text, directory)?;
-    let file =
-        |path: &Path| fs::read_limited(path, MAX_SECRET as u64).context(|| format!("secret {id}"));
-    let value = match &from {
-        SecretFrom::File(path) => file(path)?,
-        SecretFrom::Variable(name) => variable(&id, name)?,
-        SecretFrom::Either(name) => match std::env::var_os(name) {
-            Some(_) => variable(&id, name)?,
-            None => file(&absolute(name, directory))?,
-        },
-    };
-    Ok(Secret { id, value })
-}
-
-fn variable(id: &str, name: &str) -> Result<Vec<u8>> {
-    use std::os::unix::ffi::OsStringExt;
-    let value = std::env::var_os(name).ok_or_else(|| {
-        Error::not_found(format!(
-            "secret {id}: environment variable `{name}` is not set"
-        ))
-    })?;
-    let value = value.into_vec();
-    match value.len() <= MAX_SECRET {
-        true => Ok(value),
-        false => Err(Error::exhausted(format!(
-            "secret {id} is too large: {} bytes, the limit is {MAX_SECRET}",
-            value.len()
-        ))),
-    }
-}
-
-fn agent(text: &str, directory: &Path) -> Result<SshAgent> {
-    let (id, socket) = parse::ssh(text, directory)?;
-    let socket = match socket {
-        Some(socket) => socket,
-        None => std::env::var_os("SSH_AUTH_SOCK")
-            .filter(|socket| !socket.is_empty())
-            .map(PathBuf::from)
-            .ok_or_else(|| {
-                Error::not_found(format!(
-                    "`--ssh {text}`: no ssh-agent found (SSH_AUTH_SOCK is not set)"
-                ))
-            })?,
-    };
-    let found = socket
-        .metadata()
-        .context(|| format!("`--ssh {text}`: {}", socket.display()))?;
-    use std::os::unix::fs::FileTypeExt;
-    match found.file_type().is_socket() {
-        true => Ok(SshAgent { id, socket }),
-        false => Err(Error::unsupported(format!(
-            "`--ssh {text}`: {} is not an SSH agent socket: add the key to an ssh-agent and pass its socket",
-            socket.display()
-        ))),
-    }
-}
-
-/// What came of a build.
-pub(crate) struct Built {
-    /// The image; none after a check.
-    pub(crate) image: Option<String>,
-    /// How many warnings there were.
-    pub(crate) warnings: usize,
-}
-
-/// Builds and shows the progress.
-pub(crate) async fn build(host: &dyn Host, request: BuildRequest, mode: Mode) -> Result<Built> {
-    let mut display = Display::new(mode);
-    let mut built = Built {
-        image: None,
-        warnings: 0,
-    };
-    let mut events = host.build_image(request).await?;
-    let mut clock = tokio::time::interval(TICK);
-    loop {
-        let event = tokio::select! {
-            event = events.next() => event,
-            _ = clock.tick() => {
-                display.tick();
-                continue;
-            }
-        };
-        match event {
-            None => break,
-            Some(Ok(event)) => {
-                display.event(&event);
-                match event {
-                    BuildEvent::Built { image } => built.image = Some(image),
-                    BuildEvent::Warning(_) => built.warnings += 1,
-                    _ => {}
-                }
-            }
-            Some(Err(error)) => {
-                display.fail(&error);
-                return Err(error);
-            }
-        }
-    }
-    display.finish();
-    Ok(built)
-}
-
 fn metadata(image: &str, tags: &[String]) -> String {
     let facts = serde_json::json!({
         "containerimage.config.digest": image,
@@ -389,21 +257,4 @@ fn metadata(image: &str, tags: &[String]) -> String {
 
 fn write(path: &str, text: &str) -> Result<()> {
     std::fs::write(path, text).context(|| format!("write {path}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn secrets_are_read_here() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("key"), b"value").unwrap();
-        let read = secret("id=k,src=key", dir.path()).unwrap();
-        assert_eq!((read.id.as_str(), &read.value[..]), ("k", &b"value"[..]));
-        assert!(secret("id=k,env=ORC_TEST_SURELY_NOT_SET", dir.path()).is_err());
-        std::fs::write(dir.path().join("large"), vec![0; MAX_SECRET + 1]).unwrap();
-        let error = secret("id=k,src=large", dir.path()).unwrap_err();
-        assert!(error.to_string().contains("secret k"), "{error}");
-    }
 }

@@ -4,7 +4,9 @@ use std::ffi::OsString;
 
 use clap::{ArgAction, CommandFactory, Parser, Subcommand};
 use orc_base::Context;
+use orc_client::exit::Outcome;
 use orc_host::swarm::SourceKind;
+use orc_ui::{error, out};
 
 use crate::cli::apply::command::Apply;
 use crate::cli::apply::delete::Delete;
@@ -12,10 +14,9 @@ use crate::cli::build::options;
 use crate::cli::completion::{Completion, Man};
 use crate::cli::compose::command::{Compose, ShortDown, ShortPlan, ShortUp};
 use crate::cli::container::{
-    commit, cp, exec, lifecycle, logs, look, ps, run, start, stats, update,
+    commit, cp, exec, lifecycle, logs, ps, run, start, stats, status, update,
 };
 use crate::cli::endpoint::DaemonEndpoint;
-use crate::cli::failure::Outcome;
 use crate::cli::image::{images, login, registry, transfer};
 use crate::cli::kube::command::Kube;
 use crate::cli::service::command::Service;
@@ -26,7 +27,6 @@ use crate::cli::swarm::{self, nodes, why};
 use crate::cli::system::daemon::Daemon;
 use crate::cli::system::{self, doctor};
 use crate::cli::{groups, help, inspect, lab, networks, usage, volumes};
-use orc_ui::{error, out};
 
 /// A container engine with built-in Compose, Swarm and Kubernetes
 #[derive(Debug, Parser)]
@@ -74,7 +74,7 @@ enum Command {
     /// Stop running containers
     Stop(lifecycle::Stop),
     /// Restart containers
-    Restart(lifecycle::Restart),
+    Restart(lifecycle::Stop),
     /// Send a signal to running containers
     Kill(lifecycle::Kill),
     /// Remove containers
@@ -86,17 +86,17 @@ enum Command {
     /// Pause all processes in containers
     Pause(lifecycle::Pause),
     /// Resume paused containers
-    Unpause(lifecycle::Unpause),
+    Unpause(lifecycle::Pause),
     /// Rename a container
     Rename(lifecycle::Rename),
     /// Update the resource limits and restart policy of containers
     Update(Box<update::Update>),
     /// List the processes running in a container
-    Top(look::Top),
+    Top(status::Top),
     /// Show live CPU, memory, network and I/O usage of containers
     Stats(stats::Stats),
     /// List the port mappings of a container
-    Port(look::PortOf),
+    Port(status::PortOf),
     /// Copy files between a container and the local filesystem
     Cp(cp::Cp),
     /// Show changes to a container's filesystem
@@ -183,7 +183,7 @@ enum Command {
     /// Show details of containers, images, networks or volumes
     Inspect(inspect::Inspect),
     /// Stream events from the daemon
-    Events(look::Events),
+    Events(status::Events),
     /// Show system-wide information
     Info(system::Info),
     /// Check this host for container and cluster setup problems
@@ -258,13 +258,13 @@ impl Command {
             Self::Create(verb) => verb.run(session).await,
             Self::Start(verb) => verb.run(session).await,
             Self::Stop(verb) => verb.run(session).await,
-            Self::Restart(verb) => verb.run(session).await,
+            Self::Restart(verb) => verb.restart(session).await,
             Self::Kill(verb) => verb.run(session).await,
             Self::Rm(verb) => verb.run(session).await,
             Self::Attach(verb) => verb.run(session).await,
             Self::Wait(verb) => verb.run(session).await,
             Self::Pause(verb) => verb.run(session).await,
-            Self::Unpause(verb) => verb.run(session).await,
+            Self::Unpause(verb) => verb.unpause(session).await,
             Self::Rename(verb) => verb.run(session).await,
             Self::Update(verb) => verb.run(session).await,
             Self::Top(verb) => verb.run(session).await,

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Command, ValueEnum};
 use orc_base::Context;
-
-use crate::cli::failure::{OK, Outcome};
+use orc_client::exit::{OK, Outcome};
 use orc_ui::out;
 
 #[derive(Debug, Args)]

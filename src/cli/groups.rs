@@ -1,12 +1,12 @@
 //! `orc container …` and `orc image …`: the same verbs under the names that Docker gave them later.
 
 use clap::Subcommand;
+use orc_client::exit::Outcome;
 
 use crate::cli::build::options;
 use crate::cli::container::{
-    commit, cp, exec, lifecycle, logs, look, ps, run, start, stats, update,
+    commit, cp, exec, lifecycle, logs, ps, run, start, stats, status, update,
 };
-use crate::cli::failure::Outcome;
 use crate::cli::image::{images, transfer};
 use crate::cli::inspect;
 use crate::cli::session::Session;
@@ -41,13 +41,13 @@ pub(crate) enum Containers {
     /// Pause all processes in containers
     Pause(lifecycle::Pause),
     /// List the port mappings of a container
-    Port(look::PortOf),
+    Port(status::PortOf),
     /// Remove all stopped containers
     Prune(prune::Containers),
     /// Rename a container
     Rename(lifecycle::Rename),
     /// Restart containers
-    Restart(lifecycle::Restart),
+    Restart(lifecycle::Stop),
     /// Remove containers
     #[command(visible_alias = "remove")]
     Rm(lifecycle::Rm),
@@ -60,9 +60,9 @@ pub(crate) enum Containers {
     /// Stop running containers
     Stop(lifecycle::Stop),
     /// List the processes running in a container
-    Top(look::Top),
+    Top(status::Top),
     /// Resume paused containers
-    Unpause(lifecycle::Unpause),
+    Unpause(lifecycle::Pause),
     /// Update the resource limits and restart policy of containers
     Update(Box<update::Update>),
     /// Wait for containers to exit and print their exit codes
@@ -88,14 +88,14 @@ impl Containers {
             Self::Port(verb) => verb.run(session).await,
             Self::Prune(verb) => verb.run(session).await,
             Self::Rename(verb) => verb.run(session).await,
-            Self::Restart(verb) => verb.run(session).await,
+            Self::Restart(verb) => verb.restart(session).await,
             Self::Rm(verb) => verb.run(session).await,
             Self::Run(verb) => verb.run(session).await,
             Self::Start(verb) => verb.run(session).await,
             Self::Stats(verb) => verb.run(session).await,
             Self::Stop(verb) => verb.run(session).await,
             Self::Top(verb) => verb.run(session).await,
-            Self::Unpause(verb) => verb.run(session).await,
+            Self::Unpause(verb) => verb.unpause(session).await,
             Self::Update(verb) => verb.run(session).await,
             Self::Wait(verb) => verb.run(session).await,
         }

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
 use orc_base::{Error, Result};
+use orc_client::container;
+use orc_client::exit::{Failure, OK, Outcome};
 use orc_host::network::Network;
-use orc_host::storage::UsageOf;
 use orc_host::{Host, swarm};
+use orc_ui::template::{self, Node};
+use orc_ui::{error, escape, out, render, terminal};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::cli::failure::{Failure, OK, Outcome};
 use crate::cli::image::platform::PlatformFlag;
 use crate::cli::networks;
 use crate::cli::session::Session;
-use orc_ui::template::Node;
-use orc_ui::{error, escape, out, render, template, terminal};
 
 /// What kind of thing a name is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -116,7 +116,10 @@ impl Of {
             match look_up(session, &*host, name, kinds).await {
                 Ok(mut value) => {
                     if self.size && value.get("HostConfig").is_some() {
-                        add_size(&*host, &mut value).await?;
+                        let found = [host.inspect_container(name).await?];
+                        let (own, all) = container::sizes(&*host, &found).await?[0];
+                        value["SizeRw"] = own.into();
+                        value["SizeRootFs"] = all.into();
                     }
                     found.push(value);
                 }
@@ -244,25 +247,6 @@ async fn network(session: &Session, host: &dyn Host, name: &str) -> Result<Netwo
     let all = networks::of_cluster(session).await?;
     let found = swarm::find(&all, name, |one| (&one.id, &one.spec.name));
     found.cloned().ok_or(missing)
-}
-
-/// Adds the sizes to what is known of a container.
-async fn add_size(host: &dyn Host, container: &mut Value) -> Result<()> {
-    let text = |value: &Value, key: &str| {
-        let text = value.get(key).and_then(Value::as_str);
-        text.unwrap_or_default().to_owned()
-    };
-    let of = UsageOf {
-        containers: true,
-        only: vec![text(container, "Id")],
-        ..UsageOf::default()
-    };
-    let usage = host.disk_usage(&of).await?;
-    let own = usage.containers.first().map_or(0, |one| one.bytes);
-    let image = host.inspect_image(&text(container, "Image")).await;
-    container["SizeRw"] = own.into();
-    container["SizeRootFs"] = (own + image.map_or(0, |image| image.size_bytes)).into();
-    Ok(())
 }
 
 /// JSON with four spaces, as Docker's.

@@ -1,21 +1,18 @@
 //! The command line: one file a family of commands.
 //!
-//! `command` is the list of them and leads to each. First what was typed (flags and `parse`), then
+//! `command` is the list of them and leads to each. First what was typed (flags), then
 //! what it means (plain values of the layers below), and only then the world: through `connect`,
 //! which finds or starts the daemon. Commands decide nothing that is not about typing or printing.
 
 pub(crate) mod apply;
+pub(crate) mod batch;
 pub(crate) mod build;
-pub(crate) mod cluster;
 pub(crate) mod command;
 mod completion;
 pub(crate) mod compose;
 pub(crate) mod connect;
 pub(crate) mod container;
-pub(crate) mod describe;
-pub(crate) mod each;
 pub(crate) mod endpoint;
-pub(crate) mod failure;
 pub(crate) mod format_flags;
 pub(crate) mod groups;
 pub(crate) mod help;
@@ -24,17 +21,15 @@ pub(crate) mod inspect;
 pub(crate) mod kube;
 pub(crate) mod lab;
 pub(crate) mod networks;
-pub(crate) mod parse;
 pub(crate) mod project;
-mod refused;
 pub(crate) mod service;
 pub(crate) mod session;
 pub(crate) mod stacks;
-#[cfg(test)]
-mod surface;
 pub(crate) mod swarm;
 pub(crate) mod system;
+#[cfg(test)]
+mod tests;
+mod unsupported;
 pub(crate) mod usage;
-mod user_settings;
 pub(crate) mod volume_data;
 mod volumes;

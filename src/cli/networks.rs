@@ -4,17 +4,17 @@ use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
 use orc_base::{Error, Kind, Result};
+use orc_client::exit::{OK, Outcome};
 use orc_host::network::{AddressPool, EndpointSpec, Network, NetworkSpec, OPTIONS};
+use orc_spec::flags::{env, filter, network};
+use orc_ui::out;
+use orc_ui::views::describe;
 
-use crate::cli::describe;
-use crate::cli::each::each;
-use crate::cli::failure::{OK, Outcome};
+use crate::cli::batch::for_each;
 use crate::cli::format_flags::FormatFlags;
 use crate::cli::inspect;
-use crate::cli::parse::{env, filter, network};
 use crate::cli::session::Session;
 use crate::cli::system::prune;
-use orc_ui::out;
 
 /// Manage networks
 #[derive(Debug, Subcommand)]
@@ -259,7 +259,7 @@ pub(crate) struct Remove {
 impl Remove {
     async fn run(self, session: &Session) -> Outcome {
         let (host, force) = (&session.host().await?, self.force);
-        each(&self.names, |name| async move {
+        for_each(&self.names, |name| async move {
             match host.remove_network(&name).await {
                 Err(error) if force && error.kind() == Kind::NotFound => Ok(String::new()),
                 other => other.map(|()| name),

@@ -6,20 +6,25 @@ use std::sync::Arc;
 
 use clap::Args;
 use orc_base::{Context, Error, Kind, Result};
+use orc_client::exit::{Failure, OK, or_interrupted};
+use orc_client::input;
 use orc_compose::converge;
 use orc_compose::load::remote::Remotes;
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
+use orc_compose::plan::Up;
+use orc_project::execute::Work;
 use orc_project::options::{RunOptions, environment};
+use orc_project::providers::provide;
 use orc_project::remote::consent;
 use orc_project::remote::fetcher::Fetcher;
+use orc_ui::color::Ansi;
+use orc_ui::progress::Mode;
+use orc_ui::{error, out, status};
 
 use crate::cli::compose::settings::Settings;
 use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::session::Session;
-use orc_ui::color::Ansi;
-use orc_ui::progress::Mode;
-use orc_ui::{error, out, status};
 
 /// More of a Compose file on standard input is not read.
 const MAX_STDIN_BYTES: u64 = 8 << 20;
@@ -145,7 +150,7 @@ impl ProjectFlags {
             profiles: self.profile.clone(),
             env_files: self.env_file.clone(),
             environment: environment(),
-            working_dir: std::env::current_dir().context(|| "get the working directory")?,
+            working_dir: input::current_dir()?,
             services: services.to_vec(),
             remotes: self.remotes.clone(),
             compatibility: self.compatibility,
@@ -215,6 +220,40 @@ impl ProjectFlags {
         }
     }
 
+    /// `project` on the daemon's host.
+    pub(crate) async fn work<'a>(
+        &self,
+        session: &Session,
+        project: &'a Project,
+    ) -> Result<Work<'a>> {
+        Ok(Work {
+            options: self.run_options(),
+            project,
+            host: session.host().await?,
+        })
+    }
+
+    /// The project with all that its providers and models give. A dry run asks none.
+    pub(crate) async fn run_providers(
+        &self,
+        session: &Session,
+        mut project: Project,
+        wanted: &Up,
+        verb: &str,
+    ) -> std::result::Result<Project, Failure> {
+        let mut all = project.services.values().chain(project.disabled.values());
+        if self.dry_run || !all.any(|one| one.provider.is_some() || !one.models.is_empty()) {
+            return Ok(project);
+        }
+        let host = session.host().await?;
+        or_interrupted(async {
+            provide(&host, self.run_options(), &mut project, wanted, verb).await?;
+            Ok(OK)
+        })
+        .await?;
+        Ok(project)
+    }
+
     /// The project; warnings about its files are printed.
     pub(crate) fn load(&self, services: &[String]) -> Result<Project> {
         let project = self.read(services)?;
@@ -224,9 +263,7 @@ impl ProjectFlags {
 
     fn read(&self, services: &[String]) -> Result<Project> {
         let loaded = load::load(&self.options(services)?)?;
-        for warning in &loaded.warnings {
-            out::warning(warning);
-        }
+        out::warnings(&loaded.warnings);
         Ok(loaded.project)
     }
 

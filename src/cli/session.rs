@@ -5,6 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use orc_base::clock::{Clock, SystemClock};
 use orc_base::{Result, Time};
+use orc_client::build::upload;
+use orc_client::settings::{self, UserSettings};
 use orc_docker::Client;
 use orc_docker::storage::Storage;
 use orc_host::Host;
@@ -14,10 +16,8 @@ use orc_host::volume::VolumeData;
 use orc_project::connection::Connection;
 use tokio::sync::OnceCell;
 
-use crate::cli::build::upload;
 use crate::cli::connect;
 use crate::cli::endpoint::DaemonEndpoint;
-use crate::cli::user_settings::{self, UserSettings};
 
 /// One run of the command line.
 pub(crate) struct Session {
@@ -88,7 +88,7 @@ impl Connection for Session {
     }
 
     async fn credentials(&self, image: &str) -> Option<Credentials> {
-        user_settings::credentials(image).await
+        settings::credentials(image).await
     }
 
     fn now(&self) -> Time {

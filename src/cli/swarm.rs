@@ -9,20 +9,20 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use orc_base::{Error, Result, units};
+use orc_client::exit::{OK, Outcome};
+use orc_client::input;
 use orc_host::swarm::{
     Availability, Cluster, InitSpec, Invitation, JoinSpec, LocalState, Membership, PORT, Rotate,
     address,
 };
-
-use crate::cli::container::run::read_file;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::session::Session;
+use orc_spec::flags::env;
 use orc_ui::out;
+use orc_ui::views::info::lost_address;
+
+use crate::cli::session::Session;
 
 /// Between two looks at a root certificate on its way.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(500);
-/// More of standard input is no token.
-const MAX_TOKEN_BYTES: u64 = 4096;
 
 /// Manage the swarm cluster
 #[derive(Debug, Subcommand)]
@@ -63,7 +63,7 @@ impl Swarm {
 
 /// Whether a node takes tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub(crate) enum Takes {
+pub(crate) enum NodeAvailability {
     /// Accept new tasks
     #[default]
     Active,
@@ -73,12 +73,12 @@ pub(crate) enum Takes {
     Drain,
 }
 
-impl From<Takes> for Availability {
-    fn from(takes: Takes) -> Self {
-        match takes {
-            Takes::Active => Self::Active,
-            Takes::Pause => Self::Pause,
-            Takes::Drain => Self::Drain,
+impl From<NodeAvailability> for Availability {
+    fn from(availability: NodeAvailability) -> Self {
+        match availability {
+            NodeAvailability::Active => Self::Active,
+            NodeAvailability::Pause => Self::Pause,
+            NodeAvailability::Drain => Self::Drain,
         }
     }
 }
@@ -95,10 +95,18 @@ struct NodeFlags {
     listen_addr: Option<String>,
     /// Node availability
     #[arg(long, value_enum, default_value_t)]
-    availability: Takes,
+    availability: NodeAvailability,
     /// Node name [default: the hostname]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
+}
+
+/// Reads `--advertise-addr`, which is an address or an interface.
+fn advertised(flag: Option<&str>) -> (Option<std::net::SocketAddr>, Option<String>) {
+    match flag.and_then(address) {
+        Some(address) => (Some(address), None),
+        None => (None, flag.map(str::to_owned)),
+    }
 }
 
 fn listen(flag: Option<&str>) -> Result<Option<std::net::SocketAddr>> {
@@ -135,15 +143,12 @@ pub(crate) struct Init {
 
 impl Init {
     async fn run(self, session: &Session) -> Outcome {
-        let advertised = self.node.advertise_addr.as_deref();
-        let advertise = advertised.and_then(address);
+        let (advertise, interface) = advertised(self.node.advertise_addr.as_deref());
         let spec = InitSpec {
             name: self.node.name.clone(),
             listen: listen(self.node.listen_addr.as_deref())?,
             advertise,
-            interface: advertised
-                .filter(|_| advertise.is_none())
-                .map(str::to_owned),
+            interface,
             availability: self.node.availability.into(),
             task_addresses: self.default_addr_pool,
             task_prefix: self.default_addr_pool_mask_length,
@@ -165,7 +170,7 @@ impl Init {
 
 /// As what a machine joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Role {
+pub(crate) enum Role {
     /// Runs tasks
     Worker,
     /// Runs tasks, stores the cluster state and manages the cluster
@@ -232,17 +237,14 @@ impl Join {
             (None, Some(file)) => token_of(file)?,
             (None, None) => return Err(Error::invalid("a join token is required").into()),
         };
-        let advertised = self.node.advertise_addr.as_deref();
-        let advertise = advertised.and_then(address);
+        let (advertise, interface) = advertised(self.node.advertise_addr.as_deref());
         let spec = JoinSpec {
             token,
             remote: self.managers,
             name: self.node.name.clone(),
             listen: listen(self.node.listen_addr.as_deref())?,
             advertise,
-            interface: advertised
-                .filter(|_| advertise.is_none())
-                .map(str::to_owned),
+            interface,
             availability: self.node.availability.into(),
         };
         let membership = session.membership().await?;
@@ -258,18 +260,8 @@ impl Join {
 }
 
 fn token_of(file: &str) -> Result<String> {
-    use std::io::Read;
-
-    let text = match file {
-        "-" => {
-            let mut text = String::new();
-            let mut input = std::io::stdin().lock().take(MAX_TOKEN_BYTES);
-            input.read_to_string(&mut text)?;
-            text
-        }
-        file => read_file(file)?,
-    };
-    match text.trim() {
+    let bytes = input::read(file, env::MAX_FILE_BYTES)?;
+    match String::from_utf8_lossy(&bytes).trim() {
         "" => Err(Error::invalid(format!("no join token found in {file}"))),
         token => Ok(token.to_owned()),
     }
@@ -415,17 +407,6 @@ impl Update {
         }
         Ok(OK)
     }
-}
-
-/// What to tell the user if this node's advertised address is gone.
-pub(crate) fn lost_address(state: &LocalState) -> Option<String> {
-    let (LocalState::Active(node) | LocalState::Error { node, .. }) = state else {
-        return None;
-    };
-    let address = node.address.filter(|_| node.has_lost_address)?.ip();
-    Some(format!(
-        "this host no longer has its advertised address {address}, so other nodes cannot reach it: run `orc swarm update --advertise-addr ADDRESS`"
-    ))
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, Command, Error, FromArgMatches};
-use orc_base::spelling;
-
-use crate::cli::refused;
+use orc_base::{Result, spelling};
 use orc_ui::error;
+
+use crate::cli::unsupported;
 
 /// Docker's exit code for wrong flags.
 const WRONG_FLAGS: u8 = 125;
@@ -91,7 +91,7 @@ fn explain(error: &Error, command: &Command, words: &[OsString]) -> (String, Vec
         path => path,
     };
     let see = format!("see `{} --help`", path.join(" "));
-    if let Some((name, why)) = refused(error, &path) {
+    if let Some((name, why)) = unsupported(error, &path) {
         return (format!("`{name}` is not supported: {why}"), path);
     }
     let mut lines = text.lines();
@@ -166,7 +166,7 @@ fn nearest_command(command: &Command, path: &[String], error: &Error) -> Option<
 }
 
 /// What Docker has and orc does not: the command or the flag that was typed, and why.
-fn refused(error: &Error, path: &[String]) -> Option<(String, &'static str)> {
+fn unsupported(error: &Error, path: &[String]) -> Option<(String, &'static str)> {
     let words = |more: &[&str]| {
         let mut words: Vec<&str> = path.iter().skip(1).map(String::as_str).collect();
         words.extend(more);
@@ -179,11 +179,11 @@ fn refused(error: &Error, path: &[String]) -> Option<(String, &'static str)> {
     match error.kind() {
         ErrorKind::UnknownArgument => {
             let flag = context(ContextKind::InvalidArg)?.split('=').next()?;
-            Some((flag.to_owned(), refused::flag(&words(&[]), flag)?))
+            Some((flag.to_owned(), unsupported::flag(&words(&[]), flag)?))
         }
         ErrorKind::InvalidSubcommand => {
             let name = words(&[context(ContextKind::InvalidSubcommand)?]);
-            let why = refused::command(&name)?;
+            let why = unsupported::command(&name)?;
             Some((format!("orc {name}"), why))
         }
         _ => None,
@@ -192,10 +192,9 @@ fn refused(error: &Error, path: &[String]) -> Option<(String, &'static str)> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::cli::command::Cli;
     use crate::cli::help;
-
-    use super::*;
 
     fn check(line: &str, expected: &str) {
         let words: Vec<OsString> = std::iter::once("orc")

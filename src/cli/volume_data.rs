@@ -4,15 +4,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use futures_util::StreamExt;
-use orc_base::{Context, Error, Name, Result};
+use orc_base::{Context, Error, Name};
+use orc_client::archive;
+use orc_client::cluster::find_volume;
+use orc_client::exit::{OK, Outcome};
 use orc_host::container::ContainerFilter;
-use orc_host::swarm::LocalState;
-use orc_host::swarm::volumes::{ClusterVolume, MoveEvent, VolumeState};
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::image::transfer;
-use crate::cli::session::Session;
+use orc_host::swarm::volumes::MoveEvent;
 use orc_ui::{escape, out, terminal};
+
+use crate::cli::session::Session;
 
 /// Write a volume's contents to a tar archive
 #[derive(Debug, Args)]
@@ -24,12 +24,12 @@ pub(crate) struct Export {
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]
-    volume: Located,
+    volume: VolumeFlags,
 }
 
 /// A volume, here or on another node.
 #[derive(Debug, Args)]
-struct Located {
+struct VolumeFlags {
     /// Use the volume on this cluster node [default on a manager: the node that has its data]
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
@@ -38,50 +38,10 @@ struct Located {
     name: Name,
 }
 
-impl Located {
-    /// The node to ask through the cluster, and the cluster's record there. `None` means the local daemon.
-    async fn find(&self, session: &Session) -> Result<Option<(String, Option<ClusterVolume>)>> {
-        let membership = session.membership().await?;
-        let own = match (membership.state().await?, &self.node) {
-            (LocalState::Active(own), _) if own.is_manager => own.name,
-            (_, None) => return Ok(None),
-            // Fails below, with the reason.
-            (_, Some(node)) => node.clone(),
-        };
-        let mut copies = match membership.volumes().await?.cluster_volumes().await {
-            // A backup of the local volume must work without a quorum.
-            Err(error) if self.node.is_none() => {
-                out::warning(&format!(
-                    "using this node's volume because the cluster cannot be queried: {error}"
-                ));
-                return Ok(None);
-            }
-            copies => copies?,
-        };
-        copies.retain(|copy| copy.name == self.name.as_str() && copy.node_status != "removed");
-        let best = copies
-            .iter()
-            .filter(|copy| copy.state <= VolumeState::Available);
-        let best = best.min_by_key(|copy| (copy.state, copy.node != own));
-        let node = self.node.clone().or(best.map(|copy| copy.node.clone()));
-        let node = node.unwrap_or_else(|| own.clone());
-        if node != own {
-            out::note(&format!("Using volume {} on node {node}", self.name));
-        }
-        let copy = copies.into_iter().find(|copy| copy.node == node);
-        Ok(Some((node, copy)))
-    }
-}
-
 impl Export {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        if self.output.is_none() && terminal::stdout_is_terminal() {
-            return Err(Error::invalid(
-                "refusing to write an archive to a terminal: use -o FILE, or redirect the output",
-            )
-            .into());
-        }
-        let name = self.volume.name.as_str();
+        archive::check_output(self.output.as_deref())?;
+        let (name, membership) = (self.volume.name.as_str(), session.membership().await?);
         let filter = ContainerFilter {
             volumes: vec![name.to_owned()],
             ..ContainerFilter::default()
@@ -92,16 +52,10 @@ impl Export {
             .list_containers(&filter)
             .await?
             .is_empty();
-        let tar = match self.volume.find(session).await? {
+        let tar = match find_volume(&*membership, name, self.volume.node.as_deref()).await? {
             Some((node, copy)) => {
                 is_in_use |= copy.is_some_and(|copy| !copy.services.is_empty());
-                session
-                    .membership()
-                    .await?
-                    .volumes()
-                    .await?
-                    .export_from(&node, name)
-                    .await?
+                membership.volumes().await?.export_from(&node, name).await?
             }
             None => session.volume_data().await?.export_volume(name).await?,
         };
@@ -110,7 +64,7 @@ impl Export {
                 "volume {name} is in use: stop its containers for a consistent backup"
             ));
         }
-        let saved = transfer::save(tar, self.output.as_deref()).await;
+        let saved = archive::save(tar, self.output.as_deref()).await;
         saved.context(|| format!("export volume {name}"))?;
         Ok(OK)
     }
@@ -126,7 +80,7 @@ pub(crate) struct Import {
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]
-    volume: Located,
+    volume: VolumeFlags,
     /// Archive to import, optionally compressed [default: standard input]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
@@ -139,11 +93,11 @@ impl Import {
                 Error::invalid("no archive specified: pass a file, or redirect the input").into(),
             );
         }
-        let tar = transfer::read(self.file.as_deref().unwrap_or(Path::new("-"))).await?;
-        let name = self.volume.name.as_str();
-        let imported = match self.volume.find(session).await? {
+        let tar = archive::read(self.file.as_deref().unwrap_or(Path::new("-"))).await?;
+        let (name, membership) = (self.volume.name.as_str(), session.membership().await?);
+        let imported = match find_volume(&*membership, name, self.volume.node.as_deref()).await? {
             Some((node, _)) => {
-                let cluster = session.membership().await?.volumes().await?;
+                let cluster = membership.volumes().await?;
                 cluster.import_into(&node, name, tar, self.force).await
             }
             None => {

@@ -2,22 +2,21 @@
 
 use clap::{Args, Subcommand};
 use orc_base::{Error, Kind, Result};
+use orc_client::exit::{OK, Outcome};
 use orc_compose::state::labels::PROJECT;
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::volume::VolumeSpec;
-
-use crate::cli::describe;
-use crate::cli::each::each;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::format_flags::FormatFlags;
-use crate::cli::inspect;
-use crate::cli::parse::{env, filter};
-use crate::cli::session::Session;
-use crate::cli::system::prune;
-use crate::cli::volume_data;
+use orc_spec::flags::{env, filter};
 use orc_ui::format::{Column, Row};
 use orc_ui::out;
+use orc_ui::views::describe;
+
+use crate::cli::batch::for_each;
+use crate::cli::format_flags::FormatFlags;
+use crate::cli::session::Session;
+use crate::cli::system::prune;
+use crate::cli::{inspect, volume_data};
 
 /// Manage volumes
 #[derive(Debug, Subcommand)]
@@ -212,11 +211,11 @@ impl Remove {
             None
         };
         let cluster = cluster.as_ref();
-        each(&self.names, |name| async move {
+        for_each(&self.names, |name| async move {
             let removed = match cluster {
                 Some(cluster) => {
                     let warnings = cluster.remove_cluster_volume(&name, force).await;
-                    warnings.map(|all| all.iter().for_each(|text| out::warning(text)))
+                    warnings.map(|all| out::warnings(&all))
                 }
                 None => host.remove_volume(&name, force).await,
             };

@@ -14,7 +14,7 @@ use orc_compose::state::labels;
 use orc_host::Host;
 use orc_host::container::{Container, State};
 use orc_host::event::{Event, EventFilter, Subject};
-use orc_host::stream::{LogLine, LogOptions, Output, Stream};
+use orc_host::stream::{LogLine, LogOptions, Stream};
 use orc_ui::out;
 use orc_ui::prefix::Prefixes;
 use tokio::sync::mpsc;
@@ -241,10 +241,7 @@ impl Follower {
         if let Some(followed) = self.followed.get_mut(id) {
             followed.last = Some(line.time);
             let bytes = self.prefixes.line(&followed.name, line.time, &line.bytes);
-            match line.output {
-                Output::Stdout => out::bytes(&bytes),
-                Output::Stderr => out::error_bytes(&bytes),
-            }
+            out::stream(line.output, &bytes);
         }
     }
 

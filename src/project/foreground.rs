@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::{Result, Time};
+use orc_client::ufw;
 use orc_compose::plan::{BuildPolicy, Goal, Kill, Plan, PullPolicy, Recreate, Stop, Up as Wanted};
 use orc_compose::state::labels;
 use orc_compose::state::observe::Observed;
@@ -25,7 +26,6 @@ use crate::follow::{Exited, Follower, Services};
 use crate::menu::{self, Key, Menu};
 use crate::names;
 use crate::revisions;
-use crate::ufw;
 use crate::up::make_all;
 use crate::watch::switch::Switch;
 

@@ -1,6 +1,7 @@
 //! `up` on one host: converges, records a revision, and rolls back failed updates.
 
 use orc_base::Result;
+use orc_client::ufw;
 use orc_compose::plan::{Goal, Up as Wanted};
 use orc_compose::state::observe::Observed;
 
@@ -8,7 +9,6 @@ use crate::connection::Connection;
 use crate::execute::Work;
 use crate::revisions;
 use crate::rollback::take_back;
-use crate::ufw;
 
 /// Brings the project up and returns.
 pub async fn in_background(

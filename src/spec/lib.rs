@@ -4,14 +4,15 @@
 //! error, and any rule that applies only to them. Nothing here performs I/O.
 //!
 //! ```ignore
-//! let ports: orc_spec::port::PortSpec = "127.0.0.1:8080:80/udp".parse()?;
+//! let ports: crate::port::PortSpec = "127.0.0.1:8080:80/udp".parse()?;
 //! let bindings = ports.bindings()?;
 //!
-//! let image: orc_spec::reference::Reference = "busybox".parse()?;
+//! let image: crate::reference::Reference = "busybox".parse()?;
 //! assert_eq!(image.to_string(), "docker.io/library/busybox:latest");
 //! ```
 
 pub mod digest;
+pub mod flags;
 pub mod git;
 pub mod glob;
 pub mod mount;

@@ -22,6 +22,14 @@ pub struct Row {
 }
 
 impl Row {
+    /// A row of an object with these labels.
+    pub fn labelled(labels: &BTreeMap<String, String>) -> Self {
+        Self {
+            fields: Vec::new(),
+            labels: labels.clone(),
+        }
+    }
+
     /// One more field.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
@@ -107,6 +115,16 @@ impl Format {
                 table.render()
             }
         })
+    }
+
+    /// Like [`Self::print`], but JSON is one array, as Docker Compose prints it.
+    pub fn print_array(&self, columns: &[Column], rows: &[Row]) -> Result<()> {
+        if *self != Self::Json {
+            return self.print(columns, rows);
+        }
+        let text = self.render(columns, rows)?;
+        out::line(&format!("[{}]", text.lines().collect::<Vec<_>>().join(",")));
+        Ok(())
     }
 
     /// Prints all rows; on a terminal nothing in them is acted upon.

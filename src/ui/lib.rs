@@ -30,3 +30,4 @@ pub mod status;
 pub mod table;
 pub mod template;
 pub mod terminal;
+pub mod views;

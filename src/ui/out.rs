@@ -4,6 +4,7 @@
 //! a shell shows for SIGPIPE. Rust ignores that signal, which is right for sockets, so the error is
 //! looked at here. Standard error that is gone is nothing to fail for.
 
+use orc_host::stream::Output;
 use std::io::{ErrorKind, Write};
 
 use crate::{footer, terminal};
@@ -50,6 +51,19 @@ pub fn note(text: &str) {
 /// Something that is not as asked, to standard error.
 pub fn warning(text: &str) {
     note(&format!("warning: {}", crate::escape::line(text)));
+}
+
+/// Prints each warning.
+pub fn warnings(texts: &[String]) {
+    texts.iter().for_each(|text| warning(text));
+}
+
+/// Writes a container's output to the same stream of this process.
+pub fn stream(output: Output, data: &[u8]) {
+    match output {
+        Output::Stdout => bytes(data),
+        Output::Stderr => error_bytes(data),
+    }
 }
 
 /// Ends the process. The terminal is as it was before.

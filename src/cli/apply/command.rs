@@ -3,24 +3,23 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use orc_apply::batch;
 use orc_apply::connect::{Cluster, nowhere};
-use orc_apply::files;
 use orc_apply::manifest::{Manifest, Namespace, manifests};
 use orc_apply::send::{self, Became, Sent};
 use orc_apply::sets::Set;
 use orc_apply::settle::{Awaited, settle};
+use orc_apply::{batch, files};
 use orc_base::{Context, Error, Result, units};
+use orc_client::exit::{Failure, OK, Outcome, or_interrupted};
 use orc_compose::output::render::document;
 use orc_kube::Object;
-use serde_json::json;
-
-use crate::cli::cluster::reach::ClusterFlags;
-use crate::cli::failure::{Failure, OK, Outcome, or_interrupted};
-use crate::cli::session::Session;
 use orc_ui::color::Ansi;
 use orc_ui::progress::{Mode, Progress};
 use orc_ui::{error, out};
+use serde_json::json;
+
+use crate::cli::kube::flags::ClusterFlags;
+use crate::cli::session::Session;
 
 /// Dry-run modes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -136,7 +135,7 @@ impl Apply {
             let all = self.what.read(session, "default").await?;
             return self.rehearse(&all);
         }
-        let cluster = self.cluster.reach(session).await?;
+        let cluster = self.cluster.connect(session).await?;
         let usual = cluster.as_ref().map_or("default", |found| &found.namespace);
         let mut all = self.what.read(session, usual).await?;
         let cluster = match cluster {
@@ -188,7 +187,7 @@ impl Apply {
         let report =
             |manifest: &Manifest, result: std::result::Result<&Sent, Vec<Error>>| match result {
                 Ok(sent) => {
-                    sent.warnings.iter().for_each(|text| out::warning(text));
+                    out::warnings(&sent.warnings);
                     self.tell(&manifest.title(), sent.became);
                 }
                 Err(errors) => errors.iter().for_each(error::print),

@@ -6,12 +6,12 @@ use clap::Args;
 use orc_apply::deletion::until_gone;
 use orc_apply::prune;
 use orc_base::{Error, units};
+use orc_client::exit::{Failure, OK, Outcome, or_interrupted};
+use orc_ui::{error, out};
 
 use crate::cli::apply::command::FileFlags;
-use crate::cli::cluster::reach::ClusterFlags;
-use crate::cli::failure::{Failure, OK, Outcome, or_interrupted};
+use crate::cli::kube::flags::ClusterFlags;
 use crate::cli::session::Session;
-use orc_ui::{error, out};
 
 /// Delete the Kubernetes objects defined in manifests
 #[derive(Debug, Clone, Args)]
@@ -38,7 +38,7 @@ impl Delete {
     }
 
     async fn delete(self, session: &Session) -> Outcome {
-        let cluster = self.cluster.need(session).await?;
+        let cluster = self.cluster.require(session).await?;
         let mut all = self.what.read(session, &cluster.namespace).await?;
         all.reverse();
         let mut code = OK;

@@ -4,16 +4,16 @@
 
 use clap::{Args, FromArgMatches, Subcommand};
 use orc_base::Error;
+use orc_client::exit::{OK, Outcome};
 use orc_compose::graph;
+use orc_ui::{escape, out};
 
 use crate::cli::compose::generate::Generate;
+use crate::cli::compose::lifecycle::Scale;
 use crate::cli::compose::publish::Publish;
-use crate::cli::compose::verbs::Scale;
 use crate::cli::compose::watch::Watch;
-use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use orc_ui::{escape, out};
 
 /// Run experimental Docker Compose commands
 #[derive(Debug, Subcommand)]

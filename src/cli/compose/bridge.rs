@@ -7,18 +7,17 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use orc_base::Error;
+use orc_client::exit::{OK, Outcome};
 use orc_compose::output::render::document;
 use orc_compose::stack::contents::sources;
-use orc_project::kubernetes::bundle;
-use orc_project::kubernetes::directory;
+use orc_project::kubernetes::{bundle, directory};
+use orc_project::transform;
+use orc_ui::format::{Column, Format, Row};
+use orc_ui::views::describe;
+use orc_ui::{escape, out};
 
-use crate::cli::compose::transform;
-use crate::cli::describe;
-use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use orc_ui::format::{Column, Format, Row};
-use orc_ui::{escape, out};
 
 /// Convert the project to other formats
 #[derive(Debug, Subcommand)]

@@ -1,22 +1,20 @@
 //! `compose build`: the images of services that have a `build` section.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
 use orc_base::{Context, Result, units};
+use orc_client::exit::{OK, Outcome};
+use orc_client::input;
 use orc_compose::image_build::Overrides;
 use orc_compose::plan::{Action, Build as Wanted, Goal};
 use orc_project::bake;
-use orc_project::execute::Work;
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::image::pull::follow;
-use crate::cli::parse::{build as parse, env};
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use orc_spec::flags::build as parse;
 use orc_ui::out;
 use orc_ui::progress::Mode;
+
+use crate::cli::project::ProjectFlags;
+use crate::cli::session::Session;
 
 /// Build the project's images
 #[derive(Debug, Args)]
@@ -69,7 +67,7 @@ impl Build {
         if self.quiet {
             flags.progress = Mode::Quiet;
         }
-        self.unmade();
+        self.warn_ignored();
         let project = match self.print {
             true => flags.load(&self.services)?,
             false => flags.load_to_make(session, &self.services, false).await?,
@@ -85,11 +83,7 @@ impl Build {
             with_dependencies: self.with_dependencies,
             over: self.overrides()?,
         });
-        let work = Work {
-            options: flags.run_options(),
-            project: &project,
-            host: session.host().await?,
-        };
+        let work = flags.work(session, &project).await?;
         let plan = work.reach(&goal, "build").await?;
         if !self.push || flags.dry_run {
             return Ok(OK);
@@ -109,14 +103,13 @@ impl Build {
                 ));
                 continue;
             }
-            let steps = work.host.push_image(image, None).await?;
-            follow(steps, flags.progress, "push", &format!("Image {image}")).await?;
+            orc_client::image::push(&*work.host, image, flags.progress).await?;
         }
         Ok(OK)
     }
 
     /// Says which flags ask for what is not made here.
-    fn unmade(&self) {
+    fn warn_ignored(&self) {
         if let Some(builder) = &self.builder {
             out::warning(&format!(
                 "`--builder {builder}` is ignored: the daemon is the only builder"
@@ -133,17 +126,10 @@ impl Build {
     }
 
     fn overrides(&self) -> Result<Overrides> {
-        let here = |name: &str| std::env::var(name).ok();
-        let directory = std::env::current_dir().context(|| "get the working directory")?;
-        let mut args = BTreeMap::new();
-        for text in &self.build_arg {
-            if let Some((name, value)) = env::variable(text, &here)?.split_once('=') {
-                args.insert(name.into(), value.into());
-            }
-        }
+        let directory = input::current_dir()?;
         let ssh = self.ssh.iter().map(|text| parse::ssh(text, &directory));
         Ok(Overrides {
-            args,
+            args: input::build_args(&self.build_arg)?,
             no_cache: self.no_cache,
             pull: self.pull,
             memory_bytes: self.memory.as_deref().map(units::parse_bytes).transpose()?,

@@ -1,12 +1,12 @@
 //! The verbs of `orc compose`.
 
 use clap::{Args, Subcommand};
+use orc_client::exit::{Outcome, or_interrupted};
 
 use crate::cli::compose::{
-    alpha, bridge, build, config, copy, down, exec, graph, history, lint, list, logs, look, pause,
-    plan, publish, pull, push, rollback, run, up, verbs, watch,
+    alpha, bridge, build, config, copy, down, exec, graph, history, lifecycle, lint, list, logs,
+    pause, plan, publish, pull, push, rollback, run, status, up, watch,
 };
-use crate::cli::failure::{Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 
@@ -46,21 +46,21 @@ enum Verb {
     /// Create the project's containers without starting them
     Create(up::Create),
     /// Start the project's containers
-    Start(verbs::Start),
+    Start(lifecycle::Start),
     /// Stop the project's containers
-    Stop(verbs::Stop),
+    Stop(lifecycle::Stop),
     /// Restart the project's containers
-    Restart(verbs::Restart),
+    Restart(lifecycle::Restart),
     /// Send a signal to the project's containers
-    Kill(verbs::Kill),
+    Kill(lifecycle::Kill),
     /// Remove the project's stopped containers
-    Rm(verbs::Rm),
+    Rm(lifecycle::Rm),
     /// Scale services
-    Scale(verbs::Scale),
+    Scale(lifecycle::Scale),
     /// Pause the project's containers
     Pause(pause::Pause),
     /// Unpause the project's containers
-    Unpause(pause::Unpause),
+    Unpause(pause::Pause),
     /// Copy files between a service container and the local filesystem
     Cp(copy::Cp),
     /// Create an image from a service container
@@ -87,15 +87,15 @@ enum Verb {
     /// List the project's volumes
     Volumes(list::Volumes),
     /// Print the host address of a service's published port
-    Port(look::PortOf),
+    Port(status::PortOf),
     /// Show the processes running in the project's containers
-    Top(look::Top),
+    Top(status::Top),
     /// Show CPU, memory and other resource usage of the project's containers
-    Stats(look::Stats),
+    Stats(status::Stats),
     /// Stream events from the project's containers
-    Events(look::Events),
+    Events(status::Events),
     /// Wait until the first container of the given services exits
-    Wait(look::Wait),
+    Wait(status::Wait),
     /// Start the project and watch its files for changes
     Watch(watch::Watch),
     /// Convert the project to other formats
@@ -105,12 +105,12 @@ enum Verb {
     #[command(subcommand, hide = true)]
     Alpha(alpha::Alpha),
     /// Show the orc version
-    Version(look::Version),
+    Version(status::Version),
 }
 
 impl Verb {
     /// Whether it knows itself what to do when somebody interrupts it.
-    fn heeds_signals(&self) -> bool {
+    fn handles_signals(&self) -> bool {
         matches!(
             self,
             Self::Up(_)
@@ -128,14 +128,14 @@ impl Compose {
     /// Leads to the verb.
     pub(crate) async fn run(mut self, session: &Session) -> Outcome {
         self.project.prepare(session)?;
-        match self.verb.heeds_signals() {
-            true => self.lead(session).await,
-            false => or_interrupted(self.lead(session)).await,
+        match self.verb.handles_signals() {
+            true => self.dispatch(session).await,
+            false => or_interrupted(self.dispatch(session)).await,
         }
     }
 
     /// A dry run by `alpha dry-run` leads here again.
-    async fn lead(self, session: &Session) -> Outcome {
+    async fn dispatch(self, session: &Session) -> Outcome {
         let project = self.project;
         match self.verb {
             Verb::Up(verb) => verb.run(session, project).await,
@@ -156,8 +156,8 @@ impl Compose {
             Verb::Kill(verb) => verb.run(session, project).await,
             Verb::Rm(verb) => verb.run(session, project).await,
             Verb::Scale(verb) => verb.run(session, project).await,
-            Verb::Pause(verb) => verb.run(session, &project).await,
-            Verb::Unpause(verb) => verb.run(session, &project).await,
+            Verb::Pause(verb) => verb.run(session, &project, true).await,
+            Verb::Unpause(verb) => verb.run(session, &project, false).await,
             Verb::Cp(verb) => verb.run(session, &project).await,
             Verb::Commit(verb) => verb.run(session, &project).await,
             Verb::Export(verb) => verb.run(session, &project).await,
@@ -169,7 +169,7 @@ impl Compose {
                 let verb = words.verb()?;
                 let mut project = project;
                 project.dry_run = true;
-                Box::pin(Self { project, verb }.lead(session)).await
+                Box::pin(Self { project, verb }.dispatch(session)).await
             }
             Verb::Alpha(verb) => verb.run(session, project).await,
             Verb::Config(verb) => verb.run(session, &project).await,

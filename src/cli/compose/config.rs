@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use orc_base::{Context, Result};
+use orc_client::exit::{OK, Outcome};
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
 use orc_compose::output::explain::explain;
@@ -11,12 +12,11 @@ use orc_compose::output::pins;
 use orc_compose::output::render::{self, render};
 use orc_compose::output::variables::variables;
 use orc_project::pin::pinned;
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
 use orc_ui::out;
 use orc_ui::table::Table;
+
+use crate::cli::project::ProjectFlags;
+use crate::cli::session::Session;
 
 /// Output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -107,10 +107,7 @@ impl Config {
             ..flags.options(&self.services)?
         };
         let mut loaded = load::load(&options)?;
-        loaded
-            .warnings
-            .iter()
-            .for_each(|warning| out::warning(warning));
+        out::warnings(&loaded.warnings);
         if self.resolve_image_digests || self.lock_image_digests {
             let host = session.host().await?;
             let pinned = pinned(&*host, &loaded.project, flags.at_once()).await?;

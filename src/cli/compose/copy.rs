@@ -3,21 +3,18 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use orc_base::{Error, Result};
-use orc_compose::state::labels;
-use orc_host::Host;
-use orc_host::container::{Container, ContainerFilter};
-use orc_project::names;
+use orc_base::Error;
+use orc_client::archive;
+use orc_client::exit::{OK, Outcome};
+use orc_host::container::Container;
+use orc_project::containers;
+use orc_spec::flags::copy::{self, Location};
+use orc_ui::out;
 
-use crate::cli::compose::exec::one;
-use crate::cli::container::commit::{self, CommitFlags};
-use crate::cli::container::cp::{self, CopyFlags};
-use crate::cli::container::target;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::parse::copy::{self as word, End};
+use crate::cli::container::commit::CommitFlags;
+use crate::cli::container::cp::CopyFlags;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use orc_ui::out;
 
 /// Copy files between a service container and the local filesystem
 #[derive(Debug, Args)]
@@ -45,23 +42,29 @@ pub(crate) struct Cp {
 impl Cp {
     /// From the first container of the service; into all of them.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let (from, to) = (word::end(&self.source), word::end(&self.target));
-        cp::check(&from, &to)?;
+        let (from, to) = (copy::location(&self.source), copy::location(&self.target));
+        copy::check(&from, &to)?;
         let host = session.host().await?;
+        let project = flags.load_or_name(&[])?;
         match (from, to) {
-            (End::Container { name, path }, to) => {
-                let found = self.containers(&*host, flags, &name).await?;
+            (Location::Container { name, path }, to) => {
+                let found =
+                    containers::replicas(&*host, &project, &name, self.index, self.all).await?;
                 if flags.dry_run {
-                    return Ok(self.tell(&found[..1]));
+                    return Ok(self.print_dry_run(&found[..1]));
                 }
-                self.copy.copy(&*host, inside(&found[0], path), to).await?;
+                self.copy
+                    .options()
+                    .copy(&*host, in_container(&found[0], path), to)
+                    .await?;
             }
-            (from, End::Container { name, path }) => {
-                let found = self.containers(&*host, flags, &name).await?;
+            (from, Location::Container { name, path }) => {
+                let found =
+                    containers::replicas(&*host, &project, &name, self.index, self.all).await?;
                 if flags.dry_run {
-                    return Ok(self.tell(&found));
+                    return Ok(self.print_dry_run(&found));
                 }
-                if found.len() > 1 && from == End::Pipe {
+                if found.len() > 1 && from == Location::Pipe {
                     return Err(Error::invalid(format!(
                         "service `{name}` has {} containers, but standard input can be copied to only one: select it with `--index`",
                         found.len()
@@ -69,8 +72,8 @@ impl Cp {
                     .into());
                 }
                 for container in &found {
-                    let end = inside(container, path.clone());
-                    self.copy.copy(&*host, from.clone(), end).await?;
+                    let end = in_container(container, path.clone());
+                    self.copy.options().copy(&*host, from.clone(), end).await?;
                 }
             }
             _ => return Err(Error::internal("no container to copy from or to").into()),
@@ -79,54 +82,17 @@ impl Cp {
     }
 
     /// Says what would be copied.
-    fn tell(&self, containers: &[Container]) -> u8 {
+    fn print_dry_run(&self, containers: &[Container]) -> u8 {
         for container in containers {
             let (from, to) = (&self.source, &self.target);
             out::line(&format!("copy {from} to {to}  ({})", container.name));
         }
         OK
     }
-
-    /// At least one.
-    async fn containers(
-        &self,
-        host: &dyn Host,
-        flags: &ProjectFlags,
-        service: &str,
-    ) -> Result<Vec<Container>> {
-        let project = flags.load_or_name(&[])?;
-        if !project.services.is_empty() {
-            project
-                .service(service)
-                .ok_or_else(|| project.no_such_service(service))?;
-        }
-        let mut filter = ContainerFilter::labelled(labels::PROJECT, &project.name);
-        filter
-            .labels
-            .push((labels::SERVICE.into(), Some(service.into())));
-        let mut found = host.list_containers(&filter).await?;
-        found.retain(|container| {
-            let one_off = names::is_one_off(container);
-            (self.all || !one_off)
-                && (self.index == 0 || (!one_off && target::number(container) == self.index))
-        });
-        found.sort_by_key(|container| (names::is_one_off(container), target::number(container)));
-        match found.is_empty() {
-            false => Ok(found),
-            true if self.index > 0 => Err(Error::not_found(format!(
-                "service `{service}` has no container with index {}",
-                self.index
-            ))),
-            true => Err(Error::not_found(format!(
-                "service `{service}` of project {} has no containers: create them with `orc compose create`",
-                project.name
-            ))),
-        }
-    }
 }
 
-fn inside(container: &Container, path: String) -> End {
-    End::Container {
+fn in_container(container: &Container, path: String) -> Location {
+    Location::Container {
         name: container.name.clone(),
         path,
     }
@@ -151,7 +117,8 @@ impl Commit {
     /// Prints the image's id.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let host = session.host().await?;
-        let container = one(&*host, flags, &self.service, self.index).await?;
+        let project = flags.load_or_name(&[])?;
+        let container = containers::replica(&*host, &project, &self.service, self.index).await?;
         if flags.dry_run {
             let name = self.name.as_deref().unwrap_or("an untagged image");
             out::line(&format!("commit {} as {name}", container.name));
@@ -177,13 +144,19 @@ pub(crate) struct Export {
 impl Export {
     /// A file is there whole or not at all.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        commit::check(self.output.as_deref())?;
+        archive::check_output(self.output.as_deref())?;
         let host = session.host().await?;
-        let container = one(&*host, flags, &self.service, self.index).await?;
+        let project = flags.load_or_name(&[])?;
+        let container = containers::replica(&*host, &project, &self.service, self.index).await?;
         if flags.dry_run {
             out::line(&format!("export {}", container.name));
             return Ok(OK);
         }
-        commit::export(&*host, &container.id, self.output.as_deref()).await
+        archive::save(
+            host.export_container(&container.id).await?,
+            self.output.as_deref(),
+        )
+        .await?;
+        Ok(OK)
     }
 }

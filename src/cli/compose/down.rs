@@ -1,17 +1,16 @@
 //! `down`: nothing of the project is left.
 
 use clap::{Args, ValueEnum};
+use orc_client::exit::{OK, Outcome};
 use orc_compose::plan::{Down as Wanted, Goal, RemoveImages};
-use orc_project::execute::Work;
 use orc_project::stack::images::forget;
+use orc_project::stack::removal::{down, until_gone};
 use orc_project::stack::volumes;
+use orc_spec::flags::time;
+use orc_ui::progress::Progress;
 
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks::remove::{down, until_gone};
-use orc_ui::progress::Progress;
 
 /// Which images to remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -70,11 +69,7 @@ impl Down {
                 removed = volumes::remove(&*membership, &project).await;
             }
         }
-        let work = Work {
-            options: flags.run_options(),
-            project: &project,
-            host: session.host().await?,
-        };
+        let work = flags.work(session, &project).await?;
         let wanted = Wanted {
             services: self.services,
             volumes: self.volumes,

@@ -1,21 +1,19 @@
 //! `exec` and `attach` in a container of a service.
 
 use clap::Args;
-use orc_base::{Error, Kind, Result};
-use orc_host::Host;
-use orc_host::container::Container;
+use orc_base::{Error, Kind};
+use orc_client::attach::{self, AttachOptions};
+use orc_client::cluster::task_container;
+use orc_client::exit::{OK, Outcome};
+use orc_client::input;
 use orc_host::exec::ExecSpec;
 use orc_host::stream::Begin;
+use orc_project::containers;
+use orc_spec::flags::detach::DetachKeys;
+use orc_ui::terminal;
 
-use crate::cli::container::exec::{self, variables};
-use crate::cli::container::run;
-use crate::cli::container::start::{self, Attaching};
-use crate::cli::container::target;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::parse::detach::DetachKeys;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use orc_ui::terminal;
 
 /// Run a command in a running service container
 #[derive(Debug, Args)]
@@ -59,18 +57,24 @@ impl Exec {
             return Err(Error::invalid("a service and a command are required").into());
         };
         let host = session.host().await?;
-        let id = match one(&*host, flags, service, self.index).await {
+        let project = flags.load_or_name(&[])?;
+        let id = match containers::replica(&*host, &project, service, self.index).await {
             Ok(container) => container.id,
             Err(error) if error.kind() == Kind::NotFound => {
-                let project = flags.load_or_name(&[])?.name;
-                let task = target::task(session, Some(&project), service, self.index).await?;
+                let task = task_container(
+                    &*session.membership().await?,
+                    Some(&project.name),
+                    service,
+                    self.index,
+                )
+                .await?;
                 task.ok_or(error)?
             }
             Err(error) => return Err(error.into()),
         };
         let spec = ExecSpec {
             command: command.to_vec(),
-            env: variables(&self.env, &[])?,
+            env: input::variables(&self.env, &[])?,
             working_dir: self.workdir,
             user: self.user,
             tty: !self.no_tty && !self.detach && terminal::stdin_is_terminal(),
@@ -80,39 +84,8 @@ impl Exec {
             privileged: self.privileged,
             size: None,
         };
-        exec::exec(&*host, &id, spec, self.detach, DetachKeys::default()).await
+        attach::exec(&*host, &id, spec, self.detach, DetachKeys::default()).await
     }
-}
-
-/// The container of a service with a number; the first one that runs when it is 0.
-pub(crate) async fn one(
-    host: &dyn Host,
-    flags: &ProjectFlags,
-    service: &str,
-    index: u64,
-) -> Result<Container> {
-    let project = flags.load_or_name(&[])?;
-    if !project.services.is_empty() {
-        project
-            .service(service)
-            .ok_or_else(|| project.no_such_service(service))?;
-    }
-    let containers = target::service(host, &project.name, service).await?;
-    let wanted = |container: &Container| match index {
-        0 => container.state.is_running(),
-        index => target::number(container) == index,
-    };
-    containers
-        .into_iter()
-        .find(wanted)
-        .ok_or_else(|| match index {
-            0 => Error::not_found(format!(
-                "service `{service}` is not running: start it with `orc up`"
-            )),
-            index => Error::not_found(format!(
-                "service `{service}` has no container with index {index}"
-            )),
-        })
 }
 
 /// Attach to a running service container's input and output
@@ -138,15 +111,16 @@ impl Attach {
     /// Ends with the container's exit code, or 0 when it was left.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let host = session.host().await?;
-        let container = one(&*host, flags, &self.service, self.index).await?;
-        let keys = run::detach_keys(self.detach_keys.as_deref())?;
-        let how = Attaching {
+        let project = flags.load_or_name(&[])?;
+        let container = containers::replica(&*host, &project, &self.service, self.index).await?;
+        let keys = DetachKeys::or_default(self.detach_keys.as_deref())?;
+        let how = AttachOptions {
             stdin: !self.no_stdin,
             sig_proxy: self.sig_proxy,
             keys,
             from: Begin::Now,
         };
-        let code = start::attach(session, &container.id, how).await?;
+        let code = attach::attach(&*host, &container.id, how).await?;
         Ok(code.unwrap_or(OK))
     }
 }

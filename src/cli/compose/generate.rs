@@ -2,12 +2,12 @@
 
 use clap::{Args, ValueEnum};
 use orc_base::Result;
+use orc_client::exit::{OK, Outcome};
 use orc_compose::output::generate::generate;
 use orc_compose::output::render::document;
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::session::Session;
 use orc_ui::out;
+
+use crate::cli::session::Session;
 
 /// More containers are not put into one file.
 const MAX_CONTAINERS: usize = 1_000;
@@ -47,9 +47,7 @@ impl Generate {
             found.push((container, image));
         }
         let generated = generate(self.name.as_deref(), &found);
-        for warning in &generated.warnings {
-            out::warning(warning);
-        }
+        out::warnings(&generated.warnings);
         let text: Result<String> = match self.format {
             Format::Yaml => document(&generated.file),
             Format::Json => Ok(format!("{:#}\n", generated.file)),

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use orc_base::Context;
+use orc_client::exit::{OK, Outcome};
 use orc_compose::graph::{self, Picture};
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::project::ProjectFlags;
 use orc_ui::{escape, out};
+
+use crate::cli::project::ProjectFlags;
 
 /// Graph formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]

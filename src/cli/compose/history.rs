@@ -1,17 +1,15 @@
 //! `history`: what ran before.
 
 use clap::Args;
+use orc_client::exit::{OK, Outcome};
 use orc_compose::state::history::{History as Revisions, Revision};
 use orc_project::revisions;
-use serde_json::{Value, json};
+use orc_ui::format::{Format, Row};
+use orc_ui::{escape, out, views};
 
-use crate::cli::describe;
-use crate::cli::failure::{OK, Outcome};
 use crate::cli::format_flags::FormatFlags;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use orc_ui::format::{Column, Format, Row};
-use orc_ui::{escape, out};
 
 /// Show the project's revision history, with the Compose file and images of each revision
 #[derive(Debug, Args)]
@@ -35,13 +33,6 @@ pub(crate) struct History {
     revision: Option<u64>,
 }
 
-const COLUMNS: &[Column] = &[
-    ("REVISION", "Revision"),
-    ("WHEN", "RunningSince"),
-    ("BY", "By"),
-    ("CHANGES", "Changes"),
-];
-
 impl History {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load_or_name(&[])?;
@@ -58,7 +49,7 @@ impl History {
 
     fn one(&self, revision: &Revision) -> Outcome {
         if matches!(self.format.read()?, Format::Json) {
-            out::line(&object(revision).to_string());
+            out::line(&views::revision::object(revision).to_string());
             return Ok(OK);
         }
         for (service, ran) in &revision.services {
@@ -86,52 +77,10 @@ impl History {
             .revisions
             .iter()
             .zip(earlier)
-            .map(|(one, earlier)| row(one, earlier, session))
+            .map(|(one, earlier)| views::revision::row(one, earlier, session.now()))
             .collect();
         rows.reverse();
-        format.print(COLUMNS, &rows)?;
+        format.print(views::revision::COLUMNS, &rows)?;
         Ok(OK)
     }
-}
-
-fn row(revision: &Revision, earlier: Option<&Revision>, session: &Session) -> Row {
-    Row::default()
-        .with("Revision", revision.number)
-        .with("RunningSince", describe::ago(revision.time, session.now()))
-        .with("By", revision.by.clone())
-        .with("Changes", changes(revision, earlier))
-        .with("Time", revision.time.to_string())
-        .with("Services", images(revision))
-}
-
-/// `web (image), db (new)`.
-fn changes(revision: &Revision, earlier: Option<&Revision>) -> String {
-    let changes = revision.changes(earlier);
-    let words: Vec<String> = changes
-        .iter()
-        .map(|(service, what)| format!("{service} ({})", what.join(", ")))
-        .collect();
-    match words.is_empty() {
-        true => "no container changes".into(),
-        false => words.join(", "),
-    }
-}
-
-fn images(revision: &Revision) -> Value {
-    let services = revision.services.iter();
-    let image = |ran: &orc_compose::state::history::Ran| json!({"Image": ran.image, "ImageID": ran.image_id, "Digests": ran.digests, "ConfigHash": ran.hash});
-    services
-        .map(|(name, ran)| (name.clone(), image(ran)))
-        .collect::<serde_json::Map<_, _>>()
-        .into()
-}
-
-fn object(revision: &Revision) -> Value {
-    json!({
-        "Revision": revision.number,
-        "Time": revision.time.to_string(),
-        "By": revision.by,
-        "Services": images(revision),
-        "File": revision.text,
-    })
 }

@@ -1,11 +1,11 @@
 //! `lint`: what could be better in the files, each with a place and a fix.
 
 use clap::{Args, ValueEnum};
+use orc_client::exit::{OK, Outcome};
 use orc_compose::lint;
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::project::ProjectFlags;
 use orc_ui::{escape, out};
+
+use crate::cli::project::ProjectFlags;
 
 /// The exit code when there is something to say; errors have the same one, as they are no less.
 const REMARKS: u8 = 1;

@@ -3,25 +3,23 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use orc_base::{Error, Result, Time};
+use orc_base::{Error, Result};
+use orc_client::exit::{OK, Outcome};
 use orc_compose::model::Project;
 use orc_compose::state::labels;
 use orc_host::container::{Container, ContainerFilter};
-use orc_host::image::Image;
 use orc_host::swarm::{Service, Task, TaskState};
-use orc_project::names;
 use orc_project::stack::services;
-use serde_json::{Value, json};
+use orc_project::{containers, names};
+use orc_spec::flags::filter;
+use orc_ui::format::{Format, Row};
+use orc_ui::out;
+use orc_ui::views::{self, describe};
 
-use crate::cli::describe;
-use crate::cli::failure::{OK, Outcome};
 use crate::cli::format_flags::FormatFlags;
-use crate::cli::parse::filter;
 use crate::cli::project::ProjectFlags;
 use crate::cli::service::tasks::TaskFlags;
 use crate::cli::session::Session;
-use orc_ui::format::{Column, Format, Row};
-use orc_ui::out;
 
 /// List the project's containers
 #[derive(Debug, Args)]
@@ -57,16 +55,6 @@ pub(crate) struct Ps {
     services: Vec<String>,
 }
 
-const COLUMNS: &[Column] = &[
-    ("NAME", "Name"),
-    ("IMAGE", "Image"),
-    ("COMMAND", "Command"),
-    ("SERVICE", "Service"),
-    ("CREATED", "RunningFor"),
-    ("STATUS", "Status"),
-    ("PORTS", "Ports"),
-];
-
 impl Ps {
     /// See the flags.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
@@ -79,21 +67,16 @@ impl Ps {
         let filters: Vec<String> = self.filter.iter().cloned().chain(statuses).collect();
         let mut filter = filter::containers(&filters)?;
         filter.all = self.all;
-        filter
-            .labels
-            .push((labels::PROJECT.into(), Some(project.name.clone())));
         let format = self.format.read()?;
-        let mut containers = session.host().await?.list_containers(&filter).await?;
+        let host = session.host().await?;
+        let mut containers =
+            containers::list(&*host, &project.name, &self.services, filter).await?;
         containers.retain(|container| {
             let service = names::service(container);
             // Without files nothing is known, so nothing is an orphan.
             let orphan = !project.files.is_empty() && project.service(service).is_none();
-            !names::is_one_off(container)
-                && (self.orphans || !orphan)
-                && (self.services.is_empty()
-                    || self.services.iter().any(|wanted| wanted == service))
+            !names::is_one_off(container) && (self.orphans || !orphan)
         });
-        containers.sort_by(|a, b| a.name.cmp(&b.name));
         if self.only_services {
             let mut services: Vec<&str> = containers.iter().map(names::service).collect();
             services.sort_unstable();
@@ -110,9 +93,9 @@ impl Ps {
         let now = session.now();
         let rows: Vec<Row> = containers
             .iter()
-            .map(|container| row(container, &project.name, now, self.no_trunc))
+            .map(|container| views::project::row(container, &project.name, now, self.no_trunc))
             .collect();
-        format.print(COLUMNS, &rows)?;
+        format.print(views::project::COLUMNS, &rows)?;
         Ok(OK)
     }
 
@@ -143,35 +126,6 @@ impl Ps {
     }
 }
 
-/// One container with docker compose's fields.
-fn row(container: &Container, project: &str, now: Time, whole: bool) -> Row {
-    let publishers: Vec<Value> = container
-        .published
-        .iter()
-        .map(|port| {
-            json!({
-                "URL": port.host_ip.to_string(), "TargetPort": port.port.number,
-                "PublishedPort": port.host_port, "Protocol": port.port.protocol.to_string(),
-            })
-        })
-        .collect();
-    let general = describe::container(container, now, whole);
-    let exit = container.state.exit().map_or(0, |exit| exit.code);
-    let health = container
-        .health
-        .as_ref()
-        .map_or("", |health| health.status.as_str());
-    let mut row = general
-        .with("ExitCode", exit)
-        .with("Health", health)
-        .with("Name", container.name.clone())
-        .with("Project", project)
-        .with("Publishers", publishers)
-        .with("Service", names::service(container));
-    row.fields.sort_by_key(|(name, _)| *name);
-    row
-}
-
 /// List projects
 #[derive(Debug, Args)]
 pub(crate) struct Ls {
@@ -188,12 +142,6 @@ pub(crate) struct Ls {
     #[arg(short, long)]
     quiet: bool,
 }
-
-const PROJECTS: &[Column] = &[
-    ("NAME", "Name"),
-    ("STATUS", "Status"),
-    ("CONFIG FILES", "ConfigFiles"),
-];
 
 impl Ls {
     /// Knows projects by the labels of their containers.
@@ -224,35 +172,12 @@ impl Ls {
         }
         let rows: Vec<Row> = projects
             .iter()
-            .map(|(name, containers)| project(name, containers))
+            .map(|(name, containers)| views::project::project(name, containers))
             .collect();
-        // As docker compose: one array, not one object a line.
-        if self.format.as_deref() == Some("json") {
-            let text = Format::Json.render(PROJECTS, &rows)?;
-            out::line(&format!("[{}]", text.lines().collect::<Vec<_>>().join(",")));
-            return Ok(OK);
-        }
-        Format::parse(self.format.as_deref(), false)?.print(PROJECTS, &rows)?;
+        Format::parse(self.format.as_deref(), false)?
+            .print_array(views::project::PROJECTS, &rows)?;
         Ok(OK)
     }
-}
-
-fn project(name: &str, containers: &[&Container]) -> Row {
-    let mut states: BTreeMap<&str, usize> = BTreeMap::new();
-    for container in containers {
-        *states.entry(container.state.as_str()).or_default() += 1;
-    }
-    let status: Vec<String> = states
-        .iter()
-        .map(|(state, count)| format!("{state}({count})"))
-        .collect();
-    let files = containers
-        .iter()
-        .find_map(|container| container.labels.get(labels::CONFIG_FILES));
-    Row::default()
-        .with("Name", name)
-        .with("Status", status.join(", "))
-        .with("ConfigFiles", files.cloned().unwrap_or_default())
 }
 
 /// List the project's volumes
@@ -277,25 +202,14 @@ impl Volumes {
         let format = Format::parse(self.format.as_deref(), false)?;
         let host = session.host().await?;
         let mut volumes = host.list_volumes().await?;
-        match self.services.is_empty() {
-            true => {
-                let own = Some(&project.name);
-                volumes.retain(|volume| volume.labels.get(labels::PROJECT) == own);
-            }
-            false => {
-                let filter = ContainerFilter::labelled(labels::PROJECT, &project.name);
-                let containers = host.list_containers(&filter).await?;
-                let mounted: Vec<&str> = containers
-                    .iter()
-                    .filter(|container| {
-                        let service = names::service(container);
-                        self.services.iter().any(|wanted| wanted == service)
-                    })
-                    .flat_map(|container| &container.mounts)
-                    .filter_map(|mount| mount.name.as_deref())
-                    .collect();
-                volumes.retain(|volume| mounted.contains(&volume.name.as_str()));
-            }
+        if self.services.is_empty() {
+            volumes.retain(|volume| volume.labels.get(labels::PROJECT) == Some(&project.name));
+        } else {
+            let all = ContainerFilter::everything();
+            let containers = containers::list(&*host, &project.name, &self.services, all).await?;
+            let mounts = containers.iter().flat_map(|container| &container.mounts);
+            let mounted: Vec<_> = mounts.filter_map(|mount| mount.name.as_ref()).collect();
+            volumes.retain(|volume| mounted.contains(&&volume.name));
         }
         if self.quiet {
             volumes.iter().for_each(|volume| out::line(&volume.name));
@@ -329,32 +243,14 @@ pub(crate) struct Images {
     services: Vec<String>,
 }
 
-const IMAGES: &[Column] = &[
-    ("CONTAINER", "ContainerName"),
-    ("REPOSITORY", "Repository"),
-    ("TAG", "Tag"),
-    ("PLATFORM", "Platform"),
-    ("IMAGE ID", "ID"),
-    ("SIZE", "Size"),
-    ("CREATED", "CreatedSince"),
-];
-
 impl Images {
     /// The images of the project's containers.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load_or_name(&[])?;
         let format = Format::parse(self.format.as_deref(), false)?;
         let host = session.host().await?;
-        let filter = ContainerFilter::labelled(labels::PROJECT, &project.name);
-        let mut containers = host.list_containers(&filter).await?;
-        containers.retain(|container| {
-            self.services.is_empty()
-                || self
-                    .services
-                    .iter()
-                    .any(|service| service == names::service(container))
-        });
-        containers.sort_by(|a, b| a.name.cmp(&b.name));
+        let all = ContainerFilter::everything();
+        let containers = containers::list(&*host, &project.name, &self.services, all).await?;
         let images = host.list_images().await?;
         let as_json = format == Format::Json;
         let now = session.now();
@@ -371,42 +267,11 @@ impl Images {
                 out::line(describe::short_id(&image.id));
                 continue;
             }
-            rows.push(image_row(container, image, now, as_json));
+            rows.push(views::project::image_row(container, image, now, as_json));
         }
-        match (self.quiet, as_json) {
-            (true, _) => {}
-            (false, false) => format.print(IMAGES, &rows)?,
-            // As docker compose: one array, not one object a line.
-            (false, true) => {
-                let text = Format::Json.render(IMAGES, &rows)?;
-                out::line(&format!("[{}]", text.lines().collect::<Vec<_>>().join(",")));
-            }
+        if !self.quiet {
+            format.print_array(views::project::IMAGES, &rows)?;
         }
         Ok(OK)
-    }
-}
-
-/// The image of one container: for programs ids are whole and sizes numbers, as docker compose has it.
-fn image_row(container: &Container, image: &Image, now: Time, as_json: bool) -> Row {
-    let (repository, tag) = describe::split_tag(&container.spec.image);
-    let row = Row::default()
-        .with("ContainerName", container.name.clone())
-        .with("Repository", repository)
-        .with("Tag", if tag == "<none>" { "latest" } else { tag })
-        .with("Platform", format!("{}/{}", image.os, image.architecture));
-    match as_json {
-        true => row
-            .with("ID", image.id.clone())
-            .with("Size", image.size_bytes)
-            .with("Created", image.created.map(|time| time.to_string())),
-        false => row
-            .with("ID", describe::short_id(&image.id))
-            .with("Size", orc_base::units::format_bytes(image.size_bytes))
-            .with(
-                "CreatedSince",
-                image
-                    .created
-                    .map_or("N/A".into(), |time| describe::ago(time, now)),
-            ),
     }
 }

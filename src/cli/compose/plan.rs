@@ -3,17 +3,17 @@
 //! For scripts: the exit code says whether there is anything to do, and `--format json` is one object.
 
 use clap::{Args, ValueEnum};
+use orc_client::exit::{OK, Outcome};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Up as Wanted};
 use orc_compose::state::observe::observe;
 use orc_project::programs;
+use orc_ui::{escape, out};
 use serde_json::json;
 
 use crate::cli::compose::up::MakeFlags;
-use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use orc_ui::{escape, out};
 
 /// The exit code when there is something to do.
 const TO_DO: u8 = 2;
@@ -79,9 +79,7 @@ impl Plan {
         let mut observed = observe(&*host, &project.name).await?;
         programs::look(&project, &mut observed).await;
         let plan = plan::preview(&project, &observed, &wanted)?;
-        plan.warnings
-            .iter()
-            .for_each(|warning| out::warning(warning));
+        out::warnings(&plan.warnings);
         match (self.quiet, self.json || self.format == Format::Json) {
             (true, _) => {}
             (false, true) => out::line(&object(&project, &plan).to_string()),

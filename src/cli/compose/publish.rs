@@ -4,25 +4,18 @@
 //! it. What its sender may not want to show is asked about before anything is sent.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
-use orc_base::{Error, Kind, Result};
-use orc_compose::load::LoadOptions;
-use orc_compose::output::publish::{Publication, publication};
-use orc_host::Host;
-use orc_host::registry::{Artifact, ArtifactLayer};
+use orc_base::{Error, Result};
+use orc_client::exit::{OK, Outcome};
+use orc_compose::output::publish::publication;
 use orc_project::pin::pinned;
-use orc_project::remote::artifact::{
-    ENV_FILE, ENV_FILE_NAME, FILE, FILE_NAME, OLD_CONFIG, PROJECT, VERSION,
-};
+use orc_project::publish;
 use orc_project::transfer::{images, push};
+use orc_ui::{escape, out, prompt, terminal};
 
-use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use orc_ui::prompt;
-use orc_ui::{escape, out, terminal};
 
 /// OCI image specification versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -82,7 +75,7 @@ impl Publish {
             out::line(&format!("publish {}", self.repository));
             return Ok(OK);
         }
-        if !self.may_be_seen(&first.concerns).await? {
+        if !self.confirm(&first.concerns).await? {
             return Ok(OK);
         }
         let host = session.host().await?;
@@ -90,45 +83,20 @@ impl Publish {
             .await
             .into_iter()
             .collect::<Result<()>>()?;
-        let digest = self
-            .send(&host, &options, first, &project, flags.at_once())
-            .await?;
+        let published = if self.resolve_image_digests {
+            let images = pinned(&*host, &project, flags.at_once()).await?;
+            publication(&options, self.with_env, &images)?
+        } else {
+            first
+        };
+        let legacy = self.oci_version.map(|version| version == OciVersion::V1_0);
+        let digest = publish::send(&*host, &self.repository, &published, legacy).await?;
         out::line(&format!("{}@{digest}", self.repository));
         Ok(OK)
     }
 
-    async fn send(
-        &self,
-        host: &Arc<dyn Host>,
-        options: &LoadOptions,
-        first: Publication,
-        project: &orc_compose::model::Project,
-        at_once: usize,
-    ) -> Result<String> {
-        let published = match self.resolve_image_digests {
-            true => {
-                let images = pinned(&**host, project, at_once).await?;
-                publication(options, self.with_env, &images)?
-            }
-            false => first,
-        };
-        let send = |config_type: Option<&str>| {
-            let artifact = artifact(&published, config_type);
-            async move { host.push_artifact(&self.repository, &artifact, None).await }
-        };
-        match self.oci_version {
-            Some(OciVersion::V1_0) => send(Some(OLD_CONFIG)).await,
-            Some(OciVersion::V1_1) => send(None).await,
-            None => match send(None).await {
-                // Registries of the time before refuse the manifest.
-                Err(error) if error.kind() == Kind::Invalid => send(Some(OLD_CONFIG)).await,
-                other => other,
-            },
-        }
-    }
-
     /// Asks, when there is something to ask about; where nobody can answer it is a refusal.
-    async fn may_be_seen(&self, concerns: &[String]) -> Result<bool> {
+    async fn confirm(&self, concerns: &[String]) -> Result<bool> {
         if concerns.is_empty() || self.yes {
             return Ok(true);
         }
@@ -147,34 +115,5 @@ impl Publish {
             self.repository
         ))
         .await
-    }
-}
-
-fn artifact(published: &Publication, config_type: Option<&str>) -> Artifact {
-    let annotated = |key: &str, value: &str| {
-        let version = env!("CARGO_PKG_VERSION");
-        BTreeMap::from([
-            (key.to_owned(), value.to_owned()),
-            (VERSION.to_owned(), format!("orc-{version}")),
-        ])
-    };
-    let file = ArtifactLayer {
-        media_type: FILE.into(),
-        text: published.document.clone(),
-        annotations: annotated(FILE_NAME, "compose.yaml"),
-    };
-    let env_files = published
-        .env_files
-        .iter()
-        .map(|(name, text)| ArtifactLayer {
-            media_type: ENV_FILE.into(),
-            text: text.clone(),
-            annotations: annotated(ENV_FILE_NAME, name),
-        });
-    Artifact {
-        media_type: PROJECT.into(),
-        config_type: config_type.map(str::to_owned),
-        layers: std::iter::once(file).chain(env_files).collect(),
-        annotations: BTreeMap::new(),
     }
 }

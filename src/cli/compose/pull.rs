@@ -2,17 +2,16 @@
 
 use clap::Args;
 use orc_base::Result;
+use orc_client::exit::{OK, Outcome};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Goal};
-use orc_project::execute::Work;
 use orc_project::transfer::fetch_all;
-
-use crate::cli::compose::up::Pull as When;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
 use orc_ui::out;
 use orc_ui::progress::Mode;
+
+use crate::cli::compose::up::Pull as When;
+use crate::cli::project::ProjectFlags;
+use crate::cli::session::Session;
 
 /// Pull the project's images
 #[derive(Debug, Args)]
@@ -48,11 +47,7 @@ impl Pull {
         if services.is_empty() {
             return Ok(OK);
         }
-        let work = Work {
-            options: flags.run_options(),
-            project: &project,
-            host: session.host().await?,
-        };
+        let work = flags.work(session, &project).await?;
         let goal = Goal::Pull(plan::Pull {
             services,
             include_deps: false,

@@ -1,13 +1,13 @@
 //! `push` of a project: the images that it builds and that have a name.
 
 use clap::Args;
+use orc_client::exit::{OK, Outcome};
 use orc_project::transfer::{images, push};
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
 use orc_ui::out;
 use orc_ui::progress::Mode;
+
+use crate::cli::project::ProjectFlags;
+use crate::cli::session::Session;
 
 /// Push the images that the project builds
 #[derive(Debug, Args)]

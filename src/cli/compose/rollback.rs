@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
+use orc_client::exit::{OK, Outcome};
 use orc_compose::plan::{Goal, Up as Wanted};
-use orc_project::execute::Work;
 use orc_project::revisions;
 use orc_project::rollback::as_it_was;
+use orc_spec::flags::time;
+use orc_ui::out;
 
-use crate::cli::compose::provide::provided;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::parse::time;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use orc_ui::out;
 
 /// Roll back to the Compose file and image digests of a previous revision
 #[derive(Debug, Args)]
@@ -57,12 +55,10 @@ impl Rollback {
             remove_orphans: flags.removes_orphans(self.remove_orphans),
             ..Wanted::default()
         };
-        let project = provided(session, &flags, project, &wanted, "rollback").await?;
-        let work = Work {
-            options: flags.run_options(),
-            project: &project,
-            host,
-        };
+        let project = flags
+            .run_providers(session, project, &wanted, "rollback")
+            .await?;
+        let work = flags.work(session, &project).await?;
         let _lock = work.lock(session).await?;
         work.reach(&Goal::Up(wanted), "rollback").await?;
         if !flags.dry_run {

@@ -1,30 +1,23 @@
 //! `run`: one more container of a service, for one command.
 
 use std::collections::BTreeMap;
-use std::io::Read;
-use std::sync::Arc;
 
 use clap::Args;
-use orc_base::{Context, Error, Result};
-use orc_compose::one_off::{RunOptions, one_off};
+use orc_base::{Error, Result};
+use orc_client::exit::Outcome;
+use orc_client::input;
+use orc_compose::one_off::RunOptions;
 use orc_compose::plan::Up;
 use orc_compose::stack::job::Job;
 use orc_host::container::Mount;
-use orc_project::execute::Work;
+use orc_project::one_off::{self, slug};
+use orc_project::stack::job;
+use orc_spec::flags::{mount, port};
+use orc_ui::terminal;
 
-use crate::cli::compose::provide::provided;
 use crate::cli::compose::up::{Pull, build_policy};
-use crate::cli::container::exec::variables;
-use crate::cli::container::flags;
-use crate::cli::container::run::{self as docker_run, Attach};
-use crate::cli::container::stdio::StdioOptions;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::parse::detach::DetachKeys;
-use crate::cli::parse::{mount, port};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use crate::cli::stacks;
-use orc_ui::{out, terminal};
 
 /// Run a one-off command in a new service container
 #[derive(Debug, Args)]
@@ -115,7 +108,7 @@ pub(crate) struct Run {
 
 impl Run {
     fn options(&self, command: &[String]) -> Result<RunOptions> {
-        let here = std::env::current_dir().context(|| "get the working directory")?;
+        let here = input::current_dir()?;
         let mounts = self
             .volume
             .iter()
@@ -138,7 +131,7 @@ impl Run {
                 .entrypoint
                 .as_ref()
                 .map(|program| program.split_whitespace().map(str::to_owned).collect()),
-            environment: variables(&self.env, &self.env_from_file)?,
+            environment: input::variables(&self.env, &self.env_from_file)?,
             mounts: mounts.collect::<Result<_>>()?,
             ports: ports.collect::<Result<Vec<_>>>()?.concat(),
             service_ports: self.service_ports,
@@ -180,86 +173,27 @@ impl Run {
             no_deps: options.no_deps,
             ..Up::default()
         };
-        let mut project = provided(session, &flags, project, &needed, "run").await?;
+        let mut project = flags
+            .run_providers(session, project, &needed, "run")
+            .await?;
         if self.cluster {
             orc_project::stack::deployment::narrow(&mut project, named, &BTreeMap::new())?;
             let job = Job {
                 service: service.clone(),
-                slug: slug()?,
+                slug: slug(),
                 options,
             };
-            return stacks::job::run(session, &flags, &project, job, self.detach).await;
+            return job::run(session, flags.run_options(), &project, job, self.detach).await;
         }
-        let work = Work {
-            options: flags.run_options(),
-            project: &project,
-            host: session.host().await?,
-        };
-        let plan = async || one_off(&project, &work.look().await?, service, &options, &slug()?);
-        let (mut one_off, mut lock) = (plan().await?, None);
-        // An `up` may be waiting for what this container does, so lock only to change something.
-        if !one_off.plan.is_empty() {
-            lock = Some(work.lock(session).await?);
-            one_off = plan().await?;
-        }
-        one_off
-            .plan
-            .warnings
-            .iter()
-            .for_each(|warning| out::warning(warning));
-        work.carry_out(&one_off.plan, "run").await?;
-        drop(lock);
-        if flags.dry_run {
-            out::line(&format!("create and start {}", one_off.name));
-            return Ok(OK);
-        }
-        let (host, spec) = (Arc::clone(&work.host), one_off.spec);
-        let id = docker_run::create(
-            &*host,
-            Some(&one_off.name),
-            &spec,
-            flags::Pull::Missing,
+        let work = flags.work(session, &project).await?;
+        one_off::run(
+            &work,
+            session,
+            service,
+            &options,
+            self.detach,
             self.quiet_pull,
         )
-        .await?;
-        if self.detach {
-            host.start_container(&id).await?;
-            out::line(&one_off.name);
-            return Ok(OK);
-        }
-        let attach = Attach {
-            publishes: spec.publishes_ports(),
-            wishes: StdioOptions {
-                stdin: spec.open_stdin,
-                stdout: true,
-                stderr: true,
-                tty: spec.tty,
-                detach: DetachKeys::default(),
-            },
-            sig_proxy: true,
-        };
-        docker_run::attached(host, &id, spec.auto_remove, attach).await
-    }
-}
-
-/// Twelve random hexadecimal digits.
-pub(crate) fn slug() -> Result<String> {
-    let mut bytes = [0; 6];
-    let random =
-        std::fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes));
-    random.context(|| "read /dev/urandom")?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn slugs_are_twelve_digits_and_differ() {
-        let (one, two) = (slug().unwrap(), slug().unwrap());
-        assert_eq!(one.len(), 12);
-        assert!(one.bytes().all(|byte| byte.is_ascii_hexdigit()));
-        assert_ne!(one, two);
+        .await
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use orc_base::{Error, Result};
+use orc_client::exit::{Failure, INTERRUPTED, OK, Outcome, exit_code, or_interrupted};
 use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, Goal, PullPolicy, Recreate, Up as Wanted};
 use orc_compose::stack::deploy::Options as DeployOptions;
@@ -13,26 +14,22 @@ use orc_host::stream::LogOptions;
 use orc_project::execute::Work;
 use orc_project::follow::Services;
 use orc_project::foreground::{self, Exit, Foreground};
-use orc_project::stack::deployment;
-use orc_project::stack::deployment::{Brought, DeployRequest};
+use orc_project::stack::deployment::{self, Brought, DeployRequest};
 use orc_project::stack::images::Resolve;
 use orc_project::up::in_background;
 use orc_project::watch::cluster::OnCluster;
 use orc_project::watch::host::OnHost;
 use orc_project::watch::runner::{Runner, Watch};
-use orc_project::watch::stage::Rebuilds;
-use orc_project::watch::stage::build_each_time;
+use orc_project::watch::stage::{Rebuilds, build_each_time};
 use orc_project::watch::switch::Switch;
-
-use crate::cli::compose::provide::provided;
-use crate::cli::failure::{Failure, INTERRUPTED, OK, Outcome, exit_code, or_interrupted};
-use crate::cli::parse::time;
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use orc_spec::flags::{service, time};
 use orc_ui::color::Ansi;
 use orc_ui::out;
 use orc_ui::prefix::Prefixes;
 use orc_ui::progress::Mode;
+
+use crate::cli::project::ProjectFlags;
+use crate::cli::session::Session;
 
 /// Image pull policies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -124,15 +121,10 @@ pub(crate) fn build_policy(build: bool, no_build: bool) -> BuildPolicy {
 
 /// `--scale SERVICE=NUMBER`.
 pub(crate) fn scales(texts: &[String]) -> Result<BTreeMap<String, u64>> {
-    let scale = |text: &String| {
-        let pair = text
-            .split_once('=')
-            .and_then(|(service, number)| Some((service, number.parse().ok()?)));
-        let (service, number) = pair
-            .ok_or_else(|| Error::invalid(format!("invalid scale `{text}`: use SERVICE=NUMBER")))?;
-        Ok((service.to_owned(), number))
-    };
-    texts.iter().map(scale).collect()
+    let scales = texts.iter().map(|text| service::scale(text));
+    scales
+        .map(|scale| scale.map(|(name, number)| (name.to_owned(), number)))
+        .collect()
 }
 
 /// Create the project's containers without starting them
@@ -155,12 +147,10 @@ impl Create {
             start: false,
             ..self.make.wanted(&flags, &self.services)?
         };
-        let project = provided(session, &flags, project, &wanted, "create").await?;
-        let work = Work {
-            options: flags.run_options(),
-            project: &project,
-            host: session.host().await?,
-        };
+        let project = flags
+            .run_providers(session, project, &wanted, "create")
+            .await?;
+        let work = flags.work(session, &project).await?;
         let _lock = work.lock(session).await?;
         let (wanted, seen) = work.renewing(wanted, self.make.yes).await?;
         let (wanted, seen) = work.refresh(wanted, seen, "create").await?;
@@ -310,12 +300,8 @@ impl Up {
         }
         quiet_pull(&self.make, &mut flags);
         let wanted = self.wanted(&flags)?;
-        let project = provided(session, &flags, project, &wanted, "up").await?;
-        let work = Work {
-            options: flags.run_options(),
-            project: &project,
-            host: session.host().await?,
-        };
+        let project = flags.run_providers(session, project, &wanted, "up").await?;
+        let work = flags.work(session, &project).await?;
         let lock = work.lock(session).await?;
         let (wanted, seen) = work.renewing(wanted, self.make.yes).await?;
         if self.detach || self.wait || self.no_start || flags.dry_run {
@@ -388,7 +374,7 @@ impl Up {
         let watch = self.begin_watch(&mut project, &flags)?;
         quiet_pull(&self.make, &mut flags);
         let wanted = self.make.wanted(&flags, &self.services)?;
-        let mut project = provided(session, &flags, project, &wanted, "up").await?;
+        let mut project = flags.run_providers(session, project, &wanted, "up").await?;
         deployment::narrow(&mut project, &wanted.services, &wanted.scale)?;
         let until = match self.wait {
             true => Until::Steady,
@@ -416,11 +402,7 @@ impl Up {
         if self.detach || self.wait {
             return Ok(OK);
         }
-        let work = Work {
-            options: flags.run_options(),
-            project: &project,
-            host: session.host().await?,
-        };
+        let work = flags.work(session, &project).await?;
         let watches = async {
             let Some(watch) = watch else { return Ok(()) };
             let stage = OnCluster::new(session, &work, &wish, self.rebuilds());
@@ -499,20 +481,6 @@ impl Up {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn scale_is_a_map() {
-        let texts = |texts: &[&str]| {
-            texts
-                .iter()
-                .map(|text| (*text).to_owned())
-                .collect::<Vec<_>>()
-        };
-        assert_eq!(scales(&texts(&["web=3", "db=0"])).unwrap()["web"], 3);
-        for bad in ["web", "web=", "web=-1", "web=x"] {
-            assert!(scales(&texts(&[bad])).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn nobody_is_there_in_the_background() {

@@ -4,6 +4,7 @@
 //! ends the watching; the containers go on.
 
 use clap::Args;
+use orc_client::exit::{OK, Outcome, or_interrupted};
 use orc_compose::plan::{BuildPolicy, Goal, Up as Wanted};
 use orc_compose::stack::settle::Until;
 use orc_project::execute::Work;
@@ -11,14 +12,11 @@ use orc_project::stack::deployment::{DeployRequest, bring, narrow};
 use orc_project::watch::cluster::OnCluster;
 use orc_project::watch::host::OnHost;
 use orc_project::watch::runner::{Runner, Watch as Watched, rules_of, say};
-use orc_project::watch::stage::Rebuilds;
-use orc_project::watch::stage::build_each_time;
+use orc_project::watch::stage::{Rebuilds, build_each_time};
+use orc_ui::{escape, out};
 
-use crate::cli::compose::provide::provided;
-use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
-use orc_ui::{escape, out};
 
 /// Start the project and watch its files for changes, as configured in `develop.watch`
 #[derive(Debug, Clone, Args)]
@@ -60,15 +58,11 @@ impl Watch {
             services: self.services.clone(),
             ..Wanted::default()
         };
-        let mut project = provided(session, &flags, project, &up, "up").await?;
+        let mut project = flags.run_providers(session, project, &up, "up").await?;
         if self.cluster {
             narrow(&mut project, &up.services, &up.scale)?;
         }
-        let work = Work {
-            options: flags.run_options(),
-            project: &project,
-            host: session.host().await?,
-        };
+        let work = flags.work(session, &project).await?;
         let ended = match self.cluster {
             true => or_interrupted(self.on_cluster(session, &work, watch)).await,
             false => or_interrupted(self.on_machine(session, &work, watch, up)).await,

@@ -1,16 +1,15 @@
 //! `commit`, `diff` and `export`: what a container has become.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use orc_base::{Error, Result};
+use orc_client::archive;
+use orc_client::exit::{OK, Outcome};
 use orc_host::Host;
 use orc_host::archive::{ChangeKind, CommitSpec};
+use orc_ui::{escape, out};
 
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::image::transfer::save;
 use crate::cli::session::Session;
-use orc_ui::{escape, out, terminal};
 
 /// Create an image from a container's changes
 #[derive(Debug, Args)]
@@ -121,24 +120,13 @@ pub(crate) struct Export {
 impl Export {
     /// A file is there whole or not at all.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        check(self.output.as_deref())?;
+        archive::check_output(self.output.as_deref())?;
         let host = session.host().await?;
-        export(&*host, &self.container, self.output.as_deref()).await
+        archive::save(
+            host.export_container(&self.container).await?,
+            self.output.as_deref(),
+        )
+        .await?;
+        Ok(OK)
     }
-}
-
-/// Nobody reads an archive on a terminal.
-pub(crate) fn check(output: Option<&Path>) -> Result<()> {
-    match output.is_none() && terminal::stdout_is_terminal() {
-        true => Err(Error::invalid(
-            "cowardly refusing to save to a terminal: use `-o FILE`, or redirect the output",
-        )),
-        false => Ok(()),
-    }
-}
-
-/// Writes the files of a container to `output`, or to standard output.
-pub(crate) async fn export(host: &dyn Host, container: &str, output: Option<&Path>) -> Outcome {
-    save(host.export_container(container).await?, output).await?;
-    Ok(OK)
 }

@@ -1,19 +1,17 @@
 //! `exec`: one more process in a running container.
 
 use clap::Args;
-use orc_base::{Error, Kind, Result};
-use orc_host::Host;
+use orc_base::{Error, Kind};
+use orc_client::cluster::task_container;
+use orc_client::exit::Outcome;
+use orc_client::{attach, input};
 use orc_host::exec::ExecSpec;
-
-use crate::cli::container::run::{self, read_file};
-use crate::cli::container::stdio::{self, Ended, StdioOptions};
-use crate::cli::container::target::{self, Target};
-use crate::cli::failure::{NO_PROGRAM, NOT_EXECUTABLE, OK, OrExit, Outcome, exit_code};
-use crate::cli::parse::detach::DetachKeys;
-use crate::cli::parse::env;
-use crate::cli::project::ServiceFlags;
-use crate::cli::session::Session;
+use orc_project::containers::{self, Target};
+use orc_spec::flags::detach::DetachKeys;
 use orc_ui::terminal;
+
+use crate::cli::project::{ProjectFlags, ServiceFlags};
+use crate::cli::session::Session;
 
 /// Run a command in a running container
 #[derive(Debug, Args)]
@@ -62,25 +60,27 @@ impl Exec {
         let Some((name, command)) = self.name_and_command.split_first() else {
             return Err(Error::invalid("a container and a command are required").into());
         };
-        let keys = run::detach_keys(self.detach_keys.as_deref())?;
+        let keys = DetachKeys::or_default(self.detach_keys.as_deref())?;
         let host = session.host().await?;
-        let flags = self.project.into();
-        let found = target::find(&*host, name, &flags).await;
+        let flags = ProjectFlags::from(self.project);
+        let found = containers::find(&*host, name, || flags.load_or_name(&[])).await;
         let (id, is_service) = match found {
             Ok(found) => {
                 let is_service = matches!(found, Target::Service(_));
-                (found.names().swap_remove(0), is_service)
+                (found.first().to_owned(), is_service)
             }
             Err(error) if error.kind() == Kind::NotFound => {
                 let project = flags.load_or_name(&[]).ok().map(|project| project.name);
-                let task = target::task(session, project.as_deref(), name, 0).await?;
+                let task =
+                    task_container(&*session.membership().await?, project.as_deref(), name, 0)
+                        .await?;
                 (task.ok_or(error)?, true)
             }
             Err(error) => return Err(error.into()),
         };
         let mut spec = ExecSpec {
             command: command.to_vec(),
-            env: variables(&self.env, &self.env_file)?,
+            env: input::variables(&self.env, &self.env_file)?,
             working_dir: self.workdir,
             user: self.user,
             tty: self.tty,
@@ -95,109 +95,6 @@ impl Exec {
             spec.stdin = !self.detach;
             spec.tty = !self.detach && terminal::stdin_is_terminal();
         }
-        exec(&*host, &id, spec, self.detach, keys).await
-    }
-}
-
-/// The variables of `-e` and `--env-file`.
-pub(crate) fn variables(texts: &[String], files: &[String]) -> Result<Vec<String>> {
-    let here = |name: &str| std::env::var(name).ok();
-    let mut variables = Vec::new();
-    for file in files {
-        variables.extend(env::variables(file, &read_file(file)?, &here)?);
-    }
-    for text in texts {
-        variables.push(env::variable(text, &here)?);
-    }
-    Ok(variables)
-}
-
-/// Runs `spec` in a container and ends with its exit code.
-pub(crate) async fn exec(
-    host: &dyn Host,
-    name: &str,
-    mut spec: ExecSpec,
-    detach: bool,
-    keys: DetachKeys,
-) -> Outcome {
-    let wishes = StdioOptions {
-        stdin: spec.stdin && !detach,
-        stdout: true,
-        stderr: true,
-        tty: spec.tty,
-        detach: keys,
-    };
-    spec.size = spec.tty.then(terminal::size).flatten();
-    let tty = spec.tty;
-    let raw = match detach {
-        true => None,
-        false => stdio::prepare(&wishes)?,
-    };
-    let exec = host.create_exec(name, &spec).await;
-    let exec = exec.map_err(coded).or_exit_code()?;
-    let streams = host.start_exec(&exec, detach).await;
-    let streams = streams.map_err(coded).or_exit_code()?;
-    if detach {
-        return Ok(OK);
-    }
-    let signals = stdio::signals(host, name, raw.is_some(), false);
-    let beside = async {
-        let size = async {
-            if tty {
-                stdio::follow_exec_size(host, &exec).await;
-            }
-        };
-        futures_util::future::join(size, signals).await;
-    };
-    let ended = stdio::carry(streams, wishes, beside).await;
-    drop(raw);
-    if ended? == Ended::Detached {
-        return Ok(OK);
-    }
-    let ended = host.inspect_exec(&exec).await?;
-    Ok(ended.exit_code.map_or(OK, exit_code))
-}
-
-/// An error and Docker's code for it: a container that is not there or does not run is 1.
-fn coded(error: Error) -> (u8, Error) {
-    let text = error.to_string();
-    let code = match error.kind() {
-        Kind::Conflict => 1,
-        Kind::NotFound if text.to_ascii_lowercase().contains("no such container") => 1,
-        _ => match run::start_code(&error) {
-            code @ (NO_PROGRAM | NOT_EXECUTABLE) => code,
-            _ => 1,
-        },
-    };
-    (code, error)
-}
-
-trait OrExitCode<T> {
-    fn or_exit_code(self) -> std::result::Result<T, crate::cli::failure::Failure>;
-}
-
-impl<T> OrExitCode<T> for std::result::Result<T, (u8, Error)> {
-    fn or_exit_code(self) -> std::result::Result<T, crate::cli::failure::Failure> {
-        self.or_else(|(code, error)| Err(error).or_exit(code))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn codes() {
-        assert_eq!(coded(Error::not_found("No such container: x")).0, 1);
-        assert_eq!(coded(Error::conflict("container x does not run")).0, 1);
-        assert_eq!(
-            coded(Error::not_found("exec `/x`: no such file or directory")).0,
-            NO_PROGRAM
-        );
-        assert_eq!(
-            coded(Error::denied("exec `/x`: permission denied")).0,
-            NOT_EXECUTABLE
-        );
-        assert_eq!(coded(Error::unavailable("gone")).0, 1);
+        attach::exec(&*host, &id, spec, self.detach, keys).await
     }
 }

@@ -3,6 +3,7 @@
 //! Only what was typed; `spec.rs` says what it means.
 
 use clap::{ArgAction, Args, ValueEnum};
+use orc_compose::plan::PullPolicy;
 
 use crate::cli::container::health_flags::HealthFlags;
 use crate::cli::container::limit_flags::LimitFlags;
@@ -284,4 +285,14 @@ pub(crate) enum Pull {
     Missing,
     /// Never pull the image
     Never,
+}
+
+impl From<Pull> for PullPolicy {
+    fn from(pull: Pull) -> Self {
+        match pull {
+            Pull::Always => Self::Always,
+            Pull::Missing => Self::Missing,
+            Pull::Never => Self::Never,
+        }
+    }
 }

@@ -3,17 +3,16 @@
 
 use clap::Args;
 use orc_base::Kind;
+use orc_client::exit::{OK, Outcome};
 use orc_host::container::{RemoveOptions, WaitFor};
 use orc_host::stop::StopOptions;
+use orc_spec::flags::time;
 
-use crate::cli::container::target;
-use crate::cli::each::{each, each_found};
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::parse::time;
-use crate::cli::project::ServiceFlags;
+use crate::cli::batch::{for_each, for_each_found};
+use crate::cli::container::targets::Targets;
 use crate::cli::session::Session;
 
-/// Stop running containers
+/// Stop or restart containers
 #[derive(Debug, Args)]
 pub(crate) struct Stop {
     /// Seconds to wait before killing each container
@@ -29,74 +28,33 @@ pub(crate) struct Stop {
     #[arg(short, long, value_name = "SIGNAL")]
     signal: Option<String>,
     #[command(flatten)]
-    project: ServiceFlags,
-    /// Containers, or services of the current Compose project
-    #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
+    targets: Targets,
 }
 
 impl Stop {
-    /// One that does not run is fine.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let host = session.host().await?;
-        let names = target::names(&*host, &self.names, &self.project.into()).await;
-        let how = &StopOptions {
-            signal: self.signal,
-            timeout: time::timeout(self.timeout),
-        };
-        let host = &host;
-        each_found(names, |name| async move {
-            unchanged_is_fine(host.stop_container(&name, how).await)?;
-            Ok(name)
-        })
-        .await
+        let options = self.options();
+        self.targets
+            .for_each(session, async |host, name| {
+                host.stop_container(name, &options).await
+            })
+            .await
     }
-}
 
-fn unchanged_is_fine(result: orc_base::Result<()>) -> orc_base::Result<()> {
-    match result {
-        Err(error) if error.kind() == Kind::Unchanged => Ok(()),
-        other => other,
+    pub(crate) async fn restart(self, session: &Session) -> Outcome {
+        let options = self.options();
+        self.targets
+            .for_each(session, async |host, name| {
+                host.restart_container(name, &options).await
+            })
+            .await
     }
-}
 
-/// Restart containers
-#[derive(Debug, Args)]
-pub(crate) struct Restart {
-    /// Seconds to wait before killing each container
-    #[arg(
-        short = 't',
-        long = "timeout",
-        visible_alias = "time",
-        value_name = "SECONDS",
-        allow_negative_numbers = true
-    )]
-    timeout: Option<i64>,
-    /// Signal to send instead of the container's stop signal
-    #[arg(short, long, value_name = "SIGNAL")]
-    signal: Option<String>,
-    #[command(flatten)]
-    project: ServiceFlags,
-    /// Containers, or services of the current Compose project
-    #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
-}
-
-impl Restart {
-    /// Those that do not run are started.
-    pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let host = session.host().await?;
-        let names = target::names(&*host, &self.names, &self.project.into()).await;
-        let how = &StopOptions {
-            signal: self.signal,
+    fn options(&self) -> StopOptions {
+        StopOptions {
+            signal: self.signal.clone(),
             timeout: time::timeout(self.timeout),
-        };
-        let host = &host;
-        each_found(names, |name| async move {
-            host.restart_container(&name, how).await?;
-            Ok(name)
-        })
-        .await
+        }
     }
 }
 
@@ -107,27 +65,22 @@ pub(crate) struct Kill {
     #[arg(short, long, default_value = "KILL")]
     signal: String,
     #[command(flatten)]
-    project: ServiceFlags,
-    /// Containers, or services of the current Compose project
-    #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
+    targets: Targets,
 }
 
 impl Kill {
     /// One that does not run is an error.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let host = session.host().await?;
-        let names = target::names(&*host, &self.names, &self.project.into()).await;
-        let (host, signal) = (&host, self.signal.as_str());
-        each_found(names, |name| async move {
-            host.kill_container(&name, Some(signal)).await?;
-            Ok(name)
-        })
-        .await
+        let signal = Some(self.signal.as_str());
+        self.targets
+            .for_each(session, async |host, name| {
+                host.kill_container(name, signal).await
+            })
+            .await
     }
 }
 
-/// Pause all processes in containers
+/// Pause or unpause containers
 #[derive(Debug, Args)]
 pub(crate) struct Pause {
     /// Container names or IDs
@@ -139,29 +92,17 @@ impl Pause {
     /// See [`orc_host::Containers::pause_container`].
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let host = &session.host().await?;
-        each(&self.names, |name| async move {
+        for_each(&self.names, |name| async move {
             host.pause_container(&name).await?;
             Ok(name)
         })
         .await
     }
-}
 
-/// Resume paused containers
-#[derive(Debug, Args)]
-pub(crate) struct Unpause {
-    /// Container names or IDs
-    #[arg(required = true, value_name = "CONTAINER")]
-    names: Vec<String>,
-}
-
-impl Unpause {
-    /// See [`orc_host::Containers::unpause_container`].
-    pub(crate) async fn run(self, session: &Session) -> Outcome {
+    pub(crate) async fn unpause(self, session: &Session) -> Outcome {
         let host = &session.host().await?;
-        each(&self.names, |name| async move {
-            host.unpause_container(&name).await?;
-            Ok(name)
+        for_each(&self.names, |name| async move {
+            host.unpause_container(&name).await.map(|()| name)
         })
         .await
     }
@@ -177,17 +118,14 @@ pub(crate) struct Rm {
     #[arg(short, long)]
     volumes: bool,
     #[command(flatten)]
-    project: ServiceFlags,
-    /// Containers, or services of the current Compose project
-    #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
+    targets: Targets,
 }
 
 impl Rm {
     /// With `-f` one that is not there is fine.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let host = session.host().await?;
-        let mut names = target::names(&*host, &self.names, &self.project.into()).await;
+        let mut names = self.targets.resolve(&*host).await;
         if self.force {
             names.retain(|name| {
                 !name
@@ -200,7 +138,7 @@ impl Rm {
             volumes: self.volumes,
         };
         let host = &host;
-        each_found(names, |name| async move {
+        for_each_found(names, |name| async move {
             host.remove_container(&name, options).await?;
             Ok(name)
         })
@@ -242,7 +180,7 @@ impl Wait {
     /// See [`orc_host::Containers::wait_container`].
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let host = &session.host().await?;
-        each(&self.names, |name| async move {
+        for_each(&self.names, |name| async move {
             Ok(host
                 .wait_container(&name, WaitFor::NotRunning)
                 .await?

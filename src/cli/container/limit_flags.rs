@@ -4,8 +4,7 @@ use clap::Args;
 use orc_base::{Error, Result};
 use orc_host::block_io::BlockIo;
 use orc_host::container::Resources;
-
-use crate::cli::parse::limits;
+use orc_spec::flags::limits;
 
 /// Limits that can be set for a new container and changed later.
 #[derive(Debug, Default, Clone, Args)]

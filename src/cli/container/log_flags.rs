@@ -3,8 +3,7 @@
 use clap::Args;
 use orc_base::{Result, Time};
 use orc_host::stream::LogOptions;
-
-use crate::cli::parse::time;
+use orc_spec::flags::time;
 
 /// Which lines are wanted.
 #[derive(Debug, Clone, Default, Args)]
@@ -35,16 +34,11 @@ pub(crate) struct LogFlags {
 impl LogFlags {
     /// What the flags mean.
     pub(crate) fn options(&self, now: Time) -> Result<LogOptions> {
-        let moment = |text: &Option<String>| {
-            text.as_deref()
-                .map(|text| time::moment(text, now))
-                .transpose()
-        };
         Ok(LogOptions {
             follow: self.follow,
             tail: time::tail(&self.tail)?,
-            since: moment(&self.since)?,
-            until: moment(&self.until)?,
+            since: time::parse_optional(self.since.as_deref(), now)?,
+            until: time::parse_optional(self.until.as_deref(), now)?,
             only: None,
         })
     }

@@ -3,16 +3,15 @@
 use clap::Args;
 use futures_util::StreamExt;
 use orc_base::Time;
+use orc_client::exit::{OK, Outcome};
 use orc_host::Host;
-use orc_host::stream::Output;
+use orc_project::containers::{self, Target};
+use orc_ui::{out, prefix};
 
 use crate::cli::compose::logs as project_logs;
 use crate::cli::container::log_flags::LogFlags;
-use crate::cli::container::target::{self, Target};
-use crate::cli::failure::{OK, Outcome};
 use crate::cli::project::{ProjectFlags, ServiceFlags};
 use crate::cli::session::Session;
-use orc_ui::{out, prefix};
 
 /// Show the logs of a container
 #[derive(Debug, Args)]
@@ -37,7 +36,7 @@ impl Logs {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let host = session.host().await?;
         let project = ProjectFlags::from(self.project);
-        match target::find(&*host, &self.name, &project).await? {
+        match containers::find(&*host, &self.name, || project.load_or_name(&[])).await? {
             Target::Container(container) => {
                 show(&*host, &container.id, &self.logs, session.now()).await
             }
@@ -62,10 +61,7 @@ async fn show(host: &dyn Host, name: &str, flags: &LogFlags, now: Time) -> Outco
             .concat(),
             false => line.bytes.to_vec(),
         };
-        match line.output {
-            Output::Stdout => out::bytes(&bytes),
-            Output::Stderr => out::error_bytes(&bytes),
-        }
+        out::stream(line.output, &bytes);
     }
     Ok(OK)
 }

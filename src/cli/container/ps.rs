@@ -2,16 +2,15 @@
 
 use clap::Args;
 use orc_base::{Result, units};
-use orc_host::Host;
-use orc_host::container::{Container, ContainerFilter};
-use orc_host::storage::UsageOf;
-
-use crate::cli::describe;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::format_flags::FormatFlags;
-use crate::cli::parse::filter;
-use crate::cli::session::Session;
+use orc_client::container;
+use orc_client::exit::{OK, Outcome};
+use orc_host::container::ContainerFilter;
+use orc_spec::flags::filter;
 use orc_ui::out;
+use orc_ui::views::describe;
+
+use crate::cli::format_flags::FormatFlags;
+use crate::cli::session::Session;
 
 /// List containers
 #[derive(Debug, Args)]
@@ -81,37 +80,13 @@ impl Ps {
         let mut columns = describe::CONTAINERS.to_vec();
         if self.size {
             columns.push(("SIZE", "Size"));
-            let sizes = sizes(&*session.host().await?, &containers).await?;
-            for (row, size) in rows.iter_mut().zip(sizes) {
-                row.set("Size", size);
+            let sizes = container::sizes(&*session.host().await?, &containers).await?;
+            for (row, (own, all)) in rows.iter_mut().zip(sizes) {
+                let (own, all) = (units::format_bytes(own), units::format_bytes(all));
+                row.set("Size", format!("{own} (virtual {all})"));
             }
         }
         format.print(&columns, &rows)?;
         Ok(OK)
     }
-}
-
-/// `12.3kB (virtual 4.4MB)`: what each wrote, and with its image.
-async fn sizes(host: &dyn Host, containers: &[Container]) -> Result<Vec<String>> {
-    let only: Vec<String> = containers.iter().map(|one| one.id.clone()).collect();
-    if only.is_empty() {
-        return Ok(Vec::new());
-    }
-    let of = UsageOf {
-        containers: true,
-        only,
-        ..UsageOf::default()
-    };
-    let usage = host.disk_usage(&of).await?;
-    let images = host.list_images().await?;
-    let size = |container: &Container| {
-        let mut spaces = usage.containers.iter();
-        let own = spaces.find(|one| one.id == container.id);
-        let own = own.map_or(0, |one| one.bytes);
-        let image = images.iter().find(|one| one.id == container.image_id);
-        let all = own + image.map_or(0, |one| one.size_bytes);
-        let (own, all) = (units::format_bytes(own), units::format_bytes(all));
-        format!("{own} (virtual {all})")
-    };
-    Ok(containers.iter().map(size).collect())
 }

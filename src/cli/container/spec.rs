@@ -1,31 +1,22 @@
 //! What the flags of `run` and `create` mean: a container to make. Pure but for the files that
 //! `--env-file` and `--label-file` name, which come through a parameter.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use orc_base::{Error, Result};
 use orc_host::block_io::BlockIo;
 use orc_host::container::{ContainerSpec, LogConfig, NetworkMode, Resources, RestartPolicy};
 use orc_host::network::EndpointSpec;
+use orc_spec::flags::env::{self, Environment};
+use orc_spec::flags::{limits, mount, network, port, time};
 
 use crate::cli::container::flags::CreateFlags;
-use crate::cli::parse::{env, limits, mount, network, port, time};
-
-/// What flags may refer to beside themselves.
-pub(crate) struct Around<'a> {
-    /// Where relative paths begin.
-    pub(crate) directory: PathBuf,
-    /// Environment variables.
-    pub(crate) variable: &'a dyn Fn(&str) -> Option<String>,
-    /// The text of a file.
-    pub(crate) read: &'a dyn Fn(&str) -> Result<String>,
-}
 
 /// The container that `flags` ask for. `attached`: someone will be at its standard input.
 pub(crate) fn spec(
     flags: &CreateFlags,
     attached: bool,
-    around: &Around<'_>,
+    environment: &Environment<'_>,
 ) -> Result<ContainerSpec> {
     let (image, command) = flags
         .image_and_command
@@ -33,7 +24,7 @@ pub(crate) fn spec(
         .ok_or_else(|| Error::invalid("an image is required"))?;
     let (network_mode, networks) = networks(flags)?;
     refuse_others(flags)?;
-    let security = limits::security(&flags.security_opt, around.read)?;
+    let security = limits::security(&flags.security_opt, environment.read)?;
     let restart = flags
         .restart
         .as_deref()
@@ -56,13 +47,13 @@ pub(crate) fn spec(
                 false => vec![program.clone()],
             }),
         command: (!command.is_empty()).then(|| command.to_vec()),
-        env: variables(flags, around)?,
+        env: environment.variables(&flags.env, &flags.env_file)?,
         working_dir: flags.workdir.clone(),
         user: flags.user.clone(),
         groups: flags.group_add.clone(),
         hostname: flags.hostname.clone(),
         domainname: flags.domainname.clone(),
-        labels: labels(flags, around)?,
+        labels: labels(flags, environment)?,
         annotations: env::pairs("annotation", &flags.annotation)?,
         tty: flags.tty,
         open_stdin: flags.interactive,
@@ -118,33 +109,18 @@ pub(crate) fn spec(
         },
         ..ContainerSpec::default()
     };
-    add_storage(&mut spec, flags, &around.directory)?;
+    add_storage(&mut spec, flags, &environment.directory)?;
     add_ports(&mut spec, flags)?;
     Ok(spec)
 }
 
-fn variables(flags: &CreateFlags, around: &Around<'_>) -> Result<Vec<String>> {
-    let mut variables = Vec::new();
-    for file in &flags.env_file {
-        variables.extend(env::variables(
-            file,
-            &(around.read)(file)?,
-            around.variable,
-        )?);
-    }
-    for text in &flags.env {
-        variables.push(env::variable(text, around.variable)?);
-    }
-    Ok(variables)
-}
-
 fn labels(
     flags: &CreateFlags,
-    around: &Around<'_>,
+    environment: &Environment<'_>,
 ) -> Result<std::collections::BTreeMap<String, String>> {
     let mut lines = Vec::new();
     for file in &flags.label_file {
-        lines.extend(env::label_lines(file, &(around.read)(file)?)?);
+        lines.extend(env::label_lines(file, &(environment.read)(file)?)?);
     }
     env::pairs("label", lines.iter().chain(&flags.label))
 }
@@ -234,7 +210,7 @@ fn resources(flags: &CreateFlags) -> Result<Resources> {
         let read = |text: &String| limits::device_rate(flag, text, rate);
         texts.iter().map(read).collect::<Result<_>>()
     };
-    let (bytes, number) = (limits::bytes_a_second, limits::number_a_second);
+    let (bytes, number) = (limits::bytes_per_second, limits::operations_per_second);
     Ok(Resources {
         memory_swappiness: flags
             .memory_swappiness
@@ -316,7 +292,7 @@ mod tests {
         let flags = Line::try_parse_from(words)
             .map_err(|error| error.kind().to_string())?
             .flags;
-        let around = Around {
+        let environment = Environment {
             directory: "/here".into(),
             variable: &|name| (name == "HOME").then(|| "/root".into()),
             read: &|file| match file {
@@ -327,7 +303,7 @@ mod tests {
                 ))),
             },
         };
-        spec(&flags, true, &around).map_err(|error| error.to_string())
+        spec(&flags, true, &environment).map_err(|error| error.to_string())
     }
 
     /// Shows only what differs from a container nobody said anything about.

@@ -1,17 +1,14 @@
 //! `start` and `attach`: containers that exist, with or without this terminal.
 
 use clap::{ArgAction, Args};
-use orc_base::{Error, Kind};
-use orc_host::container::WaitFor;
+use orc_base::Error;
+use orc_client::attach::{self, AttachOptions};
+use orc_client::exit::{OK, Outcome};
+use orc_client::stdio::StdioOptions;
 use orc_host::stream::Begin;
+use orc_spec::flags::detach::DetachKeys;
 
-use crate::cli::container::run::{self, Attach};
-use crate::cli::container::stdio::{self, Ended, StdioOptions};
-use crate::cli::container::target;
-use crate::cli::each::each_found;
-use crate::cli::failure::{Failure, OK, Outcome, exit_code};
-use crate::cli::parse::detach::DetachKeys;
-use crate::cli::project::ServiceFlags;
+use crate::cli::container::targets::Targets;
 use crate::cli::session::Session;
 
 /// Start stopped containers
@@ -27,44 +24,30 @@ pub(crate) struct Start {
     #[arg(long, value_name = "KEYS")]
     detach_keys: Option<String>,
     #[command(flatten)]
-    project: ServiceFlags,
-    /// Containers, or services of the current Compose project
-    #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
+    targets: Targets,
 }
 
 impl Start {
     /// Attached: ends with the container's exit code.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let host = session.host().await?;
-        let names = target::names(&*host, &self.names, &self.project.into()).await;
         if !self.attach && !self.interactive {
-            let host = &host;
-            return each_found(names, |name| async move {
-                match host.start_container(&name).await {
-                    Err(error) if error.kind() == Kind::Unchanged => Ok(name),
-                    other => other.map(|()| name),
-                }
-            })
-            .await;
+            return self
+                .targets
+                .for_each(session, async |host, name| host.start_container(name).await)
+                .await;
         }
-        let mut names = names.into_iter();
+        let host = session.host().await?;
+        let mut names = self.targets.resolve(&*host).await.into_iter();
         let (Some(name), None) = (names.next(), names.next()) else {
             return Err(Error::invalid("cannot attach to multiple containers at once").into());
         };
         let container = host.inspect_container(&name?).await?;
-        let attach = Attach {
-            publishes: container.spec.publishes_ports(),
-            wishes: StdioOptions {
-                stdin: self.interactive && container.spec.open_stdin,
-                stdout: true,
-                stderr: true,
-                tty: container.spec.tty,
-                detach: run::detach_keys(self.detach_keys.as_deref())?,
-            },
-            sig_proxy: true,
+        let options = StdioOptions {
+            stdin: self.interactive && container.spec.open_stdin,
+            detach: DetachKeys::or_default(self.detach_keys.as_deref())?,
+            ..StdioOptions::new(&container.spec)
         };
-        run::attached(host, &container.id, container.spec.auto_remove, attach).await
+        attach::start_attached(host, &container.id, &container.spec, options).await
     }
 }
 
@@ -88,74 +71,14 @@ pub(crate) struct AttachTo {
 impl AttachTo {
     /// Ends with the container's exit code, or 0 when it was left.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let keys = run::detach_keys(self.detach_keys.as_deref())?;
-        let how = Attaching {
+        let keys = DetachKeys::or_default(self.detach_keys.as_deref())?;
+        let how = AttachOptions {
             stdin: !self.no_stdin,
             sig_proxy: self.sig_proxy,
             keys,
             from: Begin::Now,
         };
-        let code = attach(session, &self.name, how).await?;
+        let code = attach::attach(&*session.host().await?, &self.name, how).await?;
         Ok(code.unwrap_or(OK))
-    }
-}
-
-/// How somebody takes part in a container that was started already.
-#[derive(Debug, Default)]
-pub(crate) struct Attaching {
-    /// Whether what is typed is sent, when the container takes it.
-    pub(crate) stdin: bool,
-    /// Whether signals are passed on.
-    pub(crate) sig_proxy: bool,
-    /// What leaves a terminal.
-    pub(crate) keys: DetachKeys,
-    /// What is shown. From its start, it may have ended already.
-    pub(crate) from: Begin,
-}
-
-/// Takes part in a running container until it ends: its exit code. Nothing when it was left and goes on.
-pub(crate) async fn attach(
-    session: &Session,
-    name: &str,
-    how: Attaching,
-) -> Result<Option<u8>, Failure> {
-    let host = session.host().await?;
-    let container = host.inspect_container(name).await?;
-    if how.from == Begin::Now && !container.state.is_running() {
-        return Err(Error::conflict(format!(
-            "container {} is not running: start it with `orc start -a {}`",
-            container.name, container.name
-        ))
-        .into());
-    }
-    let wishes = StdioOptions {
-        stdin: how.stdin && container.spec.open_stdin,
-        stdout: true,
-        stderr: true,
-        tty: container.spec.tty,
-        detach: how.keys,
-    };
-    let (id, tty) = (container.id.as_str(), container.spec.tty);
-    let raw = stdio::prepare(&wishes)?;
-    let signals = stdio::signals(&*host, id, raw.is_some(), how.sig_proxy);
-    let streams = host.attach_container(id, how.from).await?;
-    let beside = async {
-        let size = async {
-            if tty {
-                stdio::follow_container_size(&*host, id).await;
-            }
-        };
-        futures_util::future::join(size, signals).await;
-    };
-    let ended = stdio::carry(streams, wishes, beside).await;
-    drop(raw);
-    if ended? == Ended::Detached {
-        return Ok(None);
-    }
-    match host.wait_container(id, WaitFor::NotRunning).await {
-        Ok(exit) => Ok(Some(exit_code(exit.code))),
-        // It removed itself; its code went with it.
-        Err(error) if error.kind() == Kind::NotFound => Ok(Some(OK)),
-        Err(error) => Err(error.into()),
     }
 }

@@ -2,16 +2,14 @@
 
 use clap::Args;
 use orc_base::{Error, Result};
+use orc_client::exit::Outcome;
 use orc_host::update::ContainerUpdate;
+use orc_spec::flags::limits;
+use orc_ui::out;
 
 use crate::cli::container::limit_flags::LimitFlags;
-use crate::cli::container::target;
-use crate::cli::each::each_found;
-use crate::cli::failure::Outcome;
-use crate::cli::parse::limits;
-use crate::cli::project::ServiceFlags;
+use crate::cli::container::targets::Targets;
 use crate::cli::session::Session;
-use orc_ui::out;
 
 /// Update the resource limits and restart policy of containers
 #[derive(Debug, Args)]
@@ -25,26 +23,19 @@ pub(crate) struct Update {
     #[arg(long, value_name = "POLICY")]
     restart: Option<String>,
     #[command(flatten)]
-    project: ServiceFlags,
-    /// Containers, or services of the current Compose project
-    #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
+    targets: Targets,
 }
 
 impl Update {
     /// Prints the names. What is not named stays as it is.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let update = &self.change()?;
-        let host = session.host().await?;
-        let names = target::names(&*host, &self.names, &self.project.into()).await;
-        let host = &host;
-        each_found(names, |name| async move {
-            for warning in host.update_container(&name, update).await? {
-                out::warning(&warning);
-            }
-            Ok(name)
-        })
-        .await
+        self.targets
+            .for_each(session, async |host, name| {
+                out::warnings(&host.update_container(name, update).await?);
+                Ok(())
+            })
+            .await
     }
 
     fn change(&self) -> Result<ContainerUpdate> {

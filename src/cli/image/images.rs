@@ -3,21 +3,20 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use orc_base::{Error, Kind, Result, Time, units};
+use orc_base::{Error, Kind, Result, Time};
+use orc_client::exit::{OK, Outcome};
 use orc_host::image::{Image, Removal};
+use orc_spec::flags::filter::{self, ListFilter};
+use orc_spec::flags::time;
 use orc_spec::glob;
+use orc_ui::format::{Format, Row};
+use orc_ui::out;
+use orc_ui::views::{self, describe};
 
-use crate::cli::describe;
-use crate::cli::each::each;
-use crate::cli::failure::{OK, Outcome};
+use crate::cli::batch::for_each;
 use crate::cli::format_flags::FormatFlags;
 use crate::cli::image::platform::PlatformFlag;
-use crate::cli::parse::filter::{self, Named};
-use crate::cli::parse::time;
 use crate::cli::session::Session;
-use orc_ui::format::{Column, Format, Row};
-use orc_ui::out;
-use orc_ui::table::ellipsis;
 
 /// List images
 #[derive(Debug, Args)]
@@ -43,15 +42,6 @@ pub(crate) struct List {
     #[arg(value_name = "REPOSITORY[:TAG]")]
     name: Option<String>,
 }
-
-const DIGESTS: &[Column] = &[
-    ("REPOSITORY", "Repository"),
-    ("TAG", "Tag"),
-    ("DIGEST", "Digest"),
-    ("IMAGE ID", "ID"),
-    ("CREATED", "CreatedSince"),
-    ("SIZE", "Size"),
-];
 
 impl List {
     /// One line for each name.
@@ -89,7 +79,7 @@ impl List {
             .collect();
         format.print(
             if self.digests {
-                DIGESTS
+                describe::DIGESTS
             } else {
                 describe::IMAGES
             },
@@ -107,11 +97,11 @@ struct Span {
 }
 
 impl Span {
-    fn of(wanted: &Named, images: &[Image], now: Time) -> Result<Self> {
+    fn of(wanted: &ListFilter, images: &[Image], now: Time) -> Result<Self> {
         let mut span = Self::default();
         for (key, value) in &wanted.fields {
             match key.as_str() {
-                "until" => span.before = Some(time::moment(value, now)?),
+                "until" => span.before = Some(time::parse(value, now)?),
                 "before" => span.before = find(images, value)?.created,
                 "since" => span.since = find(images, value)?.created,
                 _ => {}
@@ -138,7 +128,7 @@ fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a Image> {
     found.ok_or_else(|| Error::not_found(format!("No such image: {name}")))
 }
 
-fn matches(wanted: &Named, image: &Image) -> bool {
+fn matches(wanted: &ListFilter, image: &Image) -> bool {
     wanted.labels_match(&image.config.labels)
         && wanted
             .dangling
@@ -191,14 +181,6 @@ pub(crate) struct History {
     image: String,
 }
 
-const HISTORY: &[Column] = &[
-    ("IMAGE", "ID"),
-    ("CREATED", "CreatedSince"),
-    ("CREATED BY", "CreatedBy"),
-    ("SIZE", "Size"),
-    ("COMMENT", "Comment"),
-];
-
 impl History {
     /// Newest first.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
@@ -209,42 +191,7 @@ impl History {
             .await?;
         let image = host.inspect_image(&self.image).await?;
         let now = session.now();
-        let row = |(index, (step, bytes)): (usize, (&orc_host::image::History, u64))| {
-            // Only of the last step it is known which image it made.
-            let id = match index {
-                0 if self.no_trunc => &image.id,
-                0 => describe::short_id(&image.id),
-                _ => "<missing>",
-            };
-            let created = step.created.map(|time| time.to_string());
-            let size = match self.human {
-                true => units::format_bytes(bytes),
-                false => bytes.to_string(),
-            };
-            let by = step
-                .created_by
-                .split_whitespace()
-                .collect::<Vec<_>>()
-                .join(" ");
-            Row::default()
-                .with("Comment", step.comment.clone())
-                .with("CreatedAt", created.clone().unwrap_or_default())
-                .with(
-                    "CreatedBy",
-                    if self.no_trunc { by } else { ellipsis(&by, 45) },
-                )
-                .with(
-                    "CreatedSince",
-                    match (self.human, step.created) {
-                        (true, Some(time)) => describe::ago(time, now),
-                        (false, Some(_)) => created.unwrap_or_default(),
-                        (_, None) => "N/A".into(),
-                    },
-                )
-                .with("ID", id)
-                .with("Size", size)
-        };
-        let rows: Vec<Row> = image.steps().rev().enumerate().map(row).collect();
+        let rows = views::history::rows(&image, now, self.no_trunc, self.human);
         if self.quiet {
             let ids = rows
                 .iter()
@@ -252,7 +199,7 @@ impl History {
             ids.for_each(|id| out::line(&id));
             return Ok(OK);
         }
-        format.print(HISTORY, &rows)?;
+        format.print(views::history::COLUMNS, &rows)?;
         Ok(OK)
     }
 }
@@ -304,7 +251,7 @@ impl Remove {
         let mut outcome = Ok(OK);
         for image in &self.images {
             let host = &host;
-            let removed = each(std::slice::from_ref(image), |image| async move {
+            let removed = for_each(std::slice::from_ref(image), |image| async move {
                 let removals = host.remove_image(&image, self.force).await;
                 match removals {
                     Err(error) if error.kind() == Kind::NotFound && self.force => Ok(String::new()),

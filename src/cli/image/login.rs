@@ -1,21 +1,16 @@
-//! `login` and `logout`: accounts at registries.
-//!
-//! The daemon asks the registry; what is kept is kept here, in Docker's `config.json` of this user or by
-//! the credential helper that stands in it.
+//! `login` and `logout`.
 
 use std::io::{BufRead, Read, Write};
-use std::path::PathBuf;
 
 use clap::Args;
 use orc_base::{Context, Error, Result};
+use orc_client::exit::{OK, Outcome};
+use orc_client::{login, settings};
 use orc_host::image::Credentials;
-use orc_image::credentials::config_file::{self, Kept};
-use orc_spec::reference::{DEFAULT_REGISTRY, registry_host};
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::session::Session;
-use crate::cli::user_settings;
+use orc_image::credentials::config_file;
 use orc_ui::{out, terminal};
+
+use crate::cli::session::Session;
 
 /// The longest password that is read.
 const MAX_SECRET_BYTES: u64 = 64 << 10;
@@ -40,8 +35,8 @@ pub(crate) struct Login {
 impl Login {
     /// Nothing is kept that the registry did not accept.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let file = file()?;
-        let registry = registry(self.server.as_deref());
+        let file = login::file()?;
+        let registry = login::registry(self.server.as_deref());
         let credentials = match self.known(&file, &registry).await? {
             Some(credentials) => {
                 out::note("Authenticating with existing credentials...");
@@ -50,27 +45,7 @@ impl Login {
             None => self.ask(&registry)?,
         };
         let host = session.host().await?;
-        let login = host.log_in(&registry, &credentials).await?;
-        if let Some(origin) = &login.token_service {
-            out::note(&format!("Using token service {origin} for {registry}"));
-        }
-        let keep = orc_image::credentials::Credentials {
-            username: credentials.username,
-            password: credentials.password,
-            registry_token: credentials.registry_token,
-            identity_token: match login.identity_token.is_empty() {
-                true => credentials.identity_token,
-                false => login.identity_token,
-            },
-        };
-        let kept = config_file::save(&file, &registry, &keep).await?;
-        if kept == Kept::InFile {
-            out::warning(&format!(
-                "the password is stored unencrypted in {}: configure a credential helper to avoid this",
-                file.display()
-            ));
-        }
-        out::line(&login.status);
+        out::line(&login::log_in(&*host, &file, &registry, credentials).await?);
         Ok(OK)
     }
 
@@ -80,7 +55,7 @@ impl Login {
             return Ok(None);
         }
         let found = config_file::find(file, registry).await?;
-        Ok(found.map(user_settings::for_request))
+        Ok(found.map(settings::for_request))
     }
 
     fn ask(&self, registry: &str) -> Result<Credentials> {
@@ -125,26 +100,12 @@ pub(crate) struct Logout {
 impl Logout {
     /// Docker's words; not being logged in is no error.
     pub(crate) async fn run(self, _session: &Session) -> Outcome {
-        let registry = registry(self.server.as_deref());
-        match config_file::remove(&file()?, &registry).await? {
+        let registry = login::registry(self.server.as_deref());
+        match config_file::remove(&login::file()?, &registry).await? {
             true => out::line(&format!("Removing login credentials for {registry}")),
             false => out::line(&format!("Not logged in to {registry}")),
         }
         Ok(OK)
-    }
-}
-
-fn file() -> Result<PathBuf> {
-    config_file::default_file().ok_or_else(|| {
-        Error::invalid("cannot locate the credentials file: set DOCKER_CONFIG or HOME")
-    })
-}
-
-/// A server as it stands in the names of images.
-fn registry(server: Option<&str>) -> String {
-    match registry_host(server.unwrap_or_default()) {
-        "" => DEFAULT_REGISTRY.into(),
-        host => host.into(),
     }
 }
 
@@ -176,21 +137,4 @@ fn from_stdin() -> Result<String> {
         .context(|| "read the password from standard input")?;
     let text = text.strip_suffix('\n').unwrap_or(&text);
     Ok(text.strip_suffix('\r').unwrap_or(text).to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn servers() {
-        for (server, expected) in [
-            (None, "docker.io"),
-            (Some("https://index.docker.io/v1/"), "docker.io"),
-            (Some("localhost:5000"), "localhost:5000"),
-            (Some("https://reg.example/"), "reg.example"),
-        ] {
-            assert_eq!(registry(server), expected);
-        }
-    }
 }

@@ -3,7 +3,6 @@
 pub(crate) mod images;
 pub(crate) mod login;
 pub(crate) mod platform;
-pub(crate) mod pull;
 pub(crate) mod registry;
 pub(crate) mod registry_auth;
 pub(crate) mod transfer;

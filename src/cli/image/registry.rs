@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use futures_util::StreamExt;
 use orc_base::{Context, Error, Result, fs};
+use orc_client::exit::{OK, Outcome};
 use orc_host::registry::{ServeEvent, ServeSpec, ServeTls};
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::session::Session;
 use orc_ui::{escape, out};
+
+use crate::cli::session::Session;
 
 /// The longest file of certificates or keys.
 const MAX_PEM_BYTES: u64 = 1 << 20;

@@ -1,11 +1,10 @@
 //! `--with-registry-auth`: whether a service carries the user's registry credentials to the nodes.
 
 use clap::Args;
+use orc_client::settings;
 use orc_host::Host;
 use orc_host::image::Credentials;
 use orc_project::stack::credentials;
-
-use crate::cli::user_settings;
 
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct RegistryAuth {
@@ -23,7 +22,7 @@ impl RegistryAuth {
 
     /// The credentials that the nodes get for `image`.
     pub(crate) async fn credentials(self, host: &dyn Host, image: &str) -> Option<Credentials> {
-        let stored = user_settings::credentials(image);
+        let stored = settings::credentials(image);
         credentials::for_nodes(host, image, self.with_registry_auth, stored).await
     }
 }

@@ -3,9 +3,9 @@
 use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
+use orc_client::exit::{Outcome, or_interrupted};
 
-use crate::cli::cluster::reach::ClusterFlags;
-use crate::cli::failure::{Outcome, or_interrupted};
+use crate::cli::kube::flags::ClusterFlags;
 use crate::cli::kube::{config, kubectl};
 use crate::cli::session::Session;
 

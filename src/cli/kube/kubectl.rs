@@ -10,11 +10,11 @@ use std::process::Command;
 
 use orc_apply::connect::nowhere;
 use orc_base::{Context, Error, Result};
+use orc_client::exit::{NO_PROGRAM, OrExit, Outcome};
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::Value;
 
-use crate::cli::cluster::reach::ClusterFlags;
-use crate::cli::failure::{NO_PROGRAM, OrExit, Outcome};
+use crate::cli::kube::flags::ClusterFlags;
 use crate::cli::session::Session;
 
 /// Does not come back when there is a kubectl.

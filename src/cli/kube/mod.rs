@@ -2,4 +2,5 @@
 
 pub(crate) mod command;
 mod config;
+pub(crate) mod flags;
 mod kubectl;

@@ -5,15 +5,14 @@ use std::time::Instant;
 
 use clap::Args;
 use orc_base::{Name, Result};
-use orc_lab::join;
+use orc_client::exit::{OK, Outcome, or_interrupted};
 use orc_lab::record::{Registries, Shelf};
 use orc_lab::site::Site;
 use orc_lab::topology::Topology;
-use orc_lab::{kind, target};
-
-use crate::cli::failure::{OK, Outcome, or_interrupted};
-use crate::cli::session::Session;
+use orc_lab::{join, kind, target};
 use orc_ui::out;
+
+use crate::cli::session::Session;
 
 /// Create a lab: start its nodes and join them into a cluster
 ///
@@ -104,10 +103,7 @@ async fn make(site: &mut Site, wish: &Topology, joined: bool) -> Result<()> {
 
 /// What to type now.
 fn next(lab: &Name) -> String {
-    let lab = match lab.as_str() {
-        target::DEFAULT => String::new(),
-        lab => format!("{lab}/"),
-    };
+    let lab = target::prefix(lab.as_str());
     format!(
         "\nTry:\n  \
          orc lab exec {lab}n1 -- orc node ls\n  \

@@ -4,10 +4,9 @@ use std::process::ExitStatus;
 
 use clap::Args;
 use orc_base::{Error, Kind};
+use orc_client::exit::{NO_PROGRAM, NOT_EXECUTABLE, OrExit, Outcome, exit_code};
 use orc_lab::exec::NodeCommand;
 use orc_lab::record::Shelf;
-
-use crate::cli::failure::{NO_PROGRAM, NOT_EXECUTABLE, OrExit, Outcome, exit_code};
 
 /// Run a command on a lab node
 ///

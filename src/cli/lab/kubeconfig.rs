@@ -1,10 +1,9 @@
 //! `kubeconfig`: prints the kubeconfig of a lab's cluster.
 
 use clap::Args;
+use orc_client::exit::{OK, Outcome};
 use orc_lab::kubeconfig;
 use orc_lab::record::Shelf;
-
-use crate::cli::failure::{OK, Outcome};
 use orc_ui::out;
 
 /// Print the kubeconfig of the lab's cluster

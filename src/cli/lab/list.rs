@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use orc_client::exit::{OK, Outcome};
 use orc_lab::node::Nodes;
 use orc_lab::record::{Node, Record, Shelf};
 use orc_lab::target;
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::format_flags::FormatFlags;
 use orc_ui::format::{Column, Row};
 use orc_ui::out;
+
+use crate::cli::format_flags::FormatFlags;
 
 const COLUMNS: &[Column] = &[
     ("LAB", "Lab"),

@@ -1,13 +1,13 @@
 //! `load`: images of this machine for the machines of a lab, without a registry.
 
 use clap::Args;
+use orc_client::exit::{OK, Outcome};
 use orc_lab::load::load_images;
 use orc_lab::node::Power;
 use orc_lab::record::{Node, Shelf};
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::session::Session;
 use orc_ui::out;
+
+use crate::cli::session::Session;
 
 /// Load images from the host into lab nodes
 #[derive(Debug, Args)]

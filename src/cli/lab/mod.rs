@@ -11,11 +11,11 @@ mod remove;
 
 use clap::{Args, Subcommand};
 use orc_base::Error;
+use orc_client::exit::{OK, Outcome};
 use orc_lab::record::Shelf;
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::session::Session;
 use orc_ui::out;
+
+use crate::cli::session::Session;
 
 /// Said when somebody types `orc lab` and nothing else.
 const EXPLANATION: &str = "\

@@ -1,10 +1,9 @@
 //! `partition` and `heal`: who hears whom.
 
 use clap::Args;
+use orc_client::exit::{OK, Outcome};
 use orc_lab::partition::{heal, partition};
 use orc_lab::record::Shelf;
-
-use crate::cli::failure::{OK, Outcome};
 
 /// Partition the network between nodes
 ///

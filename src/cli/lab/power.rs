@@ -1,11 +1,10 @@
 //! `kill`, `start`, `pause` and `unpause`: machines with and without power.
 
 use clap::Args;
+use orc_client::exit::{OK, Outcome};
 use orc_lab::node::Power;
 use orc_lab::record::Shelf;
 use orc_lab::site::open;
-
-use crate::cli::failure::{OK, Outcome};
 use orc_ui::out;
 
 /// Kill nodes, simulating a power failure
@@ -74,8 +73,9 @@ impl Start {
                 Power::Off => off.push(node),
                 Power::On(_) => out::note(&format!("{} is already running", node.name)),
                 Power::Paused(_) => out::note(&format!(
-                    "{0} is paused: resume it with `orc lab unpause {0}`",
-                    node.name
+                    "{0} is paused: resume it with `orc lab unpause {1}{0}`",
+                    node.name,
+                    orc_lab::target::prefix(site.record.name.as_str())
                 )),
             }
         }

@@ -2,11 +2,10 @@
 
 use clap::Args;
 use orc_base::Result;
+use orc_client::exit::{OK, Outcome};
 use orc_lab::record::{Record, Shelf};
 use orc_lab::site::Site;
 use orc_lab::target;
-
-use crate::cli::failure::{OK, Outcome};
 use orc_ui::out;
 
 /// Remove labs and all their data

@@ -1,22 +1,23 @@
 //! `service …`: what the cluster runs.
 
 use clap::{Args, Subcommand};
-use orc_base::{Error, Result};
-use orc_host::swarm::{ServiceMode, Services, Source, SourceFile, SourceKind};
+use orc_base::Result;
+use orc_client::cluster;
+use orc_client::exit::{OK, Outcome};
+use orc_host::swarm::{Services, Source, SourceFile, SourceKind};
 use orc_project::stack::converge;
+use orc_spec::flags::filter;
+use orc_ui::out;
+use orc_ui::views::describe::short_id;
+use orc_ui::views::{pretty, service};
 
-use crate::cli::describe::short_id;
-use crate::cli::each::each;
-use crate::cli::failure::{OK, Outcome};
+use crate::cli::batch::for_each;
 use crate::cli::format_flags::FormatFlags;
 use crate::cli::inspect::{InspectFlags, One};
-use crate::cli::parse::filter;
 use crate::cli::service::create::{Create, Update, WaitFlags};
 use crate::cli::service::logs::Logs;
 use crate::cli::service::tasks::Ps;
-use crate::cli::service::{pretty, show};
 use crate::cli::session::Session;
-use orc_ui::out;
 
 /// Manage services on the cluster
 #[derive(Debug, Subcommand)]
@@ -93,8 +94,8 @@ impl List {
                 .for_each(|service| out::line(short_id(&service.id)));
             return Ok(OK);
         }
-        let rows: Vec<_> = found.iter().map(show::service).collect();
-        format.print(show::SERVICES, &rows)?;
+        let rows: Vec<_> = found.iter().map(service::service).collect();
+        format.print(service::SERVICES, &rows)?;
         Ok(OK)
     }
 }
@@ -155,53 +156,27 @@ pub(crate) struct Scale {
     detach: bool,
     /// Number of replicas for each service
     #[arg(required = true, value_name = "SERVICE=NUMBER")]
-    wishes: Vec<String>,
+    scales: Vec<String>,
 }
 
 impl Scale {
     async fn run(self, session: &Session) -> Outcome {
-        let wishes = self.wishes.iter().map(|text| wish(text));
-        let wishes: Vec<(&str, u64)> = wishes.collect::<Result<_>>()?;
+        let scales = self
+            .scales
+            .iter()
+            .map(|text| orc_spec::flags::service::scale(text));
+        let scales: Vec<(&str, u64)> = scales.collect::<Result<_>>()?;
         let services = session.membership().await?.services().await?;
-        for (name, number) in &wishes {
-            let found = services.inspect_service(name).await?;
-            let mut spec = found.spec;
-            spec.mode = scaled(name, spec.mode, *number)?;
-            let warnings = services.update_service(&found.id, found.version, &spec);
-            warnings.await?.iter().for_each(|text| out::warning(text));
+        for (name, number) in &scales {
+            out::warnings(&cluster::scale(&*services, name, *number).await?);
             out::line(&format!("{name} scaled to {number}"));
         }
         if !self.detach {
-            for (name, _) in &wishes {
+            for (name, _) in &scales {
                 converge::wait(&*services, name, false).await?;
             }
         }
         Ok(OK)
-    }
-}
-
-/// Reads `web=3`.
-fn wish(text: &str) -> Result<(&str, u64)> {
-    text.split_once('=')
-        .and_then(|(name, number)| Some((name, number.parse().ok()?)))
-        .filter(|(name, _)| !name.is_empty())
-        .ok_or_else(|| {
-            Error::invalid(format!(
-                "invalid scale `{text}`: use SERVICE=NUMBER, such as web=3"
-            ))
-        })
-}
-
-fn scaled(name: &str, mode: ServiceMode, number: u64) -> Result<ServiceMode> {
-    match mode {
-        ServiceMode::Replicated(_) => Ok(ServiceMode::Replicated(number)),
-        ServiceMode::ReplicatedJob { concurrent, .. } => Ok(ServiceMode::ReplicatedJob {
-            concurrent,
-            completions: number,
-        }),
-        ServiceMode::Global | ServiceMode::GlobalJob => Err(Error::invalid(format!(
-            "cannot scale service {name}: a global service runs one task per node"
-        ))),
     }
 }
 
@@ -219,7 +194,7 @@ impl Rollback {
         let services = session.membership().await?.services().await?;
         let found = services.inspect_service(&self.service).await?;
         let warnings = services.roll_back_service(&found.id, found.version).await?;
-        warnings.iter().for_each(|text| out::warning(text));
+        out::warnings(&warnings);
         out::line(&self.service);
         if !self.wait.detach {
             converge::wait(&*services, &found.id, self.wait.quiet).await?;
@@ -239,27 +214,9 @@ pub(crate) struct Remove {
 impl Remove {
     async fn run(self, session: &Session) -> Outcome {
         let services = &session.membership().await?.services().await?;
-        each(&self.names, |name| async move {
+        for_each(&self.names, |name| async move {
             services.remove_service(&name).await.map(|()| name)
         })
         .await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn wishes_and_modes() {
-        assert_eq!(wish("web=3").unwrap(), ("web", 3));
-        for bad in ["web", "=3", "web=", "web=many", "web=-1"] {
-            assert!(wish(bad).is_err(), "{bad}");
-        }
-        assert_eq!(
-            scaled("web", ServiceMode::Replicated(1), 3).unwrap(),
-            ServiceMode::Replicated(3)
-        );
-        assert!(scaled("web", ServiceMode::Global, 3).is_err());
     }
 }

@@ -2,20 +2,19 @@
 
 use clap::{Args, ValueEnum};
 use orc_base::{Context, Error, Result, words};
+use orc_client::exit::{OK, Outcome};
+use orc_client::input;
 use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::swarm::{ServiceMode, ServiceSpec, TaskSpec};
 use orc_project::stack::converge;
+use orc_spec::flags::env::Environment;
+use orc_ui::out;
 
-use crate::cli::container::run::read_file;
-use crate::cli::container::spec::Around;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::parse::env;
 use crate::cli::service::flags::ServiceFlags;
 use crate::cli::service::lists::{Lists, Removals, as_added};
 use crate::cli::service::{edit, spec};
 use crate::cli::session::Session;
 use crate::cli::stacks::empty_volumes::EmptyVolumes;
-use orc_ui::out;
 
 /// Whether the command waits for the service.
 #[derive(Debug, Default, Clone, Copy, Args)]
@@ -73,7 +72,7 @@ enum Mode {
 impl Create {
     /// Prints the id.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let mut spec = self.spec(&around()?)?;
+        let mut spec = self.spec(&input::environment()?)?;
         let (host, image) = (session.host().await?, &spec.task.container.image);
         spec.task.credentials = self.flags.registry_auth.credentials(&*host, image).await;
         let membership = session.membership().await?;
@@ -82,18 +81,18 @@ impl Create {
             .prepare(&*membership, std::slice::from_ref(&spec))
             .await?;
         let made = services.create_service(&spec).await?;
-        made.warnings.iter().for_each(|text| out::warning(text));
+        out::warnings(&made.warnings);
         out::line(&made.id);
         if !self.wait.detach {
             converge::wait(&*services, &made.id, self.wait.quiet).await?;
         }
         if !spec.ports.is_empty() {
-            orc_project::ufw::warn(&*host, None).await;
+            orc_client::ufw::warn(&*host, None).await;
         }
         Ok(OK)
     }
 
-    fn spec(&self, around: &Around<'_>) -> Result<ServiceSpec> {
+    fn spec(&self, environment: &Environment<'_>) -> Result<ServiceSpec> {
         let (image, command) = self
             .image_and_command
             .split_first()
@@ -107,15 +106,10 @@ impl Create {
             },
             Mode::GlobalJob => ServiceMode::GlobalJob,
         };
-        let mut variables = Vec::new();
-        for file in &self.env_file {
-            let text = (around.read)(file)?;
-            variables.extend(env::variables(file, &text, around.variable)?);
-        }
         let container = ContainerSpec {
             image: image.clone(),
             command: (!command.is_empty()).then(|| command.to_vec()),
-            env: variables,
+            env: environment.variables(&[], &self.env_file)?,
             // What has to succeed starts again only when it failed.
             restart: match mode.is_job() {
                 true => RestartPolicy::OnFailure { max_retries: None },
@@ -136,7 +130,7 @@ impl Create {
             ..ServiceSpec::default()
         };
         spec::apply(&self.flags, &mut made)?;
-        edit::add(&self.lists, &mut made, around)?;
+        edit::add(&self.lists, &mut made, environment)?;
         Ok(made)
     }
 }
@@ -146,15 +140,6 @@ fn random_name(image: &str) -> String {
     let name = image.rsplit('/').next().unwrap_or_default();
     let name = name.split([':', '@']).next().unwrap_or_default();
     format!("{name}-{}", &orc_base::Id::random().as_str()[..6])
-}
-
-/// What the flags may refer to here.
-fn around() -> Result<Around<'static>> {
-    Ok(Around {
-        directory: std::env::current_dir().context(|| "get the working directory")?,
-        variable: &|name| std::env::var(name).ok(),
-        read: &|file| read_file(file),
-    })
 }
 
 /// Update a service; unspecified settings are kept
@@ -206,7 +191,7 @@ impl Update {
             let mut spec = found.spec;
             let old_image = spec.task.container.image.clone();
             edit::remove(&self.removals, &mut spec, &networks)?;
-            self.change(&mut spec, &around()?)?;
+            self.change(&mut spec, &input::environment()?)?;
             let (auth, image) = (self.flags.registry_auth, &spec.task.container.image);
             if auth.is_explicit() || *image != old_image {
                 spec.task.credentials = auth.credentials(&*session.host().await?, image).await;
@@ -218,7 +203,7 @@ impl Update {
                 .update_service(&found.id, found.version, &spec)
                 .await?
         };
-        warnings.iter().for_each(|text| out::warning(text));
+        out::warnings(&warnings);
         out::line(&self.service);
         if !self.wait.detach {
             converge::wait(&*services, &found.id, self.wait.quiet).await?;
@@ -226,9 +211,9 @@ impl Update {
         Ok(OK)
     }
 
-    fn change(&self, held: &mut ServiceSpec, around: &Around<'_>) -> Result<()> {
+    fn change(&self, held: &mut ServiceSpec, environment: &Environment<'_>) -> Result<()> {
         spec::apply(&self.flags, held)?;
-        edit::add(&self.lists, held, around)?;
+        edit::add(&self.lists, held, environment)?;
         let task = &mut held.task;
         if let Some(image) = &self.image {
             task.container.image.clone_from(image);
@@ -259,7 +244,7 @@ mod tests {
     fn spec(line: &str) -> Result<ServiceSpec> {
         let words = std::iter::once("create").chain(line.split(' '));
         let line = Line::try_parse_from(words).expect("flags");
-        line.create.spec(&Around {
+        line.create.spec(&Environment {
             directory: "/work".into(),
             variable: &|_| None,
             read: &|_| Ok("LEVEL=1\n".to_owned()),

@@ -6,9 +6,9 @@ use orc_base::{Error, Result};
 use orc_host::container::NetworkMode;
 use orc_host::network::{Network, Port};
 use orc_host::swarm::{ServicePort, ServiceSpec, SourceKind};
+use orc_spec::flags::env::{self, Environment};
+use orc_spec::flags::{limits, mount, network, port, service};
 
-use crate::cli::container::spec::Around;
-use crate::cli::parse::{env, limits, mount, network, port, service};
 use crate::cli::service::lists::{Lists, Removals};
 
 /// Puts `item` in the place of the one that is the `same`, or at the end.
@@ -20,7 +20,11 @@ fn put<T>(list: &mut Vec<T>, item: T, same: impl Fn(&T, &T) -> bool) {
 }
 
 /// Adds what was typed.
-pub(crate) fn add(lists: &Lists, spec: &mut ServiceSpec, around: &Around<'_>) -> Result<()> {
+pub(crate) fn add(
+    lists: &Lists,
+    spec: &mut ServiceSpec,
+    environment: &Environment<'_>,
+) -> Result<()> {
     spec.labels.extend(env::pairs("label", &lists.label)?);
     for port in &lists.publish {
         for port in service::publish(port)? {
@@ -45,7 +49,7 @@ pub(crate) fn add(lists: &Lists, spec: &mut ServiceSpec, around: &Around<'_>) ->
     }
     let container = &mut task.container;
     for text in &lists.env {
-        let variable = env::variable(text, around.variable)?;
+        let variable = env::variable(text, environment.variable)?;
         put(&mut container.env, variable, |one, other| {
             name_of(one) == name_of(other)
         });
@@ -56,7 +60,7 @@ pub(crate) fn add(lists: &Lists, spec: &mut ServiceSpec, around: &Around<'_>) ->
         put(&mut container.groups, group.clone(), PartialEq::eq);
     }
     for text in &lists.mount {
-        let mount = mount::mount(text, &around.directory)?;
+        let mount = mount::mount(text, &environment.directory)?;
         put(&mut container.mounts, mount, |one, other| {
             one.target() == other.target()
         });
@@ -115,7 +119,7 @@ fn name_of(variable: &str) -> &str {
     variable.split('=').next().unwrap_or_default()
 }
 
-/// Takes away what was typed; what is not there is gone already, as for Docker. `networks` are the
+/// NodeAvailability away what was typed; what is not there is gone already, as for Docker. `networks` are the
 /// cluster's: services keep their ids.
 pub(crate) fn remove(
     removals: &Removals,
@@ -187,7 +191,7 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// Takes away what is the `same` as one of `names`.
+/// NodeAvailability away what is the `same` as one of `names`.
 fn take(list: &mut Vec<String>, names: &[String], same: impl Fn(&str, &str) -> bool) {
     list.retain(|held| !names.iter().any(|name| same(held, name)));
 }
@@ -209,13 +213,13 @@ mod tests {
     fn change(spec: &mut ServiceSpec, line: &str) -> Result<()> {
         let words = std::iter::once("update").chain(line.split(' '));
         let line = Line::try_parse_from(words).expect("flags");
-        let around = Around {
+        let environment = Environment {
             directory: "/work".into(),
             variable: &|name| Some(format!("{name} of here")),
             read: &|file| Err(Error::not_found(file)),
         };
         remove(&line.removals, spec, &[])?;
-        add(&line.lists, spec, &around)
+        add(&line.lists, spec, &environment)
     }
 
     #[test]

@@ -3,16 +3,15 @@
 use clap::Args;
 use futures_util::StreamExt;
 use orc_base::Kind;
-use orc_host::stream::Output;
+use orc_client::exit::{OK, Outcome};
 use orc_host::swarm::{LogsOf, ServiceMode, Task, TaskLine};
-
-use crate::cli::container::log_flags::LogFlags;
-use crate::cli::describe::short_id;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::service::show::Names;
-use crate::cli::session::Session;
 use orc_ui::out;
 use orc_ui::prefix::timestamp;
+use orc_ui::views::describe::short_id;
+use orc_ui::views::service::Names;
+
+use crate::cli::container::log_flags::LogFlags;
+use crate::cli::session::Session;
 
 /// Show the logs of a service or task
 #[derive(Debug, Args)]
@@ -69,10 +68,7 @@ impl Logs {
             let line = line?;
             let mut shown = self.before(&marks, &line).into_bytes();
             shown.extend(&line.line.bytes);
-            match line.line.output {
-                Output::Stdout => out::bytes(&shown),
-                Output::Stderr => out::error_bytes(&shown),
-            }
+            out::stream(line.line.output, &shown);
         }
         Ok(OK)
     }

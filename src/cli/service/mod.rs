@@ -6,7 +6,5 @@ pub(crate) mod edit;
 pub(crate) mod flags;
 pub(crate) mod lists;
 pub(crate) mod logs;
-pub(crate) mod pretty;
-pub(crate) mod show;
 pub(crate) mod spec;
 pub(crate) mod tasks;

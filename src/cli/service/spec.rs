@@ -8,8 +8,8 @@ use orc_host::image::Healthcheck;
 use orc_host::swarm::{
     FailureAction, Resolution, ServiceMode, ServiceSpec, TaskSpec, UpdatePolicy,
 };
+use orc_spec::flags::{env, limits};
 
-use crate::cli::parse::{env, limits};
 use crate::cli::service::flags::{self, Condition, EndpointMode, Order, Policy, ServiceFlags};
 
 /// How tasks are replaced when nobody says: one after the other.

@@ -2,14 +2,14 @@
 
 use clap::Args;
 use orc_base::{Error, Result};
+use orc_client::exit::{OK, Outcome};
 use orc_host::swarm::{Membership, Node, Service, Task};
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::format_flags::FormatFlags;
-use crate::cli::parse::filter;
-use crate::cli::service::show::{self, Names};
-use crate::cli::session::Session;
+use orc_spec::flags::filter;
 use orc_ui::out;
+use orc_ui::views::service::{self, Names};
+
+use crate::cli::format_flags::FormatFlags;
+use crate::cli::session::Session;
 
 /// Filter and output flags.
 #[derive(Debug, Default, Clone, Args)]
@@ -86,8 +86,8 @@ impl TaskFlags {
             true => Names::none(),
             false => Names::of(&services, &nodes),
         };
-        let rows = show::tasks(&tasks, &names, session.now(), self.no_trunc);
-        format.print(show::TASKS, &rows)?;
+        let rows = service::tasks(&tasks, &names, session.now(), self.no_trunc);
+        format.print(service::TASKS, &rows)?;
         Ok(OK)
     }
 

@@ -1,10 +1,10 @@
 //! `orc stack`: the list of its verbs.
 
 use clap::Subcommand;
+use orc_client::exit::{Outcome, or_interrupted};
 
-use crate::cli::failure::{Outcome, or_interrupted};
 use crate::cli::session::Session;
-use crate::cli::stacks::{deploy, inside, list, remove};
+use crate::cli::stacks::{deploy, list, remove, status};
 
 /// Manage stacks (Compose projects on the cluster)
 #[derive(Debug, Subcommand)]
@@ -16,12 +16,12 @@ pub(crate) enum Stack {
     #[command(visible_alias = "list")]
     Ls(list::List),
     /// List the tasks of a stack
-    Ps(inside::Ps),
+    Ps(status::Ps),
     /// Remove stacks and the resources they own
     #[command(visible_aliases = ["remove", "down"])]
     Rm(remove::Remove),
     /// List the services of a stack
-    Services(inside::Services),
+    Services(status::Services),
     /// Print the resolved configuration that `deploy` would use
     Config(deploy::Config),
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use orc_client::exit::{OK, Outcome, or_interrupted};
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::output::render::{Format, render};
 use orc_compose::plan::BuildPolicy;
@@ -10,14 +11,13 @@ use orc_compose::stack::deploy::Options;
 use orc_compose::stack::settle::Until;
 use orc_project::stack::deployment::{DeployRequest, bring};
 use orc_project::stack::images;
+use orc_ui::out;
+use orc_ui::progress::Mode;
 
-use crate::cli::failure::{OK, Outcome, or_interrupted};
 use crate::cli::image::registry_auth::RegistryAuth;
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 use crate::cli::stacks::empty_volumes::EmptyVolumes;
-use orc_ui::out;
-use orc_ui::progress::Mode;
 
 /// When to resolve image tags to digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -130,7 +130,7 @@ impl Config {
             ..flags.options(&[])?
         };
         let loaded = load(&options)?;
-        loaded.warnings.iter().for_each(|text| out::warning(text));
+        out::warnings(&loaded.warnings);
         out::bytes(render(&loaded.project, Format::Yaml, &[], true)?.as_bytes());
         Ok(OK)
     }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use orc_client::exit::{OK, Outcome};
 use orc_compose::stack::deploy::stack_of;
-
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::session::Session;
 use orc_ui::format::{Column, Format, Row};
+
+use crate::cli::session::Session;
 
 const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services")];
 

@@ -1,24 +1,20 @@
 //! `node …`: the machines of the cluster.
 
-use clap::{Args, Subcommand, ValueEnum};
-use orc_base::{Error, Result, units};
-use orc_host::swarm::{Cluster, LocalState, Membership, Node, NodeSpec, find};
+use clap::{Args, Subcommand};
+use orc_base::Result;
+use orc_client::cluster::{SELF, find_nodes, local_node};
+use orc_client::exit::{OK, Outcome};
+use orc_host::swarm::{Node, NodeSpec};
+use orc_spec::flags::{env, filter};
+use orc_ui::format::Format;
+use orc_ui::{out, views};
 
-use crate::cli::each::each;
-use crate::cli::failure::{OK, Outcome};
+use crate::cli::batch::for_each;
 use crate::cli::format_flags::FormatFlags;
 use crate::cli::inspect::{InspectFlags, One};
-use crate::cli::parse::{env, filter};
-use crate::cli::service::show::capital;
 use crate::cli::service::tasks::TaskFlags;
 use crate::cli::session::Session;
-use crate::cli::swarm::Takes;
-use orc_ui::format::{Column, Format, Row};
-use orc_ui::out;
-use orc_ui::outline::Outline;
-
-/// Docker's name for the node that a command runs on.
-const SELF: &str = "self";
+use crate::cli::swarm::{NodeAvailability, Role};
 
 /// Manage cluster nodes
 #[derive(Debug, Subcommand)]
@@ -31,9 +27,9 @@ pub(crate) enum Nodes {
     /// List the tasks on nodes
     Ps(Ps),
     /// Promote nodes to managers
-    Promote(Promote),
+    Promote(SetRole),
     /// Demote nodes to workers
-    Demote(Demote),
+    Demote(SetRole),
     /// Update a node's labels, role or availability
     Update(Update),
     /// Remove nodes from the cluster
@@ -56,33 +52,6 @@ impl Nodes {
     }
 }
 
-/// This machine's node.
-async fn own(membership: &dyn Membership) -> Result<String> {
-    match membership.state().await? {
-        LocalState::Active(node) | LocalState::Error { node, .. } => Ok(node.id),
-        LocalState::Inactive => Err(Error::unavailable(
-            "this node is not part of a cluster: run `orc swarm init` or `orc swarm join`",
-        )),
-    }
-}
-
-/// The nodes that `names` are, `self` among them; what is not found is an error in its place.
-async fn named(membership: &dyn Membership, names: &[String]) -> Result<Vec<Result<Node>>> {
-    let nodes = membership.nodes().await?;
-    let own = match names.iter().any(|name| name == SELF) {
-        true => own(membership).await?,
-        false => String::new(),
-    };
-    let node = |name: &String| {
-        let wanted = if name == SELF { &own } else { name };
-        let found = find(&nodes, wanted, |node| (&node.id, &node.name));
-        found
-            .cloned()
-            .ok_or_else(|| Error::not_found(format!("node `{name}` not found")))
-    };
-    Ok(names.iter().map(node).collect())
-}
-
 /// List nodes
 #[derive(Debug, Args)]
 pub(crate) struct List {
@@ -95,15 +64,6 @@ pub(crate) struct List {
     #[arg(short, long)]
     quiet: bool,
 }
-
-const COLUMNS: &[Column] = &[
-    ("ID", "ID"),
-    ("HOSTNAME", "Hostname"),
-    ("STATUS", "Status"),
-    ("AVAILABILITY", "Availability"),
-    ("MANAGER STATUS", "ManagerStatus"),
-    ("ENGINE VERSION", "EngineVersion"),
-];
 
 fn role(node: &Node) -> &'static str {
     match node.spec.is_manager {
@@ -134,39 +94,20 @@ impl List {
             nodes.iter().for_each(|node| out::line(&node.id));
             return Ok(OK);
         }
-        let own = own(&*membership).await?;
-        let mut rows: Vec<_> = nodes.iter().map(|node| row(node, node.id == own)).collect();
+        let own = local_node(&*membership).await?;
+        let mut rows: Vec<_> = nodes
+            .iter()
+            .map(|node| views::node::row(node, node.id == own))
+            .collect();
         if format == Format::Table {
             for (node, row) in nodes.iter().zip(&mut rows) {
                 let mark = if node.id == own { '*' } else { ' ' };
                 row.set("ID", format!("{} {mark}", node.id));
             }
         }
-        format.print(COLUMNS, &rows)?;
+        format.print(views::node::COLUMNS, &rows)?;
         Ok(OK)
     }
-}
-
-fn row(node: &Node, is_own: bool) -> Row {
-    let manager = match &node.manager {
-        None => "",
-        Some(manager) if manager.is_leader => "Leader",
-        Some(manager) if manager.is_reachable => "Reachable",
-        Some(_) => "Unreachable",
-    };
-    Row {
-        labels: node.spec.labels.clone(),
-        ..Row::default()
-    }
-    .with("Availability", capital(node.spec.availability.as_str()))
-    .with("EngineVersion", node.engine_version.clone())
-    .with("Hostname", node.name.clone())
-    .with("ID", node.id.clone())
-    .with("ManagerStatus", manager)
-    .with("Self", is_own)
-    .with("Status", capital(node.state.as_str()))
-    // Nodes renew their certificates themselves.
-    .with("TLSStatus", "Ready")
 }
 
 /// Show details of nodes
@@ -183,51 +124,16 @@ impl Inspect {
     async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
         let cluster = membership.cluster().await?;
-        let found = named(&*membership, &self.names).await?;
+        let found = find_nodes(&*membership, &self.names).await?;
         let one = |node: Result<Node>| -> Result<One> {
             let node = node?;
             Ok(One {
                 json: orc_docker::inspect::node(&node, &cluster)?,
-                pretty: pretty(&node, &cluster),
+                pretty: views::node::pretty(&node, &cluster),
             })
         };
         self.flags.show(found.into_iter().map(one).collect())
     }
-}
-
-fn pretty(node: &Node, cluster: &Cluster) -> String {
-    let mut page = Outline::default();
-    page.say("ID", &node.id);
-    let labels = node.spec.labels.iter();
-    page.list(
-        "Labels",
-        labels.map(|(key, value)| format!("{key}={value}")),
-    );
-    page.say("Hostname", &node.name)
-        .say("Joined at", &node.created.to_string())
-        .head("Status")
-        .say(" State", &capital(node.state.as_str()))
-        .say(" Message", &node.message)
-        .say(" Availability", &capital(node.spec.availability.as_str()));
-    if let Some(address) = node.address {
-        page.say(" Address", &address.to_string());
-    }
-    if let Some(manager) = &node.manager {
-        let yes = |is: bool| if is { "Yes" } else { "No" };
-        page.head("Manager Status")
-            .say(" Address", &manager.address.to_string())
-            .say(" Reachable", yes(manager.is_reachable))
-            .say(" Leader", yes(manager.is_leader));
-    }
-    page.head("Platform")
-        .say(" Operating System", "linux")
-        .say(" Architecture", &node.architecture)
-        .head("Resources")
-        .say(" CPUs", &(node.nano_cpus / 1_000_000_000).to_string())
-        .say(" Memory", &units::format_bytes_binary(node.memory_bytes))
-        .say("Engine Version", &node.engine_version)
-        .list("Root certificate", cluster.roots.lines().map(str::to_owned));
-    page.text()
 }
 
 /// List the tasks on nodes
@@ -243,7 +149,7 @@ pub(crate) struct Ps {
 impl Ps {
     async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
-        let found = named(&*membership, &self.names).await?;
+        let found = find_nodes(&*membership, &self.names).await?;
         let nodes: Vec<Node> = found.into_iter().collect::<Result<_>>()?;
         let is_wanted =
             |task: &orc_host::swarm::Task| nodes.iter().any(|node| node.id == task.node);
@@ -251,17 +157,9 @@ impl Ps {
     }
 }
 
-/// Promote nodes to managers
+/// Promote or demote nodes
 #[derive(Debug, Args)]
-pub(crate) struct Promote {
-    /// Node names or IDs
-    #[arg(required = true, value_name = "NODE")]
-    nodes: Vec<String>,
-}
-
-/// Demote nodes to workers
-#[derive(Debug, Args)]
-pub(crate) struct Demote {
+pub(crate) struct SetRole {
     /// Node names or IDs
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
@@ -269,7 +167,7 @@ pub(crate) struct Demote {
 
 async fn set_role(session: &Session, names: &[String], is_manager: bool) -> Outcome {
     let membership = session.membership().await?;
-    for node in named(&*membership, names).await? {
+    for node in find_nodes(&*membership, names).await? {
         let node = node?;
         let name = &node.name;
         let told = match (is_manager, node.spec.is_manager) {
@@ -290,15 +188,6 @@ async fn set_role(session: &Session, names: &[String], is_manager: bool) -> Outc
     Ok(OK)
 }
 
-/// What a node is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Role {
-    /// Runs tasks
-    Worker,
-    /// Runs tasks, stores the cluster state and manages the cluster
-    Manager,
-}
-
 /// Update a node's labels, role or availability
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -307,7 +196,7 @@ enum Role {
 pub(crate) struct Update {
     /// Node availability
     #[arg(long, value_name = "AVAILABILITY")]
-    availability: Option<Takes>,
+    availability: Option<NodeAvailability>,
     /// Add or replace a label
     #[arg(long, value_name = "KEY=VALUE")]
     label_add: Vec<String>,
@@ -325,7 +214,7 @@ impl Update {
     async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
         let names = std::slice::from_ref(&self.node);
-        let node = named(&*membership, names).await?.remove(0)?;
+        let node = find_nodes(&*membership, names).await?.remove(0)?;
         let spec = self.change(node.spec)?;
         membership.update_node(&node.id, &spec).await?;
         out::line(&self.node);
@@ -337,8 +226,8 @@ impl Update {
             spec.labels.remove(key);
         }
         spec.labels.extend(env::pairs("label", &self.label_add)?);
-        if let Some(takes) = self.availability {
-            spec.availability = takes.into();
+        if let Some(availability) = self.availability {
+            spec.availability = availability.into();
         }
         if let Some(role) = self.role {
             spec.is_manager = role == Role::Manager;
@@ -361,7 +250,7 @@ pub(crate) struct Remove {
 impl Remove {
     async fn run(self, session: &Session) -> Outcome {
         let (membership, force) = (&session.membership().await?, self.force);
-        each(&self.names, |name| async move {
+        for_each(&self.names, |name| async move {
             membership.remove_node(&name, force).await.map(|()| name)
         })
         .await
@@ -374,7 +263,7 @@ mod tests {
 
     use orc_base::clock::SystemClock;
     use orc_host::fake::cluster::FakeCluster;
-    use orc_host::swarm::{Availability, InitSpec};
+    use orc_host::swarm::{Availability, InitSpec, Membership};
 
     use super::*;
 
@@ -384,18 +273,20 @@ mod tests {
         machine.init(&InitSpec::default()).await.unwrap();
         machine.add_node("n2", false);
         let names = [SELF, "n2", "n3"].map(str::to_owned);
-        let found = named(&machine, &names).await.unwrap();
+        let found = find_nodes(&machine, &names).await.unwrap();
         assert!(found[0].as_ref().is_ok_and(|node| node.name == "machine"));
         assert!(found[2].is_err());
         let node = found[1].as_ref().unwrap();
         let format = Format::parse(Some("{{.Hostname}} {{.Self}} {{.Status}}"), false).unwrap();
         assert_eq!(
-            format.render(COLUMNS, &[row(node, true)]).unwrap(),
+            format
+                .render(views::node::COLUMNS, &[views::node::row(node, true)])
+                .unwrap(),
             "n2 true Ready\n"
         );
 
         let update = Update {
-            availability: Some(Takes::Drain),
+            availability: Some(NodeAvailability::Drain),
             label_add: vec!["zone=a".into()],
             label_rm: vec!["old".into()],
             role: Some(Role::Manager),
@@ -411,7 +302,7 @@ mod tests {
             (spec.availability, spec.is_manager),
             (Availability::Drain, true)
         );
-        let page = pretty(node, &machine.cluster().await.unwrap());
+        let page = views::node::pretty(node, &machine.cluster().await.unwrap());
         assert!(page.contains(" CPUs:") && page.contains("root 1"), "{page}");
     }
 }

@@ -2,25 +2,20 @@
 
 use std::fs::File;
 use std::io::Write as _;
-use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use futures_util::{StreamExt as _, stream};
-use orc_base::{Context as _, Error, Kind, Result};
-use orc_host::stream::{Bytes, Stream};
-use orc_host::swarm::{InitSpec, Membership, Survivors, address};
-use tokio::io::AsyncReadExt as _;
+use futures_util::StreamExt as _;
+use orc_base::{Context as _, Kind, Result};
+use orc_client::archive;
+use orc_client::exit::{OK, Outcome};
+use orc_client::input::read_file;
+use orc_host::swarm::{InitSpec, Membership, Survivors};
+use orc_ui::{out, prompt};
 
-use crate::cli::container::run::read_file;
-use crate::cli::failure::{OK, Outcome};
 use crate::cli::session::Session;
-use orc_ui::out;
-use orc_ui::prompt;
-
-/// Bytes that are read at once.
-const PIECE: usize = 256 << 10;
+use crate::cli::swarm::advertised;
 
 /// Back up the cluster state
 ///
@@ -149,26 +144,13 @@ fn show(found: &Survivors) {
 
 async fn restore(membership: &dyn Membership, flags: &Recover, file: &Path) -> Result<()> {
     let key = read_file(&key_file(flags.key_file.clone(), file).display().to_string())?;
-    let advertised = flags.advertise_addr.as_deref();
-    let advertise: Option<SocketAddr> = advertised.and_then(address);
+    let (advertise, interface) = advertised(flags.advertise_addr.as_deref());
     let spec = InitSpec {
         name: flags.name.clone(),
         advertise,
-        interface: advertised
-            .filter(|_| advertise.is_none())
-            .map(str::to_owned),
+        interface,
         ..InitSpec::default()
     };
-    let opened = tokio::fs::File::open(file).await;
-    let opened = opened.context(|| format!("read {}", file.display()))?;
-    membership.restore(&spec, key.trim(), pieces(opened)).await
-}
-
-fn pieces(file: tokio::fs::File) -> Stream<Bytes> {
-    Box::pin(stream::try_unfold(file, |mut file| async move {
-        let mut piece = Vec::with_capacity(PIECE);
-        let read = (&mut file).take(PIECE as u64).read_to_end(&mut piece).await;
-        let length = read.map_err(Error::from)?;
-        Ok((length > 0).then(|| (piece.into(), file)))
-    }))
+    let backup = archive::open(file).await?;
+    membership.restore(&spec, key.trim(), backup).await
 }

@@ -1,20 +1,18 @@
 //! `secret …` and `config …`: the same verbs for both. What is in a secret is never shown again.
 
 use clap::{Args, Subcommand};
-use orc_base::{Context, Error, Result};
+use orc_base::Error;
+use orc_client::exit::{OK, Outcome};
+use orc_client::input;
 use orc_host::container::Content;
-use orc_host::swarm::{Source, SourceKind, SourceSpec, find};
+use orc_host::swarm::{SourceKind, SourceSpec, find};
+use orc_spec::flags::{env, filter};
+use orc_ui::{out, views};
 
-use crate::cli::describe::ago;
-use crate::cli::each::each;
-use crate::cli::failure::{OK, Outcome};
+use crate::cli::batch::for_each;
 use crate::cli::format_flags::FormatFlags;
 use crate::cli::inspect::{InspectFlags, One};
-use crate::cli::parse::{env, filter};
 use crate::cli::session::Session;
-use orc_ui::format::{Column, Row};
-use orc_ui::out;
-use orc_ui::outline::Outline;
 
 /// More than any cluster takes of one.
 const MAX_BYTES: u64 = 2 << 20;
@@ -63,32 +61,11 @@ impl Create {
         let spec = SourceSpec {
             name: self.name,
             labels: env::pairs("label", &self.label)?,
-            data: Content(read(&self.file)?),
+            data: Content(input::read(&self.file, MAX_BYTES)?),
         };
         let services = session.membership().await?.services().await?;
         out::line(&services.create_source(kind, &spec).await?);
         Ok(OK)
-    }
-}
-
-/// What is in a file, or in standard input.
-fn read(file: &str) -> Result<Vec<u8>> {
-    use std::io::Read;
-
-    if file != "-" {
-        return orc_base::fs::read_limited(std::path::Path::new(file), MAX_BYTES);
-    }
-    let mut bytes = Vec::new();
-    std::io::stdin()
-        .lock()
-        .take(MAX_BYTES + 1)
-        .read_to_end(&mut bytes)
-        .context(|| "read standard input")?;
-    match bytes.len() as u64 > MAX_BYTES {
-        true => Err(Error::invalid(format!(
-            "standard input exceeds {MAX_BYTES} bytes"
-        ))),
-        false => Ok(bytes),
     }
 }
 
@@ -103,22 +80,6 @@ pub(crate) struct List {
     #[arg(short, long)]
     quiet: bool,
 }
-
-const CONFIGS: &[Column] = &[
-    ("ID", "ID"),
-    ("NAME", "Name"),
-    ("CREATED", "CreatedAt"),
-    ("UPDATED", "UpdatedAt"),
-];
-
-/// The cluster keeps all secrets itself, so none has a driver.
-const SECRETS: &[Column] = &[
-    ("ID", "ID"),
-    ("NAME", "Name"),
-    ("DRIVER", "Driver"),
-    ("CREATED", "CreatedAt"),
-    ("UPDATED", "UpdatedAt"),
-];
 
 impl List {
     async fn run(self, session: &Session, kind: SourceKind) -> Outcome {
@@ -136,26 +97,11 @@ impl List {
             return Ok(OK);
         }
         let now = session.now();
-        let row = |source: &Source| {
-            let labels = source.spec.labels.iter();
-            let labels: Vec<String> = labels
-                .map(|(key, value)| format!("{key}={value}"))
-                .collect();
-            Row {
-                labels: source.spec.labels.clone(),
-                ..Row::default()
-            }
-            .with("CreatedAt", ago(source.created, now))
-            .with("Driver", "")
-            .with("ID", source.id.clone())
-            .with("Labels", labels.join(","))
-            .with("Name", source.spec.name.clone())
-            .with("UpdatedAt", ago(source.updated, now))
-        };
+        let row = |source| views::source::row(source, now);
         let rows: Vec<_> = found.iter().map(row).collect();
         let columns = match kind {
-            SourceKind::Secret => SECRETS,
-            SourceKind::Config => CONFIGS,
+            SourceKind::Secret => views::source::SECRETS,
+            SourceKind::Config => views::source::CONFIGS,
         };
         format.print(columns, &rows)?;
         Ok(OK)
@@ -180,7 +126,7 @@ impl Inspect {
             let found = found.ok_or_else(|| missing(kind, name))?;
             Ok(One {
                 json: orc_docker::inspect::source(found)?,
-                pretty: pretty(found),
+                pretty: views::source::pretty(found),
             })
         };
         self.flags.show(self.names.iter().map(one).collect())
@@ -195,22 +141,6 @@ fn missing(kind: SourceKind, name: &str) -> Error {
     Error::not_found(format!("{kind} `{name}` not found"))
 }
 
-fn pretty(source: &Source) -> String {
-    let spec = &source.spec;
-    let mut page = Outline::default();
-    page.say("ID", &source.id).say("Name", &spec.name);
-    let labels = spec.labels.iter();
-    page.list(
-        "Labels",
-        labels.map(|(key, value)| format!("{key}={value}")),
-    );
-    page.say("Created at", &source.created.to_string());
-    page.say("Updated at", &source.updated.to_string());
-    let text = String::from_utf8_lossy(&spec.data.0);
-    page.list("Data", text.lines().map(str::to_owned));
-    page.text()
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
     /// Names or IDs
@@ -221,42 +151,9 @@ pub(crate) struct Remove {
 impl Remove {
     async fn run(self, session: &Session, kind: SourceKind) -> Outcome {
         let services = &session.membership().await?.services().await?;
-        each(&self.names, |name| async move {
+        for_each(&self.names, |name| async move {
             services.remove_source(kind, &name).await.map(|()| name)
         })
         .await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use orc_base::Time;
-
-    use super::*;
-
-    #[test]
-    fn shown_line_by_line() {
-        let source = Source {
-            id: "ab1".into(),
-            version: 1,
-            created: Time::EPOCH,
-            updated: Time::EPOCH,
-            spec: SourceSpec {
-                name: "one".into(),
-                data: Content(b"a\nb".to_vec()),
-                ..SourceSpec::default()
-            },
-        };
-        let shown = pretty(&source);
-        assert!(shown.contains("Data:        a\n             b"), "{shown}");
-    }
-
-    #[test]
-    fn files_are_read_up_to_a_limit() {
-        let path = std::env::temp_dir().join(format!("orc-source-{}", std::process::id()));
-        std::fs::write(&path, b"a\0b").unwrap();
-        assert_eq!(read(path.to_str().unwrap()).unwrap(), b"a\0b");
-        std::fs::remove_file(&path).unwrap();
-        assert!(read(path.to_str().unwrap()).is_err());
     }
 }

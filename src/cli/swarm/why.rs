@@ -1,11 +1,11 @@
 //! `orc why`: why a pod is where it is, or nowhere.
 
 use clap::Args;
-
-use crate::cli::cluster::reach::ClusterFlags;
-use crate::cli::failure::{OK, Outcome};
-use crate::cli::session::Session;
+use orc_client::exit::{OK, Outcome};
 use orc_ui::out;
+
+use crate::cli::kube::flags::ClusterFlags;
+use crate::cli::session::Session;
 
 /// Explain a pod's placement, or why it is not running
 #[derive(Debug, Args)]
@@ -26,7 +26,7 @@ pub(crate) struct Why {
 impl Why {
     /// Prints an answer a pod; troubles come first.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let cluster = self.cluster.need(session).await?;
+        let cluster = self.cluster.require(session).await?;
         let namespace = self.namespace.as_ref().unwrap_or(&cluster.namespace);
         let only = self.namespace.is_some();
         let answers = orc_cluster::why::ask(&*cluster.objects, &self.name, namespace, only).await?;

@@ -4,13 +4,13 @@
 
 use clap::{Args, Subcommand};
 use orc_base::{Error, Result};
+use orc_client::exit::{Failure, OK, Outcome};
 use orc_node::lock;
+use orc_ui::out;
 
 use crate::cli::connect;
 use crate::cli::endpoint::DaemonEndpoint;
-use crate::cli::failure::{Failure, OK, Outcome};
 use crate::daemon::{self, Mode, install};
-use orc_ui::out;
 
 /// Run, stop, restart or query the daemon
 #[derive(Debug, Args)]
@@ -119,9 +119,7 @@ impl Daemon {
 }
 
 fn validate(place: &DaemonEndpoint) -> Result<()> {
-    for warning in place.config()?.warnings {
-        out::warning(&warning);
-    }
+    out::warnings(&place.config()?.warnings);
     Ok(())
 }
 

@@ -4,14 +4,15 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
 use clap::Args;
 use orc_base::{Error, Kind, Result};
+use orc_client::exit::{Failure, OK, Outcome};
+use orc_client::ufw;
 use orc_host::doctor::{Check, Status};
 use orc_host::swarm::{LocalState, PORT};
 use orc_net::cluster::overlay;
-use orc_project::ufw;
-
-use crate::cli::failure::{Failure, OK, Outcome};
-use crate::cli::session::Session;
+use orc_ui::views::info::lost_address;
 use orc_ui::{escape, out};
+
+use crate::cli::session::Session;
 
 /// Check that this host can run containers, and print the fix if not
 #[derive(Debug, Args)]
@@ -63,7 +64,7 @@ async fn ask_daemon(session: &Session) -> Result<Vec<Check>> {
         }),
     );
     let state = session.membership().await?.state().await?;
-    checks.extend(crate::cli::swarm::lost_address(&state).map(|detail| Check {
+    checks.extend(lost_address(&state).map(|detail| Check {
         name: "cluster address".into(),
         status: Status::Warning,
         detail,

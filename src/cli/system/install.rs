@@ -1,13 +1,13 @@
 //! `orc system install` and `orc system uninstall`.
 
 use orc_base::{Error, Result};
+use orc_client::exit::{OK, Outcome};
 use orc_host::System as _;
+use orc_ui::out;
 
 use crate::cli::connect;
 use crate::cli::endpoint::DaemonEndpoint;
-use crate::cli::failure::{OK, Outcome};
 use crate::daemon::{self, config};
-use orc_ui::out;
 
 pub(crate) async fn install(place: &DaemonEndpoint) -> Outcome {
     refuse_flags(place)?;

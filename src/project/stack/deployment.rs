@@ -132,7 +132,7 @@ pub async fn bring(
     };
     display.finish();
     settled?;
-    crate::ufw::warn(&*session.host().await?, None).await;
+    orc_client::ufw::warn(&*session.host().await?, None).await;
     Ok(Brought { services, names })
 }
 

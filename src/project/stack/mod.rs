@@ -5,5 +5,7 @@ pub mod credentials;
 pub mod deployment;
 pub mod follow;
 pub mod images;
+pub mod job;
+pub mod removal;
 pub mod services;
 pub mod volumes;

@@ -1,0 +1,52 @@
+//! Runs one action on several objects concurrently, and reports the results in argument order.
+
+use std::future::Future;
+
+use futures_util::future::join_all;
+use orc_base::Result;
+use orc_client::exit::{Failure, OK, Outcome};
+use orc_ui::{error, out};
+
+/// Does `action` for each name. Prints what each returns, and each error; fails when one failed.
+pub(crate) async fn for_each<F>(names: &[String], action: impl Fn(String) -> F) -> Outcome
+where
+    F: Future<Output = Result<String>>,
+{
+    report(join_all(names.iter().cloned().map(action)).await)
+}
+
+/// The same for names of which some were not found.
+pub(crate) async fn for_each_found<F>(
+    names: Vec<Result<String>>,
+    action: impl Fn(String) -> F,
+) -> Outcome
+where
+    F: Future<Output = Result<String>>,
+{
+    let action = &action;
+    let results = names.into_iter().map(|name| async move {
+        match name {
+            Ok(name) => action(name).await,
+            Err(error) => Err(error),
+        }
+    });
+    report(join_all(results).await)
+}
+
+fn report(results: Vec<Result<String>>) -> Outcome {
+    let mut failed = false;
+    for result in results {
+        match result {
+            Ok(text) if text.is_empty() => {}
+            Ok(text) => out::line(&text),
+            Err(why) => {
+                failed = true;
+                error::print(&why);
+            }
+        }
+    }
+    match failed {
+        true => Err(Failure::silent(1)),
+        false => Ok(OK),
+    }
+}

@@ -1,0 +1,209 @@
+//! Verbs that are one plan each: `start`, `stop`, `restart`, `kill`, `rm`, `scale`.
+
+use std::time::Duration;
+
+use clap::Args;
+use orc_client::exit::{OK, Outcome};
+use orc_compose::plan::{self, Goal};
+use orc_spec::flags::time;
+use orc_ui::prompt;
+
+use crate::cli::compose::up::scales;
+use crate::cli::project::ProjectFlags;
+use crate::cli::session::Session;
+
+/// Brings the project to a goal.
+async fn converge(
+    session: &Session,
+    flags: &ProjectFlags,
+    services: &[String],
+    goal: Goal,
+    verb: &str,
+) -> Outcome {
+    let project = flags.load_or_name(services)?;
+    let work = flags.work(session, &project).await?;
+    // `stop` and `kill` do not wait: they are how a command that hangs is ended.
+    let _lock = match goal {
+        Goal::Stop(_) | Goal::Kill(_) => None,
+        _ => Some(work.lock(session).await?),
+    };
+    work.reach(&goal, verb).await?;
+    Ok(OK)
+}
+
+/// Start the project's containers
+#[derive(Debug, Args)]
+pub(crate) struct Start {
+    /// Wait for services to be running or healthy
+    #[arg(long)]
+    wait: bool,
+    /// Maximum time in seconds to wait for services to be running or healthy
+    #[arg(long, value_name = "SECONDS")]
+    wait_timeout: Option<u64>,
+    /// Limit to these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+impl Start {
+    /// See the flags.
+    pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
+        let goal = Goal::Start(plan::Start {
+            services: self.services.clone(),
+            wait: self.wait,
+            wait_timeout: self.wait_timeout.map(Duration::from_secs),
+        });
+        converge(session, &flags, &self.services, goal, "start").await
+    }
+}
+
+/// Stop the project's containers
+#[derive(Debug, Args)]
+pub(crate) struct Stop {
+    /// Seconds to wait for a container to stop before killing it
+    #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
+    timeout: Option<i64>,
+    /// Limit to these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+impl Stop {
+    /// See the flags.
+    pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
+        let goal = Goal::Stop(plan::Stop {
+            services: self.services.clone(),
+            timeout: time::timeout(self.timeout),
+        });
+        converge(session, &flags, &self.services, goal, "stop").await
+    }
+}
+
+/// Restart the project's containers
+#[derive(Debug, Args)]
+pub(crate) struct Restart {
+    /// Seconds to wait for a container to stop before killing it
+    #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
+    timeout: Option<i64>,
+    /// Do not restart dependent services
+    #[arg(long)]
+    no_deps: bool,
+    /// Limit to these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+impl Restart {
+    /// See the flags.
+    pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
+        let goal = Goal::Restart(plan::Restart {
+            services: self.services.clone(),
+            timeout: time::timeout(self.timeout),
+            no_deps: self.no_deps,
+        });
+        converge(session, &flags, &self.services, goal, "restart").await
+    }
+}
+
+/// Send a signal to the project's containers
+#[derive(Debug, Args)]
+pub(crate) struct Kill {
+    /// Signal to send
+    #[arg(short, long, value_name = "SIGNAL")]
+    signal: Option<String>,
+    /// Include containers of services that are not defined in the Compose file
+    #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
+    remove_orphans: bool,
+    /// Limit to these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+impl Kill {
+    /// See the flags.
+    pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
+        let goal = Goal::Kill(plan::Kill {
+            services: self.services.clone(),
+            signal: self.signal,
+            remove_orphans: flags.removes_orphans(self.remove_orphans),
+        });
+        converge(session, &flags, &self.services, goal, "kill").await
+    }
+}
+
+/// Remove the project's stopped containers
+#[derive(Debug, Args)]
+pub(crate) struct Rm {
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    force: bool,
+    /// Stop the containers before removing them
+    #[arg(short, long)]
+    stop: bool,
+    /// Also remove their anonymous volumes
+    #[arg(short, long)]
+    volumes: bool,
+    /// Limit to these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+impl Rm {
+    /// Asks before, unless told not to.
+    pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
+        let project = flags.load_or_name(&self.services)?;
+        let work = flags.work(session, &project).await?;
+        let goal = Goal::Remove(plan::Remove {
+            services: self.services,
+            stop: self.stop,
+            volumes: self.volumes,
+        });
+        let _lock = work.lock(session).await?;
+        let plan = work.plan(&goal).await?;
+        if plan.is_empty() {
+            orc_ui::out::note("No stopped containers");
+            return Ok(OK);
+        }
+        let what = format!("This will remove containers of project {}.", project.name);
+        if !self.force && !flags.dry_run && !prompt::ask(what).await? {
+            return Ok(OK);
+        }
+        work.carry_out(&plan, "rm").await?;
+        Ok(OK)
+    }
+}
+
+/// Scale services
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  orc compose scale web=3 worker=0")]
+pub(crate) struct Scale {
+    /// Do not start dependencies
+    #[arg(long)]
+    no_deps: bool,
+    /// Number of containers for each service
+    #[arg(required = true, value_name = "SERVICE=NUMBER")]
+    services: Vec<String>,
+}
+
+impl Scale {
+    /// As `up` of these services with `--scale`.
+    pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
+        let scale = scales(&self.services)?;
+        let names: Vec<String> = scale.keys().cloned().collect();
+        let project = flags.load_to_make(session, &names, false).await?;
+        let wanted = plan::Up {
+            services: names,
+            scale,
+            no_deps: self.no_deps,
+            ..plan::Up::default()
+        };
+        let project = flags
+            .run_providers(session, project, &wanted, "scale")
+            .await?;
+        let goal = Goal::Up(wanted);
+        let work = flags.work(session, &project).await?;
+        let _lock = work.lock(session).await?;
+        work.reach(&goal, "scale").await?;
+        Ok(OK)
+    }
+}

@@ -1,0 +1,265 @@
+//! Looking at a project that runs: `top`, `port`, `events`, `wait`, `version`.
+
+use clap::Args;
+use futures_util::StreamExt;
+use futures_util::future::select_all;
+use orc_base::Error;
+use orc_client::exit::{OK, Outcome, exit_code};
+use orc_client::stats::Selection;
+use orc_compose::plan::{Down, Goal};
+use orc_compose::state::labels;
+use orc_host::container::{ContainerFilter, WaitFor};
+use orc_host::event::{EventFilter, Subject};
+use orc_host::network::Port;
+use orc_project::containers;
+use orc_spec::flags::time;
+use orc_ui::views::describe;
+use orc_ui::{escape, out, prefix};
+use serde_json::json;
+
+use crate::cli::container::stats::{self, StatsFlags};
+use crate::cli::project::ProjectFlags;
+use crate::cli::session::Session;
+
+/// Show the processes running in the project's containers
+#[derive(Debug, Args)]
+pub(crate) struct Top {
+    /// Limit to these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+impl Top {
+    /// One table a container.
+    pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
+        let project = flags.load_or_name(&[])?;
+        let host = session.host().await?;
+        let running = ContainerFilter::default();
+        for container in containers::list(&*host, &project.name, &self.services, running).await? {
+            out::line(&escape::line(&container.name));
+            out::line(&describe::top(&host.top(&container.id).await?));
+        }
+        Ok(OK)
+    }
+}
+
+/// Show CPU, memory and other resource usage of the project's containers
+#[derive(Debug, Args)]
+pub(crate) struct Stats {
+    #[command(flatten)]
+    flags: StatsFlags,
+    /// Limit to this service
+    #[arg(value_name = "SERVICE")]
+    service: Option<String>,
+}
+
+impl Stats {
+    /// Goes on until it is interrupted.
+    pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
+        let project = flags.load_or_name(&[])?;
+        if let Some(service) = &self.service
+            && !project.files.is_empty()
+        {
+            project.select(std::slice::from_ref(service))?;
+        }
+        let of_service = self
+            .service
+            .map(|name| (labels::SERVICE.into(), Some(name)));
+        let of_project = (labels::PROJECT.into(), Some(project.name));
+        let wanted = Selection {
+            filter: ContainerFilter {
+                all: self.flags.all,
+                labels: std::iter::once(of_project).chain(of_service).collect(),
+                ..ContainerFilter::default()
+            },
+            names: Vec::new(),
+        };
+        stats::show(&*session.host().await?, &self.flags, &wanted).await
+    }
+}
+
+/// Print the host address of a service's published port
+#[derive(Debug, Args)]
+pub(crate) struct PortOf {
+    /// Index of the container, if the service has several replicas
+    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    index: u64,
+    /// Protocol: tcp or udp
+    #[arg(long, default_value = "tcp")]
+    protocol: String,
+    /// Service name
+    service: String,
+    /// Container port
+    port: String,
+}
+
+impl PortOf {
+    /// A port that is not published is an error.
+    pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
+        let wanted: Port = match self.port.contains('/') {
+            true => self.port.parse()?,
+            false => format!("{}/{}", self.port, self.protocol).parse()?,
+        };
+        let project = flags.load_or_name(&[])?;
+        let container =
+            containers::replica(&*session.host().await?, &project, &self.service, self.index)
+                .await?;
+        let found = container.published.iter().find(|port| port.port == wanted);
+        let found = found.ok_or_else(|| {
+            Error::not_found(format!(
+                "port {wanted} of container {} is not published",
+                container.name
+            ))
+        })?;
+        out::line(&std::net::SocketAddr::new(found.host_ip, found.host_port).to_string());
+        Ok(OK)
+    }
+}
+
+/// Stream events from the project's containers
+#[derive(Debug, Args)]
+pub(crate) struct Events {
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+    /// Show events since a timestamp or relative time
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Stream events until this time
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// Limit to these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+impl Events {
+    /// Goes on until it is interrupted or `--until` is reached.
+    pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
+        let project = flags.load_or_name(&[])?;
+        let now = session.now();
+        let filter = EventFilter {
+            since: time::parse_optional(self.since.as_deref(), now)?,
+            until: time::parse_optional(self.until.as_deref(), now)?,
+            subjects: vec![Subject::Container],
+            labels: vec![(labels::PROJECT.into(), Some(project.name.clone()))],
+            ..EventFilter::default()
+        };
+        let mut events = session.host().await?.events(filter).await?;
+        while let Some(event) = events.next().await {
+            let event = event?;
+            let service = event
+                .attributes
+                .get(labels::SERVICE)
+                .cloned()
+                .unwrap_or_default();
+            if !self.services.is_empty() && !self.services.contains(&service) {
+                continue;
+            }
+            let attributes: std::collections::BTreeMap<_, _> = event
+                .attributes
+                .iter()
+                .filter(|(key, _)| !key.starts_with("com.docker.compose."))
+                .collect();
+            let time = prefix::timestamp(event.time);
+            match self.json {
+                true => out::line(
+                    &json!({
+                        "time": time, "type": "container", "action": event.action, "id": event.id,
+                        "service": service, "attributes": attributes,
+                    })
+                    .to_string(),
+                ),
+                false => {
+                    let attributes: Vec<String> = attributes
+                        .iter()
+                        .map(|(key, value)| format!("{key}={value}"))
+                        .collect();
+                    let line = format!(
+                        "{time} container {} {} ({})",
+                        event.action,
+                        event.id,
+                        attributes.join(", ")
+                    );
+                    out::line(&escape::line(&line));
+                }
+            }
+        }
+        Ok(OK)
+    }
+}
+
+/// Wait until the first container of the given services exits
+#[derive(Debug, Args)]
+pub(crate) struct Wait {
+    /// Remove the project afterwards
+    #[arg(long)]
+    down_project: bool,
+    /// Service names
+    #[arg(required = true, value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+impl Wait {
+    /// Ends with that container's exit code.
+    pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
+        let project = flags.load_or_name(&[])?;
+        let host = session.host().await?;
+        let mut waits = Vec::new();
+        for service in &self.services {
+            for container in containers::service(&*host, &project.name, service).await? {
+                let host = std::sync::Arc::clone(&host);
+                waits.push(Box::pin(async move {
+                    let exit = host
+                        .wait_container(&container.id, WaitFor::NotRunning)
+                        .await;
+                    (container.name, exit)
+                }));
+            }
+        }
+        if waits.is_empty() {
+            return Err(Error::not_found(format!(
+                "no containers found for {}: start them with `orc up`",
+                self.services.join(", ")
+            ))
+            .into());
+        }
+        let ((name, exit), ..) = select_all(waits).await;
+        let exit = exit?;
+        out::line(&format!(
+            "container {} exited with status code {}",
+            escape::line(&name),
+            exit.code
+        ));
+        if self.down_project {
+            let work = flags.work(session, &project).await?;
+            let goal = Goal::Down(Down { ..Down::default() });
+            work.reach(&goal, "down").await?;
+        }
+        Ok(exit_code(exit.code))
+    }
+}
+
+/// Show the orc version
+#[derive(Debug, Args)]
+pub(crate) struct Version {
+    /// Output format: pretty or json
+    #[arg(short, long, value_name = "FORMAT", default_value = "pretty", value_parser = ["pretty", "json"])]
+    format: String,
+    /// Only show the version number
+    #[arg(long)]
+    short: bool,
+}
+
+impl Version {
+    /// Asks nobody.
+    pub(crate) fn run(&self) -> Outcome {
+        let version = env!("CARGO_PKG_VERSION");
+        out::line(&match (self.short, self.format.as_str()) {
+            (true, _) => version.to_owned(),
+            (false, "json") => json!({"version": version}).to_string(),
+            (false, _) => format!("orc compose version {version}"),
+        });
+        Ok(OK)
+    }
+}

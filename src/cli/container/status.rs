@@ -1,0 +1,131 @@
+//! Looking at running containers: `top`, `port` and `events`.
+
+use clap::Args;
+use futures_util::StreamExt;
+use orc_base::Error;
+use orc_client::exit::{OK, Outcome};
+use orc_host::network::Port;
+use orc_spec::flags::{filter, time};
+use orc_ui::format::Format;
+use orc_ui::views::{self, describe};
+use orc_ui::{escape, out};
+
+use crate::cli::session::Session;
+
+/// List the processes running in a container
+#[derive(Debug, Args)]
+pub(crate) struct Top {
+    /// Container name or ID
+    #[arg(value_name = "CONTAINER")]
+    name: String,
+    /// Options for ps; only `-ef` is supported
+    #[arg(
+        value_name = "PS_OPTIONS",
+        trailing_var_arg = true,
+        allow_hyphen_values = true
+    )]
+    options: Vec<String>,
+}
+
+impl Top {
+    /// The columns of `ps -ef`.
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let options = self.options.join(" ");
+        if !matches!(options.as_str(), "" | "-ef") {
+            return Err(Error::unsupported(format!(
+                "`{options}` is not supported: the output is always that of `ps -ef`; if the image has ps, run `orc exec {} ps {options}`",
+                self.name
+            ))
+            .into());
+        }
+        let top = session.host().await?.top(&self.name).await?;
+        out::bytes(describe::top(&top).as_bytes());
+        Ok(OK)
+    }
+}
+
+/// List the port mappings of a container
+#[derive(Debug, Args)]
+pub(crate) struct PortOf {
+    /// Container name or ID
+    #[arg(value_name = "CONTAINER")]
+    name: String,
+    /// Container port, such as 80/tcp
+    port: Option<String>,
+}
+
+impl PortOf {
+    /// A port that is not published is an error.
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let wanted: Option<Port> = self.port.as_deref().map(str::parse).transpose()?;
+        let container = session.host().await?.inspect_container(&self.name).await?;
+        let mut published = container.published.clone();
+        published.sort();
+        let mut shown = false;
+        for port in published
+            .iter()
+            .filter(|port| wanted.is_none_or(|wanted| wanted == port.port))
+        {
+            shown = true;
+            let address = std::net::SocketAddr::new(port.host_ip, port.host_port);
+            match wanted {
+                Some(_) => out::line(&address.to_string()),
+                None => out::line(&format!("{} -> {address}", port.port)),
+            }
+        }
+        match wanted {
+            Some(port) if !shown => Err(Error::not_found(format!(
+                "port {port} of container {} is not published",
+                container.name
+            ))
+            .into()),
+            _ => Ok(OK),
+        }
+    }
+}
+
+/// Stream events from the daemon
+#[derive(Debug, Args)]
+pub(crate) struct Events {
+    /// Filter by type=…, event=…, container=… or label=…
+    #[arg(short, long, value_name = "FILTER")]
+    filter: Vec<String>,
+    /// Output format: json, or a Go template such as '{{.Action}}'
+    #[arg(long, value_name = "FORMAT")]
+    format: Option<String>,
+    /// Shorthand for --format json
+    #[arg(long)]
+    json: bool,
+    /// Show events since a timestamp or a relative time, such as 10m
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Stream events until this time
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+}
+
+impl Events {
+    /// Goes on until it is interrupted or `--until` is reached.
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let now = session.now();
+
+        let wanted = filter::events(
+            &self.filter,
+            time::parse_optional(self.since.as_deref(), now)?,
+            time::parse_optional(self.until.as_deref(), now)?,
+        )?;
+        let format = match (&self.format, self.json) {
+            (None, false) => None,
+            (text, json) => Some(Format::parse(text.as_deref(), json)?),
+        };
+        let mut events = session.host().await?.events(wanted).await?;
+        while let Some(event) = events.next().await {
+            let event = event?;
+            match &format {
+                None => out::line(&escape::line(&views::event::line(&event))),
+                Some(format) => format.print(&[], &[views::event::row(&event)])?,
+            }
+        }
+        Ok(OK)
+    }
+}

@@ -1,0 +1,52 @@
+//! The `NAME...` arguments of commands that accept both containers and Compose services.
+
+use clap::Args;
+use orc_base::{Kind, Result};
+use orc_client::exit::Outcome;
+use orc_host::Host;
+use orc_project::containers::{self, Target};
+
+use crate::cli::batch::for_each_found;
+use crate::cli::project::{ProjectFlags, ServiceFlags};
+use crate::cli::session::Session;
+
+#[derive(Debug, Args)]
+pub(crate) struct Targets {
+    #[command(flatten)]
+    project: ServiceFlags,
+    /// Containers, or services of the current Compose project
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+}
+
+impl Targets {
+    /// A container stays as it was typed; a service becomes the names of its containers.
+    pub(crate) async fn resolve(self, host: &dyn Host) -> Vec<Result<String>> {
+        let flags = ProjectFlags::from(self.project);
+        let mut found = Vec::new();
+        for name in self.names {
+            match containers::find(host, &name, || flags.load_or_name(&[])).await {
+                Err(error) => found.push(Err(error)),
+                Ok(Target::Container(_)) => found.push(Ok(name)),
+                Ok(Target::Service(all)) => found.extend(all.into_iter().map(|one| Ok(one.name))),
+            }
+        }
+        found
+    }
+
+    /// Runs `action` on each container and prints its name. One already in the target state is no error.
+    pub(crate) async fn for_each(
+        self,
+        session: &Session,
+        action: impl AsyncFn(&dyn Host, &str) -> Result<()>,
+    ) -> Outcome {
+        let (host, action) = (&*session.host().await?, &action);
+        for_each_found(self.resolve(host).await, |name| async move {
+            match action(host, &name).await {
+                Err(error) if error.kind() != Kind::Unchanged => Err(error),
+                _ => Ok(name),
+            }
+        })
+        .await
+    }
+}

@@ -1,0 +1,82 @@
+//! Finds the cluster that is meant, and begins one when there is none.
+//!
+//! That is the one of `--kubeconfig`, else the one that this machine is in, else the one of `KUBECONFIG`.
+//! `~/.kube/config` is not looked at: nobody should reach a cluster of his work from a directory of his own
+//! by leaving something out.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use orc_apply::connect::{Cluster, Found, begin, from_environment, nowhere, objects, own};
+use orc_apply::kubeconfig;
+use orc_base::Result;
+use orc_host::swarm::LocalState;
+use orc_ui::out;
+
+use crate::cli::session::Session;
+
+/// Cluster selection flags.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct ClusterFlags {
+    /// Path to the kubeconfig file [default: this host's cluster, otherwise KUBECONFIG]
+    #[arg(long, value_name = "FILE", help_heading = "Cluster")]
+    pub(crate) kubeconfig: Option<PathBuf>,
+    /// Kubeconfig context to use [default: the current context]
+    #[arg(long, value_name = "NAME", help_heading = "Cluster")]
+    pub(crate) context: Option<String>,
+}
+
+impl ClusterFlags {
+    /// The cluster that is meant, if there is one.
+    pub(crate) async fn connect(&self, session: &Session) -> Result<Option<Cluster>> {
+        match self.find(session).await? {
+            Some(found) => self.open(&found).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// The cluster that is meant. `NotFound` when there is none.
+    pub(crate) async fn require(&self, session: &Session) -> Result<Cluster> {
+        self.connect(session).await?.ok_or_else(nowhere)
+    }
+
+    /// Begins a cluster that has this machine alone, where there is none.
+    pub(crate) async fn begin(&self, session: &Session) -> Result<Cluster> {
+        let membership = session.membership().await?;
+        begin(&*membership).await?;
+        self.open(&own(&*membership).await?).await
+    }
+
+    /// The kubeconfig that is meant, if there is one.
+    pub(crate) async fn find(&self, session: &Session) -> Result<Option<Found>> {
+        if let Some(file) = &self.kubeconfig {
+            return Ok(Some(Found {
+                config: kubeconfig::load(std::slice::from_ref(file))?,
+                is_own: false,
+            }));
+        }
+        let elsewhere = from_environment()?;
+        let membership = match (session.membership().await, &elsewhere) {
+            (Ok(membership), _) => membership,
+            // Who may not ask this machine may still have a cluster elsewhere.
+            (Err(_), Some(_)) => return Ok(elsewhere),
+            (Err(error), None) => return Err(error),
+        };
+        match membership.state().await? {
+            LocalState::Inactive => Ok(elsewhere),
+            LocalState::Active(_) | LocalState::Error { .. } => own(&*membership).await.map(Some),
+        }
+    }
+
+    async fn open(&self, found: &Found) -> Result<Cluster> {
+        let access = kubeconfig::access(&found.config, self.context.as_deref())?;
+        if !found.is_own && self.kubeconfig.is_none() {
+            out::note(&format!("Using cluster {} from KUBECONFIG", access.server));
+        }
+        Ok(Cluster {
+            objects: Arc::new(objects(&access).await?),
+            namespace: access.namespace,
+        })
+    }
+}

@@ -1,0 +1,58 @@
+//! `orc stack ps` and `orc stack services`: what a stack consists of.
+
+use clap::Args;
+use orc_base::Error;
+use orc_client::exit::{OK, Outcome};
+use orc_host::swarm::Task;
+use orc_project::stack::services;
+use orc_ui::out;
+
+use crate::cli::service::command::List;
+use crate::cli::service::tasks::TaskFlags;
+use crate::cli::session::Session;
+
+/// List the tasks of a stack
+#[derive(Debug, Args)]
+pub(crate) struct Ps {
+    #[command(flatten)]
+    flags: TaskFlags,
+    /// Stack name
+    #[arg(value_name = "STACK")]
+    stack: String,
+}
+
+impl Ps {
+    /// Fails when there is nothing of the stack, as Docker does here and not for its services.
+    pub(super) async fn run(self, session: &Session) -> Outcome {
+        let membership = session.membership().await?;
+        let services = services::list(&*membership, &self.stack).await?;
+        if services.is_empty() {
+            let text = format!("nothing found in stack: {}", self.stack);
+            return Err(Error::not_found(text).into());
+        }
+        let is_own = |task: &Task| services.iter().any(|service| service.id == task.service);
+        self.flags.show(&*membership, session, is_own).await
+    }
+}
+
+/// List the services of a stack
+#[derive(Debug, Args)]
+pub(crate) struct Services {
+    #[command(flatten)]
+    flags: List,
+    /// Stack name
+    #[arg(value_name = "STACK")]
+    stack: String,
+}
+
+impl Services {
+    pub(super) async fn run(self, session: &Session) -> Outcome {
+        let membership = session.membership().await?;
+        let services = services::list(&*membership, &self.stack).await?;
+        if services.is_empty() {
+            out::note(&format!("Nothing found in stack: {}", self.stack));
+            return Ok(OK);
+        }
+        self.flags.show(services)
+    }
+}

@@ -1,0 +1,308 @@
+//! What Docker's command line has and orc's does not, and why: an answer better than "unexpected".
+//!
+//! Only names and reasons. `tests.rs` holds them against all that Docker's command line has, so that
+//! nothing it takes is unknown here: it is meant, or it stands in these tables.
+
+/// Commands, and groups of them.
+const COMMANDS: &[(&str, &str)] = &[
+    ("checkpoint", "checkpoint and restore is not implemented"),
+    (
+        "context",
+        "select the daemon with `-H unix://…` or ORC_HOST, or with `--data-root` and `--run-root`",
+    ),
+    (
+        "manifest",
+        "local images are single-platform; use `orc registry tags` and `orc pull` to query a registry",
+    ),
+    (
+        "plugin",
+        "orc has no plugins: networks use the `bridge` driver and volumes the `local` driver",
+    ),
+    (
+        "search",
+        "registries have no standard search API: use the registry's website, or `orc registry tags NAME` to list a repository's tags",
+    ),
+    ("swarm unlock", UNLOCK),
+    ("swarm unlock-key", UNLOCK),
+    (
+        "trust",
+        "Notary signatures are not verified: pin images by digest, NAME@sha256:…",
+    ),
+    ("volume update", CLUSTER_VOLUMES),
+];
+
+/// The commands of the buildx plugin that `orc builder` lacks.
+const BUILDX: &[&str] = &[
+    "bake",
+    "create",
+    "dial-stdio",
+    "du",
+    "history",
+    "imagetools",
+    "inspect",
+    "ls",
+    "rm",
+    "stop",
+    "use",
+    "version",
+];
+
+/// Flags: the commands that have them, what they are called, and why they are refused.
+const FLAGS: &[(&[&str], &[&str], &str)] = &[
+    (&[""], &["--config"], "set DOCKER_CONFIG to the directory"),
+    (
+        &[""],
+        &["--context", "-c"],
+        "select the daemon with `-H unix://…` or ORC_HOST",
+    ),
+    (
+        &[""],
+        &[
+            "--tls",
+            "--tlscacert",
+            "--tlscert",
+            "--tlskey",
+            "--tlsverify",
+        ],
+        "the daemon only listens on a Unix socket",
+    ),
+    (
+        CREATE,
+        &[
+            "--cpu-count",
+            "--cpu-percent",
+            "--io-maxbandwidth",
+            "--io-maxiops",
+        ],
+        "it only applies to Windows",
+    ),
+    (
+        CREATE,
+        &["--gpus"],
+        "pass the GPU's device nodes with `--device` instead",
+    ),
+    (
+        CREATE,
+        &["--kernel-memory"],
+        "the kernel has removed this limit; `--memory` includes kernel memory",
+    ),
+    (
+        CREATE,
+        &["--storage-opt"],
+        "the container's writable layer has no size quota",
+    ),
+    (
+        &["start"],
+        &["--checkpoint", "--checkpoint-dir"],
+        "checkpoint and restore is not implemented",
+    ),
+    (
+        &["rm"],
+        &["--link", "-l"],
+        "links cannot be removed individually: use `orc network disconnect`",
+    ),
+    (
+        &["build"],
+        &["--cgroup-parent"],
+        "RUN steps run under the daemon's cgroup: limit them with flags such as `--memory` and `--cpu-quota`",
+    ),
+    (&["build"], &["--isolation"], "it only applies to Windows"),
+    (
+        &["build"],
+        &["--security-opt"],
+        "use `--allow security.insecure` and `RUN --security=insecure`",
+    ),
+    (
+        &["build"],
+        &["--squash"],
+        "end the Dockerfile with `FROM scratch` and `COPY --from=… / /` to get a single layer",
+    ),
+    (
+        &["images"],
+        &["--tree"],
+        "local images are single-platform, so there is no tree to show",
+    ),
+    (
+        &["import"],
+        &["--platform"],
+        "imported images always use the host's platform",
+    ),
+    (
+        &["load"],
+        &["--platform"],
+        "each image in the archive is loaded with its own platform",
+    ),
+    (
+        &["network create"],
+        &["--config-only", "--config-from", "--ingress"],
+        CLUSTER_NETWORK,
+    ),
+    (
+        &["network create"],
+        &["--ipam-driver", "--ipam-opt"],
+        "only the built-in IPAM driver is available: use `--subnet`, `--ip-range` and `--gateway`",
+    ),
+    (
+        &["network connect"],
+        &["--driver-opt"],
+        "bridge endpoints have no driver options",
+    ),
+    (
+        &["volume create"],
+        &[
+            "--availability",
+            "--group",
+            "--limit-bytes",
+            "--required-bytes",
+            "--scope",
+            "--secret",
+            "--sharing",
+            "--topology-preferred",
+            "--topology-required",
+            "--type",
+        ],
+        CLUSTER_VOLUMES,
+    ),
+    (&["swarm init", "swarm update"], &["--autolock"], UNLOCK),
+    (
+        &["swarm init", "swarm update", "swarm ca"],
+        &["--cert-expiry"],
+        "node certificates are short-lived and renewed automatically",
+    ),
+    (
+        &["swarm init", "swarm update", "swarm ca"],
+        &["--external-ca"],
+        ROOT,
+    ),
+    (&["swarm ca"], &["--ca-cert", "--ca-key"], ROOT),
+    (
+        &["swarm init", "swarm update"],
+        &["--max-snapshots", "--snapshot-interval"],
+        "raft snapshots are managed automatically",
+    ),
+    (
+        &["swarm init", "swarm update"],
+        &["--task-history-limit"],
+        "task history is managed automatically",
+    ),
+    (
+        &["swarm init", "swarm join"],
+        &["--data-path-addr"],
+        "data path traffic uses the node's advertised address: see `--advertise-addr`",
+    ),
+    (
+        &["swarm init"],
+        &["--data-path-port"],
+        "the data path port is always 4789",
+    ),
+    (
+        &["swarm init"],
+        &["--force-new-cluster"],
+        "use `orc swarm recover` to recover from a loss of quorum",
+    ),
+    (
+        &["service create", "service update"],
+        &["--credential-spec"],
+        "it only applies to Windows",
+    ),
+    (&["service create"], &["--generic-resource"], GENERIC),
+    (
+        &["service update"],
+        &["--generic-resource-add", "--generic-resource-rm"],
+        GENERIC,
+    ),
+    (
+        &["secret create"],
+        &["--driver", "-d"],
+        "secrets are always stored encrypted in the cluster",
+    ),
+    (
+        &["secret create", "config create"],
+        &["--template-driver"],
+        "the content is used verbatim, without templating",
+    ),
+];
+
+const CREATE: &[&str] = &["run", "create"];
+const CLUSTER_NETWORK: &str = "the cluster automatically creates a single network for all tasks";
+const UNLOCK: &str = "managers restart without an unlock key";
+const ROOT: &str =
+    "the cluster generates its own root CA; use `orc swarm ca --rotate` to replace it";
+const GENERIC: &str = "nodes have no user-defined resources: use node labels and `--constraint`";
+const CLUSTER_VOLUMES: &str =
+    "CSI volumes are not supported: see `orc volume ls --cluster` and `orc volume move`";
+
+/// The same command under the name that Docker gave it first.
+const OTHER_NAMES: &[(&str, &str)] = &[
+    ("builder build", "build"),
+    ("image build", "build"),
+    ("image import", "import"),
+    ("image load", "load"),
+    ("image ls", "images"),
+    ("image list", "images"),
+    ("container create", "create"),
+    ("container remove", "rm"),
+    ("container rm", "rm"),
+    ("container run", "run"),
+    ("container start", "start"),
+];
+
+/// Why there is no such command; `words` are those of a command line, without `orc`.
+pub(crate) fn command(words: &str) -> Option<&'static str> {
+    let buildx = words
+        .strip_prefix("builder ")
+        .or(words.strip_prefix("buildx "));
+    if buildx.is_some_and(|verb| BUILDX.contains(&verb)) {
+        return Some("orc has one built-in builder, with the commands `build` and `prune`");
+    }
+    COMMANDS
+        .iter()
+        .find(|(name, _)| *name == words)
+        .map(|(_, why)| *why)
+}
+
+/// Why `command` (its words, without `orc`) does not take `flag`, `--name` or `-n`. A row and its reason
+/// of the flags before the command serve wherever they were typed.
+pub(crate) fn flag(command: &str, flag: &str) -> Option<&'static str> {
+    let first = OTHER_NAMES
+        .iter()
+        .find(|(other, _)| *other == command)
+        .map_or(command, |(_, first)| first);
+    let of = |command: &str| {
+        FLAGS
+            .iter()
+            .find(|(commands, flags, _)| commands.contains(&command) && flags.contains(&flag))
+            .map(|(_, _, why)| *why)
+    };
+    of(first).or_else(|| of(""))
+}
+
+/// Every row of flags as a pair of command and flag.
+#[cfg(test)]
+pub(crate) fn flags() -> impl Iterator<Item = (&'static str, &'static str)> {
+    FLAGS.iter().flat_map(|(commands, flags, _)| {
+        commands
+            .iter()
+            .flat_map(|command| flags.iter().map(|flag| (*command, *flag)))
+    })
+}
+
+/// Every refused command.
+#[cfg(test)]
+pub(crate) fn commands() -> impl Iterator<Item = &'static str> {
+    COMMANDS.iter().map(|(name, _)| *name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flag_is_refused_where_docker_has_it() {
+        assert!(flag("run", "--gpus").is_some_and(|why| why.contains("--device")));
+        assert_eq!(flag("container run", "--gpus"), flag("run", "--gpus"));
+        assert_eq!(flag("ps", "--gpus"), None);
+        assert!(flag("ps", "--tlsverify").is_some());
+        assert!(command("search").is_some() && command("run").is_none());
+    }
+}

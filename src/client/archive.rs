@@ -1,0 +1,168 @@
+//! Streams archives between the daemon and local files or the standard streams.
+
+use std::path::{Path, PathBuf};
+
+use futures_util::StreamExt;
+use orc_base::{Context, Error, Result};
+use orc_host::stream::{Bytes, Stream};
+use orc_ui::{out, terminal};
+use tokio::fs::{File, OpenOptions};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+
+use crate::stdio;
+
+/// How much of an archive is read at once.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// Writes an archive to a file, whole or not at all, or to standard output. A pipe or a device is
+/// written to as it is: to put a file in its place would take `/dev/null` from the whole machine.
+pub async fn save(mut chunks: Stream<Bytes>, output: Option<&Path>) -> Result<()> {
+    let Some(path) = output else {
+        while let Some(chunk) = chunks.next().await {
+            out::bytes(&chunk?);
+        }
+        return Ok(());
+    };
+    // What a link leads to is written, and the link stays.
+    let path = &std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let mut options = OpenOptions::new();
+    options.write(true);
+    if std::fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+        return write(&options, path, chunks).await;
+    }
+    // Only for its owner, as Docker's: an image may hold what others should not read.
+    options.create_new(true).mode(0o600);
+    let partial = partial_name(path)?;
+    let written = tokio::select! {
+        written = write(&options, &partial, chunks) => written,
+        signal = stdio::end_signal() => {
+            let _ = std::fs::remove_file(&partial);
+            out::exit(128 + signal)
+        }
+    };
+    let kept = match written {
+        Ok(()) => std::fs::rename(&partial, path).context(|| format!("write {}", path.display())),
+        Err(error) => Err(error),
+    };
+    if kept.is_err() {
+        let _ = std::fs::remove_file(&partial);
+    }
+    kept
+}
+
+fn partial_name(path: &Path) -> Result<PathBuf> {
+    let name = path
+        .file_name()
+        .ok_or_else(|| Error::invalid(format!("invalid file name `{}`", path.display())))?;
+    let mut partial = std::ffi::OsString::from(".");
+    partial.push(name);
+    partial.push(format!(".{}.partial", std::process::id()));
+    Ok(path.with_file_name(partial))
+}
+
+async fn write(options: &OpenOptions, path: &Path, mut chunks: Stream<Bytes>) -> Result<()> {
+    let what = || format!("write {}", path.display());
+    let mut file = options.open(path).await.context(what)?;
+    while let Some(chunk) = chunks.next().await {
+        file.write_all(&chunk?).await.context(what)?;
+    }
+    file.flush().await.context(what)
+}
+
+/// A file, or standard input, in pieces.
+pub async fn read(path: &Path) -> Result<Stream<Bytes>> {
+    if path == Path::new("-") {
+        return Ok(chunks(tokio::io::stdin(), "standard input".into()));
+    }
+    open(path).await
+}
+
+/// A file in chunks.
+pub async fn open(path: &Path) -> Result<Stream<Bytes>> {
+    let name = path.display().to_string();
+    let file = File::open(path).await.context(|| format!("read {name}"))?;
+    Ok(chunks(file, name))
+}
+
+/// What a reader gives, in pieces; `name` is for errors.
+pub(crate) fn chunks(
+    reader: impl AsyncRead + Send + Unpin + 'static,
+    name: String,
+) -> Stream<Bytes> {
+    let next = |(mut reader, name): (_, String)| async move {
+        let mut chunk = bytes::BytesMut::with_capacity(CHUNK_BYTES);
+        match AsyncReadExt::read_buf(&mut reader, &mut chunk).await {
+            Ok(0) => Ok(None),
+            Ok(_) => Ok(Some((chunk.freeze(), (reader, name)))),
+            Err(error) => Err(error).context(|| format!("read {name}")),
+        }
+    };
+    Box::pin(futures_util::stream::try_unfold((reader, name), next))
+}
+
+/// Refuses to write an archive to a terminal.
+pub fn check_output(output: Option<&Path>) -> Result<()> {
+    match output.is_none() && terminal::stdout_is_terminal() {
+        true => Err(Error::invalid(
+            "cowardly refusing to save to a terminal: use `-o FILE`, or redirect the output",
+        )),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn reads_in_pieces_and_writes_whole_files() {
+        let directory = std::env::temp_dir().join(format!("orc-transfer-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).unwrap();
+        let (from, to) = (directory.join("from"), directory.join("to"));
+        let data: Vec<u8> = (0..700_000u32).map(|n| (n % 251) as u8).collect();
+        std::fs::write(&from, &data).unwrap();
+        let new = OpenOptions::new().write(true).create_new(true).clone();
+        write(&new, &to, read(&from).await.unwrap()).await.unwrap();
+        assert_eq!(std::fs::read(&to).unwrap(), data);
+        assert!(
+            write(&new, &to, read(&from).await.unwrap()).await.is_err(),
+            "an existing file was overwritten"
+        );
+        assert!(read(&directory.join("none")).await.is_err());
+        assert!(partial_name(Path::new("/")).is_err());
+        assert_eq!(
+            partial_name(&to).unwrap().parent(),
+            Some(directory.as_path())
+        );
+        std::fs::remove_dir_all(&directory).unwrap();
+    }
+
+    #[tokio::test]
+    async fn pipes_and_links_stay_what_they_are() {
+        use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
+        std::fs::write(at("from"), b"archive").unwrap();
+        std::fs::write(at("old"), b"old").unwrap();
+        std::os::unix::fs::symlink("old", at("link")).unwrap();
+        let chunks = read(&at("from")).await.unwrap();
+        save(chunks, Some(&at("link"))).await.unwrap();
+        assert_eq!(std::fs::read(at("old")).unwrap(), b"archive");
+        assert!(at("link").is_symlink());
+        let mode = std::fs::metadata(at("old")).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+
+        let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
+        let kind = rustix::fs::FileType::Fifo;
+        rustix::fs::mknodat(rustix::fs::CWD, at("pipe"), kind, mode, 0).unwrap();
+        let pipe = at("pipe");
+        let reader = std::thread::spawn(move || std::fs::read(pipe).unwrap());
+        let chunks = read(&at("from")).await.unwrap();
+        save(chunks, Some(&at("pipe"))).await.unwrap();
+        let kind = std::fs::symlink_metadata(at("pipe")).unwrap().file_type();
+        assert!(kind.is_fifo(), "a file took the place of the pipe");
+        assert_eq!(reader.join().unwrap(), b"archive");
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 4);
+    }
+}

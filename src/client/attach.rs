@@ -1,0 +1,195 @@
+//! Attaches the standard streams to a container or an exec, and returns its exit code.
+
+use std::sync::Arc;
+
+use orc_base::{Error, Kind, Result};
+use orc_host::Host;
+use orc_host::container::{ContainerSpec, WaitFor};
+use orc_host::exec::ExecSpec;
+use orc_host::stream::Begin;
+use orc_spec::flags::detach::DetachKeys;
+use orc_ui::{out, terminal};
+
+use crate::container::{discard, start, start_code};
+use crate::exit::{DAEMON, Failure, NO_PROGRAM, NOT_EXECUTABLE, OK, OrExit, Outcome, exit_code};
+use crate::stdio::{self, Ended, StdioOptions};
+use crate::ufw;
+
+/// Attaches to a container that was just made, starts it and stays until it ends.
+pub async fn start_attached(
+    host: Arc<dyn Host>,
+    id: &str,
+    spec: &ContainerSpec,
+    options: StdioOptions,
+) -> Outcome {
+    let remove = spec.auto_remove;
+    let raw = stdio::prepare(&options).or_exit(DAEMON)?;
+    let signals = stdio::signals(&*host, id, raw.is_some(), options.sig_proxy);
+    // Asked before the start: who asks later may find it removed, and its exit code with it.
+    let removed = remove.then(|| {
+        let (host, id) = (Arc::clone(&host), id.to_owned());
+        tokio::spawn(async move { host.wait_container(&id, WaitFor::Removed).await })
+    });
+    let streams = match host.attach_container(id, Begin::Now).await {
+        Ok(streams) => streams,
+        Err(error) => {
+            if remove {
+                let _ = discard(&*host, id).await;
+            }
+            return Err(error).or_exit(DAEMON);
+        }
+    };
+    start(&*host, id, remove).await?;
+    if spec.publishes_ports() && ufw::warn(&*host, Some(id)).await && raw.is_some() {
+        // A raw terminal does not return the cursor at a newline.
+        out::error_bytes(b"\r");
+    }
+    let resize = |size| host.resize_container(id, size);
+    let ended = stdio::relay(streams, options, signals, resize).await;
+    drop(raw);
+    if ended.or_exit(DAEMON)? == Ended::Detached {
+        return Ok(OK);
+    }
+    let exit = match removed {
+        None => host.wait_container(id, WaitFor::NotRunning).await,
+        Some(removed) => match removed.await {
+            Ok(exit) => exit,
+            Err(_) => Err(Error::internal(
+                "interrupted while waiting for the container to exit",
+            )),
+        },
+    };
+    Ok(exit_code(exit.or_exit(DAEMON)?.code))
+}
+
+/// How somebody takes part in a container that was started already.
+#[derive(Debug, Default)]
+pub struct AttachOptions {
+    /// Whether what is typed is sent, when the container takes it.
+    pub stdin: bool,
+    /// Whether signals are passed on.
+    pub sig_proxy: bool,
+    /// What leaves a terminal.
+    pub keys: DetachKeys,
+    /// What is shown. From its start, it may have ended already.
+    pub from: Begin,
+}
+
+/// Takes part in a running container until it ends: its exit code. Nothing when it was left and goes on.
+pub async fn attach(
+    host: &dyn Host,
+    name: &str,
+    request: AttachOptions,
+) -> Result<Option<u8>, Failure> {
+    let container = host.inspect_container(name).await?;
+    if request.from == Begin::Now && !container.state.is_running() {
+        return Err(Error::conflict(format!(
+            "container {} is not running: start it with `orc start -a {}`",
+            container.name, container.name
+        ))
+        .into());
+    }
+    let options = StdioOptions {
+        stdin: request.stdin && container.spec.open_stdin,
+        detach: request.keys,
+        ..StdioOptions::new(&container.spec)
+    };
+    let id = container.id.as_str();
+    let raw = stdio::prepare(&options)?;
+    let signals = stdio::signals(host, id, raw.is_some(), request.sig_proxy);
+    let streams = host.attach_container(id, request.from).await?;
+    let resize = |size| host.resize_container(id, size);
+    let ended = stdio::relay(streams, options, signals, resize).await;
+    drop(raw);
+    if ended? == Ended::Detached {
+        return Ok(None);
+    }
+    match host.wait_container(id, WaitFor::NotRunning).await {
+        Ok(exit) => Ok(Some(exit_code(exit.code))),
+        // It removed itself; its code went with it.
+        Err(error) if error.kind() == Kind::NotFound => Ok(Some(OK)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Runs `spec` in a container and ends with its exit code.
+pub async fn exec(
+    host: &dyn Host,
+    name: &str,
+    mut spec: ExecSpec,
+    detach: bool,
+    keys: DetachKeys,
+) -> Outcome {
+    let options = StdioOptions {
+        stdin: spec.stdin && !detach,
+        stdout: true,
+        stderr: true,
+        tty: spec.tty,
+        detach: keys,
+        sig_proxy: false,
+    };
+    spec.size = spec.tty.then(terminal::size).flatten();
+    let raw = match detach {
+        true => None,
+        false => stdio::prepare(&options)?,
+    };
+    let exec = host.create_exec(name, &spec).await.map_err(exec_failure)?;
+    let streams = host.start_exec(&exec, detach).await.map_err(exec_failure)?;
+    if detach {
+        return Ok(OK);
+    }
+    let signals = stdio::signals(host, name, raw.is_some(), false);
+    let ended = stdio::relay(streams, options, signals, |size| {
+        host.resize_exec(&exec, size)
+    })
+    .await;
+    drop(raw);
+    if ended? == Ended::Detached {
+        return Ok(OK);
+    }
+    let ended = host.inspect_exec(&exec).await?;
+    Ok(ended.exit_code.map_or(OK, exit_code))
+}
+
+/// An error and Docker's code for it: a container that is not there or does not run is 1.
+fn exec_failure(error: Error) -> Failure {
+    let text = error.to_string();
+    let code = match error.kind() {
+        Kind::Conflict => 1,
+        Kind::NotFound if text.to_ascii_lowercase().contains("no such container") => 1,
+        _ => match start_code(&error) {
+            code @ (NO_PROGRAM | NOT_EXECUTABLE) => code,
+            _ => 1,
+        },
+    };
+    Failure {
+        code,
+        error: Some(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn codes() {
+        assert_eq!(
+            exec_failure(Error::not_found("No such container: x")).code,
+            1
+        );
+        assert_eq!(
+            exec_failure(Error::conflict("container x does not run")).code,
+            1
+        );
+        assert_eq!(
+            exec_failure(Error::not_found("exec `/x`: no such file or directory")).code,
+            NO_PROGRAM
+        );
+        assert_eq!(
+            exec_failure(Error::denied("exec `/x`: permission denied")).code,
+            NOT_EXECUTABLE
+        );
+        assert_eq!(exec_failure(Error::unavailable("gone")).code, 1);
+    }
+}

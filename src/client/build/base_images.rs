@@ -1,0 +1,89 @@
+//! The images that a build will pull or push, as far as the client can tell.
+
+use orc_base::fs;
+use orc_build::dockerfile::ast::Dockerfile;
+use orc_build::graph::Source;
+use orc_build::plan::make;
+use orc_build::plan::options::PlanOptions;
+use orc_host::image_build::{BuildSpec, ContextSource, DockerfileSource};
+use orc_image::oci::platform::Platform;
+use orc_spec::flags::build as parse;
+
+const MAX_DOCKERFILE_BYTES: u64 = 1 << 20;
+
+/// The images of named contexts and of cache imports and exports.
+pub(crate) fn in_options(spec: &BuildSpec) -> Vec<String> {
+    let mut names = Vec::new();
+    for source in spec.contexts.values() {
+        if let ContextSource::Image(name) = source {
+            names.push(name.clone());
+        }
+    }
+    for cache in spec.cache_from.iter().chain(&spec.cache_to) {
+        match parse::fields(cache) {
+            Ok(fields) if cache.contains('=') => {
+                let named = fields.into_iter().filter(|(key, _)| key == "ref");
+                names.extend(named.map(|(_, name)| name));
+            }
+            _ => names.push(cache.clone()),
+        }
+    }
+    names
+}
+
+/// The images that the builder's planner finds. `None` if the client cannot read the Dockerfile,
+/// as with an archive or a remote context.
+pub(crate) fn in_dockerfile(spec: &BuildSpec) -> Option<Vec<String>> {
+    let bytes = match (&spec.dockerfile, &spec.context) {
+        (DockerfileSource::Text { text, .. }, _) => text.clone().into_bytes(),
+        (DockerfileSource::Path(file), ContextSource::Directory { path, .. }) => {
+            // Opening a FIFO would block.
+            let file = Some(path.join(file)).filter(|file| file.is_file())?;
+            fs::read_limited(&file, MAX_DOCKERFILE_BYTES).ok()?
+        }
+        _ => return None,
+    };
+    let options = PlanOptions {
+        target: spec.target.clone(),
+        all_stages: spec.check && spec.target.is_none(),
+        args: spec.args.clone(),
+        platform: spec.platform.as_ref().and_then(|text| text.parse().ok()),
+        contexts: spec.contexts.keys().cloned().collect(),
+        ..PlanOptions::new(Platform::host())
+    };
+    let dockerfile = Dockerfile::parse("Dockerfile", &bytes).ok()?;
+    let sources = make::wanted(&dockerfile, &options, &Default::default()).ok()?;
+    let images = sources.into_keys().filter_map(|source| match source {
+        Source::Image { reference, .. } => Some(reference),
+        Source::Context(_) => None,
+    });
+    Some(images.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_images_behind_arguments_copies_mounts_and_caches() {
+        let text = "ARG HOST=unused.example\nFROM ${HOST}/base\nCOPY --from=b.example/tool /x /\n\
+                    RUN --mount=from=c.example/data,target=/d true\n";
+        let spec = BuildSpec {
+            dockerfile: DockerfileSource::Text {
+                name: "Dockerfile".into(),
+                text: text.into(),
+                ignore: None,
+            },
+            args: [("HOST".into(), "a.example".into())].into(),
+            cache_from: vec!["d.example/cache".into()],
+            cache_to: vec!["type=registry,ref=e.example/cache".into()],
+            ..BuildSpec::default()
+        };
+        let found = in_dockerfile(&spec).unwrap();
+        assert_eq!(
+            found,
+            ["a.example/base", "b.example/tool", "c.example/data"]
+        );
+        assert_eq!(in_options(&spec), ["d.example/cache", "e.example/cache"]);
+    }
+}

@@ -1,0 +1,397 @@
+//! The context of a build and its Dockerfile, from what was typed: looked at, and nothing sent yet.
+//!
+//! A directory is only identified here; `upload` uploads it if the daemon cannot read it.
+
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use futures_util::{StreamExt, stream};
+use orc_base::{Context, Error, Kind, Result, fs};
+use orc_host::image_build::{ContextSource, DockerfileSource};
+use orc_host::stream::{Bytes, Stream};
+use orc_spec::flags::mount::absolute;
+use orc_spec::git::is_remote_context;
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+use crate::archive;
+
+/// The longest Dockerfile or ignore file that is sent along.
+const MAX_FILE: u64 = 1 << 20;
+/// What is looked at to tell an archive from a Dockerfile: a block of tar.
+const BLOCK: usize = 512;
+/// How many names are told to someone whose Dockerfile is not there.
+const MAX_SUGGESTED: usize = 4;
+
+/// What a build is made from.
+pub struct BuildInput {
+    /// The build context.
+    pub context: ContextSource,
+    /// The Dockerfile.
+    pub dockerfile: DockerfileSource,
+    /// What is sent along.
+    pub archive: Option<Stream<Bytes>>,
+}
+
+/// Looks at what was typed as context and after `-f`. `input` is standard input.
+pub async fn resolve(
+    context: &str,
+    file: Option<&str>,
+    directory: &Path,
+    input: impl AsyncRead + Send + Unpin + 'static,
+) -> Result<BuildInput> {
+    if context == "-" {
+        return from_input(file, input).await;
+    }
+    let dockerfile = match file {
+        Some("-") => Some(text_of("Dockerfile", read_dockerfile(input).await?)?),
+        _ => None,
+    };
+    if is_remote_context(context) {
+        let path = file.map_or_else(DockerfileSource::default, |file| {
+            DockerfileSource::Path(file.into())
+        });
+        return Ok(BuildInput {
+            context: ContextSource::Remote(context.into()),
+            dockerfile: dockerfile.unwrap_or(path),
+            archive: None,
+        });
+    }
+    let root = open_directory(&absolute(context, directory))?;
+    let dockerfile = match (dockerfile, file) {
+        (Some(text), _) => text,
+        (None, Some(file)) => named(&root, file, directory)?,
+        (None, None) => default(&root)?,
+    };
+    Ok(BuildInput {
+        context: identified(root)?,
+        dockerfile,
+        archive: None,
+    })
+}
+
+/// A directory with what tells it from another of the same name elsewhere.
+fn identified(path: PathBuf) -> Result<ContextSource> {
+    let seen = path
+        .metadata()
+        .context(|| format!("stat {}", path.display()))?;
+    Ok(ContextSource::Directory {
+        identity: Some((seen.dev(), seen.ino())),
+        path,
+    })
+}
+
+/// The real path of a directory.
+fn open_directory(path: &Path) -> Result<PathBuf> {
+    let shown = path.display();
+    let real = std::fs::canonicalize(path).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => Error::not_found(format!("build context {shown} does not exist")),
+        _ => Error::from(error).within(format!("open build context {shown}")),
+    })?;
+    match real.is_dir() {
+        true => Ok(real),
+        false => Err(Error::invalid(format!(
+            "build context {shown} is not a directory: specify a directory, or - to read an archive from standard input"
+        ))),
+    }
+}
+
+/// An archive, or a Dockerfile without any context.
+async fn from_input(
+    file: Option<&str>,
+    mut input: impl AsyncRead + Send + Unpin + 'static,
+) -> Result<BuildInput> {
+    if file == Some("-") {
+        return Err(Error::invalid(
+            "cannot read both the build context and the Dockerfile from standard input",
+        ));
+    }
+    let mut first = vec![0; BLOCK];
+    let mut length = 0;
+    while length < BLOCK {
+        let read = input.read(&mut first[length..]).await;
+        match read.context(|| "read standard input")? {
+            0 => break,
+            count => length += count,
+        }
+    }
+    first.truncate(length);
+    if first.iter().all(u8::is_ascii_whitespace) {
+        return Err(Error::invalid(
+            "standard input is empty: expected an archive or a Dockerfile",
+        ));
+    }
+    if is_archive(&first) {
+        let head = stream::iter([Ok(Bytes::from(first))]);
+        return Ok(BuildInput {
+            context: ContextSource::Archive,
+            dockerfile: file.map_or_else(DockerfileSource::default, |file| {
+                DockerfileSource::Path(file.into())
+            }),
+            archive: Some(Box::pin(
+                head.chain(archive::chunks(input, "standard input".into())),
+            )),
+        });
+    }
+    let mut text = first;
+    text.extend(read_dockerfile(input).await?);
+    Ok(BuildInput {
+        context: ContextSource::Empty,
+        dockerfile: text_of("Dockerfile", text)?,
+        archive: None,
+    })
+}
+
+/// By its first bytes: tar, or one of the compressions it comes in.
+fn is_archive(first: &[u8]) -> bool {
+    const MAGIC: [&[u8]; 4] = [b"\x1f\x8b", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd"];
+    let tar = first.get(257..262).is_some_and(|magic| magic == b"ustar");
+    // The end of an empty archive, or a header of the time before ustar.
+    let old = first.len() == BLOCK && first.contains(&0);
+    tar || old || MAGIC.iter().any(|magic| first.starts_with(magic))
+}
+
+/// A Dockerfile of its own: in the context by its path there, else with its text.
+fn named(root: &Path, file: &str, directory: &Path) -> Result<DockerfileSource> {
+    let path = absolute(file, directory);
+    let real = match std::fs::canonicalize(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let meant = root.join(file);
+            let hint = match meant.is_file() {
+                true => format!(
+                    ": the path is relative to the current directory; did you mean {}?",
+                    meant.display()
+                ),
+                false => suggestions(path.parent().unwrap_or(root)),
+            };
+            return Err(Error::not_found(format!(
+                "Dockerfile {} not found{hint}",
+                path.display()
+            )));
+        }
+        other => other.context(|| format!("open {}", path.display()))?,
+    };
+    let inside = real.strip_prefix(root).ok().and_then(Path::to_str);
+    if let Some(inside) = inside {
+        return Ok(DockerfileSource::Path(inside.into()));
+    }
+    let bytes = fs::read_limited(&real, MAX_FILE)?;
+    let DockerfileSource::Text { name, text, .. } = text_of(file, bytes)? else {
+        return Err(Error::internal("unexpected Dockerfile source type"));
+    };
+    Ok(DockerfileSource::Text {
+        name,
+        text,
+        ignore: ignore_file(&path)?,
+    })
+}
+
+/// The ignore file beside a Dockerfile that is not in the context.
+fn ignore_file(dockerfile: &Path) -> Result<Option<String>> {
+    let mut name = dockerfile.as_os_str().to_owned();
+    name.push(".dockerignore");
+    match fs::read_limited(Path::new(&name), MAX_FILE) {
+        Ok(bytes) => String::from_utf8(bytes)
+            .map(Some)
+            .map_err(|_| Error::invalid(format!("{} is not valid UTF-8", name.display()))),
+        Err(error) if error.kind() == Kind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn default(root: &Path) -> Result<DockerfileSource> {
+    for name in ["Dockerfile", "dockerfile"] {
+        match root.join(name).metadata() {
+            Ok(found) if found.is_file() => {
+                if found.len() == 0 {
+                    return Err(Error::invalid(format!(
+                        "Dockerfile {} is empty",
+                        root.join(name).display()
+                    )));
+                }
+                return Ok(DockerfileSource::Path(name.into()));
+            }
+            _ => {}
+        }
+    }
+    Err(Error::not_found(format!(
+        "no Dockerfile found in {}{}",
+        root.display(),
+        suggestions(root)
+    )))
+}
+
+/// What lies there and looks like one.
+fn suggestions(directory: &Path) -> String {
+    let names = fs::list(directory).unwrap_or_default();
+    let mut names: Vec<String> = names
+        .iter()
+        .filter(|path| path.is_file())
+        .filter_map(|path| path.file_name()?.to_str().map(String::from))
+        .filter(|name| {
+            let lower = name.to_ascii_lowercase();
+            (lower.contains("dockerfile") || lower.contains("containerfile"))
+                && !lower.ends_with("ignore")
+        })
+        .collect();
+    names.sort();
+    names.truncate(MAX_SUGGESTED);
+    match names.is_empty() {
+        true => String::new(),
+        false => format!(": use `-f` with {}", names.join(" or ")),
+    }
+}
+
+fn text_of(name: &str, bytes: Vec<u8>) -> Result<DockerfileSource> {
+    let text = String::from_utf8(bytes)
+        .map_err(|_| Error::invalid(format!("{name} is not valid UTF-8")))?;
+    if text.trim().is_empty() {
+        return Err(Error::invalid(format!("Dockerfile {name} is empty")));
+    }
+    Ok(DockerfileSource::Text {
+        name: name.into(),
+        text,
+        ignore: None,
+    })
+}
+
+async fn read_dockerfile(input: impl AsyncRead + Unpin) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let read = input.take(MAX_FILE + 1).read_to_end(&mut bytes).await;
+    read.context(|| "read standard input")?;
+    if bytes.len() as u64 > MAX_FILE {
+        return Err(Error::exhausted(format!(
+            "the Dockerfile on standard input exceeds {MAX_FILE} bytes"
+        )));
+    }
+    Ok(bytes)
+}
+
+/// A directory is seen to be there, and which it is.
+pub fn identify(source: ContextSource) -> Result<ContextSource> {
+    match source {
+        ContextSource::Directory { path, .. } => identified(open_directory(&path)?),
+        other => Ok(other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(source: &DockerfileSource) -> &str {
+        match source {
+            DockerfileSource::Text { text, .. } => text,
+            DockerfileSource::Path(path) => panic!("a path: {path}"),
+        }
+    }
+
+    async fn of(
+        directory: &Path,
+        context: &str,
+        file: Option<&str>,
+        input: &'static [u8],
+    ) -> std::result::Result<BuildInput, String> {
+        resolve(context, file, directory, input)
+            .await
+            .map_err(|error| error.to_string())
+    }
+
+    fn error(made: std::result::Result<BuildInput, String>) -> String {
+        made.map(|_| ()).unwrap_err()
+    }
+
+    #[tokio::test]
+    async fn a_directory_and_its_dockerfile() {
+        let dir = tempfile::tempdir().unwrap();
+        let app = dir.path().join("app");
+        std::fs::create_dir(&app).unwrap();
+        std::fs::write(app.join("Dockerfile.dev"), "FROM scratch").unwrap();
+        std::fs::write(dir.path().join("Other"), "FROM other").unwrap();
+        std::fs::write(dir.path().join("Other.dockerignore"), "*.o").unwrap();
+        let here = dir.path();
+        let missing = error(of(here, "app", None, b"").await);
+        assert!(
+            missing.ends_with("use `-f` with Dockerfile.dev"),
+            "{missing}"
+        );
+        let relative = error(of(here, "app", Some("Dockerfile.dev"), b"").await);
+        assert!(relative.contains("did you mean") && relative.contains("app/Dockerfile.dev"));
+        let made = of(here, "app", Some("app/Dockerfile.dev"), b"")
+            .await
+            .unwrap();
+        assert_eq!(
+            made.dockerfile,
+            DockerfileSource::Path("Dockerfile.dev".into())
+        );
+        let seen = app.metadata().unwrap();
+        assert_eq!(
+            made.context,
+            ContextSource::Directory {
+                path: app.canonicalize().unwrap(),
+                identity: Some((seen.dev(), seen.ino())),
+            }
+        );
+        let made = of(here, "app", Some("Other"), b"").await.unwrap();
+        assert_eq!(
+            made.dockerfile,
+            DockerfileSource::Text {
+                name: "Other".into(),
+                text: "FROM other".into(),
+                ignore: Some("*.o".into()),
+            }
+        );
+        let made = of(here, "app", Some("-"), b"FROM input").await.unwrap();
+        assert_eq!(text(&made.dockerfile), "FROM input");
+        std::fs::write(app.join("Dockerfile"), "").unwrap();
+        assert!(error(of(here, "app", None, b"").await).contains("is empty"));
+        assert!(error(of(here, "none", None, b"").await).contains("does not exist"));
+        assert!(error(of(here, "Other", None, b"").await).contains("not a directory"));
+    }
+
+    #[tokio::test]
+    async fn standard_input_is_an_archive_or_a_dockerfile() {
+        let here = Path::new("/");
+        let made = of(here, "-", None, b"FROM scratch\n").await.unwrap();
+        assert_eq!(made.context, ContextSource::Empty);
+        assert_eq!(text(&made.dockerfile), "FROM scratch\n");
+        for archive in [
+            &b"\x1f\x8b\x08rest"[..],
+            b"\x28\xb5\x2f\xfdrest",
+            &[0; 1024],
+        ] {
+            let made = resolve("-", Some("sub/Dockerfile"), here, archive)
+                .await
+                .unwrap();
+            assert_eq!(made.context, ContextSource::Archive);
+            assert_eq!(
+                made.dockerfile,
+                DockerfileSource::Path("sub/Dockerfile".into())
+            );
+            let sent: Vec<u8> = made
+                .archive
+                .unwrap()
+                .map(|piece| piece.unwrap())
+                .collect::<Vec<_>>()
+                .await
+                .concat();
+            assert_eq!(sent, archive);
+        }
+        assert!(error(of(here, "-", None, b" \n").await).contains("is empty"));
+        assert!(error(of(here, "-", Some("-"), b"x").await).contains("cannot read both"));
+        assert!(error(of(here, "-", None, b"FROM \xff").await).contains("not valid UTF-8"));
+    }
+
+    #[tokio::test]
+    async fn addresses_are_left_to_the_daemon() {
+        let address = "https://example.com/app.git#main:sub";
+        let made = of(Path::new("/"), address, Some("x/Dockerfile"), b"")
+            .await
+            .unwrap();
+        assert_eq!(made.context, ContextSource::Remote(address.into()));
+        assert_eq!(
+            made.dockerfile,
+            DockerfileSource::Path("x/Dockerfile".into())
+        );
+    }
+}

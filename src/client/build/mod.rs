@@ -1,0 +1,8 @@
+//! The client's part of a build: local contexts, secrets, progress and outputs.
+
+pub mod base_images;
+pub mod context;
+pub mod output;
+pub mod progress;
+pub mod secrets;
+pub mod upload;

@@ -1,0 +1,85 @@
+//! Reads the secrets and finds the SSH agents that a build is given.
+
+use std::path::{Path, PathBuf};
+
+use orc_base::{Context, Error, Result, fs};
+use orc_host::image_build::{MAX_SECRET, Secret, SshAgent};
+use orc_spec::flags::build::{self as parse, SecretFrom};
+use orc_spec::flags::mount::absolute;
+
+/// Reads the value of one `--secret`.
+pub fn secret(text: &str, directory: &Path) -> Result<Secret> {
+    let (id, from) = parse::secret(text, directory)?;
+    let file =
+        |path: &Path| fs::read_limited(path, MAX_SECRET as u64).context(|| format!("secret {id}"));
+    let value = match &from {
+        SecretFrom::File(path) => file(path)?,
+        SecretFrom::Variable(name) => variable(&id, name)?,
+        SecretFrom::Either(name) => match std::env::var_os(name) {
+            Some(_) => variable(&id, name)?,
+            None => file(&absolute(name, directory))?,
+        },
+    };
+    Ok(Secret { id, value })
+}
+
+fn variable(id: &str, name: &str) -> Result<Vec<u8>> {
+    use std::os::unix::ffi::OsStringExt;
+    let value = std::env::var_os(name).ok_or_else(|| {
+        Error::not_found(format!(
+            "secret {id}: environment variable `{name}` is not set"
+        ))
+    })?;
+    let value = value.into_vec();
+    match value.len() <= MAX_SECRET {
+        true => Ok(value),
+        false => Err(Error::exhausted(format!(
+            "secret {id} is too large: {} bytes, the limit is {MAX_SECRET}",
+            value.len()
+        ))),
+    }
+}
+
+/// Finds the socket of one `--ssh`.
+pub fn agent(text: &str, directory: &Path) -> Result<SshAgent> {
+    let (id, socket) = parse::ssh(text, directory)?;
+    let socket = match socket {
+        Some(socket) => socket,
+        None => std::env::var_os("SSH_AUTH_SOCK")
+            .filter(|socket| !socket.is_empty())
+            .map(PathBuf::from)
+            .ok_or_else(|| {
+                Error::not_found(format!(
+                    "`--ssh {text}`: no ssh-agent found (SSH_AUTH_SOCK is not set)"
+                ))
+            })?,
+    };
+    let found = socket
+        .metadata()
+        .context(|| format!("`--ssh {text}`: {}", socket.display()))?;
+    use std::os::unix::fs::FileTypeExt;
+    match found.file_type().is_socket() {
+        true => Ok(SshAgent { id, socket }),
+        false => Err(Error::unsupported(format!(
+            "`--ssh {text}`: {} is not an SSH agent socket: add the key to an ssh-agent and pass its socket",
+            socket.display()
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_are_read_here() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("key"), b"value").unwrap();
+        let read = secret("id=k,src=key", dir.path()).unwrap();
+        assert_eq!((read.id.as_str(), &read.value[..]), ("k", &b"value"[..]));
+        assert!(secret("id=k,env=ORC_TEST_SURELY_NOT_SET", dir.path()).is_err());
+        std::fs::write(dir.path().join("large"), vec![0; MAX_SECRET + 1]).unwrap();
+        let error = secret("id=k,src=large", dir.path()).unwrap_err();
+        assert!(error.to_string().contains("secret k"), "{error}");
+    }
+}

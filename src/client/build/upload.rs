@@ -1,0 +1,215 @@
+//! Moves a build's local directories between the client and the daemon.
+//!
+//! The daemon reads a directory in place when it sees the same one as the client. Otherwise (another
+//! mount namespace, FUSE, NFS with root_squash) the client uploads it. A local cache export is always
+//! downloaded and written by the client, so that its files belong to the user.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt};
+use orc_base::{Context, Error, Kind, Name, Result};
+use orc_build::contexts;
+use orc_build::dockerfile::ignore::{self, Ignore};
+use orc_docker::Client;
+use orc_docker::storage::{StagingDirectory, Storage};
+use orc_engine::tar_stream::tar_stream;
+use orc_host::image_build::{BuildEvent, BuildRequest, BuildSpec, ContextSource, DockerfileSource};
+use orc_host::stream::Stream;
+use orc_image::archive::files::{self, Named};
+use orc_linux::root::Root;
+
+use crate::build::output::unpack;
+
+/// Runs a build. Installed with [`Client::with_build_hook`], so it covers Compose and stacks too.
+pub fn build(
+    client: Client,
+    mut request: BuildRequest,
+) -> BoxFuture<'static, Result<Stream<BuildEvent>>> {
+    Box::pin(async move {
+        let mut transfer = Transfer {
+            client,
+            leases: Vec::new(),
+            exports: Vec::new(),
+        };
+        // A daemon of the previous release has no staging directories and uses all paths in place.
+        let probe = transfer.client.directory_identity(Path::new("/")).await;
+        if !probe.is_err_and(|error| error.kind() == Kind::Unsupported) {
+            transfer.prepare(&mut request.spec).await?;
+        }
+        let events = transfer.client.send_build(request).await?;
+        Ok(transfer.export_when_built(events))
+    })
+}
+
+struct Transfer {
+    client: Client,
+    /// Keep the staging directories until the build ends.
+    leases: Vec<Stream<StagingDirectory>>,
+    /// The staging directory and the destination of each local cache export.
+    exports: Vec<(Name, PathBuf)>,
+}
+
+impl Transfer {
+    /// Replaces the client's paths in `spec` with paths that are valid for the daemon.
+    async fn prepare(&mut self, spec: &mut BuildSpec) -> Result<()> {
+        self.context(&mut spec.context, Some(&mut spec.dockerfile))
+            .await?;
+        for context in spec.contexts.values_mut() {
+            self.context(context, None).await?;
+        }
+        for cache in &mut spec.cache_from {
+            if let Some((options, mut path)) = local_cache(cache) {
+                self.layout(&mut path).await?;
+                *cache = format!("{options},src={}", path.display());
+            }
+        }
+        for cache in &mut spec.cache_to {
+            if let Some((options, path)) = local_cache(cache) {
+                let staged = self.stage(Vec::new()).await?;
+                *cache = format!("{options},dest={}", staged.path.display());
+                self.exports.push((staged.name, path));
+            }
+        }
+        Ok(())
+    }
+
+    async fn context(
+        &mut self,
+        context: &mut ContextSource,
+        dockerfile: Option<&mut DockerfileSource>,
+    ) -> Result<()> {
+        match context {
+            ContextSource::Directory { path, identity } => {
+                if needs_upload(&self.client, path).await? {
+                    *path = self.upload(path, &read_ignore(path, dockerfile)?).await?;
+                    *identity = None;
+                }
+                Ok(())
+            }
+            ContextSource::Layout { path, .. } => self.layout(path).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn layout(&mut self, path: &mut PathBuf) -> Result<()> {
+        if needs_upload(&self.client, path).await? {
+            *path = self.upload(path, &Ignore::default()).await?;
+        }
+        Ok(())
+    }
+
+    async fn upload(&mut self, path: &Path, ignore: &Ignore) -> Result<PathBuf> {
+        let staged = async { self.stage(included(path, ignore)?).await }.await;
+        Ok(staged
+            .context(|| format!("send {} to the daemon", path.display()))?
+            .path)
+    }
+
+    async fn stage(&mut self, entries: Vec<Named>) -> Result<StagingDirectory> {
+        let tar = tar_stream(|out| files::send_each(entries, (0, 0), out));
+        let mut lease = self.client.upload(tar).await?;
+        let staged = lease.next().await;
+        self.leases.push(lease);
+        staged.unwrap_or_else(|| Err(Error::unavailable("the daemon closed the connection")))
+    }
+
+    fn export_when_built(self, events: Stream<BuildEvent>) -> Stream<BuildEvent> {
+        let Self {
+            client,
+            leases,
+            exports,
+        } = self;
+        let exports = Arc::new(exports);
+        Box::pin(events.and_then(move |event| {
+            let _owned_by_the_stream = &leases;
+            let (client, exports) = (client.clone(), exports.clone());
+            async move {
+                if let BuildEvent::Built { .. } = event {
+                    for (name, path) in exports.iter() {
+                        let written = unpack(client.download(name).await?, path).await;
+                        written.context(|| format!("export the cache to {}", path.display()))?;
+                    }
+                }
+                Ok(event)
+            }
+        }))
+    }
+}
+
+async fn needs_upload(client: &Client, path: &Path) -> Result<bool> {
+    // The build reports a missing directory: an error for a context, a warning for a cache.
+    let Some(local) = path.metadata().ok().filter(|local| local.is_dir()) else {
+        return Ok(false);
+    };
+    Ok(client.directory_identity(path).await? != Some((local.dev(), local.ino())))
+}
+
+/// Splits a `type=local` cache into its other options and its directory, made absolute. The daemon
+/// validates the rest.
+fn local_cache(text: &str) -> Option<(String, PathBuf)> {
+    let (mut options, mut path, mut local) = (Vec::new(), None, false);
+    for option in text.split(',') {
+        let (key, value) = option.split_once('=')?;
+        local |= (key.trim(), value.trim()) == ("type", "local");
+        match key.trim() {
+            "src" | "dest" => path = std::path::absolute(value.trim()).ok(),
+            _ => options.push(option),
+        }
+    }
+    local.then_some((options.join(","), path?))
+}
+
+/// Reads the ignore rules of a context. They may exclude the Dockerfile and the ignore file, so both
+/// are moved into the request.
+fn read_ignore(context: &Path, dockerfile: Option<&mut DockerfileSource>) -> Result<Ignore> {
+    let root = Root::open(context)?;
+    let read =
+        |names: &[String]| contexts::ignore_file(&root, names).map(Option::unwrap_or_default);
+    let Some(dockerfile) = dockerfile else {
+        return Ignore::parse(&read(&[".dockerignore".into()])?);
+    };
+    let (name, text, rules) = match std::mem::take(dockerfile) {
+        DockerfileSource::Path(name) => {
+            let text = String::from_utf8_lossy(&contexts::dockerfile(&root, &name)?).into_owned();
+            let rules = read(&ignore::names(&name))?;
+            (name, text, rules)
+        }
+        DockerfileSource::Text { name, text, ignore } => {
+            let rules = ignore.map_or_else(|| read(&ignore::names("Dockerfile")), Ok)?;
+            (name, text, rules)
+        }
+    };
+    let parsed = Ignore::parse(&rules);
+    *dockerfile = DockerfileSource::Text {
+        name,
+        text,
+        ignore: Some(rules),
+    };
+    parsed
+}
+
+/// The entries below `root` that are not ignored, parents first. Ignored directories are not opened:
+/// they often hold a database's files, which the user may not read.
+fn included(root: &Path, ignore: &Ignore) -> Result<Vec<Named>> {
+    let mut entries = Vec::new();
+    let mut pending = vec![root.to_owned()];
+    while let Some(directory) = pending.pop() {
+        for path in orc_base::fs::list(&directory)? {
+            let called = path.strip_prefix(root).unwrap_or(&path).to_owned();
+            let name = called.to_string_lossy();
+            let is_directory = path.symlink_metadata().is_ok_and(|entry| entry.is_dir());
+            if ignore.excludes(&name) && !(is_directory && ignore.may_contain_included(&name)) {
+                continue;
+            }
+            if is_directory {
+                pending.push(path.clone());
+            }
+            entries.push(Named { path, called });
+        }
+    }
+    entries.sort_by(|a, b| a.called.cmp(&b.called));
+    Ok(entries)
+}

@@ -1,0 +1,145 @@
+//! Finds nodes and tasks of the cluster by name, and scales services.
+
+use orc_base::{Error, Kind, Result};
+use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
+use orc_host::swarm::{LocalState, Membership, Node, ServiceMode, Services, TaskState, find};
+use orc_ui::out;
+
+/// Docker's name for the node that a command runs on.
+pub const SELF: &str = "self";
+
+/// This machine's node.
+pub async fn local_node(membership: &dyn Membership) -> Result<String> {
+    match membership.state().await? {
+        LocalState::Active(node) | LocalState::Error { node, .. } => Ok(node.id),
+        LocalState::Inactive => Err(Error::unavailable(
+            "this node is not part of a cluster: run `orc swarm init` or `orc swarm join`",
+        )),
+    }
+}
+
+/// The nodes that `names` are, `self` among them; what is not found is an error in its place.
+pub async fn find_nodes(
+    membership: &dyn Membership,
+    names: &[String],
+) -> Result<Vec<Result<Node>>> {
+    let nodes = membership.nodes().await?;
+    let own = match names.iter().any(|name| name == SELF) {
+        true => local_node(membership).await?,
+        false => String::new(),
+    };
+    let node = |name: &String| {
+        let wanted = if name == SELF { &own } else { name };
+        let found = find(&nodes, wanted, |node| (&node.id, &node.name));
+        found
+            .cloned()
+            .ok_or_else(|| Error::not_found(format!("node `{name}` not found")))
+    };
+    Ok(names.iter().map(node).collect())
+}
+
+/// The container of a running task of the cluster, on whichever node: of a service of `project`, or of one by its
+/// whole name. An `index` of 0 is any. Nothing when there is none, or this machine manages no cluster.
+pub async fn task_container(
+    membership: &dyn Membership,
+    project: Option<&str>,
+    service: &str,
+    index: u64,
+) -> Result<Option<String>> {
+    let services = membership.services().await?;
+    let all = match services.list_services().await {
+        Err(error) if error.kind() == Kind::Unavailable => return Ok(None),
+        all => all?,
+    };
+    let names = [
+        project.map(|project| format!("{project}_{service}")),
+        Some(service.to_owned()),
+    ];
+    let mut names = names.into_iter().flatten();
+    let Some(found) = names.find_map(|name| all.iter().find(|one| one.spec.name == name)) else {
+        return Ok(None);
+    };
+    let mut tasks = services.list_tasks().await?;
+    tasks.retain(|task| {
+        let is_meant = index == 0 || task.slot == index;
+        task.service == found.id && task.state == TaskState::Running && is_meant
+    });
+    let first = tasks
+        .into_iter()
+        .min_by_key(|task| (!task.is_current, task.slot));
+    Ok(first.map(|task| task.container))
+}
+
+fn scaled(name: &str, mode: ServiceMode, number: u64) -> Result<ServiceMode> {
+    match mode {
+        ServiceMode::Replicated(_) => Ok(ServiceMode::Replicated(number)),
+        ServiceMode::ReplicatedJob { concurrent, .. } => Ok(ServiceMode::ReplicatedJob {
+            concurrent,
+            completions: number,
+        }),
+        ServiceMode::Global | ServiceMode::GlobalJob => Err(Error::invalid(format!(
+            "cannot scale service {name}: a global service runs one task per node"
+        ))),
+    }
+}
+
+/// Sets the number of replicas, or of a job's completions. Returns the daemon's warnings.
+pub async fn scale(services: &dyn Services, name: &str, number: u64) -> Result<Vec<String>> {
+    let mut found = services.inspect_service(name).await?;
+    found.spec.mode = scaled(name, found.spec.mode, number)?;
+    services
+        .update_service(&found.id, found.version, &found.spec)
+        .await
+}
+
+/// The node to ask through the cluster, and the cluster's record there. `None` means the local daemon.
+pub async fn find_volume(
+    membership: &dyn Membership,
+    name: &str,
+    node: Option<&str>,
+) -> Result<Option<(String, Option<ClusterVolume>)>> {
+    let own = match (membership.state().await?, node) {
+        (LocalState::Active(own), _) if own.is_manager => own.name,
+        (_, None) => return Ok(None),
+        // Fails below, with the reason.
+        (_, Some(node)) => node.to_owned(),
+    };
+    let mut copies = match membership.volumes().await?.cluster_volumes().await {
+        // A backup of the local volume must work without a quorum.
+        Err(error) if node.is_none() => {
+            out::warning(&format!(
+                "using this node's volume because the cluster cannot be queried: {error}"
+            ));
+            return Ok(None);
+        }
+        copies => copies?,
+    };
+    copies.retain(|copy| copy.name == name && copy.node_status != "removed");
+    let best = copies
+        .iter()
+        .filter(|copy| copy.state <= VolumeState::Available);
+    let best = best.min_by_key(|copy| (copy.state, copy.node != own));
+    let node = node
+        .map(str::to_owned)
+        .or(best.map(|copy| copy.node.clone()));
+    let node = node.unwrap_or_else(|| own.clone());
+    if node != own {
+        out::note(&format!("Using volume {name} on node {node}"));
+    }
+    let copy = copies.into_iter().find(|copy| copy.node == node);
+    Ok(Some((node, copy)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_replicated_services_scale() {
+        assert_eq!(
+            scaled("web", ServiceMode::Replicated(1), 3).unwrap(),
+            ServiceMode::Replicated(3)
+        );
+        assert!(scaled("web", ServiceMode::Global, 3).is_err());
+    }
+}

@@ -1,0 +1,159 @@
+//! Pulls and pushes images with progress, and checks local ones.
+
+use futures_util::StreamExt;
+use orc_base::{Error, Kind, Result};
+use orc_host::Host;
+use orc_host::image::{Image, Progress as Step};
+use orc_host::stream::Stream;
+use orc_image::oci::platform::Platform;
+use orc_image::oci::reference::Reference;
+use orc_ui::color::Ansi;
+use orc_ui::progress::{Mode, Progress, TICK};
+
+/// The result of a transfer.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    /// The id of the image it made.
+    pub image: Option<String>,
+    /// Its last word about the whole.
+    pub status: Option<String>,
+}
+
+/// Fetches `reference`, with the account that Docker's `config.json` has for its registry.
+pub async fn pull(
+    host: &dyn Host,
+    reference: &str,
+    platform: Option<&str>,
+    mode: Mode,
+) -> Result<Summary> {
+    // Errors name the reference already: the layer that speaks to registries knows it whole.
+    let steps = host.pull_image(reference, platform, None).await?;
+    follow(steps, mode, "pull", &format!("Image {reference}")).await
+}
+
+/// Shows a transfer until its end.
+pub async fn follow(
+    mut steps: Stream<Step>,
+    mode: Mode,
+    what: &str,
+    subject: &str,
+) -> Result<Summary> {
+    let display = Progress::new(mode, Ansi::Auto, what);
+    let mut clock = tokio::time::interval(TICK);
+    let mut summary = Summary::default();
+    let result = loop {
+        tokio::select! {
+            step = steps.next() => match step {
+                None => break Ok(summary),
+                Some(Err(error)) => break Err(error),
+                Some(Ok(step)) => {
+                    display.transfer(subject, &step);
+                    summary.image = step.image.or(summary.image);
+                    if step.layer.is_none() && !step.status.is_empty() {
+                        summary.status = Some(step.status);
+                    }
+                }
+            },
+            _ = clock.tick() => display.tick(),
+        }
+    };
+    display.end_transfer(subject, result.is_ok());
+    display.finish();
+    result
+}
+
+/// Pushes `reference`.
+pub async fn push(host: &dyn Host, reference: &str, mode: Mode) -> Result<Summary> {
+    let steps = host.push_image(reference, None).await?;
+    follow(steps, mode, "push", &format!("Image {reference}")).await
+}
+
+/// The local tags of a repository, sorted; `NotFound` if there are none.
+pub async fn local_tags(host: &dyn Host, repository: &Reference) -> Result<Vec<Reference>> {
+    let images = host.list_images().await?;
+    let tags = images.iter().flat_map(|image| &image.tags);
+    let mut tags: Vec<_> = tags.filter_map(|tag| Reference::parse(tag).ok()).collect();
+    tags.retain(|tag| tag.name() == repository.name());
+    tags.sort();
+    if tags.is_empty() {
+        let name = repository.familiar_name();
+        return Err(Error::not_found(format!("no local image named {name}")));
+    }
+    Ok(tags)
+}
+
+/// Whether the image is present locally.
+pub async fn exists(host: &dyn Host, name: &str) -> Result<bool> {
+    match host.inspect_image(name).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == Kind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+fn fits(name: &str, image: &Image, wanted: &[Platform]) -> Result<()> {
+    let is = Platform::new(&image.os, &image.architecture, &image.variant);
+    match wanted.iter().any(|wanted| wanted.normalised() == is) {
+        true => Ok(()),
+        false => {
+            let wanted: Vec<String> = wanted.iter().map(Platform::to_string).collect();
+            Err(Error::not_found(format!(
+                "image {name} has platform {is}, not {}",
+                wanted.join(" or ")
+            )))
+        }
+    }
+}
+
+/// `NotFound` if one of the images has none of the `platforms`. Images that do not exist are skipped.
+pub async fn check_platform(
+    host: &dyn Host,
+    images: &[String],
+    platforms: &[String],
+) -> Result<()> {
+    let wanted = platforms.iter().map(|text| text.parse());
+    let wanted: Vec<Platform> = wanted.collect::<Result<_>>()?;
+    for name in images.iter().filter(|_| !wanted.is_empty()) {
+        match host.inspect_image(name).await {
+            Ok(image) => fits(name, &image, &wanted)?,
+            Err(error) if error.kind() == Kind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_platform_is_not_here() {
+        let image = Image {
+            id: String::new(),
+            tags: Vec::new(),
+            digests: Vec::new(),
+            created: None,
+            pulled: None,
+            size_bytes: 0,
+            architecture: "arm64".into(),
+            variant: "v8".into(),
+            os: "linux".into(),
+            config: Default::default(),
+            layers: Vec::new(),
+            layer_sizes: Vec::new(),
+            author: String::new(),
+            history: Vec::new(),
+        };
+        let platform = |text: &str| text.parse::<Platform>();
+        for good in ["linux/arm64", "arm64", "linux/arm64/v8", "linux/aarch64"] {
+            fits("a", &image, &[platform(good).unwrap()]).unwrap();
+        }
+        let error = fits("a", &image, &[platform("linux/amd64").unwrap()]).unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "image a has platform linux/arm64, not linux/amd64"
+        );
+        assert!(platform("linux/").is_err());
+    }
+}

@@ -1,0 +1,26 @@
+//! Client-side operations on a daemon: what takes several API calls, local files or a terminal.
+//!
+//! Functions take a [`orc_host::Host`] and plain values, report through `orc-ui`, and know no flags.
+//!
+//! ```ignore
+//! let id = container::create(&*host, None, &spec, PullPolicy::Missing, false).await?;
+//! let code = attach::start_attached(host, &id, &spec, StdioOptions::new(&spec)).await?;
+//! ```
+
+pub mod archive;
+pub mod attach;
+pub mod build;
+pub mod cidfile;
+pub mod cluster;
+pub mod container;
+pub mod copy;
+mod copy_paths;
+pub mod exit;
+pub mod image;
+pub mod input;
+pub mod login;
+pub mod prune;
+pub mod settings;
+pub mod stats;
+pub mod stdio;
+pub mod ufw;

@@ -1,0 +1,73 @@
+//! Logs in to registries. The daemon verifies the credentials; the client stores them in the user's Docker
+//! `config.json` or its credential helper.
+
+use std::path::{Path, PathBuf};
+
+use orc_base::{Error, Result};
+use orc_host::Host;
+use orc_host::image::Credentials;
+use orc_image::credentials::config_file::{self, Kept};
+use orc_spec::reference::{DEFAULT_REGISTRY, registry_host};
+use orc_ui::out;
+
+/// The path of the user's `config.json`.
+pub fn file() -> Result<PathBuf> {
+    config_file::default_file().ok_or_else(|| {
+        Error::invalid("cannot locate the credentials file: set DOCKER_CONFIG or HOME")
+    })
+}
+
+/// A server as it stands in the names of images.
+pub fn registry(server: Option<&str>) -> String {
+    match registry_host(server.unwrap_or_default()) {
+        "" => DEFAULT_REGISTRY.into(),
+        host => host.into(),
+    }
+}
+
+/// Stores the credentials in `file` if the registry accepts them. Returns the registry's status line.
+pub async fn log_in(
+    host: &dyn Host,
+    file: &Path,
+    registry: &str,
+    credentials: Credentials,
+) -> Result<String> {
+    let login = host.log_in(registry, &credentials).await?;
+    if let Some(origin) = &login.token_service {
+        out::note(&format!("Using token service {origin} for {registry}"));
+    }
+    let keep = orc_image::credentials::Credentials {
+        username: credentials.username,
+        password: credentials.password,
+        registry_token: credentials.registry_token,
+        identity_token: match login.identity_token.is_empty() {
+            true => credentials.identity_token,
+            false => login.identity_token,
+        },
+    };
+    let kept = config_file::save(file, registry, &keep).await?;
+    if kept == Kept::InFile {
+        out::warning(&format!(
+            "the password is stored unencrypted in {}: configure a credential helper to avoid this",
+            file.display()
+        ));
+    }
+    Ok(login.status)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers() {
+        for (server, expected) in [
+            (None, "docker.io"),
+            (Some("https://index.docker.io/v1/"), "docker.io"),
+            (Some("localhost:5000"), "localhost:5000"),
+            (Some("https://reg.example/"), "reg.example"),
+        ] {
+            assert_eq!(registry(server), expected);
+        }
+    }
+}

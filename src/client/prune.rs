@@ -1,0 +1,69 @@
+//! Removes unused objects and lists them as Docker does. Each function returns the bytes reclaimed.
+
+use orc_base::{Result, Time};
+use orc_host::Host;
+use orc_host::image::Removal;
+use orc_host::storage::CachePrune;
+use orc_host::unused::{Prunable, Prune, PruneFilter, Pruned};
+use orc_ui::out;
+
+/// Prunes one kind of object.
+pub async fn objects(host: &dyn Host, prune: &Prune) -> Result<u64> {
+    let kind = match prune.what {
+        Prunable::Containers => "Containers",
+        Prunable::Networks => "Networks",
+        Prunable::Volumes { .. } => "Volumes",
+        Prunable::Images { .. } => "Images",
+    };
+    Ok(report(kind, host.prune(prune).await?))
+}
+
+/// Prunes the build cache.
+pub async fn build_cache(host: &dyn Host, prune: &CachePrune) -> Result<u64> {
+    Ok(report(
+        "build cache objects",
+        host.prune_build_cache(prune).await?,
+    ))
+}
+
+/// Prunes containers, networks, images and the build cache. `all` includes tagged images.
+pub async fn system(
+    host: &dyn Host,
+    filter: &PruneFilter,
+    all: bool,
+    volumes: bool,
+    now: Time,
+) -> Result<u64> {
+    let mut kinds = vec![Prunable::Containers, Prunable::Networks];
+    kinds.extend(volumes.then_some(Prunable::Volumes { named: false }));
+    kinds.push(Prunable::Images { named: all });
+    let mut bytes = 0;
+    for what in kinds {
+        let filter = filter.clone();
+        bytes += objects(host, &Prune { what, filter }).await?;
+    }
+    // Build cache records have no labels, so a label filter matches none.
+    if filter.labels.is_empty() && filter.without.is_empty() {
+        let age = filter.until.map(|until| now.since(until).as_secs());
+        let filters = Vec::from_iter(age.map(|age| ("until".into(), format!("{age}s"))));
+        let prune = CachePrune {
+            all,
+            keep_bytes: None,
+            filters,
+        };
+        bytes += build_cache(host, &prune).await?;
+    }
+    Ok(bytes)
+}
+
+fn report(kind: &str, pruned: Pruned) -> u64 {
+    let mut lines = pruned.removed;
+    lines.extend(pruned.images.iter().map(|removal| match removal {
+        Removal::Untagged(name) => format!("untagged: {name}"),
+        Removal::Deleted(id) => format!("deleted: {id}"),
+    }));
+    if !lines.is_empty() {
+        out::line(&format!("Deleted {kind}:\n{}\n", lines.join("\n")));
+    }
+    pruned.bytes
+}

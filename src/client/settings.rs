@@ -1,0 +1,156 @@
+//! The user's registry credentials and proxies, from Docker's `config.json` and the environment.
+//!
+//! As with Docker's client, a broken file or credential helper is a warning and the request goes on
+//! anonymously: the image may be public.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+use async_trait::async_trait;
+use futures_util::{StreamExt, stream};
+use orc_base::Result;
+use orc_docker::client::Settings;
+use orc_host::image::Credentials;
+use orc_host::image_build::BuildSpec;
+use orc_host::proxy::Proxies;
+use orc_image::credentials::config_file::{ClientConfig, default_file};
+use orc_image::oci::reference::Reference;
+use orc_ui::out;
+
+use crate::build::base_images;
+
+/// How many credential helpers run at once for a build.
+const MAX_LOOKUPS: usize = 8;
+
+/// Read anew for each request, so that a long `compose watch` sees a new login.
+pub struct UserSettings {
+    /// The daemon's address as a key of `proxies`.
+    host: String,
+}
+
+impl UserSettings {
+    /// The settings for the daemon at `socket`.
+    pub fn new(socket: &Path) -> Self {
+        Self {
+            host: format!("unix://{}", socket.display()),
+        }
+    }
+}
+
+#[async_trait]
+impl Settings for UserSettings {
+    async fn credentials(&self, image: &str) -> Option<Credentials> {
+        credentials(image).await
+    }
+
+    async fn build_credentials(&self, spec: &BuildSpec) -> BTreeMap<String, Credentials> {
+        let (named, from_dockerfile) = (
+            base_images::in_options(spec),
+            base_images::in_dockerfile(spec),
+        );
+        let images = named.iter().chain(from_dockerfile.iter().flatten());
+        let mut registries: BTreeSet<_> = images.filter_map(|image| registry_of(image)).collect();
+        let sources = &sources();
+        for source in sources {
+            // ONBUILD triggers can name images that only the daemon learns of.
+            registries.extend(source.logins());
+            // Cloud helpers are slow, so all of them are asked only if the images are unknown.
+            if from_dockerfile.is_none() {
+                registries.extend(source.helper_registries().await);
+            }
+        }
+        stream::iter(registries)
+            .map(|registry| async move {
+                find(sources, &registry)
+                    .await
+                    .map(|found| (registry, found))
+            })
+            .buffered(MAX_LOOKUPS)
+            .filter_map(std::future::ready)
+            .collect()
+            .await
+    }
+
+    fn proxies(&self) -> Proxies {
+        let environment = orc_image::registry::proxy::Proxies::from_env();
+        Proxies {
+            http_proxy: environment.http_proxy,
+            https_proxy: environment.https_proxy,
+            no_proxy: environment.no_proxy,
+        }
+    }
+
+    fn proxy_variables(&self) -> Vec<(String, String)> {
+        config_file().proxy_variables(&self.host)
+    }
+}
+
+/// The stored credentials for the registry of `image`.
+pub async fn credentials(image: &str) -> Option<Credentials> {
+    find(&sources(), &registry_of(image)?).await
+}
+
+/// Converts stored credentials to those of a request.
+pub fn for_request(stored: orc_image::credentials::Credentials) -> Credentials {
+    let orc_image::credentials::Credentials {
+        username,
+        password,
+        identity_token,
+        registry_token,
+    } = stored;
+    Credentials {
+        username,
+        password,
+        identity_token,
+        registry_token,
+    }
+}
+
+/// `None` for an invalid name, which the daemon reports.
+fn registry_of(image: &str) -> Option<String> {
+    Some(Reference::parse(image).ok()?.registry().to_owned())
+}
+
+async fn find(sources: &[ClientConfig], registry: &str) -> Option<Credentials> {
+    for source in sources {
+        let consequence = format!("ignoring the stored credentials for {registry}");
+        if let Some(found) = or_warn(source.find(registry).await, &consequence) {
+            return Some(for_request(found));
+        }
+    }
+    None
+}
+
+/// In order of precedence.
+fn sources() -> [ClientConfig; 2] {
+    [
+        or_warn(ClientConfig::from_env(), "ignoring an environment variable"),
+        config_file(),
+    ]
+}
+
+fn config_file() -> ClientConfig {
+    let loaded = default_file().map(|file| ClientConfig::load(&file));
+    or_warn(
+        loaded.transpose(),
+        "ignoring stored credentials and proxies",
+    )
+    .unwrap_or_default()
+}
+
+/// Prints each distinct warning once.
+fn or_warn<T: Default>(result: Result<T>, consequence: &str) -> T {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    result.unwrap_or_else(|error| {
+        let warning = format!("{consequence}: {error}");
+        if PRINTED
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(warning.clone())
+        {
+            out::warning(&warning);
+        }
+        T::default()
+    })
+}

@@ -1,0 +1,56 @@
+//! Samples the resource usage of containers.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use orc_base::{Kind, Result};
+use orc_host::Host;
+use orc_host::container::{Container, ContainerFilter};
+use orc_host::stats::Stats;
+
+/// The containers to sample.
+pub struct Selection {
+    /// Looked up anew each time, so that new ones come and old ones go.
+    pub filter: ContainerFilter,
+    /// Only these, running or not; all of the filter's when empty.
+    pub names: Vec<String>,
+}
+
+impl Selection {
+    /// The containers that match now.
+    pub async fn containers(&self, host: &dyn Host) -> Result<Vec<Container>> {
+        if self.names.is_empty() {
+            return host.list_containers(&self.filter).await;
+        }
+        let mut found = Vec::new();
+        for name in &self.names {
+            match host.inspect_container(name).await {
+                Ok(container) => found.push(container),
+                Err(error) if error.kind() == Kind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// One sample of each running container, by ID.
+pub async fn sample(host: &dyn Host, containers: &[Container]) -> Result<BTreeMap<String, Stats>> {
+    let running = containers
+        .iter()
+        .filter(|container| container.state.is_running());
+    let samples = join_all(running.map(|container| async move {
+        let used = host.stats(&container.id).await;
+        (container.id.clone(), used)
+    }));
+    let mut found = BTreeMap::new();
+    for (id, used) in samples.await {
+        match used {
+            Ok(used) => drop(found.insert(id, used)),
+            // It ended a moment ago.
+            Err(error) if matches!(error.kind(), Kind::Conflict | Kind::NotFound) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(found)
+}

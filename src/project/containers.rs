@@ -1,0 +1,180 @@
+//! Finds the containers of a project, and resolves names that may be a container or a service.
+
+use orc_base::{Error, Kind, Result, spelling};
+use orc_compose::model::Project;
+use orc_compose::state::labels;
+use orc_host::Host;
+use orc_host::container::{Container, ContainerFilter};
+
+use crate::names;
+
+/// What was found under a name.
+#[derive(Debug)]
+pub enum Target {
+    /// A container.
+    Container(Box<Container>),
+    /// The containers of a service, in order of their number; at least one.
+    Service(Vec<Container>),
+}
+
+impl Target {
+    /// The ID of the container, or the name of the service's first one.
+    pub fn first(&self) -> &str {
+        match self {
+            Self::Container(container) => &container.id,
+            Self::Service(containers) => &containers[0].name,
+        }
+    }
+}
+
+/// Looks `name` up: a container's whole name or id comes first, then a service, then the beginning of an id.
+pub async fn find(
+    host: &dyn Host,
+    name: &str,
+    load: impl FnOnce() -> Result<Project>,
+) -> Result<Target> {
+    let container = host.inspect_container(name).await;
+    if let Ok(container) = &container
+        && (container.name == name || container.id == name)
+    {
+        return Ok(Target::Container(Box::new(container.clone())));
+    }
+    let project = load();
+    if let Ok(project) = &project {
+        let containers = service(host, &project.name, name).await?;
+        if !containers.is_empty() {
+            return Ok(Target::Service(containers));
+        }
+    }
+    let missing = match container {
+        Ok(container) => return Ok(Target::Container(Box::new(container))),
+        Err(error) if error.kind() == Kind::NotFound => error,
+        Err(error) => return Err(error),
+    };
+    Err(match project {
+        Ok(project) if project.service(name).is_some() => Error::not_found(format!(
+            "service `{name}` of project {} has no container: start it with `orc up`",
+            project.name
+        )),
+        Ok(project) => project
+            .no_such_service(name)
+            .within(format!("container `{name}` not found")),
+        Err(error) if error.kind() == Kind::NotFound => with_nearest(host, name, missing).await,
+        Err(error) => Error::not_found(format!(
+            "container `{name}` not found, and the current Compose project cannot be loaded: {error}"
+        )),
+    })
+}
+
+/// What is missing, and the container that was probably meant.
+async fn with_nearest(host: &dyn Host, name: &str, missing: Error) -> Error {
+    let containers = host.list_containers(&ContainerFilter::everything()).await;
+    let containers = containers.unwrap_or_default();
+    let names = containers.iter().map(|container| container.name.as_str());
+    match spelling::nearest(name, names) {
+        Some(near) => Error::not_found(format!("{missing}: did you mean `{near}`?")),
+        None => missing,
+    }
+}
+
+/// The containers of a service in order of their number, one-offs not among them.
+pub async fn service(host: &dyn Host, project: &str, service: &str) -> Result<Vec<Container>> {
+    let mut filter = ContainerFilter::labelled(labels::PROJECT, project);
+    filter
+        .labels
+        .push((labels::SERVICE.into(), Some(service.into())));
+    filter
+        .labels
+        .push((labels::ONE_OFF.into(), Some("False".into())));
+    let mut containers = host.list_containers(&filter).await?;
+    containers.sort_by_key(number);
+    Ok(containers)
+}
+
+/// Which replica a container is.
+pub(crate) fn number(container: &Container) -> u64 {
+    let number = container.labels.get(labels::CONTAINER_NUMBER);
+    number
+        .and_then(|number| number.parse().ok())
+        .unwrap_or(u64::MAX)
+}
+
+/// The containers of `services`, or of all services, that match `filter`. Sorted by name.
+pub async fn list(
+    host: &dyn Host,
+    project: &str,
+    services: &[String],
+    mut filter: ContainerFilter,
+) -> Result<Vec<Container>> {
+    let label = (labels::PROJECT.into(), Some(project.into()));
+    filter.labels.push(label);
+    let mut containers = host.list_containers(&filter).await?;
+    containers.retain(|container| {
+        let service = names::service(container);
+        services.is_empty() || services.iter().any(|wanted| wanted == service)
+    });
+    containers.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(containers)
+}
+
+/// Rejects a service that the project does not define, unless only the project's name is known.
+pub fn check_service(project: &Project, service: &str) -> Result<()> {
+    if project.services.is_empty() || project.service(service).is_some() {
+        return Ok(());
+    }
+    Err(project.no_such_service(service))
+}
+
+/// The container of a service with a number; the first one that runs when it is 0.
+pub async fn replica(
+    host: &dyn Host,
+    project: &Project,
+    service: &str,
+    index: u64,
+) -> Result<Container> {
+    check_service(project, service)?;
+    let containers = self::service(host, &project.name, service).await?;
+    let wanted = |container: &Container| match index {
+        0 => container.state.is_running(),
+        index => number(container) == index,
+    };
+    containers
+        .into_iter()
+        .find(wanted)
+        .ok_or_else(|| match index {
+            0 => Error::not_found(format!(
+                "service `{service}` is not running: start it with `orc up`"
+            )),
+            index => Error::not_found(format!(
+                "service `{service}` has no container with index {index}"
+            )),
+        })
+}
+
+/// The containers of a service, replicas first; `NotFound` if there are none. An `index` of 0 is any.
+pub async fn replicas(
+    host: &dyn Host,
+    project: &Project,
+    service: &str,
+    index: u64,
+    one_offs: bool,
+) -> Result<Vec<Container>> {
+    check_service(project, service)?;
+    let all = ContainerFilter::everything();
+    let mut found = list(host, &project.name, &[service.into()], all).await?;
+    found.retain(|container| {
+        let one_off = names::is_one_off(container);
+        (one_offs || !one_off) && (index == 0 || (!one_off && number(container) == index))
+    });
+    found.sort_by_key(|container| (names::is_one_off(container), number(container)));
+    match found.is_empty() {
+        false => Ok(found),
+        true if index > 0 => Err(Error::not_found(format!(
+            "service `{service}` has no container with index {index}"
+        ))),
+        true => Err(Error::not_found(format!(
+            "service `{service}` of project {} has no containers: create them with `orc compose create`",
+            project.name
+        ))),
+    }
+}

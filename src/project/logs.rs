@@ -1,0 +1,88 @@
+//! Shows the logs of a project's containers, each line prefixed with its container's name.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use orc_base::{Result, Time};
+use orc_host::Host;
+use orc_host::container::ContainerFilter;
+use orc_host::stream::{LogLine, LogOptions, Stream};
+use orc_ui::out;
+use orc_ui::prefix::Prefixes;
+
+use crate::follow::{Follower, Services};
+use crate::{containers, names};
+
+/// Shows the logs of `services`, or of all. `index` selects one replica.
+pub async fn show(
+    host: Arc<dyn Host>,
+    project: &str,
+    services: &[String],
+    index: Option<u64>,
+    options: &LogOptions,
+    mut prefixes: Prefixes,
+) -> Result<()> {
+    let all = ContainerFilter::everything();
+    let mut containers = containers::list(&*host, project, services, all).await?;
+    containers.retain(|one| {
+        !names::is_one_off(one) && index.is_none_or(|index| containers::number(one) == index)
+    });
+    containers.sort_by_key(|one| (names::service(one).to_owned(), containers::number(one)));
+    if !options.follow || index.is_some() {
+        let names: Vec<String> = containers
+            .iter()
+            .map(|container| names::display(container, project))
+            .collect();
+        names.iter().for_each(|name| prefixes.add(name));
+        let mut logs = Vec::new();
+        for (container, name) in containers.iter().zip(names) {
+            let lines = host.logs(&container.id, options).await?;
+            logs.push(Log { name, lines });
+        }
+        return merge(logs, &mut prefixes).await;
+    }
+    let services = Services {
+        followed: (!services.is_empty()).then(|| services.iter().cloned().collect()),
+        shown: None,
+    };
+    let mut follower = Follower::new(host, project, prefixes, services, false).await?;
+    // All names first, so that all lines are padded alike.
+    for container in &containers {
+        follower.expect(container);
+    }
+    for container in &containers {
+        follower.add(container, options.clone());
+    }
+    while !follower.is_over() {
+        follower.next().await?;
+    }
+    Ok(())
+}
+
+/// What one container wrote.
+struct Log {
+    name: String,
+    lines: Stream<LogLine>,
+}
+
+/// Shows the lines of several containers in the order they were written.
+async fn merge(mut logs: Vec<Log>, prefixes: &mut Prefixes) -> Result<()> {
+    let mut next: BTreeMap<(Time, usize), LogLine> = BTreeMap::new();
+    for (index, log) in logs.iter_mut().enumerate() {
+        if let Some(line) = log.lines.next().await {
+            let line = line?;
+            next.insert((line.time, index), line);
+        }
+    }
+    while let Some(((_, index), line)) = next.pop_first() {
+        let log = &mut logs[index];
+        let bytes = prefixes.line(&log.name, line.time, &line.bytes);
+        out::stream(line.output, &bytes);
+        if let Some(line) = log.lines.next().await {
+            let line = line?;
+            next.insert((line.time, index), line);
+        }
+    }
+    Ok(())
+}

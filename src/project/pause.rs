@@ -1,0 +1,46 @@
+//! Pauses and unpauses a project's containers.
+
+use orc_base::Result;
+use orc_host::container::{ContainerFilter, State};
+use orc_ui::out;
+use orc_ui::progress::Progress;
+
+use crate::actions::{self, Task};
+use crate::execute::Work;
+use crate::{containers, names};
+
+/// Pauses or unpauses the containers of `services`, or of all. Those already in that state are skipped.
+pub async fn set_paused(work: &Work<'_>, services: &[String], paused: bool) -> Result<()> {
+    let (host, options) = (&work.host, work.options);
+    let (verb, words) = if paused {
+        ("pause", ("Pausing", "Paused"))
+    } else {
+        ("unpause", ("Unpausing", "Unpaused"))
+    };
+    let running = ContainerFilter::default();
+    let mut containers = containers::list(&**host, &work.project.name, services, running).await?;
+    containers.retain(|container| match container.state {
+        _ if names::is_one_off(container) => false,
+        State::Running { .. } => paused,
+        State::Paused { .. } => !paused,
+        _ => false,
+    });
+    if options.dry_run {
+        for container in &containers {
+            out::line(&format!("{verb} {}", container.name));
+        }
+        return Ok(());
+    }
+    let tasks = containers.iter().map(|container| Task {
+        subject: format!("Container {}", container.name),
+        words,
+        work: if paused {
+            host.pause_container(&container.id)
+        } else {
+            host.unpause_container(&container.id)
+        },
+    });
+    let display = Progress::new(options.progress, options.ansi, verb);
+    let results = actions::carry_out(&display, options.parallel, tasks.collect()).await;
+    results.into_iter().collect()
+}

@@ -1,0 +1,76 @@
+//! The `key=value,key=value` notation of `--mount`, `--network`, `--secret` and others: one line of CSV
+//! (RFC 4180).
+
+use orc_base::Result;
+
+/// What a quote in the middle of an unquoted field means. Docker always rejects it, but most of orc's
+/// flags have accepted it since the first release.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum BareQuote {
+    Error,
+    Quotes,
+    Literal,
+}
+
+/// The key and the value, if any, of each field.
+pub(super) fn options(
+    text: &str,
+    bare: BareQuote,
+) -> Result<Vec<(String, Option<String>)>, &'static str> {
+    let (mut options, mut field, mut quoted) = (Vec::new(), String::new(), false);
+    let mut characters = text.chars().peekable();
+    while let Some(character) = characters.next() {
+        match character {
+            '"' if quoted && characters.next_if_eq(&'"').is_some() => field.push('"'),
+            '"' if quoted => {
+                quoted = false;
+                if bare != BareQuote::Quotes && !matches!(characters.peek(), None | Some(',')) {
+                    return Err("unexpected character after a closing quote");
+                }
+            }
+            '"' if field.is_empty() || bare == BareQuote::Quotes => quoted = true,
+            '"' if bare == BareQuote::Error => {
+                return Err("quote inside an unquoted field: quote the whole field");
+            }
+            ',' if !quoted => options.push(key_value(&std::mem::take(&mut field))),
+            other => field.push(other),
+        }
+    }
+    if quoted {
+        return Err("unterminated quote");
+    }
+    options.push(key_value(&field));
+    Ok(options)
+}
+
+/// Splits `KEY[=VALUE]`.
+pub(super) fn key_value(text: &str) -> (String, Option<String>) {
+    match text.split_once('=') {
+        Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
+        None => (text.to_owned(), None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotes() {
+        let pair = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
+        for bare in [BareQuote::Error, BareQuote::Quotes, BareQuote::Literal] {
+            let parsed = options(r#""a=1,""2""",b"#, bare).unwrap();
+            assert_eq!(parsed, [pair("a", r#"1,"2""#), ("b".into(), None)]);
+            assert!(options(r#""a=1"#, bare).is_err());
+        }
+        assert!(options(r#"a="1""#, BareQuote::Error).is_err());
+        assert_eq!(
+            options(r#"a="1,2""#, BareQuote::Quotes).unwrap(),
+            [pair("a", "1,2")]
+        );
+        assert_eq!(
+            options(r#"a="1""#, BareQuote::Literal).unwrap(),
+            [pair("a", r#""1""#)]
+        );
+    }
+}

@@ -1,0 +1,14 @@
+//! The values of Docker's command-line flags. Errors name the flag.
+
+pub mod build;
+pub mod copy;
+mod csv;
+pub mod detach;
+pub mod env;
+pub mod filter;
+pub mod limits;
+pub mod mount;
+pub mod network;
+pub mod port;
+pub mod service;
+pub mod time;

@@ -1,0 +1,227 @@
+//! What only services are told: `--publish`, `--secret`, `--config` and `--placement-pref`.
+
+use orc_base::{Error, Result};
+use orc_host::network::PortBinding;
+use orc_host::swarm::{ServicePort, SourceFile, SourceKind};
+
+use crate::flags::csv::{self, BareQuote};
+use crate::flags::port;
+
+/// `8080:80/tcp` as for containers, or `published=8080,target=80,protocol=tcp,mode=host`.
+pub fn publish(text: &str) -> Result<Vec<ServicePort>> {
+    if text.contains('=') {
+        return long_port(text).map(|port| vec![port]);
+    }
+    let bindings = port::publish(text)?;
+    let port = |binding: &PortBinding| match (binding.host_ip, binding.host_ports) {
+        (Some(_), _) => Err(Error::unsupported(format!(
+            "`--publish {text}`: service ports are published on all node addresses: omit the IP address"
+        ))),
+        (None, Some((first, last))) if first != last => Err(Error::invalid(format!(
+            "`--publish {text}`: a service port cannot be published on a port range"
+        ))),
+        (None, ports) => Ok(ServicePort {
+            protocol: binding.port.protocol,
+            target: binding.port.number,
+            published: ports.map(|(port, _)| port),
+            ..ServicePort::default()
+        }),
+    };
+    bindings.iter().map(port).collect()
+}
+
+fn long_port(text: &str) -> Result<ServicePort> {
+    let fail = |why: &str| Error::invalid(format!("invalid `--publish {text}`: {why}"));
+    let number = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
+    let mut port = ServicePort::default();
+    for (key, value) in csv::options(text, BareQuote::Literal).map_err(fail)? {
+        let (key, value) = (key.as_str(), value.as_deref().unwrap_or_default());
+        let wrong = || fail(&format!("`{key}={value}` is not a valid port"));
+        match key {
+            "target" => port.target = number(value).ok_or_else(wrong)?,
+            "published" => port.published = Some(number(value).ok_or_else(wrong)?),
+            "protocol" => port.protocol = value.parse()?,
+            "mode" => {
+                port.on_host = match value {
+                    "ingress" => false,
+                    "host" => true,
+                    _ => return Err(fail("`mode` must be ingress or host")),
+                }
+            }
+            _ => return Err(fail(&format!("unknown field `{key}`"))),
+        }
+    }
+    match port.target {
+        0 => Err(fail("`target=` with the container port is required")),
+        _ => Ok(port),
+    }
+}
+
+/// `--secret` and `--config`: `NAME`, or `source=NAME,target=PATH,uid=0,gid=0,mode=0400`. A path that
+/// begins with no slash is one below `/run/secrets`, of a config below `/`.
+pub fn file(kind: SourceKind, text: &str) -> Result<SourceFile> {
+    let (flag, directory) = match kind {
+        SourceKind::Secret => ("secret", "/run/secrets/"),
+        SourceKind::Config => ("config", "/"),
+    };
+    let fail = |why: String| Error::invalid(format!("invalid `--{flag} {text}`: {why}"));
+    let mut file = SourceFile {
+        source: String::new(),
+        target: String::new(),
+        uid: 0,
+        gid: 0,
+        mode: 0o444,
+    };
+    let options = if text.contains('=') {
+        csv::options(text, BareQuote::Literal).map_err(|why| fail(why.into()))?
+    } else {
+        vec![("source".into(), Some(text.into()))]
+    };
+    for (key, value) in options {
+        let (key, value) = (key.as_str(), value.as_deref().unwrap_or_default());
+        let number = |value: &str| {
+            let wrong = || fail(format!("`{key}={value}` is not a number"));
+            value.parse().map_err(|_| wrong())
+        };
+        match key {
+            "source" | "src" => value.clone_into(&mut file.source),
+            "target" => value.clone_into(&mut file.target),
+            "uid" => file.uid = number(value)?,
+            "gid" => file.gid = number(value)?,
+            "mode" => {
+                let mode = u32::from_str_radix(value, 8).ok();
+                let mode = mode.filter(|mode| *mode <= 0o7777);
+                file.mode = mode.ok_or_else(|| {
+                    fail(format!(
+                        "invalid mode `{value}`: use an octal value such as 0400"
+                    ))
+                })?;
+            }
+            _ => return Err(fail(format!("unknown field `{key}`"))),
+        }
+    }
+    if file.source.is_empty() {
+        return Err(fail(format!("a {flag} name is required")));
+    }
+    if file.target.is_empty() {
+        file.target.clone_from(&file.source);
+    }
+    if !file.target.starts_with('/') {
+        file.target.insert_str(0, directory);
+    }
+    Ok(file)
+}
+
+/// `--placement-pref spread=node.labels.zone`: what tasks are spread over.
+pub fn spread(text: &str) -> Result<String> {
+    match text.split_once('=') {
+        Some(("spread", over)) if !over.is_empty() => Ok(over.to_owned()),
+        _ => Err(Error::invalid(format!(
+            "`--placement-pref {text}`: use spread=node.labels.NAME"
+        ))),
+    }
+}
+
+/// `SERVICE=NUMBER`.
+pub fn scale(text: &str) -> Result<(&str, u64)> {
+    text.split_once('=')
+        .and_then(|(name, number)| Some((name, number.parse().ok()?)))
+        .filter(|(name, _)| !name.is_empty())
+        .ok_or_else(|| {
+            Error::invalid(format!(
+                "invalid scale `{text}`: use SERVICE=NUMBER, such as web=3"
+            ))
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use orc_host::network::Protocol;
+
+    use super::*;
+
+    #[test]
+    fn ports() {
+        let port = |target, published, protocol, on_host| ServicePort {
+            target,
+            published,
+            protocol,
+            on_host,
+            ..ServicePort::default()
+        };
+        for (text, expected) in [
+            ("80", port(80, None, Protocol::Tcp, false)),
+            ("53:5353/udp", port(5353, Some(53), Protocol::Udp, false)),
+            ("target=80", port(80, None, Protocol::Tcp, false)),
+            (
+                "published=8080,target=80,protocol=udp,mode=host",
+                port(80, Some(8080), Protocol::Udp, true),
+            ),
+        ] {
+            assert_eq!(publish(text).unwrap(), [expected], "{text}");
+        }
+        assert_eq!(publish("8000-8001:80-81").unwrap().len(), 2);
+        for bad in [
+            "127.0.0.1:80:80",
+            "8000-8010:80",
+            "published=80",
+            "target=0",
+            "target=80,mode=fast",
+            "target=80,port=5",
+        ] {
+            assert!(publish(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn files() {
+        let shown = |kind, text| {
+            file(kind, text).map(|file| {
+                format!(
+                    "{} {} {}:{} {:o}",
+                    file.source, file.target, file.uid, file.gid, file.mode
+                )
+            })
+        };
+        let secret = |text| shown(SourceKind::Secret, text);
+        assert_eq!(secret("pw").unwrap(), "pw /run/secrets/pw 0:0 444");
+        assert_eq!(
+            secret("source=pw,target=key,uid=5,gid=6,mode=0400").unwrap(),
+            "pw /run/secrets/key 5:6 400"
+        );
+        assert_eq!(
+            shown(SourceKind::Config, "src=c,target=/etc/c").unwrap(),
+            "c /etc/c 0:0 444"
+        );
+        for bad in [
+            "",
+            "target=x",
+            "source=a,mode=9",
+            "source=a,uid=bob",
+            "source=a,x=y",
+        ] {
+            assert!(secret(bad).is_err(), "{bad}");
+        }
+        assert_eq!(
+            spread("spread=node.labels.zone").unwrap(),
+            "node.labels.zone"
+        );
+        assert!(spread("node.labels.zone").is_err() && spread("spread=").is_err());
+    }
+
+    #[test]
+    fn scales() {
+        assert_eq!(scale("web=3").unwrap(), ("web", 3));
+        assert_eq!(scale("db=0").unwrap(), ("db", 0));
+        for bad in ["web", "=3", "web=", "web=many", "web=-1"] {
+            assert!(scale(bad).is_err(), "{bad}");
+        }
+    }
+
+    /// Docker reads these options with a CSV reader.
+    #[test]
+    fn fields_may_be_quoted() {
+        let file = file(SourceKind::Secret, r#"source=a,"target=/x,y""#).unwrap();
+        assert_eq!(file.target, "/x,y");
+    }
+}

@@ -1,0 +1,267 @@
+//! `system df`.
+
+use std::collections::BTreeMap;
+
+use orc_base::{Result, Time, units};
+use orc_host::container::Container;
+use orc_host::image::Image;
+use orc_host::storage::DiskUsage;
+use serde_json::{Value, json};
+
+use crate::format::{Column, Format, Row};
+use crate::out;
+use crate::views::describe;
+
+/// The columns of the summary.
+pub const COLUMNS: &[Column] = &[
+    ("TYPE", "Type"),
+    ("TOTAL", "TotalCount"),
+    ("ACTIVE", "Active"),
+    ("SIZE", "Size"),
+    ("RECLAIMABLE", "Reclaimable"),
+];
+
+const IMAGES: &[Column] = &[
+    ("REPOSITORY", "Repository"),
+    ("TAG", "Tag"),
+    ("IMAGE ID", "ID"),
+    ("CREATED", "CreatedSince"),
+    ("SIZE", "Size"),
+    ("SHARED SIZE", "SharedSize"),
+    ("UNIQUE SIZE", "UniqueSize"),
+    ("CONTAINERS", "Containers"),
+];
+
+const CONTAINERS: &[Column] = &[
+    ("CONTAINER ID", "ID"),
+    ("IMAGE", "Image"),
+    ("COMMAND", "Command"),
+    ("LOCAL VOLUMES", "LocalVolumes"),
+    ("SIZE", "Size"),
+    ("CREATED", "RunningFor"),
+    ("STATUS", "Status"),
+    ("NAMES", "Names"),
+];
+
+const VOLUMES: &[Column] = &[
+    ("VOLUME NAME", "Name"),
+    ("LINKS", "Links"),
+    ("SIZE", "Size"),
+];
+
+const CACHE: &[Column] = &[
+    ("CACHE ID", "ID"),
+    ("CACHE TYPE", "CacheType"),
+    ("SIZE", "Size"),
+    ("CREATED", "CreatedSince"),
+    ("LAST USED", "LastUsedSince"),
+    ("USAGE", "UsageCount"),
+    ("SHARED", "Shared"),
+];
+
+/// Disk usage and the objects that it refers to.
+pub struct Report {
+    /// The sizes.
+    pub usage: DiskUsage,
+    /// All images.
+    pub images: Vec<Image>,
+    /// All containers.
+    pub containers: Vec<Container>,
+    /// The time that ages are relative to.
+    pub now: Time,
+}
+
+impl Report {
+    fn users(&self, image: &str) -> usize {
+        let containers = self.containers.iter();
+        containers.filter(|one| one.image_id == image).count()
+    }
+
+    fn links(&self) -> BTreeMap<&str, usize> {
+        let mut links = BTreeMap::new();
+        for container in &self.containers {
+            let names = container.mounts.iter();
+            for name in names.filter_map(|mount| mount.name.as_deref()) {
+                *links.entry(name).or_insert(0) += 1;
+            }
+        }
+        links
+    }
+
+    /// One row per kind of object.
+    pub fn summary(&self) -> Vec<Row> {
+        let (usage, links) = (&self.usage, self.links());
+        let used_images = usage.images.iter().filter(|one| self.users(&one.id) > 0);
+        let runs = |id: &str| {
+            let mut containers = self.containers.iter();
+            containers.any(|one| one.id == id && one.state.is_running())
+        };
+        let written: u64 = usage.containers.iter().map(|one| one.bytes).sum();
+        let idle = usage.containers.iter().filter(|one| !runs(&one.id));
+        let bytes = |one: &orc_host::storage::VolumeUsage| one.bytes.unwrap_or(0);
+        let linked = |one: &&orc_host::storage::VolumeUsage| links.contains_key(one.name.as_str());
+        let kept: u64 = usage.volumes.iter().map(bytes).sum();
+        let needed: u64 = usage.volumes.iter().filter(linked).map(bytes).sum();
+        let cache = usage.build_cache.iter();
+        let held: u64 = cache
+            .clone()
+            .filter(|one| one.in_use && !one.shared)
+            .map(|one| one.bytes)
+            .sum();
+        vec![
+            row(
+                "Images",
+                (usage.images.len(), used_images.count()),
+                usage.images_bytes,
+                usage.images_unused_bytes,
+            ),
+            row(
+                "Containers",
+                (
+                    usage.containers.len(),
+                    usage.containers.iter().filter(|one| runs(&one.id)).count(),
+                ),
+                written,
+                idle.map(|one| one.bytes).sum(),
+            ),
+            row(
+                "Local Volumes",
+                (
+                    usage.volumes.len(),
+                    usage.volumes.iter().filter(linked).count(),
+                ),
+                kept,
+                kept - needed,
+            ),
+            row(
+                "Build Cache",
+                (cache.len(), cache.clone().filter(|one| one.in_use).count()),
+                usage.build_cache_bytes,
+                usage.build_cache_bytes.saturating_sub(held),
+            ),
+        ]
+    }
+
+    /// Prints one table per kind of object.
+    pub fn print(&self) -> Result<()> {
+        let sections = [
+            ("Images space usage:", IMAGES, self.image_rows()),
+            ("Containers space usage:", CONTAINERS, self.container_rows()),
+            ("Local Volumes space usage:", VOLUMES, self.volume_rows()),
+        ];
+        for (title, columns, rows) in sections {
+            out::line(&format!("{title}\n"));
+            Format::Table.print(columns, &rows)?;
+            out::line("");
+        }
+        let cache = units::format_bytes(self.usage.build_cache_bytes);
+        out::line(&format!("Build cache usage: {cache}\n"));
+        Format::Table.print(CACHE, &self.cache_rows())?;
+        let other = units::format_bytes(self.usage.other_bytes);
+        out::line(&format!("\nLogs, metadata and downloads: {other}"));
+        Ok(())
+    }
+
+    /// The same tables as one JSON object.
+    pub fn json(&self) -> Result<String> {
+        let rows = |rows: Vec<Row>| -> Vec<Value> { rows.iter().map(Row::object).collect() };
+        let value = json!({
+            "Images": rows(self.image_rows()),
+            "Containers": rows(self.container_rows()),
+            "Volumes": rows(self.volume_rows()),
+            "BuildCache": rows(self.cache_rows()),
+            "Other": units::format_bytes(self.usage.other_bytes),
+        });
+        Ok(serde_json::to_string(&value)?)
+    }
+
+    fn image_rows(&self) -> Vec<Row> {
+        let rows = self.images.iter().flat_map(|image| {
+            let space = self.usage.images.iter().find(|one| one.id == image.id);
+            let (all, shared) = space.map_or((0, 0), |one| (one.bytes, one.shared_bytes));
+            let users = self.users(&image.id);
+            let rows = describe::image(image, self.now, false);
+            rows.into_iter().map(move |mut row| {
+                row.set("Size", units::format_bytes(all));
+                row.with("SharedSize", units::format_bytes(shared))
+                    .with("UniqueSize", units::format_bytes(all - shared))
+                    .with("Containers", users.to_string())
+            })
+        });
+        rows.collect()
+    }
+
+    fn container_rows(&self) -> Vec<Row> {
+        let rows = self.containers.iter().map(|container| {
+            let mut spaces = self.usage.containers.iter();
+            let space = spaces.find(|one| one.id == container.id);
+            let mut row = describe::container(container, self.now, false);
+            row.set(
+                "Size",
+                units::format_bytes(space.map_or(0, |one| one.bytes)),
+            );
+            row
+        });
+        rows.collect()
+    }
+
+    fn volume_rows(&self) -> Vec<Row> {
+        let links = self.links();
+        let rows = self.usage.volumes.iter().map(|volume| {
+            let users = links.get(volume.name.as_str()).copied().unwrap_or(0);
+            let size = volume.bytes.map_or("N/A".into(), units::format_bytes);
+            Row::default()
+                .with("Name", volume.name.clone())
+                .with("Links", users.to_string())
+                .with("Size", size)
+        });
+        rows.collect()
+    }
+
+    fn cache_rows(&self) -> Vec<Row> {
+        let rows = self.usage.build_cache.iter().map(|one| {
+            Row::default()
+                .with("ID", describe::short_id(&one.id))
+                .with("CacheType", one.kind.clone())
+                .with("Size", units::format_bytes(one.bytes))
+                .with("CreatedSince", describe::ago(one.created, self.now))
+                .with("LastUsedSince", describe::ago(one.last_used, self.now))
+                .with("UsageCount", one.uses.to_string())
+                .with("Shared", one.shared.to_string())
+                .with("InUse", one.in_use.to_string())
+                .with("Description", one.description.clone())
+        });
+        rows.collect()
+    }
+}
+
+fn row(kind: &str, counts: (usize, usize), bytes: u64, reclaimable: u64) -> Row {
+    let share = match bytes {
+        0 => String::new(),
+        _ => format!(" ({}%)", reclaimable.saturating_mul(100) / bytes),
+    };
+    Row::default()
+        .with("Type", kind)
+        .with("TotalCount", counts.0.to_string())
+        .with("Active", counts.1.to_string())
+        .with("Size", units::format_bytes_finely(bytes))
+        .with(
+            "Reclaimable",
+            format!("{}{share}", units::format_bytes_finely(reclaimable)),
+        )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_are_percent() {
+        let row = row("Images", (2, 1), 1_000_000, 250_000);
+        let text = Format::Table.render(COLUMNS, &[row]).unwrap();
+        assert!(
+            text.contains("Images") && text.contains("250kB (25%)"),
+            "{text}"
+        );
+    }
+}

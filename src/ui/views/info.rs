@@ -1,0 +1,105 @@
+//! `info`.
+
+use orc_base::units;
+use orc_host::swarm::{LocalNode, LocalState};
+use orc_host::system::Info;
+use serde_json::Value;
+
+use crate::format::Row;
+use crate::{escape, out};
+
+/// The machine's part in a cluster.
+fn cluster(part: &LocalState) -> Vec<(&'static str, String)> {
+    let node = |node: &LocalNode| {
+        let role = if node.is_manager { "manager" } else { "worker" };
+        let address = node.address.map(|address| address.to_string());
+        vec![
+            (" Node", format!("{} ({role})", node.name)),
+            (" Node ID", node.id.clone()),
+            (" Address", address.unwrap_or_default()),
+        ]
+    };
+    let (word, more) = match part {
+        LocalState::Inactive => ("inactive", Vec::new()),
+        LocalState::Active(known) => ("active", node(known)),
+        LocalState::Error { node: known, error } => {
+            let why = (" Error", error.clone());
+            ("error", node(known).into_iter().chain([why]).collect())
+        }
+    };
+    std::iter::once(("Swarm", word.to_owned()))
+        .chain(more)
+        .collect()
+}
+
+/// The fields for `--format`. `swarm` is Docker's JSON of the node's membership.
+pub fn row(info: Info, swarm: Value) -> Row {
+    Row::default()
+        .with("Architecture", info.architecture)
+        .with("CgroupVersion", info.cgroup_version.to_string())
+        .with("Containers", info.running + info.paused + info.stopped)
+        .with("ContainersPaused", info.paused)
+        .with("ContainersRunning", info.running)
+        .with("ContainersStopped", info.stopped)
+        .with("DockerRootDir", info.data_root)
+        .with("HTTPProxy", info.proxies.http_proxy)
+        .with("HTTPSProxy", info.proxies.https_proxy)
+        .with("NoProxy", info.proxies.no_proxy)
+        .with("Images", info.images)
+        .with("KernelVersion", info.kernel)
+        .with("MemTotal", info.memory_bytes)
+        .with("NCPU", info.cpus)
+        .with("Name", info.name)
+        .with("OperatingSystem", info.operating_system)
+        .with("ServerVersion", info.version)
+        .with("Swarm", swarm)
+        .with("Warnings", info.warnings)
+}
+
+/// Prints the default view; warnings go to standard error.
+pub fn print(info: Info, part: &LocalState) {
+    let mut rows = vec![
+        (
+            "Containers",
+            (info.running + info.paused + info.stopped).to_string(),
+        ),
+        (" Running", info.running.to_string()),
+        (" Paused", info.paused.to_string()),
+        (" Stopped", info.stopped.to_string()),
+        ("Images", info.images.to_string()),
+        ("Server Version", info.version),
+        ("Cgroup Version", info.cgroup_version.to_string()),
+        ("Kernel Version", info.kernel),
+        ("Operating System", info.operating_system),
+        ("Architecture", info.architecture),
+        ("CPUs", info.cpus.to_string()),
+        (
+            "Total Memory",
+            units::format_bytes_binary(info.memory_bytes),
+        ),
+        ("Name", info.name),
+        ("Root Dir", info.data_root),
+    ];
+    let proxies = [
+        ("HTTP Proxy", info.proxies.http_proxy),
+        ("HTTPS Proxy", info.proxies.https_proxy),
+        ("No Proxy", info.proxies.no_proxy),
+    ];
+    rows.extend(proxies.into_iter().filter(|(_, value)| !value.is_empty()));
+    rows.extend(cluster(part));
+    for (name, value) in rows {
+        out::line(&format!("{name}: {}", escape::line(&value)));
+    }
+    out::warnings(&info.warnings);
+}
+
+/// What to tell the user if this node's advertised address is gone.
+pub fn lost_address(state: &LocalState) -> Option<String> {
+    let (LocalState::Active(node) | LocalState::Error { node, .. }) = state else {
+        return None;
+    };
+    let address = node.address.filter(|_| node.has_lost_address)?.ip();
+    Some(format!(
+        "this host no longer has its advertised address {address}, so other nodes cannot reach it: run `orc swarm update --advertise-addr ADDRESS`"
+    ))
+}

@@ -1,0 +1,191 @@
+//! Services and tasks in the words and columns of `docker service ls` and `ps`.
+//!
+//! Pure: things and the time in, rows out.
+
+use std::collections::BTreeMap;
+
+use orc_base::Time;
+use orc_host::swarm::{Node, Service, ServiceMode, ServicePort, Task};
+
+use crate::format::{Column, Row};
+use crate::table::ellipsis;
+use crate::views::describe::{ago, short_id};
+
+/// The usual columns of `service ls`.
+pub const SERVICES: &[Column] = &[
+    ("ID", "ID"),
+    ("NAME", "Name"),
+    ("MODE", "Mode"),
+    ("REPLICAS", "Replicas"),
+    ("IMAGE", "Image"),
+    ("PORTS", "Ports"),
+];
+
+/// The usual columns of `service ps` and `node ps`.
+pub const TASKS: &[Column] = &[
+    ("ID", "ID"),
+    ("NAME", "Name"),
+    ("IMAGE", "Image"),
+    ("NODE", "Node"),
+    ("DESIRED STATE", "DesiredState"),
+    ("CURRENT STATE", "CurrentState"),
+    ("ERROR", "Error"),
+    ("PORTS", "Ports"),
+];
+
+/// Characters of an error that people see.
+const ERROR: usize = 30;
+
+/// One line of `service ls`.
+pub fn service(service: &Service) -> Row {
+    let spec = &service.spec;
+    // A port of the tasks' own nodes is shown with the tasks.
+    let everywhere = service.ports.iter().filter(|port| !port.on_host);
+    Row::default()
+        .with("ID", short_id(&service.id))
+        .with("Image", image(&spec.task.container.image))
+        .with("Mode", spec.mode.as_str().replace('-', " "))
+        .with("Name", spec.name.clone())
+        .with("Ports", ports(everywhere))
+        .with("Replicas", replicas(service))
+}
+
+fn replicas(service: &Service) -> String {
+    let (running, wanted) = (service.running, service.wanted);
+    let run = format!("{running}/{wanted}");
+    match (service.spec.mode, service.spec.task.max_per_node) {
+        (ServiceMode::ReplicatedJob { completions, .. }, _) => {
+            format!("{run} ({}/{completions} completed)", service.completed)
+        }
+        (ServiceMode::GlobalJob, _) => {
+            let all = service.completed + wanted;
+            format!("{run} ({}/{all} completed)", service.completed)
+        }
+        (_, 0) => run,
+        (_, most) => format!("{run} (max {most} per node)"),
+    }
+}
+
+/// An image without the digest that goes with its tag.
+fn image(reference: &str) -> String {
+    match reference.split_once('@') {
+        Some((name, _))
+            if name
+                .rsplit('/')
+                .next()
+                .is_some_and(|last| last.contains(':')) =>
+        {
+            name.to_owned()
+        }
+        _ => reference.to_owned(),
+    }
+}
+
+/// `*:8080->80/tcp`; `127.0.0.1:8080->80/tcp` is for programs of the nodes alone.
+fn ports<'a>(ports: impl IntoIterator<Item = &'a ServicePort>) -> String {
+    let port = |port: &ServicePort| {
+        let published = port.published?;
+        let at = if port.loopback { "127.0.0.1" } else { "*" };
+        let (target, protocol) = (port.target, port.protocol);
+        Some(format!("{at}:{published}->{target}/{protocol}"))
+    };
+    let ports = ports.into_iter().filter_map(port);
+    ports.collect::<Vec<_>>().join(", ")
+}
+
+/// Whose names tasks are shown with.
+pub struct Names {
+    services: BTreeMap<String, String>,
+    nodes: BTreeMap<String, String>,
+}
+
+impl Names {
+    /// Those of `services` and `nodes`.
+    pub fn of(services: &[Service], nodes: &[Node]) -> Self {
+        let service = |service: &Service| (service.id.clone(), service.spec.name.clone());
+        let node = |node: &Node| (node.id.clone(), node.name.clone());
+        Self {
+            services: services.iter().map(service).collect(),
+            nodes: nodes.iter().map(node).collect(),
+        }
+    }
+
+    /// The ids themselves.
+    pub fn none() -> Self {
+        Self::of(&[], &[])
+    }
+
+    /// A service's name.
+    pub fn service<'a>(&'a self, id: &'a str) -> &'a str {
+        self.services.get(id).map_or(id, String::as_str)
+    }
+
+    /// A node's name.
+    pub fn node<'a>(&'a self, id: &'a str) -> &'a str {
+        self.nodes.get(id).map_or(id, String::as_str)
+    }
+
+    /// `web.1`, or of a task that is its node's `agent.` and the node's id.
+    pub fn task(&self, task: &Task) -> String {
+        let service = self.service(&task.service);
+        match task.slot {
+            0 => format!("{service}.{}", task.node),
+            slot => format!("{service}.{slot}"),
+        }
+    }
+}
+
+/// The lines of `service ps`: tasks by name, the newest of a name first and those before it marked.
+pub fn tasks(tasks: &[Task], names: &Names, now: Time, whole: bool) -> Vec<Row> {
+    let mut sorted: Vec<(String, &Task)> =
+        tasks.iter().map(|task| (names.task(task), task)).collect();
+    sorted.sort_by(|(one, first), (other, second)| {
+        let service = |name: &str| name.rsplit_once('.').map(|(service, _)| service.to_owned());
+        let number = (service(one).cmp(&service(other))).then(first.slot.cmp(&second.slot));
+        let newest = second.created.cmp(&first.created);
+        number.then(one.cmp(other)).then(newest)
+    });
+    let mut last = String::new();
+    let mut rows = Vec::new();
+    for (name, task) in sorted {
+        let shown = match name == last {
+            true => format!(" \\_ {name}"),
+            false => name.clone(),
+        };
+        rows.push(row(task, shown, names, now, whole));
+        last = name;
+    }
+    rows
+}
+
+fn row(task: &Task, name: String, names: &Names, now: Time, whole: bool) -> Row {
+    let error = match task.error.as_str() {
+        "" => String::new(),
+        error if whole => format!("\"{error}\""),
+        error => format!("\"{}\"", ellipsis(error, ERROR)),
+    };
+    let id = if whole { &task.id } else { short_id(&task.id) };
+    Row::default()
+        .with(
+            "CurrentState",
+            format!(
+                "{} {}",
+                capital(task.state.as_str()),
+                ago(task.since, now).to_lowercase()
+            ),
+        )
+        .with("DesiredState", capital(task.desired.as_str()))
+        .with("Error", error)
+        .with("ID", id)
+        .with("Image", image(&task.spec.container.image))
+        .with("Name", name)
+        .with("Node", names.node(&task.node))
+        .with("Ports", ports(&task.ports))
+}
+
+/// A word with a capital letter, as Docker shows states.
+pub(crate) fn capital(word: &str) -> String {
+    let mut letters = word.chars();
+    let first = letters.next().map(|letter| letter.to_ascii_uppercase());
+    first.into_iter().chain(letters).collect()
+}

@@ -1,0 +1,75 @@
+//! Secrets and configs.
+
+use orc_base::Time;
+use orc_host::swarm::Source;
+
+use crate::format::{Column, Row};
+use crate::outline::Outline;
+use crate::views::describe::{ago, pairs};
+
+/// The default columns of `config ls`.
+pub const CONFIGS: &[Column] = &[
+    ("ID", "ID"),
+    ("NAME", "Name"),
+    ("CREATED", "CreatedAt"),
+    ("UPDATED", "UpdatedAt"),
+];
+
+/// The cluster keeps all secrets itself, so none has a driver.
+pub const SECRETS: &[Column] = &[
+    ("ID", "ID"),
+    ("NAME", "Name"),
+    ("DRIVER", "Driver"),
+    ("CREATED", "CreatedAt"),
+    ("UPDATED", "UpdatedAt"),
+];
+
+/// The details of a secret or config.
+pub fn pretty(source: &Source) -> String {
+    let spec = &source.spec;
+    let mut page = Outline::default();
+    page.say("ID", &source.id).say("Name", &spec.name);
+    page.list("Labels", pairs(&spec.labels));
+    page.say("Created at", &source.created.to_string());
+    page.say("Updated at", &source.updated.to_string());
+    let text = String::from_utf8_lossy(&spec.data.0);
+    page.list("Data", text.lines().map(str::to_owned));
+    page.text()
+}
+
+/// One row of `secret ls` or `config ls`.
+pub fn row(source: &Source, now: Time) -> Row {
+    let labels = pairs(&source.spec.labels);
+    Row::labelled(&source.spec.labels)
+        .with("CreatedAt", ago(source.created, now))
+        .with("Driver", "")
+        .with("ID", source.id.clone())
+        .with("Labels", labels.join(","))
+        .with("Name", source.spec.name.clone())
+        .with("UpdatedAt", ago(source.updated, now))
+}
+
+#[cfg(test)]
+mod tests {
+    use orc_host::container::Content;
+    use orc_host::swarm::SourceSpec;
+
+    use super::*;
+
+    #[test]
+    fn shown_line_by_line() {
+        let source = Source {
+            id: "ab1".into(),
+            version: 1,
+            created: Time::EPOCH,
+            updated: Time::EPOCH,
+            spec: SourceSpec {
+                name: "one".into(),
+                data: Content(b"a\nb".to_vec()),
+                ..SourceSpec::default()
+            },
+        };
+        let shown = pretty(&source);
+        assert!(shown.contains("Data:        a\n             b"), "{shown}");
+    }
+}

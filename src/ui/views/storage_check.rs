@@ -1,0 +1,88 @@
+//! `system check`.
+
+use orc_base::units;
+use orc_host::storage::{CheckFinding, CheckOutcome, CheckReport};
+
+use crate::{escape, out};
+
+/// Prints each finding, then a summary.
+pub fn print(report: &CheckReport) {
+    for finding in &report.findings {
+        out::line(&escape::line(&line(finding)));
+        let outcome = match finding.outcome {
+            CheckOutcome::Left => "not repaired",
+            CheckOutcome::Mended => "repaired",
+            CheckOutcome::Dropped => "removed",
+        };
+        out::line(&format!("  {outcome}: {}", escape::line(&finding.note)));
+    }
+    out::line(&format!(
+        "Checked {} images ({} blobs, {} layers) and {} containers, {} read: {}",
+        report.images,
+        report.blobs,
+        report.layers,
+        report.containers,
+        units::format_bytes(report.bytes),
+        verdict(report)
+    ));
+}
+
+fn line(finding: &CheckFinding) -> String {
+    let needed = match finding.needed_by.is_empty() {
+        true => String::new(),
+        false => format!(" (needed by {})", finding.needed_by.join(", ")),
+    };
+    format!(
+        "{} {}: {}{needed}",
+        finding.part, finding.name, finding.problem
+    )
+}
+
+fn verdict(report: &CheckReport) -> String {
+    let count = |outcome| {
+        let findings = report.findings.iter();
+        findings.filter(|one| one.outcome == outcome).count()
+    };
+    let parts = [
+        (count(CheckOutcome::Left), "not repaired"),
+        (count(CheckOutcome::Mended), "repaired"),
+        (count(CheckOutcome::Dropped), "removed"),
+    ];
+    let parts: Vec<_> = parts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, word)| format!("{count} {word}"))
+        .collect();
+    match report.findings.len() {
+        0 => "no problems found".into(),
+        1 => format!("1 problem, {}", parts.join(", ")),
+        problems => format!("{problems} problems, {}", parts.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn findings_are_told() {
+        let finding = |outcome| CheckFinding {
+            part: "blob".into(),
+            name: "sha256:1".into(),
+            problem: "missing".into(),
+            needed_by: vec!["app:1".into()],
+            outcome,
+            note: "pull it".into(),
+        };
+        let mut report = CheckReport::default();
+        assert_eq!(verdict(&report), "no problems found");
+        report.findings.push(finding(CheckOutcome::Left));
+        assert_eq!(
+            line(&report.findings[0]),
+            "blob sha256:1: missing (needed by app:1)"
+        );
+        assert_eq!(verdict(&report), "1 problem, 1 not repaired");
+        report.findings.push(finding(CheckOutcome::Mended));
+        assert_eq!(verdict(&report), "2 problems, 1 not repaired, 1 repaired");
+    }
+}
