@@ -56,8 +56,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "project",
         &[
-            "apply", "base", "build", "client", "cluster", "kube", "spec", "compose", "docker", "engine",
-            "host", "image", "ui",
+            "apply", "base", "build", "client", "cluster", "kube", "spec", "compose", "docker",
+            "engine", "host", "image", "ui",
         ],
     ),
 ];

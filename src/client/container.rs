@@ -35,7 +35,7 @@ pub async fn create(
             match host.inspect_image(&spec.image).await {
                 Err(missing) if missing.kind() == Kind::NotFound => {
                     // What is no name of an image is not pulled.
-                    orc_image::oci::reference::Reference::parse(&spec.image)?;
+                    orc_spec::reference::Reference::parse(&spec.image)?;
                     out::note(&format!(
                         "image {} not found locally: pulling it",
                         orc_ui::escape::line(&spec.image)

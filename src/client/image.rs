@@ -6,7 +6,7 @@ use orc_host::Host;
 use orc_host::image::{Image, Progress as Step};
 use orc_host::stream::Stream;
 use orc_image::oci::platform::Platform;
-use orc_image::oci::reference::Reference;
+use orc_spec::reference::Reference;
 use orc_ui::color::Ansi;
 use orc_ui::progress::{Mode, Progress, TICK};
 

@@ -36,14 +36,12 @@ pub async fn log_in(
     if let Some(origin) = &login.token_service {
         out::note(&format!("Using token service {origin} for {registry}"));
     }
-    let keep = orc_image::credentials::Credentials {
-        username: credentials.username,
-        password: credentials.password,
-        registry_token: credentials.registry_token,
+    let keep = Credentials {
         identity_token: match login.identity_token.is_empty() {
             true => credentials.identity_token,
             false => login.identity_token,
         },
+        ..credentials
     };
     let kept = config_file::save(file, registry, &keep).await?;
     if kept == Kept::InFile {

@@ -15,7 +15,7 @@ use orc_host::image::Credentials;
 use orc_host::image_build::BuildSpec;
 use orc_host::proxy::Proxies;
 use orc_image::credentials::config_file::{ClientConfig, default_file};
-use orc_image::oci::reference::Reference;
+use orc_spec::reference::Reference;
 use orc_ui::out;
 
 use crate::build::base_images;
@@ -73,12 +73,7 @@ impl Settings for UserSettings {
     }
 
     fn proxies(&self) -> Proxies {
-        let environment = orc_image::registry::proxy::Proxies::from_env();
-        Proxies {
-            http_proxy: environment.http_proxy,
-            https_proxy: environment.https_proxy,
-            no_proxy: environment.no_proxy,
-        }
+        Proxies::from_env()
     }
 
     fn proxy_variables(&self) -> Vec<(String, String)> {
@@ -91,22 +86,6 @@ pub async fn credentials(image: &str) -> Option<Credentials> {
     find(&sources(), &registry_of(image)?).await
 }
 
-/// Converts stored credentials to those of a request.
-pub fn for_request(stored: orc_image::credentials::Credentials) -> Credentials {
-    let orc_image::credentials::Credentials {
-        username,
-        password,
-        identity_token,
-        registry_token,
-    } = stored;
-    Credentials {
-        username,
-        password,
-        identity_token,
-        registry_token,
-    }
-}
-
 /// `None` for an invalid name, which the daemon reports.
 fn registry_of(image: &str) -> Option<String> {
     Some(Reference::parse(image).ok()?.registry().to_owned())
@@ -116,7 +95,7 @@ async fn find(sources: &[ClientConfig], registry: &str) -> Option<Credentials> {
     for source in sources {
         let consequence = format!("ignoring the stored credentials for {registry}");
         if let Some(found) = or_warn(source.find(registry).await, &consequence) {
-            return Some(for_request(found));
+            return Some(found);
         }
     }
     None

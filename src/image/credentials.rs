@@ -11,7 +11,7 @@ pub(crate) mod helper_path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-pub use orc_host::image::Credentials;
+use orc_host::image::Credentials;
 
 /// The value of an `Authorization: Basic` header.
 pub(crate) fn basic_auth(credentials: &Credentials) -> String {

@@ -54,8 +54,7 @@ impl Login {
         if self.username.is_some() || self.password.is_some() || self.password_stdin {
             return Ok(None);
         }
-        let found = config_file::find(file, registry).await?;
-        Ok(found.map(settings::for_request))
+        config_file::find(file, registry).await
     }
 
     fn ask(&self, registry: &str) -> Result<Credentials> {

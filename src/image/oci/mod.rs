@@ -4,5 +4,3 @@ pub mod config;
 pub(crate) mod go_json;
 pub mod manifest;
 pub mod platform;
-
-pub use orc_spec::reference;

@@ -10,7 +10,7 @@ use reqwest::Url;
 use serde::Deserialize;
 
 use orc_base::{Context, Error, Result};
-pub use orc_host::proxy::Proxies;
+use orc_host::proxy::Proxies;
 use orc_host::proxy::mask;
 
 use crate::registry::address::{is_loopback, literal};
