@@ -165,7 +165,7 @@ deps-bench: deps-test
 
 bench: deps-bench images ## Prints the measured ratios
 	$(CARGO) bench --bench start --bench pull --bench build --bench compose --bench cluster --bench dns --locked
-	$(CARGO) bench -p orc-kube --bench store --profile ci --locked
+	$(CARGO) bench -p orc-apiserver --bench store --profile ci --locked
 	$(CARGO) bench -p orc-cluster --bench sched --profile ci --locked
 
 deny: ## Licences, sources and bans of all dependencies (needs `cargo install cargo-deny`)

@@ -27,11 +27,22 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("compose", &["base", "host", "spec"]),
     ("store", &["base"]),
     ("kube", &["base", "store"]),
-    ("cluster", &["base", "host", "spec", "kube"]),
+    ("apiserver", &["base", "store", "kube"]),
+    ("swarm", &["base", "host", "kube"]),
+    ("cluster", &["base", "host", "spec", "kube", "swarm"]),
     (
         "node",
         &[
-            "base", "host", "net", "engine", "docker", "store", "kube", "cluster",
+            "base",
+            "host",
+            "net",
+            "engine",
+            "docker",
+            "store",
+            "kube",
+            "apiserver",
+            "swarm",
+            "cluster",
         ],
     ),
     ("ui", &["base", "compose", "host", "spec"]),
@@ -56,7 +67,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "project",
         &[
-            "apply", "base", "build", "client", "cluster", "kube", "spec", "compose", "docker",
+            "apply", "base", "build", "client", "swarm", "kube", "spec", "compose", "docker",
             "engine", "host", "image", "ui",
         ],
     ),
@@ -66,7 +77,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 const OF_TESTS: &[&str] = &["hostile"];
 
 /// Layers that speak to a machine only through their seams: see their `clippy.toml`.
-const WITHOUT_SYSTEM_CALLS: &[&str] = &["host", "spec", "compose", "cluster"];
+const WITHOUT_SYSTEM_CALLS: &[&str] = &["host", "spec", "compose", "swarm", "cluster"];
 
 fn source() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src")

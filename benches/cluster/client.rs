@@ -15,7 +15,6 @@ use orc_kube::pki::live::Live;
 use orc_kube::pki::tls;
 use orc_kube::pki::trust::{Trust, open_gate};
 use orc_kube::remote::{Member, RemoteObjects};
-use orc_kube::server::listen;
 use orc_kube::{
     FieldSelector, ListOptions, Object, Objects, Patch, Scope, Target, WatchEvent, WatchOptions,
     WriteOptions,
@@ -74,7 +73,7 @@ fn open(file: &str) -> RemoteObjects {
         shown,
         trust,
         open_gate(),
-        listen::PROTOCOLS,
+        tls::API_PROTOCOLS,
         Arc::new(SystemClock),
     );
     RemoteObjects::new(vec![member], tls.expect("good settings"))

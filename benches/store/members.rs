@@ -4,16 +4,16 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 
+use orc_apiserver::port::{self, AlpnHandler};
+use orc_apiserver::raft_transport::{Link, MemberAddress, PROTOCOL, Serve};
 use orc_base::Clock as _;
 use orc_base::clock::SystemClock;
-use orc_kube::link::{Link, MemberAddress, PROTOCOL, Serve};
 use orc_kube::pki::authority::NODE_LIFE;
 use orc_kube::pki::identity::{NodeIdentity, Role, Subject};
 use orc_kube::pki::live::Live;
 use orc_kube::pki::rotation::Roots;
 use orc_kube::pki::tls::{self, ClientCertificates};
 use orc_kube::pki::trust::{Trust, open_gate};
-use orc_kube::port::{self, AlpnHandler};
 use orc_store::{ClusterId, Options, Peer, RaftStore};
 use tokio::net::TcpListener;
 use tokio::sync::watch;

@@ -13,7 +13,6 @@ use orc_kube::pki::live::Live;
 use orc_kube::pki::tls;
 use orc_kube::pki::trust::{Trust, open_gate};
 use orc_kube::remote::{Member, RemoteObjects};
-use orc_kube::server::listen;
 use orc_kube::{Objects, Target};
 use orc_ui::out;
 use serde_json::Value;
@@ -144,7 +143,7 @@ pub async fn objects(access: &Access) -> Result<RemoteObjects> {
         Identity::Token(_) => None,
     };
     let clock = Arc::new(SystemClock);
-    let tls = tls::client(shown, trust, open_gate(), listen::PROTOCOLS, clock)?;
+    let tls = tls::client(shown, trust, open_gate(), tls::API_PROTOCOLS, clock)?;
     let objects = RemoteObjects::new(members, tls);
     match &access.identity {
         Identity::Certificate(..) => Ok(objects),

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use orc_apiserver::{LocalObjects, Settings};
 use orc_base::clock::SystemClock;
 use orc_base::{Error, Time};
 use orc_compose::yaml::documents;
 use orc_kube::kinds::{CONFIG_MAP, DEPLOYMENT, NAMESPACE, SECRET};
-use orc_kube::{
-    ListOptions, LocalObjects, Object, Objects, Patch, Scope, Settings, Target, WriteOptions,
-};
+use orc_kube::{ListOptions, Object, Objects, Patch, Scope, Target, WriteOptions};
 use orc_store::{Limits, MemoryStore};
 use serde_json::json;
 

@@ -9,67 +9,29 @@ use std::fmt;
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
+use orc_swarm::depends_on::Condition;
 
 use crate::cache::Cache;
 use crate::control::pods::{is_ready, phase};
-use crate::marks::{AFTER, SERVICE};
 use crate::object::Facts;
-
-/// Compose's label of containers: `db:service_healthy:false`, joined by commas.
-const DEPENDS_ON: &str = "com.docker.compose.depends_on";
-
-/// How far a service has to be.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Point {
-    Started,
-    Healthy,
-    Completed,
-}
-
-impl Point {
-    const ALL: [(Self, &str); 3] = [
-        (Self::Started, "service_started"),
-        (Self::Healthy, "service_healthy"),
-        (Self::Completed, "service_completed_successfully"),
-    ];
-
-    fn parse(word: &str) -> Option<Self> {
-        let found = Self::ALL.into_iter().find(|(_, known)| *known == word);
-        found.map(|(point, _)| point)
-    }
-}
+use orc_swarm::keys::{AFTER, SERVICE};
 
 /// A service that a pod waits for.
 struct Awaited<'a> {
     service: &'a str,
-    point: Point,
+    point: Condition,
 }
 
 /// `shop_db to be healthy`.
 impl fmt::Display for Awaited<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (service, what) = match self.point {
-            Point::Started => (self.service, "to start"),
-            Point::Healthy => (self.service, "to be healthy"),
-            Point::Completed => (self.service, "to complete successfully"),
+            Condition::Started => (self.service, "to start"),
+            Condition::Healthy => (self.service, "to be healthy"),
+            Condition::Completed => (self.service, "to complete successfully"),
         };
         write!(f, "{service} {what}")
     }
-}
-
-/// The annotation for containers with these labels, in a stack of that name; nothing when they wait for nobody.
-pub(crate) fn annotation(
-    labels: &std::collections::BTreeMap<String, String>,
-    stack: &str,
-) -> Option<String> {
-    let all = labels.get(DEPENDS_ON)?.split(',').filter_map(|text| {
-        let (name, rest) = text.split_once(':')?;
-        let condition = rest.split(':').next()?;
-        Point::parse(condition)?;
-        Some(format!("{stack}_{name}:{condition}"))
-    });
-    let all: Vec<String> = all.collect();
-    (!all.is_empty()).then(|| all.join(","))
 }
 
 /// What a pod still waits for, in words; nothing when it may be placed.
@@ -77,7 +39,7 @@ pub(crate) fn missing(cache: &Cache, pod: &Pod) -> Option<String> {
     let text = pod.annotations().get(AFTER)?;
     let awaited = text.split(',').filter_map(|text| {
         let (service, point) = text.split_once(':')?;
-        let point = Point::parse(point)?;
+        let point = Condition::parse(point)?;
         Some(Awaited { service, point })
     });
     let open: Vec<String> = awaited
@@ -100,9 +62,9 @@ fn is_there(cache: &Cache, namespace: &str, awaited: &Awaited<'_>) -> bool {
         .filter(|pod| is_own(pod.labels()) && !pod.is_leaving());
     let mut jobs = cache.jobs.inside(namespace);
     match awaited.point {
-        Point::Started => pods.any(|pod| matches!(phase(pod), "Running" | "Succeeded")),
-        Point::Healthy => pods.any(|pod| is_ready(pod)),
-        Point::Completed => {
+        Condition::Started => pods.any(|pod| matches!(phase(pod), "Running" | "Succeeded")),
+        Condition::Healthy => pods.any(|pod| is_ready(pod)),
+        Condition::Completed => {
             jobs.any(|job| is_own(job.labels()) && is_complete(job))
                 || pods.any(|pod| phase(pod) == "Succeeded")
         }
@@ -121,6 +83,8 @@ fn is_complete(job: &Job) -> bool {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+
+    use orc_swarm::depends_on::annotation;
 
     use super::*;
     use crate::informer;
@@ -149,7 +113,7 @@ mod tests {
     #[test]
     fn waits_until_others_are_far_enough() {
         let labels = [(
-            DEPENDS_ON.to_owned(),
+            "com.docker.compose.depends_on".to_owned(),
             "db:service_healthy:true,migrate:service_completed_successfully:false,cache:service_started:false".to_owned(),
         )];
         let after = annotation(&labels.into(), "shop").unwrap();

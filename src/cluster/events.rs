@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, VecDeque};
 use orc_base::Time;
 use orc_kube::kinds::CORE_EVENT;
 use orc_kube::{Object, Objects, Patch, Scope, Target, Write, WriteOptions};
+use orc_swarm::id::hash;
 use serde_json::{Value, json};
 
 use crate::object::{to_kube, to_micros};
 use crate::operation::EventSpec;
-use crate::sched::hash;
 
 /// Events that wait, and events told at once, at most.
 const WAITING: usize = 1000;

@@ -21,7 +21,7 @@ pub fn examine(kind: &'static ObjectKind, object: &Object, now: Time) -> Result<
 }
 
 /// Fills in what the writer of a new object left out, and what only the server says.
-pub(crate) fn complete(kind: &ObjectKind, object: &mut Object, now: Time) {
+pub fn complete(kind: &ObjectKind, object: &mut Object, now: Time) {
     (kind.default)(object);
     (kind.prepare_create)(object);
     meta::fill_new(kind, object, now);
@@ -30,7 +30,7 @@ pub(crate) fn complete(kind: &ObjectKind, object: &mut Object, now: Time) {
 }
 
 /// Refuses an object, or its change from `old`, for the fields that are wrong.
-pub(crate) fn validated(kind: &ObjectKind, object: &Object, old: Option<&Object>) -> Result<()> {
+pub fn validated(kind: &ObjectKind, object: &Object, old: Option<&Object>) -> Result<()> {
     let mut causes = Causes::default();
     meta::validate(kind, object, &mut causes);
     (kind.validate)(object, &mut causes);

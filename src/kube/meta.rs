@@ -21,9 +21,9 @@ const SUFFIX: usize = 5;
 const MAX_MADE: usize = 63;
 
 /// Waits for all that belongs to the object and blocks its deletion.
-pub(crate) const FOREGROUND: &str = "foregroundDeletion";
+pub const FOREGROUND: &str = "foregroundDeletion";
 /// Waits until what belongs to the object is let go.
-pub(crate) const ORPHAN: &str = "orphan";
+pub const ORPHAN: &str = "orphan";
 
 /// Fills what the server alone says about a new object.
 pub(crate) fn fill_new(kind: &ObjectKind, object: &mut Object, now: Time) {
@@ -77,7 +77,7 @@ fn uid() -> String {
 }
 
 /// Keeps what an update can never change.
-pub(crate) fn keep_old(object: &mut Object, old: &Object) {
+pub fn keep_old(object: &mut Object, old: &Object) {
     for kept in [
         "uid",
         "creationTimestamp",

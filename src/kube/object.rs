@@ -84,7 +84,7 @@ impl Object {
     }
 
     /// What stands in the store, and the version it has there. `Invalid` when it is no object.
-    pub(crate) fn stored(text: &Bytes, revision: Revision) -> Result<Self> {
+    pub fn stored(text: &Bytes, revision: Revision) -> Result<Self> {
         Ok(Self(Arc::new(Json {
             fields: OnceLock::new(),
             stored: Some(Stored::new(text, revision)?),

@@ -172,7 +172,7 @@ impl LabelSelector {
 
     /// Whether this JSON could be of an object it wants: nobody has to read what lacks its words. Keys and values of
     /// labels have no letter that JSON writes otherwise.
-    pub(crate) fn could_match(&self, json: &[u8]) -> bool {
+    pub fn could_match(&self, json: &[u8]) -> bool {
         self.0.iter().all(|(key, condition)| match condition {
             Condition::In(values) => has(json, key) && values.iter().any(|value| has(json, value)),
             Condition::Exists | Condition::Greater(_) | Condition::Less(_) => has(json, key),
@@ -409,7 +409,7 @@ impl FieldSelector {
     }
 
     /// Whether this JSON could be of an object it wants, as far as a pod's node tells, by which every node asks.
-    pub(crate) fn could_match(&self, json: &[u8]) -> bool {
+    pub fn could_match(&self, json: &[u8]) -> bool {
         let mut nodes = self.0.iter().filter(|term| term.field == "spec.nodeName");
         nodes.all(|term| term.negated || has(json, &term.value))
     }

@@ -5,9 +5,9 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use orc_apiserver::join::{self, ListenAddress};
 use orc_base::{Context, Error, Result};
 use orc_host::swarm::InitSpec;
-use orc_kube::joining::{self, ListenAddress};
 
 use crate::addresses::{self, Wanted, is_local};
 use crate::listeners::explain;
@@ -66,7 +66,7 @@ pub(crate) async fn register(
         address: Some(address.ip()),
         port: address.port(),
     };
-    let renewed = joining::renew(&door, place)
+    let renewed = join::renew(&door, place)
         .await
         .context(|| "register the new address")?;
     let (welcome, key) =

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use orc_apiserver::membership::Networks;
 use orc_base::{Error, Result};
 use orc_host::swarm::PORT;
-use orc_kube::membership::Networks;
 use orc_net::kernel::interfaces::{self, Own};
 
 /// What was asked for.

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use orc_apiserver::bootstrap;
+use orc_apiserver::event_ttl::forget_events;
+use orc_apiserver::membership::reconcile;
 use orc_base::{Clock, Result};
 use orc_cluster::control::node::Nodes;
 use orc_cluster::driver::{Driver, Settings};
-use orc_kube::expiry::forget_events;
-use orc_kube::membership::keep_up;
-use orc_kube::system;
 
 use crate::manager::{Manager, settings};
 use crate::outreach::Outreach;
@@ -60,7 +60,7 @@ async fn govern(outreach: &Outreach) -> Result<()> {
     let (node, clock) = (&identity.record().node, identity.clock());
     let cluster = manager.members.cluster().await?;
     begin(manager).await?;
-    system::lead(&*manager.objects, node, clock.now()).await?;
+    bootstrap::lead(&*manager.objects, node, clock.now()).await?;
     let mut wanted = Settings::default();
     let heartbeat = cluster.heartbeat;
     wanted.nodes = Nodes::hearing(heartbeat);
@@ -79,7 +79,7 @@ async fn govern(outreach: &Outreach) -> Result<()> {
 async fn begin(manager: &Manager) -> Result<()> {
     let networks = manager.members.cluster().await?.networks;
     let port = orc_host::swarm::PORT;
-    system::begin(&*manager.objects, &settings(&networks), port).await?;
+    bootstrap::begin(&*manager.objects, &settings(&networks), port).await?;
     Ok(())
 }
 
@@ -101,7 +101,7 @@ async fn keep(manager: &Manager, identity: &Identity, heartbeat: Duration) -> Re
         let record = identity.record();
         let is_local_only = record.welcome.address.ip().is_loopback() || record.has_lost_address();
         let local_port = is_local_only.then_some(record.listen.port());
-        if let Err(error) = keep_up(
+        if let Err(error) = reconcile(
             &*manager.objects,
             &manager.store,
             &manager.members,

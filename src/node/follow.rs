@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use orc_apiserver::join::{self, Manager};
+use orc_apiserver::membership::{Certified, Members};
 use orc_base::{Error, Kind, Result};
-use orc_kube::joining::{self, Manager};
 use orc_kube::kinds::NODE;
-use orc_kube::membership::{Certified, Members, marks};
+use orc_kube::node_keys;
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::peer::Peer;
 use orc_kube::pki::renewal;
@@ -180,7 +181,7 @@ impl Follower {
     async fn learn(&self, nodes: &BTreeMap<String, Object>) -> Result<bool> {
         let managers = nodes.values().filter(|node| is_manager(node));
         let managers = managers.filter_map(|node| {
-            let address = node.annotations().get(marks::ADDRESS).copied()?;
+            let address = node.annotations().get(node_keys::ADDRESS).copied()?;
             Some(Manager {
                 node: node.name().to_owned(),
                 address: address.parse().ok()?,
@@ -200,20 +201,20 @@ impl Follower {
         }
         let is = Certified::of(&record.welcome.answer)?.to_string();
         let annotations = own.annotations();
-        let every = annotations.get(marks::HEARTBEAT);
+        let every = annotations.get(node_keys::HEARTBEAT);
         if let Some(every) = every.and_then(|every| every.parse().ok()) {
             let every = Duration::from_millis(every);
             self.heartbeat.send_replace(every);
             self.api.set_silence(silence(every));
         }
         if annotations
-            .get(marks::ROOTS)
+            .get(node_keys::ROOTS)
             .is_some_and(|wanted| *wanted != is)
         {
             return Ok(true);
         }
-        if annotations.get(marks::CERTIFIED) != Some(&is.as_str()) {
-            let patch = json!({ "metadata": { "annotations": { marks::CERTIFIED: is } } });
+        if annotations.get(node_keys::CERTIFIED) != Some(&is.as_str()) {
+            let patch = json!({ "metadata": { "annotations": { node_keys::CERTIFIED: is } } });
             let target = Target::new(&NODE, "", &record.node);
             let options = WriteOptions::by("orc-node");
             self.objects
@@ -247,7 +248,7 @@ impl Follower {
         for manager in door.managers.iter().filter(|other| other.node != node) {
             let other = door.to(manager);
             // Who does not answer is asked again.
-            if joining::beginnings(&other)
+            if join::beginnings(&other)
                 .await
                 .is_ok_and(|theirs| theirs > own)
             {
@@ -258,9 +259,9 @@ impl Follower {
     }
 
     /// Gets the next certificate.
-    async fn renew(&self, door: &joining::ManagerClient) -> Result<Option<Turn>> {
+    async fn renew(&self, door: &join::ManagerClient) -> Result<Option<Turn>> {
         let record = self.identity.record();
-        let renewed = joining::renew(door, record.place()).await?;
+        let renewed = join::renew(door, record.place()).await?;
         let Some((welcome, key)) = renewed else {
             return Ok(Some(Turn::Removed));
         };
@@ -273,7 +274,7 @@ impl Follower {
 
 /// A node as its Node tells it.
 fn fellow(node: &Object) -> (String, Fellow) {
-    let numbers = node.annotations().get(marks::CERTIFICATES).copied();
+    let numbers = node.annotations().get(node_keys::CERTIFICATES).copied();
     let numbers = numbers.unwrap_or_default().split(',');
     let fellow = Fellow {
         role: match is_manager(node) {
@@ -286,5 +287,5 @@ fn fellow(node: &Object) -> (String, Fellow) {
 }
 
 fn is_manager(node: &Object) -> bool {
-    node.labels().contains_key(marks::MANAGER)
+    node.labels().contains_key(node_keys::MANAGER)
 }

@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
+use orc_apiserver::LocalObjects;
+use orc_apiserver::membership::{ClusterRecord, NodeRecord};
+use orc_apiserver::node_rpc::NodeClient;
 use orc_base::clock::SystemClock;
 use orc_cluster::swarm::Swarm;
 use orc_host::swarm::{Services, SourceKind};
-use orc_kube::LocalObjects;
-use orc_kube::calls::Calls;
-use orc_kube::membership::{ClusterRecord, NodeRecord};
 use orc_kube::pki::rotation::Roots;
 use orc_kube::pki::token::TokenRecord;
 use orc_store::{Loopback, Options, RaftStore, Range, Read, Store};
@@ -55,7 +55,7 @@ async fn open(options: Options, identity: &Arc<Identity>) -> (RaftStore, Swarm) 
         settings,
     ));
     let nodes = Arc::new(Nodes(objects.clone(), identity.clone()));
-    let calls = Calls::new(record.cluster(), identity.client().unwrap(), nodes);
+    let calls = NodeClient::new(record.cluster(), identity.client().unwrap(), nodes);
     let swarm = Swarm::new(objects, Arc::new(calls), clock);
     let secrets = swarm.list_sources(SourceKind::Secret).await.unwrap();
     assert_eq!(secrets[0].spec.name, "password");

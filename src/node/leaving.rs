@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orc_apiserver::join;
 use orc_base::{Clock, Result};
 use orc_engine::Engine;
 use orc_host::Host;
 use orc_host::container::{ContainerFilter, RemoveOptions};
-use orc_kube::joining;
 
 use crate::record::Identity;
 
@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) async fn tell(directory: &Path, clock: Arc<dyn Clock>) {
     let tell = async {
         match Identity::load(directory, clock)? {
-            Some(identity) => joining::leave(&identity.door()?).await,
+            Some(identity) => join::leave(&identity.door()?).await,
             None => Ok(()),
         }
     };

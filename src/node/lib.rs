@@ -42,12 +42,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
+use orc_apiserver::join::{self, JoinResponse, ListenAddress, new_member};
+use orc_apiserver::membership::{Founding, Networks};
+use orc_apiserver::server::kubeconfig;
 use orc_base::clock::SystemClock;
 use orc_base::dirs::Dirs;
 use orc_base::subnet::split_cidr;
 use orc_base::task::Tasks;
 use orc_base::{Clock, Context as _, Error, Kind, Result, fs};
-use orc_cluster::id;
 use orc_cluster::swarm::{self, Swarm};
 use orc_cluster::volume::{NodeDaemon, Volumes};
 use orc_docker::Client;
@@ -60,14 +62,12 @@ use orc_host::swarm::{
     Cluster, InitSpec, Invitation, JoinSpec, LocalNode, LocalState, Membership, Node, NodeSpec,
     PORT, Rotate, Services, Survivors,
 };
-use orc_kube::joining::{self, ListenAddress, Welcome, new_member};
-use orc_kube::membership::{Founding, Networks};
 use orc_kube::pki::authority::NODE_LIFE;
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::token::JoinToken;
-use orc_kube::server::kubeconfig;
 use orc_net::doctor::probe::check_node;
 use orc_store::Timing;
+use orc_swarm::id;
 use tokio::sync::{Mutex, mpsc};
 
 use crate::addresses::Wanted;
@@ -379,13 +379,13 @@ impl Membership for Member {
             listen,
             key: founding.key.clone(),
             owns_address: false,
-            welcome: Welcome {
+            welcome: JoinResponse {
                 answer: founding.answer.clone(),
                 address,
                 member: Some(number),
                 store: cluster.clone(),
                 networks,
-                managers: vec![joining::Manager {
+                managers: vec![join::Manager {
                     node: name.clone(),
                     address,
                 }],
@@ -745,7 +745,7 @@ impl Member {
         spec: &JoinSpec,
         name: &str,
         place: ListenAddress,
-    ) -> Result<(Welcome, String)> {
+    ) -> Result<(JoinResponse, String)> {
         let mut failures = Vec::new();
         for remote in &spec.remote {
             let address = orc_host::swarm::address(remote).ok_or_else(|| {
@@ -759,7 +759,7 @@ impl Member {
                 address.port()
             };
             let manager = (address.ip(), port).into();
-            match joining::join(token, manager, name, place, self.clock.clone()).await {
+            match join::join(token, manager, name, place, self.clock.clone()).await {
                 Err(error) if matches!(error.kind(), Kind::Unavailable | Kind::Timeout) => {
                     failures.push(error);
                 }

@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use orc_apiserver::membership::Members;
+use orc_apiserver::port::{self, AlpnHandler, Stop};
 use orc_base::{Error, Result};
-use orc_kube::membership::Members;
-use orc_kube::port::{self, AlpnHandler, Stop};
 use tokio::net::{TcpListener, TcpSocket};
 
 use crate::addresses::is_local;

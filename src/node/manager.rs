@@ -4,20 +4,20 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use orc_apiserver::auth::authenticator::Authenticator;
+use orc_apiserver::auth::jwt::Keys;
+use orc_apiserver::join::{self, JoinServer};
+use orc_apiserver::membership::{Known, Members, Networks};
+use orc_apiserver::node_rpc::NodeClient;
+use orc_apiserver::port::AlpnHandler;
+use orc_apiserver::raft_transport::{self, Link, MemberAddress};
+use orc_apiserver::server::service::Service;
+use orc_apiserver::server::state::Parts;
+use orc_apiserver::server::{audit, listen};
+use orc_apiserver::{LocalObjects, Settings};
 use orc_base::{Context, Error, Kind, Result};
-use orc_kube::auth::authenticator::Authenticator;
-use orc_kube::auth::jwt::Keys;
-use orc_kube::calls::Calls;
-use orc_kube::joining::{self, JoinServer};
-use orc_kube::link::{self, Link, MemberAddress};
-use orc_kube::membership::{Known, Members, Networks};
 use orc_kube::pki::tls::ClientCertificates::{Accepted, Required};
 use orc_kube::pki::trust::open_gate;
-use orc_kube::port::AlpnHandler;
-use orc_kube::server::service::Service;
-use orc_kube::server::state::Parts;
-use orc_kube::server::{audit, listen};
-use orc_kube::{LocalObjects, Settings};
 use orc_store::{ClusterId, Options, RaftStore, Store, Timing};
 use rustix::fs::FallocateFlags;
 
@@ -82,7 +82,7 @@ impl Manager {
     pub(crate) fn doors(
         &self,
         identity: &Identity,
-        calls: &Calls,
+        calls: &NodeClient,
         keys: Keys,
     ) -> Result<Vec<AlpnHandler>> {
         let clock = identity.clock();
@@ -120,16 +120,16 @@ impl Manager {
         };
         let gate = self.known.gate();
         let api = Arc::new(listen::Api(service));
-        let part = Arc::new(link::Serve(Arc::new(self.store.clone())));
+        let part = Arc::new(raft_transport::Serve(Arc::new(self.store.clone())));
         Ok(vec![
-            door(listen::PROTOCOLS, gate.clone(), Accepted, api)?,
-            door(&[link::PROTOCOL], gate, Required, part)?,
             door(
-                &[joining::PROTOCOL],
-                open_gate(),
+                orc_kube::pki::tls::API_PROTOCOLS,
+                gate.clone(),
                 Accepted,
-                Arc::new(porter),
+                api,
             )?,
+            door(&[raft_transport::PROTOCOL], gate, Required, part)?,
+            door(&[join::PROTOCOL], open_gate(), Accepted, Arc::new(porter))?,
         ])
     }
 }

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
+use orc_apiserver::server::state::Metrics;
 use orc_base::metrics::{Collector, Gauge, encode};
-use orc_kube::server::state::Metrics;
 use orc_store::RaftStore;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
@@ -13,7 +13,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 /// Everything, layer by layer.
 static ALL: [&[&dyn Collector]; 4] = [
-    orc_kube::metrics::METRICS,
+    orc_apiserver::metrics::METRICS,
     orc_cluster::metrics::METRICS,
     orc_store::metrics::METRICS,
     &[&BUILD, &Process],

@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
+use orc_apiserver::node_rpc::{Find, Images, NodeClient};
 use orc_base::{Context as _, Error, Result};
 use orc_cluster::agent::Peers;
 use orc_docker::client::Dial;
 use orc_host::Host;
 use orc_host::sandbox::Connection;
 use orc_host::stream::{Bytes, Stream};
-use orc_kube::calls::{Calls, Find, Images};
 use orc_kube::kinds::NODE;
-use orc_kube::membership::marks;
+use orc_kube::node_keys;
 use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::remote::{Member, RemoteObjects};
-use orc_kube::server::streams::node::Log;
+use orc_kube::streams::Log;
 use orc_kube::{Object, Objects, Target};
 
 use crate::record::Identity;
@@ -33,7 +33,7 @@ impl Find for Nodes {
             return Ok(self.1.local());
         }
         let found = self.0.get(&Target::new(&NODE, "", node), "0").await?;
-        let address = found.annotations().get(marks::ADDRESS).copied();
+        let address = found.annotations().get(node_keys::ADDRESS).copied();
         let address = address.and_then(|address| address.parse().ok());
         address.ok_or_else(|| Error::unavailable("the node's address is unknown"))
     }
@@ -53,7 +53,7 @@ impl Images for OwnImages {
 
 /// The daemon of another node, as a manager reaches it.
 pub(crate) struct OtherDaemon {
-    pub(crate) calls: Calls,
+    pub(crate) calls: NodeClient,
     pub(crate) node: String,
 }
 
@@ -72,7 +72,7 @@ impl fmt::Display for OtherDaemon {
 
 /// What the agent needs of others.
 pub(crate) struct Others {
-    pub(crate) calls: Calls,
+    pub(crate) calls: NodeClient,
     pub(crate) api: Arc<RemoteObjects>,
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn members(identity: &Identity) -> Result<Vec<Member>> {
     let record = identity.record();
     let mut managers = identity.managers();
     managers.sort_by_cached_key(|manager| {
-        let place = orc_cluster::id::of(&format!("{} {}", record.node, manager.node));
+        let place = orc_swarm::id::of(&format!("{} {}", record.node, manager.node));
         (manager.node != record.node, place)
     });
     let members = managers.into_iter().map(|manager| {

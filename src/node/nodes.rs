@@ -1,16 +1,16 @@
 //! Nodes as Swarm's users know them, over the cluster's Nodes.
 
+use orc_apiserver::join::new_member;
 use orc_base::{Error, Kind, Result};
-use orc_cluster::marks::DRAINED;
 use orc_host::swarm::{self, Availability, ManagerStatus, Node, NodeSpec, NodeState};
-use orc_kube::joining::new_member;
 use orc_kube::kinds::NODE;
-use orc_kube::membership::marks;
+use orc_kube::node_keys;
 use orc_kube::pki::identity::Role;
 use orc_kube::{
     DeleteOptions, ListOptions, Object, Objects, Patch, Quantity, Scope, Target, WriteOptions,
 };
 use orc_store::Status;
+use orc_swarm::keys::DRAINED;
 use serde_json::{Map, Value, json};
 
 use crate::manager::Manager;
@@ -20,7 +20,7 @@ const SYSTEM: [&str; 2] = ["kubernetes.io", "orc.dev"];
 
 /// A node's id, which follows from its name: managers, workers and tasks agree on it without asking.
 pub(crate) fn id(name: &str) -> String {
-    orc_cluster::id::of(name)
+    orc_swarm::id::of(name)
 }
 
 /// How many there are, if that can be told.
@@ -60,7 +60,7 @@ fn lift(object: &Object, seat: Option<u64>, status: &Status) -> Node {
         Some(_) => NodeState::Down,
         None => NodeState::Unknown,
     };
-    let address = object.annotations().get(marks::ADDRESS).copied();
+    let address = object.annotations().get(node_keys::ADDRESS).copied();
     let address: Option<std::net::SocketAddr> = address.and_then(|text| text.parse().ok());
     let info = |field| object.text(&["status", "nodeInfo", field]).to_owned();
     let amount = |of| {
@@ -79,7 +79,7 @@ fn lift(object: &Object, seat: Option<u64>, status: &Status) -> Node {
             labels: own
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .collect(),
-            is_manager: object.labels().contains_key(marks::MANAGER),
+            is_manager: object.labels().contains_key(node_keys::MANAGER),
             availability: availability(object),
         },
         state,

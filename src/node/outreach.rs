@@ -5,17 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use orc_apiserver::node_rpc::NodeClient;
+use orc_apiserver::{announce, join};
 use orc_base::{Error, Result};
 use orc_cluster::volume::inventory::{self, Inventory};
 use orc_docker::Client;
 use orc_host::Volumes as _;
-use orc_kube::calls::Calls;
 use orc_kube::kinds::NODE;
-use orc_kube::membership::marks;
+use orc_kube::node_keys;
 use orc_kube::pki::identity::{NodeIdentity, Role};
-use orc_kube::{
-    ListOptions, Object, Objects, Patch, Scope, Target, WriteOptions, announce, joining,
-};
+use orc_kube::{ListOptions, Object, Objects, Patch, Scope, Target, WriteOptions};
 use serde_json::json;
 
 use crate::manager::Manager;
@@ -28,7 +27,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 pub(crate) struct Outreach {
     pub(crate) manager: Manager,
     pub(crate) identity: Arc<Identity>,
-    pub(crate) calls: Calls,
+    pub(crate) calls: NodeClient,
 }
 
 impl Outreach {
@@ -68,14 +67,14 @@ impl Outreach {
 
     async fn announce(&self, node: &Object) -> Result<()> {
         let address = node
-            .annotation(marks::ADDRESS)
+            .annotation(node_keys::ADDRESS)
             .and_then(|text| text.parse().ok());
-        let Some(address) = address.filter(|_| node.label(marks::MANAGER).is_none()) else {
+        let Some(address) = address.filter(|_| node.label(node_keys::MANAGER).is_none()) else {
             return Ok(());
         };
         let members = self.manager.members.nodes().await?.into_iter();
         let managers = members.filter(|(_, record)| record.role == Role::Manager);
-        let managers = Vec::from_iter(managers.map(|(node, record)| joining::Manager {
+        let managers = Vec::from_iter(managers.map(|(node, record)| join::Manager {
             node,
             address: record.address,
         }));

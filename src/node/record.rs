@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use orc_apiserver::join::{self, JoinResponse, ListenAddress, Manager};
 use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Clock, Error, Result};
-use orc_kube::joining::{self, ListenAddress, Manager, Welcome};
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::live::Live;
 use orc_kube::pki::tls::{self, ClientCertificates};
@@ -35,7 +35,7 @@ pub(crate) struct Record {
     /// Where it listens.
     pub(crate) listen: SocketAddr,
     /// What the cluster said last.
-    pub(crate) welcome: Welcome,
+    pub(crate) welcome: JoinResponse,
     /// The private key of its certificate, PEM.
     pub(crate) key: String,
     /// The advertised address was seen on an interface, so it is not that of a NAT gateway.
@@ -149,7 +149,7 @@ impl Identity {
     }
 
     /// Takes over what the cluster says now; connections that begin from now on show it.
-    pub(crate) fn take(&self, welcome: Welcome, key: String) -> Result<()> {
+    pub(crate) fn take(&self, welcome: JoinResponse, key: String) -> Result<()> {
         // The trust first: whoever shows the new certificate is believed already.
         self.trust.replace([welcome.answer.roots.as_str()])?;
         self.live.replace(&welcome.answer.chain, &key)?;
@@ -240,11 +240,11 @@ impl Identity {
     }
 
     /// The way to the managers; this machine itself is asked last.
-    pub(crate) fn door(&self) -> Result<joining::ManagerClient> {
+    pub(crate) fn door(&self) -> Result<join::ManagerClient> {
         let record = self.record();
         let mut managers = self.managers();
         managers.sort_by_key(|manager| manager.node == record.node);
-        Ok(joining::ManagerClient {
+        Ok(join::ManagerClient {
             cluster: record.cluster().to_owned(),
             tls: self.client()?,
             managers,

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
+use orc_apiserver::LocalObjects;
+use orc_apiserver::join::{self, JoinResponse, Manager as ListenAddress, new_member};
+use orc_apiserver::membership::Members;
 use orc_base::{Clock, Context as _, Error, Result, fs};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::Survivors;
-use orc_kube::LocalObjects;
-use orc_kube::joining::{self, Manager as ListenAddress, Welcome, new_member};
-use orc_kube::membership::Members;
 use orc_store::{ClusterId, Extent, Lost, Options, Peer, RaftStore, Survivor, Transport};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
@@ -76,7 +76,7 @@ pub(crate) async fn look(manager: &Manager, identity: &Identity) -> Result<Survi
 
 async fn ask(identity: &Identity, manager: &ListenAddress) -> Option<Extent> {
     let door = identity.door().ok()?.to(manager);
-    let asked = tokio::time::timeout(PATIENCE, joining::extent(&door)).await;
+    let asked = tokio::time::timeout(PATIENCE, join::extent(&door)).await;
     asked.ok()?.ok()
 }
 
@@ -160,7 +160,7 @@ async fn settle(
     (node, address): (&str, SocketAddr),
     clock: Arc<dyn Clock>,
     is_backup: bool,
-) -> Result<(Welcome, String)> {
+) -> Result<(JoinResponse, String)> {
     let (number, id) = (options.node, options.cluster);
     let store = RaftStore::open(options, Arc::new(Nobody)).await?;
     let members = Members::new(Arc::new(store.clone()), clock.clone());
@@ -175,7 +175,7 @@ async fn settle(
             node: node.to_owned(),
             address,
         };
-        let welcome = Welcome {
+        let welcome = JoinResponse {
             answer,
             address,
             member: Some(number),

@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use orc_apiserver::auth::jwt::Keys;
+use orc_apiserver::membership::{Founding, HEARTBEAT, ensure_node};
+use orc_apiserver::node_rpc::{self, NodeClient};
+use orc_apiserver::port::{self, AlpnHandler};
+use orc_apiserver::{announce, join};
 use orc_base::task::Tasks;
 use orc_base::{Context as _, Result};
 use orc_cluster::agent::{self, Agent};
 use orc_cluster::network::NodeAddressing;
 use orc_engine::Engine;
 use orc_kube::Objects;
-use orc_kube::auth::jwt::Keys;
-use orc_kube::calls::{self, Calls};
-use orc_kube::membership::{Founding, HEARTBEAT, furnish};
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::tls::ClientCertificates;
 use orc_kube::pki::trust::open_gate;
-use orc_kube::port::{self, AlpnHandler};
 use orc_kube::remote::RemoteObjects;
-use orc_kube::{announce, joining};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -42,7 +42,7 @@ pub(crate) struct Running {
     /// A manager's part.
     pub(crate) manager: Option<Manager>,
     /// The way to other nodes.
-    pub(crate) calls: Calls,
+    pub(crate) calls: NodeClient,
     stop: watch::Sender<bool>,
     port: JoinHandle<()>,
     tasks: Tasks,
@@ -96,7 +96,7 @@ impl Running {
             None => api.clone(),
         };
         let find = Arc::new(Nodes(objects.clone(), identity.clone()));
-        let calls = Calls::new(record.cluster(), identity.client()?, find);
+        let calls = NodeClient::new(record.cluster(), identity.client()?, find);
         let settings = agent::Settings::default();
         let place = NodeAddressing {
             node: record.node.clone(),
@@ -159,7 +159,7 @@ impl Running {
         });
         if let Some(manager) = &manager {
             if !matches!(beginning, Beginning::Founding(_)) && !has_seat(manager, &identity) {
-                joining::take_seat(&identity.door()?)
+                join::take_seat(&identity.door()?)
                     .await
                     .context(|| "join the raft group")?;
             }
@@ -178,7 +178,7 @@ impl Running {
         }
         if let (Some(manager), Beginning::Founding(_)) = (&manager, &beginning) {
             for (name, record) in manager.members.nodes().await? {
-                furnish(&*objects, &manager.members, &name, &record).await?;
+                ensure_node(&*objects, &manager.members, &name, &record).await?;
             }
         }
         let wires = wiring::wire(engine.clone(), objects.clone(), place);
@@ -250,12 +250,12 @@ fn own_door(
     engine: &Arc<Engine>,
     socket: &Path,
 ) -> Result<AlpnHandler> {
-    let protocols = &[calls::PROTOCOL];
+    let protocols = &[node_rpc::PROTOCOL];
     let gate = manager.map_or_else(|| identity.gate(), |manager| manager.known.gate());
     Ok(AlpnHandler {
         protocols,
         tls: identity.server(gate, ClientCertificates::Required, protocols)?,
-        answer: Arc::new(calls::Serve {
+        answer: Arc::new(node_rpc::Serve {
             streams: agent,
             images: Arc::new(OwnImages(engine.clone())),
             figures: metrics::of(manager.map(|manager| manager.store.clone())),

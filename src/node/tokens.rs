@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use orc_apiserver::membership::Members;
 use orc_base::{Result, Time};
-use orc_kube::membership::Members;
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::token::JoinToken;
 use tokio::sync::Mutex;

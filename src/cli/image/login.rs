@@ -5,7 +5,7 @@ use std::io::{BufRead, Read, Write};
 use clap::Args;
 use orc_base::{Context, Error, Result};
 use orc_client::exit::{OK, Outcome};
-use orc_client::{login, settings};
+use orc_client::login;
 use orc_host::image::Credentials;
 use orc_image::credentials::config_file;
 use orc_ui::{out, terminal};

@@ -8,9 +8,9 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::Id;
 
-use crate::id;
-use crate::marks::{SERVICE, SLOT};
 use crate::object::Facts;
+use orc_swarm::id;
+use orc_swarm::keys::{SERVICE, SLOT};
 
 /// The uid of the pod.
 pub(crate) const UID: &str = "io.kubernetes.pod.uid";

@@ -12,8 +12,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::control::phase;
-use crate::extras::Extras;
 use crate::object::{Facts, from_kube};
+use orc_swarm::extras::Extras;
 
 /// What part a container has in its pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

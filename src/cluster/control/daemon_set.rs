@@ -21,11 +21,11 @@ use crate::control::conditions::difference;
 use crate::control::replica_set::owners_of;
 use crate::control::rollout::{bounds, resolve};
 use crate::control::{names, pods};
-use crate::marks::is_own;
 use crate::object::Facts;
 use crate::operation::{Action, Decision};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::{meets_affinity, tolerated};
+use orc_swarm::keys::is_own;
 
 /// The label of pods that says of which template they are.
 pub(crate) const HASH: &str = "controller-revision-hash";

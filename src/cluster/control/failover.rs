@@ -10,10 +10,10 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::cache::Cache;
 use crate::control::{pods, slots};
-use crate::marks::{AT_MOST_ONE, DRAINED};
 use crate::object::Facts;
 use crate::sched::{Assignments, Demand, decide};
 use crate::volume::placement::demand;
+use orc_swarm::keys::{AT_MOST_ONE, DRAINED};
 
 pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
 pub(super) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
@@ -95,7 +95,7 @@ pub(crate) fn running_predecessor(cache: &Cache, pod: &Pod) -> Option<String> {
     ))
 }
 
-/// The value of [`crate::marks::MOVED_FROM`] for the next pod in a slot, if its predecessor was evicted.
+/// The value of [`orc_swarm::keys::MOVED_FROM`] for the next pod in a slot, if its predecessor was evicted.
 pub(super) fn moved_from(cache: &Cache, ended: &[&Arc<Pod>], slot: u64) -> Option<String> {
     let earlier = ended
         .iter()

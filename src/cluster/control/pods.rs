@@ -5,9 +5,9 @@ use orc_base::Time;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-use crate::marks::ENDS;
 use crate::object::{Facts, from_kube};
 use crate::reference::Ref;
+use orc_swarm::keys::ENDS;
 
 /// `status.phase`; empty before the node has said anything.
 pub(crate) fn phase(pod: &Pod) -> &str {

@@ -18,10 +18,10 @@ use crate::control::Controller;
 use crate::control::claim::{claim, reference};
 use crate::control::conditions::difference;
 use crate::control::{failover, names, pods, slots};
-use crate::marks::{MOVED_FROM, SLOT};
 use crate::object::Facts;
 use crate::operation::{Action, Decision, EventSpec};
 use crate::reference::{Kind, Ref};
+use orc_swarm::keys::{MOVED_FROM, SLOT};
 
 /// Of a set under a deployment: how many replicas all its sets have together.
 pub(crate) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::marks::SLOT;
 use crate::object::Facts;
+use orc_swarm::keys::SLOT;
 
 /// The number of a pod; zero when it has none.
 pub(crate) fn of(pod: &Pod) -> u64 {

@@ -12,10 +12,10 @@ use serde_json::json;
 
 use crate::cache::{Cache, Change};
 use crate::control::Controller;
-use crate::marks::{EMPTY, MADE};
 use crate::object::Facts;
 use crate::operation::{Action, Decision, Dependents, Guard};
 use crate::reference::{Kind, Ref};
+use orc_swarm::keys::{EMPTY, MADE};
 
 /// How long an empty namespace stays.
 const STAY: Duration = Duration::from_secs(10);

@@ -10,12 +10,12 @@ use orc_host::cluster::{
     ClusterNetwork, HostName, Member, NameTarget, PortName, Segment, ServiceName, ServicePort,
 };
 use orc_host::network::Protocol;
-use orc_kube::membership::marks::ADDRESS;
+use orc_kube::node_keys::ADDRESS;
 
 use crate::cache::Cache;
-use crate::marks::{ALIASES, INTERNAL, LOOPBACK, NETWORKS, SERVICE};
 use crate::network::NodeAddressing;
 use crate::object::Facts;
+use orc_swarm::keys::{ALIASES, INTERNAL, LOOPBACK, NETWORKS, SERVICE};
 
 /// The label of a slice that says whose endpoints they are.
 const OF_SERVICE: &str = "kubernetes.io/service-name";

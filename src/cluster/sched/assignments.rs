@@ -10,6 +10,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use orc_kube::selector::Labels;
 
+use orc_swarm::id::hash;
+
 use crate::object::Facts;
 use crate::sched::demand::{Demand, HostPort};
 use crate::sched::peers::Counts;
@@ -342,10 +344,4 @@ impl Assignments {
         let pods = i64::try_from(seat.pods.len()).unwrap_or(i64::MAX);
         hot.free_pods = seat.max_pods - pods;
     }
-}
-
-/// FNV-1a of 64 bits, spread by a last multiplication.
-pub(crate) fn hash(text: &str) -> u64 {
-    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    text.bytes().fold(0xcbf2_9ce4_8422_2325, mix)
 }

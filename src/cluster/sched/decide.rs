@@ -3,10 +3,11 @@
 //! Order: priority, then age, then name. The book is written as if every placement happened; whoever
 //! commits them strikes out those that did not.
 
+use orc_swarm::id::hash;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::sched::assignments::{Assignments, hash};
+use crate::sched::assignments::Assignments;
 use crate::sched::demand::Demand;
 use crate::sched::filter::Query;
 use crate::sched::resources::Resources;

@@ -16,7 +16,6 @@ mod score;
 pub mod why;
 
 pub use assignments::Assignments;
-pub(crate) use assignments::hash;
 pub use decide::{Chosen, Placement, decide};
 pub use demand::Demand;
 pub use refusal::Refusal;

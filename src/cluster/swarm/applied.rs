@@ -10,7 +10,7 @@ use orc_kube::{Object, kinds};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::marks::APPLIED;
+use orc_swarm::keys::APPLIED;
 
 /// A service as it was asked for, and its objects as they were made.
 #[derive(Debug, Clone, PartialEq)]

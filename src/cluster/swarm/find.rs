@@ -1,6 +1,8 @@
 //! Finding things by what people type: a name, an id, or the beginning of an id that only one has.
 
 use orc_base::{Error, Result};
+use orc_host::network::Network;
+use orc_host::swarm::Source;
 
 /// What a thing is found by.
 pub(crate) trait Named {
@@ -8,6 +10,26 @@ pub(crate) trait Named {
     fn name(&self) -> &str;
     /// Its id.
     fn id(&self) -> &str;
+}
+
+impl Named for Source {
+    fn name(&self) -> &str {
+        &self.spec.name
+    }
+
+    fn id(&self) -> &str {
+        &self.id
+    }
+}
+
+impl Named for Network {
+    fn name(&self) -> &str {
+        &self.spec.name
+    }
+
+    fn id(&self) -> &str {
+        &self.id
+    }
 }
 
 /// The one thing that is meant. `NotFound` for none, `Invalid` for several; `what` is its sort.

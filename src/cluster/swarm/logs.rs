@@ -14,7 +14,7 @@ use orc_base::{Kind, Result, Time};
 use orc_host::stream::{Bytes, LogLine, LogOptions, Output, Stream};
 use orc_host::swarm::{LogsOf, TaskLine};
 use orc_kube::kinds::POD;
-use orc_kube::server::streams::node::{self, ContainerTarget, NodeStreams};
+use orc_kube::streams::{self, ContainerTarget, NodeStreams};
 use orc_kube::{Object, Objects, Scope, Target, Watch, WatchEvent, WatchOptions};
 use serde_json::Value;
 
@@ -108,12 +108,12 @@ impl Reader {
             pod: source.pod.clone(),
         };
         let task = id_of(&source.pod, own);
-        let wanted = node::LogOptions {
+        let wanted = streams::LogOptions {
             follow: options.follow,
             tail: options.tail.map(|count| count as u64),
             since: options.since,
             timestamps: true,
-            ..node::LogOptions::default()
+            ..streams::LogOptions::default()
         };
         let until = options.until;
         let log = Resumed {
@@ -168,7 +168,7 @@ struct Resumed {
     reader: Reader,
     target: ContainerTarget,
     /// What is still to be told.
-    wanted: node::LogOptions,
+    wanted: streams::LogOptions,
     lines: Option<Stream<LogLine>>,
     is_broken: bool,
 }
@@ -295,7 +295,7 @@ fn complaint(error: &orc_base::Error) -> LogLine {
 }
 
 /// Cuts a log into its lines.
-fn lines(log: node::Log) -> Stream<LogLine> {
+fn lines(log: streams::Log) -> Stream<LogLine> {
     let state = (Some(log), Vec::new());
     stream::unfold(state, |(mut log, mut rest)| async move {
         loop {

@@ -7,21 +7,14 @@
 pub(crate) mod applied;
 pub(crate) mod commit;
 mod find;
-pub(crate) mod identity;
-pub(crate) mod known;
-pub(crate) mod lift;
 mod locate;
 mod logs;
-pub mod lower;
 mod merge;
-pub mod names;
-mod network;
 mod read;
 mod registry;
 pub(crate) mod revise;
 mod room;
 pub(crate) mod services;
-pub mod source;
 mod sources;
 mod task;
 mod tasks;
@@ -39,7 +32,7 @@ use orc_host::swarm::{
     LogsOf, Made, Service, ServiceSpec, Services, Source, SourceKind, SourceSpec, Task, TaskLine,
 };
 use orc_kube::Objects;
-use orc_kube::server::streams::node::NodeStreams;
+use orc_kube::streams::NodeStreams;
 
 use crate::swarm::find::find;
 use crate::swarm::logs::Reader;

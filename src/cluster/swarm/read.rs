@@ -5,11 +5,11 @@ use orc_host::swarm::SourceKind;
 use orc_kube::kinds::{CONFIG_MAP, NODE, SECRET, SERVICE};
 use orc_kube::{ListOptions, Object, ObjectKind, Objects, Scope};
 
-use crate::id;
-use crate::swarm::known::{Held, Known, Network};
-use crate::swarm::network;
-use crate::swarm::source;
 use crate::swarm::view::{Group, WORKLOADS, is_workload};
+use orc_swarm::id;
+use orc_swarm::network;
+use orc_swarm::references::{Network, References, SourceObject};
+use orc_swarm::source;
 
 /// All objects of a kind.
 pub(crate) async fn list(objects: &dyn Objects, kind: &'static ObjectKind) -> Result<Vec<Object>> {
@@ -42,8 +42,8 @@ pub(crate) async fn groups(objects: &dyn Objects) -> Result<Vec<Group>> {
 }
 
 /// What services may speak of.
-pub(crate) async fn known(objects: &dyn Objects) -> Result<Known> {
-    let mut known = Known::default();
+pub(crate) async fn known(objects: &dyn Objects) -> Result<References> {
+    let mut known = References::default();
     for node in list(objects, &NODE).await? {
         known
             .nodes
@@ -61,7 +61,7 @@ pub(crate) async fn known(objects: &dyn Objects) -> Result<Known> {
                 };
                 known.networks.insert(network.id, known_as);
             } else if source::is_source(kind, &object) {
-                let held = Held {
+                let held = SourceObject {
                     namespace: object.namespace().to_owned(),
                     name: object.name().to_owned(),
                     keys: source::keys(&object),

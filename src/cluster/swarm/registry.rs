@@ -7,8 +7,8 @@ use orc_host::image::Credentials;
 use orc_kube::{Object, kinds};
 use serde_json::{Value, json};
 
-use crate::marks::PART;
-use crate::swarm::identity::Identity;
+use orc_swarm::identity::Identity;
+use orc_swarm::keys::PART;
 
 /// What marks these secrets.
 const REGISTRY: &str = "registry";

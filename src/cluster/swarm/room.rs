@@ -7,9 +7,9 @@ use orc_kube::kinds::NAMESPACE;
 use orc_kube::{Object, Objects, Patch, Reason, Scope, Target, WriteOptions};
 use serde_json::json;
 
-use crate::marks::{EMPTY, MADE};
 use crate::swarm::commit::BY;
-use crate::swarm::names::DEFAULT;
+use orc_swarm::keys::{EMPTY, MADE};
+use orc_swarm::names::DEFAULT;
 
 /// How long to wait for one that is on its way out, and how often to look.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -8,19 +8,20 @@ use orc_host::swarm::{Made, ServiceMode, ServiceSpec, SourceKind, UpdateState, U
 use orc_kube::kinds::SECRET;
 use orc_kube::{Object, Objects, Target};
 
-use crate::id;
-use crate::marks::{APPLIED, PREVIOUS};
 use crate::operation::Action;
 use crate::swarm::applied::{Applied, changes};
 use crate::swarm::commit::commit;
 use crate::swarm::find::find;
-use crate::swarm::identity::Identity;
-use crate::swarm::known::Known;
-use crate::swarm::lower::{self, Lowered, policy};
 use crate::swarm::revise::{create, delete};
 use crate::swarm::turn::{Turn, mark, paced};
 use crate::swarm::view::Group;
-use crate::swarm::{read, registry, room, source};
+use crate::swarm::{read, registry, room};
+use orc_swarm::id;
+use orc_swarm::identity::Identity;
+use orc_swarm::keys::{APPLIED, PREVIOUS};
+use orc_swarm::lower::{self, Lowered, strategy};
+use orc_swarm::references::References;
+use orc_swarm::source;
 
 /// Makes a service.
 pub(crate) async fn make(objects: &dyn Objects, spec: &ServiceSpec, now: Time) -> Result<Made> {
@@ -118,7 +119,7 @@ pub(crate) async fn roll_back(
             group.service.spec.name
         )));
     };
-    let way = from.spec.rollback.clone().unwrap_or_else(policy::usual);
+    let way = from.spec.rollback.clone().unwrap_or_else(strategy::usual);
     let to = Applied {
         turn: changes(&group.workload),
         at: now,
@@ -261,7 +262,7 @@ async fn bring(
     objects: &dyn Objects,
     spec: &ServiceSpec,
     me: &Identity,
-    known: &mut Known,
+    known: &mut References,
 ) -> Result<Vec<Action>> {
     let namespace = &me.place.namespace;
     let mut actions = Vec::new();

@@ -11,10 +11,11 @@ use orc_kube::{Object, Objects, Scope, WriteOptions};
 use crate::operation::Action;
 use crate::swarm::commit::{BY, commit};
 use crate::swarm::find::find;
-use crate::swarm::known::{Held, word};
 use crate::swarm::revise::{change, delete};
 use crate::swarm::view::Group;
-use crate::swarm::{network, read, room, source};
+use crate::swarm::{read, room};
+use orc_swarm::references::{SourceObject, word};
+use orc_swarm::{network, source};
 
 /// Makes a secret or a config; its id.
 pub(crate) async fn make(
@@ -74,7 +75,7 @@ pub(crate) async fn remove(objects: &dyn Objects, kind: SourceKind, name: &str) 
     };
     let uses = |task: &TaskSpec| files(task).iter().any(|file| file.source == own.spec.name);
     unused(word(kind), &own.spec.name, &groups, uses)?;
-    let held = Held {
+    let held = SourceObject {
         namespace: object.namespace().to_owned(),
         name: object.name().to_owned(),
         keys: Vec::new(),
@@ -142,7 +143,7 @@ async fn create(objects: &dyn Objects, object: Object) -> Result<String> {
     let row = row.ok_or_else(|| Error::internal("unknown resource kind"))?;
     let scope = Scope::inside(row, object.namespace());
     let made = objects.create(&scope, object, &WriteOptions::by(BY)).await;
-    Ok(crate::id::of(made.map_err(Error::from)?.object.uid()))
+    Ok(orc_swarm::id::of(made.map_err(Error::from)?.object.uid()))
 }
 
 /// Secrets or configs by name, with their objects.

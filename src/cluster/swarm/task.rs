@@ -19,11 +19,11 @@ use orc_kube::Object;
 use serde_json::Value;
 
 use crate::control::daemon_set;
-use crate::id;
-use crate::marks::{MOVED_FROM, SLOT};
 use crate::swarm::find::Named;
-use crate::swarm::lift;
 use crate::swarm::view::Group;
+use orc_swarm::id;
+use orc_swarm::keys::{MOVED_FROM, SLOT};
+use orc_swarm::lift;
 
 /// Which number a pod of a job has.
 const INDEX: &str = "batch.kubernetes.io/job-completion-index";

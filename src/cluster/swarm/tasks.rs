@@ -9,10 +9,10 @@ use orc_kube::kinds::{NODE, POD, REPLICA_SET};
 use orc_kube::{Object, Objects};
 
 use crate::control::{daemon_set, deployment};
-use crate::id;
 use crate::swarm::read;
 use crate::swarm::task::{Whose, tasks};
 use crate::swarm::view::Group;
+use orc_swarm::id;
 
 /// The pods of the cluster's services.
 pub(crate) struct Pods {

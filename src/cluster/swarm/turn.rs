@@ -8,12 +8,12 @@ use orc_host::swarm::{UpdatePolicy, UpdateStatus};
 use orc_kube::Object;
 use serde_json::{Value, json};
 
-use crate::marks::{APPLIED, PREVIOUS, UPDATE};
 use crate::operation::Action;
 use crate::swarm::applied::Applied;
-use crate::swarm::lower::policy::strategy;
 use crate::swarm::merge::merge;
 use crate::swarm::revise::{change, revise};
+use orc_swarm::keys::{APPLIED, PREVIOUS, UPDATE};
+use orc_swarm::lower::strategy::strategy;
 
 /// From what a service was made last to what it is to be.
 #[derive(Debug)]

@@ -7,13 +7,13 @@ use orc_host::swarm::{STACK_IMAGE, Service, ServiceMode, ServicePort, ServiceSpe
 use orc_kube::{Object, ObjectKind, kinds};
 use serde_json::Value;
 
-use crate::id;
-use crate::marks::{APPLIED, PREVIOUS, UPDATE};
 use crate::swarm::applied::{Applied, changes};
 use crate::swarm::find::Named;
-use crate::swarm::identity::id_of;
-use crate::swarm::lift::{self, lift};
-use crate::swarm::names::NamespacedName;
+use orc_swarm::id;
+use orc_swarm::identity::id_of;
+use orc_swarm::keys::{APPLIED, PREVIOUS, UPDATE};
+use orc_swarm::lift::{self, lift};
+use orc_swarm::names::NamespacedName;
 
 /// A workload with the Services that lead to its pods.
 #[derive(Debug, Clone)]

@@ -1,7 +1,7 @@
 //! What a node's network is, from the objects of the cluster.
 
 use orc_host::cluster::{ClusterNetwork, NameTarget, ServicePort};
-use orc_kube::membership::marks::ADDRESS;
+use orc_kube::node_keys::ADDRESS;
 
 use super::state::{cache, reference};
 use crate::control::Controller as _;

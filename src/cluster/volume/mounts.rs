@@ -7,11 +7,11 @@ use orc_host::swarm::{ServiceMode, ServiceSpec};
 
 use crate::cache::Cache;
 use crate::control::pods;
-use crate::extras::facts::{self, Facts as Answers};
-use crate::extras::{Extras, asks, fill};
-use crate::marks::{EXTRAS, SERVICE};
 use crate::object::Facts;
 use crate::volume::inventory::project;
+use orc_swarm::extras::variables::{self, Variables as Answers};
+use orc_swarm::extras::{Extras, asks, fill};
+use orc_swarm::keys::{EXTRAS, SERVICE};
 
 const SLOT: &str = ".Task.Slot";
 /// The slots of a service whose volumes are checked before it is deployed.
@@ -72,7 +72,7 @@ pub(crate) fn of_pod(cache: &Cache, pod: &Pod) -> Vec<Use> {
         .flat_map(|list| serde_json::from_value::<Vec<Mount>>(list).unwrap_or_default())
         .collect();
     let node = pods::node(pod);
-    let mut answers = facts::of_task(pod, node.unwrap_or_default());
+    let mut answers = variables::of_task(pod, node.unwrap_or_default());
     // A volume that is named after its task is never used again.
     answers.retain(|key, _| key == SLOT || node.is_some() && key.starts_with(".Node."));
     resolve(mounts.iter(), &answers, sharing(cache, pod))
@@ -96,7 +96,7 @@ pub(crate) fn of_service(spec: &ServiceSpec) -> Vec<Use> {
         .any(|port| port.on_host && port.published.is_some());
     let limit = Some(spec.task.max_per_node).filter(|most| *most > 0);
     let sharing = Sharing::of(replicas, has_host_port.then_some(1).or(limit));
-    let mut answers = facts::of_service("", &spec.name, &spec.labels);
+    let mut answers = variables::of_service("", &spec.name, &spec.labels);
     answers.remove(".Service.ID");
     let mut uses = Vec::new();
     for slot in slots {

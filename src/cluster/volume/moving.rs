@@ -24,7 +24,6 @@ use tokio::sync::mpsc;
 use crate::agent::marks::UID;
 use crate::cache::Cache;
 use crate::control::pods;
-use crate::id;
 use crate::object::Facts;
 use crate::operation::Action;
 use crate::sched::{Assignments, Demand, Refusal, why};
@@ -32,6 +31,7 @@ use crate::volume::inventory::is_outdated;
 use crate::volume::mounts::{self, Sharing, service};
 use crate::volume::record::{self, Move, NodeStatus, PROJECT, Phase, Record};
 use crate::volume::remote::{Cluster, RECORDS, REPORT_TIMEOUT, STOP_TIMEOUT, TASKS};
+use orc_swarm::id;
 
 /// How long tasks stay stopped if the manager that moves their volume dies.
 const LEASE: Duration = Duration::from_secs(15);
@@ -124,9 +124,7 @@ fn begin(
     let target = target.ok_or_else(|| Error::not_found(format!("node {to} not found")))?;
     let (to, from) = (target.name(), source(cache, volume)?);
     if let Some(node) = cache.nodes.all().find(|node| {
-        let is_manager = node
-            .labels()
-            .contains_key(orc_kube::membership::marks::MANAGER);
+        let is_manager = node.labels().contains_key(orc_kube::node_keys::MANAGER);
         (is_manager || [from.node, to].contains(&node.name())) && is_outdated(node)
     }) {
         return Err(Error::unsupported(format!(

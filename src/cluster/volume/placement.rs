@@ -7,13 +7,13 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use orc_host::swarm::volumes::VolumeState;
 
 use crate::cache::Cache;
-use crate::marks::SLOT;
 use crate::object::Facts;
 use crate::operation::Action;
 use crate::sched::Demand;
 use crate::sched::place::meets_affinity;
 use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::record::{self, NodeStatus, Phase, Record};
+use orc_swarm::keys::SLOT;
 
 /// What a pod asks of a node, its volumes included; or why it has to wait.
 pub(crate) fn demand(cache: &Cache, pod: &Pod) -> Result<Demand, String> {

@@ -6,18 +6,18 @@ use k8s_openapi::api::core::v1::{Node, PodSpec};
 use orc_base::{Error, Result};
 use orc_host::swarm::ServiceSpec;
 use orc_host::swarm::volumes::{Prepare, Prepared, VolumeState};
-use orc_kube::membership::marks::MANAGER;
+use orc_kube::node_keys::MANAGER;
 
 use crate::cache::Cache;
-use crate::id;
 use crate::object::Facts;
 use crate::operation::Action;
 use crate::sched::place::meets_affinity;
-use crate::swarm::lower::place::affinity;
 use crate::volume::inventory::is_outdated;
 use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::placement::{obstacle, sources, unreachable};
 use crate::volume::record::{self, NodeStatus, PROJECT, Record};
+use orc_swarm::id;
+use orc_swarm::lower::placement::affinity;
 
 const START_EMPTY: &str = "use `--allow-empty-volumes` to start the service without that data";
 

@@ -16,11 +16,11 @@ use serde_json::{Value, json};
 
 use crate::cache::Cache;
 use crate::control::conditions::is_node_ready;
-use crate::marks::DRAINED;
 use crate::object::Facts;
 use crate::operation::{Action, Dependents, Guard};
 use crate::reference::Ref;
 use crate::volume::inventory::Inventory;
+use orc_swarm::keys::DRAINED;
 
 /// The driver and the storage class. The volume handle is the volume's name.
 const DRIVER: &str = "volumes.orc.dev";
@@ -322,7 +322,7 @@ fn object_name(volume: &str, node: &str) -> String {
     let mut stem = Vec::from_iter(words.filter(|word| !word.is_empty())).join("-");
     stem.truncate(63);
     let stem = stem.trim_end_matches('-').to_ascii_lowercase();
-    let hash = crate::id::of(volume);
+    let hash = orc_swarm::id::of(volume);
     let name = format!("{stem}.{node}.{}", &hash[hash.len() - 10..]);
     name.trim_start_matches('.').to_owned()
 }

@@ -8,11 +8,11 @@ use orc_kube::ObjectKind;
 use orc_kube::kinds::{KINDS, POD};
 
 use crate::cache::Cache;
-use crate::id;
 use crate::informer::kind_of;
-use crate::marks::{SERVICE, SLOT};
 use crate::object::Facts;
 use crate::reference::Ref;
+use orc_swarm::id;
+use orc_swarm::keys::{SERVICE, SLOT};
 
 /// Workloads above each other, at most: a deployment, its replica set, the pod.
 const OWNERS: usize = 4;

@@ -162,7 +162,7 @@ fn renamed(
 }
 
 /// When it happened last.
-pub(crate) fn last_seen(event: &Object) -> Option<Time> {
+pub fn last_seen(event: &Object) -> Option<Time> {
     event
         .time(&["series", "lastObservedTime"])
         .or_else(|| event.time(&["lastTimestamp"]))

@@ -28,7 +28,7 @@ pub use config::{CONFIG_MAP, SECRET};
 pub use daemon_set::DAEMON_SET;
 pub use deployment::DEPLOYMENT;
 pub use endpoints::{ENDPOINT_SLICE, ENDPOINTS};
-pub(crate) use event::last_seen;
+pub use event::last_seen;
 pub use event::{CORE_EVENT, EVENT};
 pub use job::JOB;
 pub use lease::LEASE;

@@ -21,6 +21,9 @@ use crate::pki::live::Live;
 use crate::pki::token::Digest;
 use crate::pki::trust::{Belief, Clients, Gate, Servers, Trust, open_gate};
 
+/// The ALPN protocols of the Kubernetes API, in order of preference.
+pub const API_PROTOCOLS: &[&str] = &["h2", "http/1.1"];
+
 /// Whether clients of a listener must show a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientCertificates {
@@ -102,7 +105,7 @@ fn asking(
 }
 
 /// Connects and completes the handshake. `Unavailable` if the peer cannot be reached within `timeout`.
-pub(crate) async fn connect(
+pub async fn connect(
     tls: &TlsConnector,
     address: SocketAddr,
     name: ServerName<'static>,

@@ -23,7 +23,7 @@ pub(super) struct Answer {
 
 impl Answer {
     /// An answer, or the refusal it is.
-    pub(super) async fn of(response: Response<Incoming>) -> Result<Self> {
+    pub(crate) async fn of(response: Response<Incoming>) -> Result<Self> {
         let (head, body) = response.into_parts();
         let answer = Self {
             status: head.status.as_u16(),
@@ -56,7 +56,7 @@ impl Answer {
         serde_json::from_slice(&body).map_err(|error| broken(&format!("invalid JSON: {error}")))
     }
 
-    pub(super) async fn object(self) -> Result<Object> {
+    pub(crate) async fn object(self) -> Result<Object> {
         Ok(Object::from_value(self.json().await?)?)
     }
 

@@ -70,7 +70,7 @@ impl std::fmt::Debug for Connections {
 }
 
 impl Connections {
-    pub(super) fn new(members: Vec<Member>, mut tls: ClientConfig) -> Self {
+    pub(crate) fn new(members: Vec<Member>, mut tls: ClientConfig) -> Self {
         tls.alpn_protocols = vec![b"h2".to_vec()];
         Self {
             tls: TlsConnector::from(Arc::new(tls)),

@@ -213,7 +213,7 @@ const RULES: &[ListRule] = &[
 ];
 
 /// What the key of an item has where the field is left out.
-pub(crate) fn key_default(field: &str) -> Option<&'static str> {
+pub fn key_default(field: &str) -> Option<&'static str> {
     (field == "protocol").then_some("TCP")
 }
 

@@ -16,7 +16,7 @@ use crate::kind::ObjectKind;
 use crate::kinds::KINDS;
 
 pub use check::check;
-pub(crate) use lists::key_default;
+pub use lists::key_default;
 pub use lists::{ListRule, list_rules};
 pub use shape::{Definition, Field, Leaf, Merging, Name, Shape, Shapes};
 

@@ -93,7 +93,7 @@ pub struct Shapes {
 
 impl Shapes {
     /// Reads JSON schemas; `kinds` says which of them are those of kinds.
-    pub(crate) fn read(
+    pub fn read(
         schemas: &Map<String, Value>,
         kinds: impl Iterator<Item = ((&'static str, &'static str, &'static str), String)>,
     ) -> Self {

@@ -6,10 +6,6 @@
 use std::collections::BTreeMap;
 
 use orc_base::{Error, Result};
-use orc_cluster::swarm::lower::export::{self, compose_name};
-use orc_cluster::swarm::lower::notes::Warnings;
-use orc_cluster::swarm::names::dns_label;
-use orc_cluster::swarm::source::set_data;
 use orc_compose::lower::hooks::before_start;
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
@@ -19,6 +15,10 @@ use orc_compose::state::labels;
 use orc_host::container::Mount;
 use orc_host::swarm::{ServiceMode, ServiceSpec, SourceKind};
 use orc_kube::Object;
+use orc_swarm::lower::export::{self, compose_name};
+use orc_swarm::lower::warnings::Warnings;
+use orc_swarm::names::dns_label;
+use orc_swarm::source::set_data;
 use serde_json::{Value, json};
 
 use crate::kubernetes::network::{self, Ports};

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::Result;
-use orc_cluster::swarm::lower::notes::Warnings;
-use orc_cluster::swarm::names::dns_label;
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_host::swarm::{Resolution, ServiceSpec};
+use orc_swarm::lower::warnings::Warnings;
+use orc_swarm::names::dns_label;
 use serde_json::{Value, json};
 
 /// A port number and its protocol, in lower case.

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use orc_base::{Error, Result};
-use orc_cluster::swarm::lower::notes::Warnings;
-use orc_cluster::swarm::names::dns_label;
 use orc_compose::model::service::{Condition, Service};
 use orc_compose::model::{Project, Severity};
+use orc_swarm::lower::warnings::Warnings;
+use orc_swarm::names::dns_label;
 
 /// A copy of the project in which networks, secrets and configs are named by their keys.
 pub(super) fn portable(project: &Project, warnings: &mut Warnings) -> Result<Project> {

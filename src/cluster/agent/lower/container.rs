@@ -14,7 +14,7 @@ use crate::agent::lower::volumes::{self, Mounts};
 use crate::agent::lower::{resources, security};
 use crate::agent::marks::Mark;
 use crate::agent::unit::{DesiredPod, Unit};
-use crate::extras::facts;
+use orc_swarm::extras::variables;
 
 /// Where a container is put.
 #[derive(Debug, Clone, Copy)]
@@ -98,7 +98,7 @@ pub(crate) fn container(
         .iter()
         .map(|(name, value)| format!("{name}={value}"));
     spec.env = env.collect();
-    let facts = facts::of_task(&wish.pod, &given.node);
+    let facts = variables::of_task(&wish.pod, &given.node);
     wish.extras()?.add(unit.name(), &mut spec, &facts)?;
     Ok(Lowered {
         spec,

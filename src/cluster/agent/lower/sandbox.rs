@@ -11,8 +11,8 @@ use orc_host::sandbox::SandboxSpec;
 use crate::agent::marks;
 use crate::agent::parts::Settings;
 use crate::agent::unit::DesiredPod;
-use crate::extras::facts;
 use crate::object::Facts;
+use orc_swarm::extras::variables;
 
 /// The most bytes of a host name.
 const MAX_HOSTNAME: usize = 63;
@@ -72,7 +72,7 @@ pub(crate) fn sandbox(wish: &DesiredPod, node: &str, settings: &Settings) -> Res
             .collect(),
         ..SandboxSpec::default()
     };
-    let facts = facts::of_task(pod, node);
+    let facts = variables::of_task(pod, node);
     wish.extras()?.add_to_sandbox(&mut sandbox, &facts)?;
     Ok(sandbox)
 }

@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use orc_base::Result;
 use orc_host::Host;
 use orc_host::stream::{Attached, Bytes, Chunk, LogLine, LogOptions, Output, TerminalSize};
-use orc_kube::server::streams::node::{Size, Terminal};
+use orc_kube::streams::{Size, Terminal};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 

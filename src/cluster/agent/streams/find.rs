@@ -7,7 +7,7 @@ use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::sandbox::Sandbox;
 use orc_kube::Object;
-use orc_kube::server::streams::node::ContainerTarget;
+use orc_kube::streams::ContainerTarget;
 
 use crate::agent::attempt::{Attempt, Life};
 use crate::agent::marks;

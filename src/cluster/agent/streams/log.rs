@@ -7,7 +7,7 @@ use orc_base::{Error, Result, Time};
 use orc_host::Host;
 use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::stream::{Bytes, LogLine, LogOptions as Wanted, Stream};
-use orc_kube::server::streams::node::{ContainerTarget, Log, LogOptions};
+use orc_kube::streams::{ContainerTarget, Log, LogOptions};
 use std::sync::Arc;
 
 use crate::agent::attempt::{Attempt, LIFE, Life};

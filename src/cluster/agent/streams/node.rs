@@ -8,9 +8,7 @@ use orc_host::container::WaitFor;
 use orc_host::exec::ExecSpec;
 use orc_host::stream::Begin;
 use orc_kube::Object;
-use orc_kube::server::streams::node::{
-    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Terminal,
-};
+use orc_kube::streams::{Connection, ContainerTarget, Log, LogOptions, NodeStreams, Terminal};
 
 use crate::agent::probe::ask::exit_code;
 use crate::agent::run::Agent;

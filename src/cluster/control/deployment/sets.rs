@@ -13,10 +13,10 @@ use crate::control::claim::reference;
 use crate::control::replica_set::{DESIRED, wanted};
 use crate::control::rollout::bounds;
 use crate::control::{names, pods};
-use crate::marks::is_own;
 use crate::object::Facts;
 use crate::operation::{Action, Decision, EventSpec};
 use crate::reference::Ref;
+use orc_swarm::keys::is_own;
 
 pub(crate) const REVISION: &str = "deployment.kubernetes.io/revision";
 const HISTORY: &str = "deployment.kubernetes.io/revision-history";

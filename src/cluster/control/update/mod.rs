@@ -22,16 +22,16 @@ use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::replica_set::owners_of;
 use crate::control::update::judge::{Course, Verdict};
-use crate::id;
-use crate::marks::{APPLIED, PREVIOUS, UPDATE};
 use crate::object::Facts;
 use crate::operation::{Action, Decision, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
 use crate::swarm::applied::{Applied, changes};
-use crate::swarm::lower::policy::usual;
 use crate::swarm::revise::change;
 use crate::swarm::turn::{Turn, mark, paced};
 use crate::swarm::view::{leads_to, update};
+use orc_swarm::id;
+use orc_swarm::keys::{APPLIED, PREVIOUS, UPDATE};
+use orc_swarm::lower::strategy::usual;
 
 /// The rule.
 #[derive(Debug, Default)]

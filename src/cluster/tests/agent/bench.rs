@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
+use orc_apiserver::{LocalObjects, Settings as ApiSettings};
 use orc_base::{Clock, Error, Result, Time};
 use orc_host::container::ContainerFilter;
 use orc_host::fake::FakeHost;
@@ -16,8 +17,8 @@ use orc_host::stream::{Bytes, Stream};
 use orc_host::{Containers as _, Networks as _, Sandboxes as _};
 use orc_kube::kinds::{CORE_EVENT, NAMESPACE, NODE, POD};
 use orc_kube::{
-    DeleteOptions, ListOptions, LocalObjects, Object, ObjectKind, Objects, Patch, Scope,
-    Settings as ApiSettings, Subresource, Target, WatchOptions, WriteOptions,
+    DeleteOptions, ListOptions, Object, ObjectKind, Objects, Patch, Scope, Subresource, Target,
+    WatchOptions, WriteOptions,
 };
 use orc_store::MemoryStore;
 use serde_json::{Value, json};

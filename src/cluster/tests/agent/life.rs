@@ -138,7 +138,7 @@ async fn a_container_waits_until_another_is_healthy() {
     vpn["startupProbe"] = json!({ "exec": { "command": ["true"] }, "initialDelaySeconds": 20 });
     let extras = r#"{"of": "vpn", "beside": [{"of": "app", "after": {"vpn": true}}]}"#;
     let pod = json!({
-        "metadata": { "name": "one", "annotations": { crate::marks::EXTRAS: extras } },
+        "metadata": { "name": "one", "annotations": { orc_swarm::keys::EXTRAS: extras } },
         "spec": {
             "nodeName": NODE_NAME,
             "automountServiceAccountToken": false,

@@ -2,7 +2,7 @@
 
 use futures_util::StreamExt as _;
 use orc_base::Kind;
-use orc_kube::server::streams::node::{ContainerTarget, LogOptions, NodeStreams as _, Terminal};
+use orc_kube::streams::{ContainerTarget, LogOptions, NodeStreams as _, Terminal};
 use serde_json::json;
 use tokio::sync::mpsc;
 

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use orc_apiserver::LocalObjects;
 use orc_base::Time;
 use orc_kube::kinds::{LEASE, NODE, POD};
-use orc_kube::{
-    DeleteOptions, LocalObjects, Object, Objects, Patch, Scope, Subresource, Target, WriteOptions,
-};
+use orc_kube::{DeleteOptions, Object, Objects, Patch, Scope, Subresource, Target, WriteOptions};
 use serde_json::{Value, json};
 
 use super::chaos::Chance;

@@ -5,9 +5,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use async_trait::async_trait;
+use orc_apiserver::LocalObjects;
 use orc_kube::{
-    DeleteOptions, Deleted, List, ListOptions, LocalObjects, Object, Objects, Patch, Reason,
-    Refused, Result, Scope, Status, Target, Watch, WatchOptions, Write, WriteOptions, Written,
+    DeleteOptions, Deleted, List, ListOptions, Object, Objects, Patch, Reason, Refused, Result,
+    Scope, Status, Target, Watch, WatchOptions, Write, WriteOptions, Written,
 };
 
 /// Chance from a seed (splitmix64).

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use orc_apiserver::{LocalObjects, Settings as ApiSettings};
 use orc_base::clock::FakeClock;
 use orc_base::{Clock, Time};
 use orc_kube::kinds::NAMESPACE;
-use orc_kube::{LocalObjects, Object, Objects, Scope, Settings as ApiSettings, WriteOptions};
+use orc_kube::{Object, Objects, Scope, WriteOptions};
 use orc_store::MemoryStore;
 use serde_json::json;
 

@@ -1,9 +1,9 @@
 //! What users do: make, change, scale, pause, delete.
 
+use orc_apiserver::LocalObjects;
 use orc_kube::kinds::{DAEMON_SET, DEPLOYMENT, JOB, NODE, POD, SERVICE};
 use orc_kube::{
-    DeleteOptions, LocalObjects, Object, ObjectKind, Objects, Patch, Propagation, Scope, Target,
-    WriteOptions,
+    DeleteOptions, Object, ObjectKind, Objects, Patch, Propagation, Scope, Target, WriteOptions,
 };
 use serde_json::{Value, json};
 

@@ -7,12 +7,12 @@ use orc_host::swarm::ServiceSpec;
 use orc_kube::Object;
 use serde_json::{Value, from_value, to_value};
 
-use crate::marks::APPLIED;
 use crate::swarm::applied::Applied;
-use crate::swarm::identity::Identity;
-use crate::swarm::known::Known;
-use crate::swarm::lift::lift;
-use crate::swarm::lower::lower;
+use orc_swarm::identity::Identity;
+use orc_swarm::keys::APPLIED;
+use orc_swarm::lift::lift;
+use orc_swarm::lower::lower;
+use orc_swarm::references::References;
 
 /// Fields with values that a task cannot have.
 const REJECTED: [&str; 9] = [
@@ -82,7 +82,7 @@ fn each_container_field_is_lifted_back_or_rejected() {
             };
             spec.task.container = from_value(container).unwrap();
             let me = Identity::new(&spec, "id".into()).unwrap();
-            match lower(&spec, &me, &Known::default()) {
+            match lower(&spec, &me, &References::default()) {
                 Ok(lowered) => {
                     let lifted = fields(lift(&lowered.objects[0], &[]).task.container);
                     assert_eq!(lifted[field], *value, "{field}, seed {seed}");

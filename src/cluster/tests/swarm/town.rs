@@ -6,17 +6,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::{StreamExt as _, stream};
+use orc_apiserver::{LocalObjects, Settings as ApiSettings};
 use orc_base::clock::FakeClock;
 use orc_base::{Clock, Error, Result};
 use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::swarm::{ServiceSpec, Services as _, Task, TaskSpec, TaskState};
 use orc_kube::kinds::{LEASE, NAMESPACE, NODE, POD};
-use orc_kube::server::streams::node::{
-    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Terminal,
-};
+use orc_kube::streams::{Connection, ContainerTarget, Log, LogOptions, NodeStreams, Terminal};
 use orc_kube::{
-    DeleteOptions, ListOptions, LocalObjects, Object, Objects, Patch, Scope,
-    Settings as ApiSettings, Subresource, Target, WriteOptions,
+    DeleteOptions, ListOptions, Object, Objects, Patch, Scope, Subresource, Target, WriteOptions,
 };
 use orc_store::MemoryStore;
 use serde_json::{Value, json};
@@ -263,7 +261,7 @@ impl NodeStreams for Paper {
 
     async fn logs(&self, target: &ContainerTarget, options: &LogOptions) -> Result<Log> {
         assert!(options.timestamps);
-        let slot = target.pod.annotation(crate::marks::SLOT).unwrap_or("0");
+        let slot = target.pod.annotation(orc_swarm::keys::SLOT).unwrap_or("0");
         let lines: Vec<String> = (1..=2)
             .map(|line| format!("2026-01-01T00:00:0{line}.{slot}Z line {line} of {slot}\n"))
             .collect();

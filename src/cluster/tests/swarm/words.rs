@@ -10,9 +10,9 @@ use orc_host::swarm::{ServiceMode, ServicePort, ServiceSpec, Sidecar, TaskSpec};
 use serde_json::Value;
 
 use super::town::service;
-use crate::swarm::identity::Identity;
-use crate::swarm::known::Known;
-use crate::swarm::lower::lower;
+use orc_swarm::identity::Identity;
+use orc_swarm::lower::lower;
+use orc_swarm::references::References;
 
 fn cases() -> Vec<(&'static str, ServiceSpec)> {
     let port = |target, published| ServicePort {
@@ -96,7 +96,7 @@ fn services_become_objects() {
     for (title, spec) in cases() {
         writeln!(text, "=== {title}").unwrap();
         let me = Identity::new(&spec, "id".into()).unwrap();
-        let lowered = lower(&spec, &me, &Known::default()).unwrap();
+        let lowered = lower(&spec, &me, &References::default()).unwrap();
         for warning in &lowered.warnings {
             writeln!(text, "warning: {warning}").unwrap();
         }

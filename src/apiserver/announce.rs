@@ -1,0 +1,61 @@
+//! A manager tells a worker where the managers are. A worker cannot ask once all of them have moved.
+//!
+//! A manager that changed its address has a certificate that the worker has not heard of, so this is
+//! a protocol of its own, open to every manager's certificate of the cluster.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use orc_base::{Error, Result};
+use rustls::ClientConfig;
+use tokio::io::AsyncWriteExt as _;
+
+use crate::frame;
+use crate::join::{Manager, answer, exchange};
+use crate::port::{Answer, Client, Stop};
+use orc_kube::pki::identity::{NodeIdentity, Role};
+
+/// The ALPN name.
+pub const PROTOCOL: &str = "orc-announce/1";
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sends the list of managers to a worker.
+pub async fn send(
+    tls: ClientConfig,
+    worker: &NodeIdentity,
+    address: SocketAddr,
+    managers: &[Manager],
+) -> Result<()> {
+    let name = worker.tls_name()?;
+    let sent =
+        tokio::time::timeout(TIMEOUT, exchange(PROTOCOL, address, name, tls, &managers)).await;
+    sent.map_err(|_| {
+        Error::timeout(format!(
+            "node {} did not respond within {TIMEOUT:?}",
+            worker.node
+        ))
+    })?
+}
+
+/// The worker's side, with what it does with the list.
+pub struct Receiver<F>(pub F);
+
+#[async_trait]
+impl<F: Fn(Vec<Manager>) -> Result<()> + Send + Sync> Answer for Receiver<F> {
+    async fn answer(&self, client: Client, _: Stop) -> Result<()> {
+        let Client { mut stream, peer } = client;
+        if peer
+            .and_then(|peer| peer.node)
+            .is_none_or(|node| node.role != Role::Manager)
+        {
+            return Err(Error::denied("only managers may announce the manager list"));
+        }
+        let message = tokio::time::timeout(TIMEOUT, frame::read(&mut stream)).await;
+        let message = message
+            .map_err(|_| Error::timeout("timed out waiting for the manager's announcement"))??;
+        let received = self.0(serde_json::from_slice(&message.bytes)?);
+        frame::write(&mut stream, &answer(received)).await?;
+        Ok(stream.shutdown().await?)
+    }
+}

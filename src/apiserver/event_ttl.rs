@@ -1,0 +1,79 @@
+//! Events are news: after an hour nobody keeps them, as in Kubernetes (`--event-ttl`).
+
+use std::time::Duration;
+
+use orc_base::Time;
+
+use orc_kube::Object;
+use orc_kube::Result;
+use orc_kube::kinds::{CORE_EVENT, last_seen};
+use orc_kube::{DeleteOptions, ListOptions, Objects, Scope, Target, Write, WriteOptions};
+
+/// How long an event is kept after it was seen last.
+const LIFE: Duration = Duration::from_secs(3600);
+/// Events that go in one transaction, at most.
+const AT_ONCE: usize = 100;
+
+/// Deletes the events that are too old. Errors as reading does; what cannot go now is there the next time.
+pub async fn forget_events(objects: &dyn Objects, now: Time) -> Result<()> {
+    let all = Scope::all(&CORE_EVENT);
+    let list = objects.list(&all, &ListOptions::default()).await?;
+    let is_old = |event: &&Object| last_seen(event).is_some_and(|seen| now.since(seen) > LIFE);
+    let old: Vec<Write> = list
+        .items
+        .iter()
+        .filter(is_old)
+        .map(|event| Write::Delete {
+            target: Target::of(&CORE_EVENT, event),
+            options: DeleteOptions::default(),
+        })
+        .collect();
+    for some in old.chunks(AT_ONCE) {
+        let deleted = objects
+            .transact(some.to_vec(), &WriteOptions::by("events"))
+            .await;
+        if let Err(refused) = deleted {
+            tracing::debug!(status = %refused.status, "failed to delete expired events");
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use orc_base::clock::FakeClock;
+    use orc_store::MemoryStore;
+    use serde_json::json;
+
+    use super::*;
+    use crate::local::{LocalObjects, Settings};
+    use orc_kube::seconds;
+
+    #[tokio::test]
+    async fn an_hour_is_enough() {
+        let clock = Arc::new(FakeClock::default());
+        let store = Arc::new(MemoryStore::default());
+        let objects = LocalObjects::new(store, clock, Settings::default());
+        let options = WriteOptions::by("test");
+        let namespace = Object::new("v1", "Namespace", "", "a");
+        let scope = Scope::all(&orc_kube::kinds::NAMESPACE);
+        objects.create(&scope, namespace, &options).await.unwrap();
+        let now = Time::from_secs(1_000_000);
+        for (name, age) in [("old", 3700), ("new", 3500)] {
+            let mut event = Object::new("v1", "Event", "a", name);
+            let pod = json!({ "apiVersion": "v1", "kind": "Pod", "namespace": "a", "name": "p" });
+            event.set(&["involvedObject"], pod);
+            let seen = seconds(Time::from_secs(now.secs() - age));
+            event.set(&["lastTimestamp"], seen);
+            let scope = Scope::inside(&CORE_EVENT, "a");
+            objects.create(&scope, event, &options).await.unwrap();
+        }
+        forget_events(&objects, now).await.unwrap();
+        let all = Scope::all(&CORE_EVENT);
+        let left = objects.list(&all, &ListOptions::default()).await.unwrap();
+        let names: Vec<&str> = left.items.iter().map(Object::name).collect();
+        assert_eq!(names, ["new"]);
+    }
+}

@@ -1,0 +1,31 @@
+//! The Kubernetes API server: storage of objects, authentication, HTTP handlers and the cluster port.
+//!
+//! [`LocalObjects`] implements `orc_kube::Objects` on an `orc_store::Store`, with admission, patches and
+//! server-side apply. [`server`] serves any `Objects` over HTTP, and [`port`] dispatches the TLS connections of
+//! the cluster port by ALPN: the API, raft, joins and calls between nodes.
+//!
+//! ```ignore
+//! let objects = LocalObjects::new(store, clock, Settings::default());
+//! let pod = objects.get(&Target::new(&kinds::POD, "default", "web")).await?;
+//! ```
+
+pub mod announce;
+pub mod auth;
+pub mod bootstrap;
+pub mod event_ttl;
+mod frame;
+pub mod join;
+mod local;
+pub mod membership;
+pub mod metrics;
+pub mod node_rpc;
+pub mod openapi;
+mod patch;
+pub mod port;
+pub mod protobuf;
+pub mod raft_transport;
+mod scale;
+pub mod server;
+mod table;
+
+pub use local::{LocalObjects, Settings};

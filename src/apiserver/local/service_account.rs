@@ -1,0 +1,86 @@
+//! Gives a new pod what it needs to call the API: the token of its service account, as the real server's
+//! admission does.
+//!
+//! An account that is not there yet is no refusal: the pod waits on its node until it is.
+
+use serde_json::{Value, json};
+
+use orc_kube::Object;
+
+/// Where programs look for it.
+const PLACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// The volume.
+const VOLUME: &str = "kube-api-access";
+/// Seconds that a token lives; nodes renew it long before.
+const LIFE_S: i64 = 3607;
+
+/// Whether the pod wants a token: its own word counts before its account's.
+pub(crate) fn is_wanted(pod: &Object, account: Option<&Object>) -> bool {
+    let own = pod.at(&["spec", "automountServiceAccountToken"]);
+    let theirs = account.and_then(|account| account.at(&["automountServiceAccountToken"]));
+    own.or(theirs).and_then(Value::as_bool) != Some(false)
+}
+
+/// Mounts the token in every container that has nothing else there.
+pub(crate) fn mount(pod: &mut Object) {
+    let mut mounted = false;
+    for sort in ["initContainers", "containers"] {
+        let mut containers = pod.list(&["spec", sort]).to_vec();
+        for container in &mut containers {
+            let mut mounts = container["volumeMounts"].as_array().cloned();
+            let mounts = mounts.get_or_insert_default();
+            if mounts.iter().any(|mount| mount["mountPath"] == PLACE) {
+                continue;
+            }
+            mounts.push(json!({ "name": VOLUME, "mountPath": PLACE, "readOnly": true }));
+            container["volumeMounts"] = mounts.clone().into();
+            mounted = true;
+        }
+        if !containers.is_empty() {
+            pod.set(&["spec", sort], containers);
+        }
+    }
+    let mut volumes = pod.list(&["spec", "volumes"]).to_vec();
+    if mounted && !volumes.iter().any(|volume| volume["name"] == VOLUME) {
+        volumes.push(volume());
+        pod.set(&["spec", "volumes"], volumes);
+    }
+}
+
+fn volume() -> Value {
+    let namespace = json!({ "apiVersion": "v1", "fieldPath": "metadata.namespace" });
+    json!({ "name": VOLUME, "projected": { "defaultMode": 0o644, "sources": [
+        { "serviceAccountToken": { "path": "token", "expirationSeconds": LIFE_S } },
+        { "configMap": {
+            "name": "kube-root-ca.crt", "items": [{ "key": "ca.crt", "path": "ca.crt" }],
+        } },
+        { "downwardAPI": { "items": [{ "path": "namespace", "fieldRef": namespace }] } },
+    ] } })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_is_given_its_token_once() {
+        let object = |value| Object::from_value(value).unwrap();
+        let own = json!({ "name": "b", "volumeMounts": [{ "name": "v", "mountPath": PLACE }] });
+        let mut pod = object(json!({ "apiVersion": "v1", "kind": "Pod", "spec": {
+            "containers": [{ "name": "a" }, own],
+        } }));
+        mount(&mut pod);
+        let containers = pod.list(&["spec", "containers"]);
+        assert_eq!(containers[0]["volumeMounts"][0]["name"], VOLUME);
+        assert_eq!(containers[1], own);
+        let once = pod.clone();
+        mount(&mut pod);
+        assert_eq!(pod, once);
+        let account = object(json!({
+            "apiVersion": "v1", "kind": "ServiceAccount", "automountServiceAccountToken": false,
+        }));
+        assert!(is_wanted(&pod, None) && !is_wanted(&pod, Some(&account)));
+        pod.set(&["spec", "automountServiceAccountToken"], true);
+        assert!(is_wanted(&pod, Some(&account)));
+    }
+}

@@ -1,0 +1,470 @@
+//! Who belongs to the cluster, as the store keeps it: roots, join tokens, nodes and their certificates.
+//!
+//! ```text
+//! /orc/cluster        which cluster this is            /orc/tokens/<id>    who may join, and as what
+//! /orc/roots          who signs, and who is believed   /orc/nodes/<name>   who did, and by which certificates
+//! /orc/signing        what signs tokens of pods        /orc/shares/<n>     whose addresses of pods these are
+//! ```
+//!
+//! Every change is one transaction under guards, so two managers cannot let two machines in by one use of
+//! a token, or under one name. A certificate counts as long as the record of its node names it: a node
+//! that was removed is refused at once, and its name may be given again. [`Members::gate`] is where
+//! listeners ask, from memory.
+
+mod cache;
+mod certified;
+mod networks;
+mod reconcile;
+mod records;
+mod recovery;
+#[cfg(test)]
+mod tests;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use orc_base::{Clock, Error, Kind, Result, Time};
+use orc_store::{Change, Guard, NodeId, Read, Store, Transaction, Verdict};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+
+use crate::auth::jwt::Keys;
+use crate::membership::records::{Records, key};
+use orc_kube::pki::authority::{self, Issued, NODE_LIFE};
+use orc_kube::pki::identity::{
+    ADMINISTRATORS, NodeIdentity, Role, ServedName, Subject, served_names,
+};
+use orc_kube::pki::join::{self, JoinAnswer, JoinRequest};
+use orc_kube::pki::peer::Peer;
+use orc_kube::pki::rotation::Roots;
+use orc_kube::pki::token::{self, JoinToken, MANAGER_LIFE, TokenRecord, WORKER_LIFE};
+
+pub use cache::Known;
+pub use certified::Certified;
+pub use networks::Networks;
+pub use reconcile::{ensure_node, reconcile};
+pub use records::{ClusterRecord, NodeRecord};
+
+/// How often nodes say that they live, unless somebody wants it otherwise.
+pub const HEARTBEAT: Duration = Duration::from_secs(2);
+/// Faster ones would keep the managers busy.
+const FASTEST: Duration = Duration::from_millis(250);
+/// How often a change is tried against others that come first.
+const TRIES: usize = 10;
+/// Certificates of one node that are good at once: the current one, and the next until it is shown.
+const CERTIFICATES: usize = 2;
+
+/// A cluster that is about to begin. Made before its store is open, which shows the certificate.
+pub struct Founding {
+    /// What its first manager would be answered for joining.
+    pub answer: JoinAnswer,
+    /// The key that goes with its certificate.
+    pub key: String,
+    beginning: Transaction,
+}
+
+impl Founding {
+    /// With `node` as its first manager, which is `member` of the store and listens at `address`.
+    pub fn new(
+        cluster: &str,
+        node: &str,
+        member: NodeId,
+        address: SocketAddr,
+        networks: Networks,
+        now: Time,
+    ) -> Result<Self> {
+        networks.check()?;
+        let identity = NodeIdentity::new(cluster, node, Role::Manager)?;
+        let roots = Roots::first(cluster, now)?;
+        let (request, key_of_node) = authority::request()?;
+        let names = served_names(Role::Manager, address.ip(), networks.api());
+        let answer = sign(&roots, &identity, &request, names, now)?;
+        let record = NodeRecord {
+            role: Role::Manager,
+            member: Some(member),
+            address,
+            share: 0,
+            joined: now,
+            certificates: vec![serial(&answer)?],
+        };
+        let cluster = ClusterRecord {
+            id: cluster.to_owned(),
+            created: now,
+            networks,
+            heartbeat: HEARTBEAT,
+            again: 0,
+        };
+        let beginning = Transaction {
+            guards: vec![Guard::Absent(key("cluster", "")?)],
+            changes: vec![
+                records::put("cluster", "", &cluster)?,
+                records::put("roots", "", &roots)?,
+                records::put("signing", "", &STANDARD.encode(Keys::generate()?))?,
+                records::put("shares", "0", &node)?,
+                records::put("nodes", node, &record)?,
+            ],
+        };
+        Ok(Self {
+            answer,
+            key: key_of_node,
+            beginning,
+        })
+    }
+}
+
+/// The cluster's members, over its store.
+#[derive(Clone)]
+pub struct Members {
+    store: Arc<dyn Store>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Members {
+    /// Those that a store knows.
+    pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
+        Self { store, clock }
+    }
+
+    /// Begins a cluster in this store. `Conflict` when it has one already.
+    pub async fn found(&self, founding: &Founding) -> Result<()> {
+        match self.store.commit(founding.beginning.clone()).await? {
+            Verdict::Made { .. } => Ok(()),
+            Verdict::Refused { .. } => Err(Error::conflict("the cluster is already initialized")),
+        }
+    }
+
+    /// Which cluster this is. `NotFound` before it was founded.
+    pub async fn cluster(&self) -> Result<ClusterRecord> {
+        Ok(self.read().await?.cluster)
+    }
+
+    /// Sets how often nodes say that they live.
+    pub async fn set_heartbeat(&self, every: Duration) -> Result<()> {
+        if every < FASTEST {
+            return Err(Error::invalid(format!(
+                "heartbeat interval {every:?} is too short: the minimum is {FASTEST:?}"
+            )));
+        }
+        self.change(|records, _| {
+            let cluster = ClusterRecord {
+                heartbeat: every,
+                ..records.cluster.clone()
+            };
+            Ok(((), vec![], vec![records::put("cluster", "", &cluster)?]))
+        })
+        .await
+    }
+
+    /// What signs the tokens of pods, and checks them.
+    pub async fn token_keys(&self) -> Result<Keys> {
+        let key = key("signing", "")?;
+        let found = self.store.get(&key, Read::Latest).await?.entry;
+        let entry =
+            found.ok_or_else(|| Error::not_found("the cluster has no token signing key"))?;
+        let text: String = serde_json::from_slice(&entry.value)?;
+        let bytes = STANDARD
+            .decode(text)
+            .map_err(|_| Error::internal("the cluster's token signing key is not valid base64"))?;
+        Keys::load([bytes.as_slice()])
+    }
+
+    /// Who signs and who is believed.
+    pub async fn roots(&self) -> Result<Roots> {
+        Ok(self.read().await?.roots)
+    }
+
+    /// The same as this manager knows it: also while nobody can say what is latest.
+    pub async fn known_roots(&self) -> Result<Roots> {
+        match Records::read(&*self.store, Read::Local).await {
+            Err(error) if error.kind() == Kind::NotFound => self.roots().await,
+            known => Ok(known?.roots),
+        }
+    }
+
+    /// All nodes by name.
+    pub async fn nodes(&self) -> Result<Vec<(String, NodeRecord)>> {
+        let nodes = self.read().await?.nodes;
+        Ok(nodes
+            .into_iter()
+            .map(|(name, (record, _))| (name, record))
+            .collect())
+    }
+
+    /// All tokens that were given out and not taken back.
+    pub async fn tokens(&self) -> Result<Vec<TokenRecord>> {
+        let tokens = self.read().await?.tokens;
+        Ok(tokens.into_iter().map(|(record, _)| record).collect())
+    }
+
+    /// Makes a token, good for `uses` machines, or any number; `life` has its usual length for the role when it
+    /// is not given.
+    pub async fn create_token(
+        &self,
+        role: Role,
+        life: Option<Duration>,
+        uses: Option<u32>,
+    ) -> Result<JoinToken> {
+        self.replace_tokens(role, life, uses, false).await
+    }
+
+    /// The same, and takes back all others for that role.
+    pub async fn rotate_token(
+        &self,
+        role: Role,
+        life: Option<Duration>,
+        uses: Option<u32>,
+    ) -> Result<JoinToken> {
+        self.replace_tokens(role, life, uses, true).await
+    }
+
+    async fn replace_tokens(
+        &self,
+        role: Role,
+        life: Option<Duration>,
+        uses: Option<u32>,
+        alone: bool,
+    ) -> Result<JoinToken> {
+        let usual = match role {
+            Role::Manager => MANAGER_LIFE,
+            Role::Worker => WORKER_LIFE,
+        };
+        let life = life.unwrap_or(usual);
+        self.change(|records, now| {
+            let digest = records.roots.signer()?.digest()?;
+            let (token, record) = token::create(digest, role, now, life, uses);
+            let mut changes = vec![records::put("tokens", &record.id, &record)?];
+            for (old, _) in &records.tokens {
+                if now >= old.expires || (alone && old.role == role) {
+                    changes.push(Change::Remove(key("tokens", &old.id)?));
+                }
+            }
+            Ok((token, vec![records.roots_unchanged()?], changes))
+        })
+        .await
+    }
+
+    /// Lets a machine in that came with a token from `address`. Errors as [`join::admit`].
+    pub async fn admit(
+        &self,
+        request: &JoinRequest,
+        member: Option<NodeId>,
+        address: SocketAddr,
+    ) -> Result<JoinAnswer> {
+        self.change(|records, now| {
+            let networks = &records.cluster.networks;
+            let share = records.free_share().ok_or_else(|| {
+                Error::exhausted(format!(
+                    "all {} node subnets of the cluster's address pool are in use: remove a node, or create a cluster with a larger pool",
+                    networks.shares()
+                ))
+            })?;
+            let tokens: Vec<_> = records
+                .tokens
+                .iter()
+                .map(|(token, _)| token.clone())
+                .collect();
+            let nodes: Vec<_> = records.nodes.keys().cloned().collect();
+            let cluster = join::Cluster {
+                id: &records.cluster.id,
+                roots: &records.roots,
+                tokens: &tokens,
+                nodes: &nodes,
+                api: networks.api(),
+                now,
+            };
+            let (answer, used) = join::admit(&cluster, request, address.ip())?;
+            let record = NodeRecord {
+                role: answer.role,
+                member: member.filter(|_| answer.role == Role::Manager),
+                address,
+                share,
+                joined: now,
+                certificates: vec![serial(&answer)?],
+            };
+            let guards = vec![
+                Guard::Absent(key("shares", &share.to_string())?),
+                records.roots_unchanged()?,
+                records.token_unchanged(&used.id)?,
+                Guard::Absent(key("nodes", &request.node)?),
+            ];
+            let token = match used.uses_left {
+                Some(0) => Change::Remove(key("tokens", &used.id)?),
+                _ => records::put("tokens", &used.id, &used)?,
+            };
+            let changes = vec![
+                token,
+                records::put("shares", &share.to_string(), &request.node)?,
+                records::put("nodes", &request.node, &record)?,
+            ];
+            Ok((answer, guards, changes))
+        })
+        .await
+    }
+
+    /// Whether a certificate is that of a node of this cluster; it is not any more once the node was removed.
+    pub async fn knows(&self, peer: &Peer) -> Result<bool> {
+        Ok(self.read().await?.node_of(peer).is_ok())
+    }
+
+    /// The next certificate of a node that has one: base64 of a request, as for joining. `Denied` when it is
+    /// none of the cluster any more.
+    pub async fn renew(
+        &self,
+        peer: &Peer,
+        request: &str,
+        address: SocketAddr,
+    ) -> Result<JoinAnswer> {
+        let request = STANDARD
+            .decode(request)
+            .map_err(|_| Error::invalid("the certificate signing request is not valid base64"))?;
+        self.change(|records, now| {
+            let (name, mut record) = records.node_of(peer)?;
+            let identity = NodeIdentity::new(&records.cluster.id, &name, record.role)?;
+            let api = records.cluster.networks.api();
+            let names = served_names(record.role, address.ip(), api);
+            let answer = sign(&records.roots, &identity, &request, names, now)?;
+            record.address = address;
+            // What it shows now, and what it will show.
+            record.certificates.retain(|serial| *serial == peer.serial);
+            record.certificates.push(serial(&answer)?);
+            debug_assert!(record.certificates.len() <= CERTIFICATES);
+            let guards = vec![records.roots_unchanged()?, records.node_unchanged(&name)?];
+            Ok((answer, guards, vec![records::put("nodes", &name, &record)?]))
+        })
+        .await
+    }
+
+    /// Makes a node a manager, as the member of that number, or a worker. Its certificate says so after its
+    /// next renewal, for which it is given `renew` right away.
+    pub async fn set_role(&self, node: &str, role: Role, member: Option<NodeId>) -> Result<()> {
+        self.change(|records, _| {
+            let mut record = records.node(node)?;
+            record.role = role;
+            record.member = member.filter(|_| role == Role::Manager);
+            let managers = records
+                .nodes
+                .iter()
+                .filter(|(name, (other, _))| other.role == Role::Manager && *name != node);
+            if role == Role::Worker && managers.count() == 0 {
+                return Err(Error::conflict(format!(
+                    "{node} is the only manager: promote another node first"
+                )));
+            }
+            let guards = vec![records.node_unchanged(node)?];
+            Ok(((), guards, vec![records::put("nodes", node, &record)?]))
+        })
+        .await
+    }
+
+    /// Removes a node: its certificates are refused from now on. `NotFound` when there is none of that name.
+    pub async fn remove(&self, node: &str) -> Result<NodeRecord> {
+        self.change(|records, _| {
+            let record = records.node(node)?;
+            let guards = vec![records.node_unchanged(node)?];
+            let changes = vec![
+                Change::Remove(key("shares", &record.share.to_string())?),
+                Change::Remove(key("nodes", node)?),
+            ];
+            Ok((record, guards, changes))
+        })
+        .await
+    }
+
+    /// Begins with a new root. Every token is taken back: tokens name the root.
+    pub async fn rotate_root(&self) -> Result<()> {
+        self.change(|records, now| {
+            let roots = records.roots.begin(&records.cluster.id, now)?;
+            Ok((
+                (),
+                vec![records.roots_unchanged()?],
+                vec![records::put("roots", "", &roots)?],
+            ))
+        })
+        .await
+    }
+
+    /// Goes on with a rotation if all nodes are ready for the next step, as they say themselves; whether it
+    /// went.
+    pub async fn step_root(&self, progress: &[orc_kube::pki::rotation::Progress]) -> Result<bool> {
+        self.change(|records, _| {
+            let missing = records
+                .nodes
+                .keys()
+                .any(|name| !progress.iter().any(|said| said.node == *name));
+            let Some(next) = records.roots.step(progress)?.filter(|_| !missing) else {
+                return Ok((false, vec![], vec![]));
+            };
+            let mut changes = vec![records::put("roots", "", &next)?];
+            for (token, _) in &records.tokens {
+                changes.push(Change::Remove(key("tokens", &token.id)?));
+            }
+            Ok((true, vec![records.roots_unchanged()?], changes))
+        })
+        .await
+    }
+
+    /// A certificate with its key for somebody who may do everything.
+    pub async fn administrator(&self, name: &str, life: Duration) -> Result<Issued> {
+        let subject = Subject::User {
+            name: name.to_owned(),
+            groups: vec![ADMINISTRATORS.to_owned()],
+        };
+        let signer = self.known_roots().await?.signer()?;
+        signer.issue(&subject, self.clock.now(), life)
+    }
+
+    async fn read(&self) -> Result<Records> {
+        Records::read(&*self.store, Read::Latest).await
+    }
+
+    /// Reads, decides and commits, again when somebody else was first.
+    async fn change<T>(
+        &self,
+        decide: impl Fn(&Records, Time) -> Result<(T, Vec<Guard>, Vec<Change>)>,
+    ) -> Result<T> {
+        for _ in 0..TRIES {
+            let records = self.read().await?;
+            let (result, guards, changes) = decide(&records, self.clock.now())?;
+            if changes.is_empty() {
+                return Ok(result);
+            }
+            let transaction = Transaction { guards, changes };
+            if let Verdict::Made { .. } = self.store.commit(transaction).await? {
+                return Ok(result);
+            }
+        }
+        Err(Error::conflict(
+            "too many concurrent changes to cluster membership: try again",
+        ))
+    }
+}
+
+fn sign(
+    roots: &Roots,
+    identity: &NodeIdentity,
+    request: &[u8],
+    names: Vec<ServedName>,
+    now: Time,
+) -> Result<JoinAnswer> {
+    let subject = Subject::Node {
+        identity: identity.clone(),
+        names,
+    };
+    let certificate = roots.signer()?.sign(request, &subject, now, NODE_LIFE)?;
+    Ok(JoinAnswer {
+        cluster: identity.cluster.clone(),
+        role: identity.role,
+        chain: certificate + &roots.chain().concat(),
+        roots: roots.trusted().concat(),
+    })
+}
+
+/// The number of the certificate in an answer.
+fn serial(answer: &JoinAnswer) -> Result<String> {
+    let leaf = CertificateDer::from_pem_slice(answer.chain.as_bytes())
+        .map_err(|_| Error::internal("failed to parse the newly issued certificate"))?;
+    Ok(Peer::read(&leaf)?.serial)
+}

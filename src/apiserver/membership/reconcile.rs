@@ -1,0 +1,233 @@
+//! What follows from the records of the members: a Node for each, a seat in the store for managers only, and
+//! where the API is found by pods.
+//!
+//! Only the leader keeps it up, after every change and now and then. Each step looks at what is there, so a
+//! leader that ended half-way is followed by one that goes on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orc_base::{Error, Result};
+use orc_store::RaftStore;
+use serde_json::{Value, json};
+
+use crate::membership::Members;
+use crate::membership::certified::Certified;
+use crate::membership::records::{ClusterRecord, NodeRecord};
+use crate::server::kubeconfig;
+use orc_kube::Object;
+use orc_kube::Reason;
+use orc_kube::kinds::{CONFIG_MAP, ENDPOINT_SLICE, ENDPOINTS, NODE};
+use orc_kube::node_keys;
+use orc_kube::pki::identity::Role;
+use orc_kube::pki::rotation::Roots;
+use orc_kube::{DeleteOptions, ListOptions, Objects, Patch, Scope, Target, WriteOptions};
+
+const WRITER: &str = "orc-members";
+
+/// Makes everything follow the records. `local_port` is where this manager listens, if its own pods
+/// cannot reach it at its advertised address.
+pub async fn reconcile(
+    objects: &dyn Objects,
+    store: &RaftStore,
+    members: &Members,
+    local_port: Option<u16>,
+) -> Result<()> {
+    let cluster = members.cluster().await?;
+    let roots = members.roots().await?;
+    let wanted = Certified::wanted(&roots)?.to_string();
+    let nodes = members.nodes().await?;
+    let found = objects
+        .list(&Scope::all(&NODE), &ListOptions::default())
+        .await?;
+    let mut failures = Vec::new();
+    for (name, record) in &nodes {
+        let node = found.items.iter().find(|node| node.name() == name);
+        let made = make(objects, &cluster, name, record, &wanted, node).await;
+        failures.extend(made.err());
+    }
+    for node in &found.items {
+        let is_known = nodes.iter().any(|(name, _)| name == node.name());
+        if !is_known && node.annotations().contains_key(node_keys::SHARE) {
+            let gone = objects
+                .delete(&Target::of(&NODE, node), &DeleteOptions::default())
+                .await;
+            failures.extend(gone.err().map(Error::from));
+        }
+    }
+    let seats: BTreeSet<_> = nodes.iter().filter_map(|(_, node)| node.member).collect();
+    for member in store.status().members {
+        if !seats.contains(&member.peer.node) {
+            tracing::info!(member = %member.peer.address, "removing member from the raft group");
+            failures.extend(store.remove(member.peer.node).await.err());
+        }
+    }
+    let progress = found.items.iter().filter_map(|node| {
+        let text = node.annotations().get(node_keys::CERTIFIED).copied()?;
+        let certified: Certified = text.parse().ok()?;
+        Some(certified.progress(node.name()))
+    });
+    let stepped = members.step_root(&progress.collect::<Vec<_>>()).await;
+    failures.extend(stepped.err());
+    let managers = nodes.iter().filter(|(_, node)| node.role == Role::Manager);
+    let api = managers.map(|(_, node)| match local_port {
+        Some(port) if nodes.len() == 1 => (cluster.networks.gateway_of(node.share), port).into(),
+        _ => node.address,
+    });
+    failures.extend(lead_to_api(objects, api.collect()).await.err());
+    failures.extend(introduce(objects, &roots, &nodes).await.err());
+    Error::all(failures)
+}
+
+/// Makes the Node of a record, or changes what is different about it.
+pub async fn ensure_node(
+    objects: &dyn Objects,
+    members: &Members,
+    name: &str,
+    record: &NodeRecord,
+) -> Result<()> {
+    let found = match objects.get(&Target::new(&NODE, "", name), "").await {
+        Ok(node) => Some(node),
+        Err(status) if status.reason() == Reason::NotFound => None,
+        Err(status) => return Err(status.into()),
+    };
+    let cluster = members.cluster().await?;
+    let wanted = Certified::wanted(&members.roots().await?)?.to_string();
+    make(objects, &cluster, name, record, &wanted, found.as_ref()).await
+}
+
+async fn make(
+    objects: &dyn Objects,
+    cluster: &ClusterRecord,
+    name: &str,
+    record: &NodeRecord,
+    roots: &str,
+    found: Option<&Object>,
+) -> Result<()> {
+    let is_manager = record.role == Role::Manager;
+    let options = WriteOptions::by(WRITER);
+    let annotations = json!({
+        node_keys::SHARE: record.share.to_string(),
+        node_keys::ADDRESS: record.address.to_string(),
+        node_keys::HEARTBEAT: cluster.heartbeat.as_millis().to_string(),
+        node_keys::CERTIFICATES: record.certificates.join(","),
+        node_keys::ROOTS: roots,
+    });
+    let Some(found) = found else {
+        let pods = cluster.networks.pods_of(record.share);
+        let mut node = json!({
+            "apiVersion": "v1",
+            "kind": "Node",
+            "metadata": {
+                "name": name,
+                "annotations": annotations,
+                "labels": { "kubernetes.io/hostname": name, "kubernetes.io/os": "linux" },
+            },
+            "spec": { "podCIDR": pods, "podCIDRs": [pods] },
+        });
+        if is_manager {
+            node["metadata"]["labels"][node_keys::MANAGER] = "".into();
+        }
+        let made = objects
+            .create(&Scope::all(&NODE), Object::from_value(node)?, &options)
+            .await;
+        return match made {
+            Err(status) if status.reason() != Reason::AlreadyExists => Err(status.into()),
+            _ => Ok(()),
+        };
+    };
+    let label = if is_manager { json!("") } else { Value::Null };
+    let patch = Patch::Merge(json!({
+        "metadata": { "annotations": annotations, "labels": { node_keys::MANAGER: label } },
+    }));
+    // Nothing is written when nothing is different.
+    objects
+        .patch(&Target::of(&NODE, found), &patch, &options)
+        .await?;
+    Ok(())
+}
+
+/// The ConfigMap that everybody may read: where the cluster is, and whom to trust there.
+async fn introduce(
+    objects: &dyn Objects,
+    roots: &Roots,
+    nodes: &[(String, NodeRecord)],
+) -> Result<()> {
+    let mut managers = nodes.iter().filter(|(_, node)| node.role == Role::Manager);
+    let Some((_, manager)) = managers.next() else {
+        return Ok(());
+    };
+    let server = format!("https://{}", manager.address);
+    let way = kubeconfig::cluster("", &server, &roots.trusted().concat());
+    let info = Patch::Apply(json!({
+        "apiVersion": "v1", "kind": "ConfigMap",
+        "metadata": { "name": "cluster-info", "namespace": "kube-public" },
+        "data": { "kubeconfig": way.to_string() },
+    }));
+    let options = WriteOptions {
+        force: true,
+        ..WriteOptions::by(WRITER)
+    };
+    let target = Target::new(&CONFIG_MAP, "kube-public", "cluster-info");
+    objects.patch(&target, &info, &options).await?;
+    Ok(())
+}
+
+/// The endpoints of the service `kubernetes`: every manager, by the port it listens on.
+async fn lead_to_api(objects: &dyn Objects, managers: Vec<std::net::SocketAddr>) -> Result<()> {
+    let mut places: BTreeMap<u16, Vec<String>> = BTreeMap::new();
+    // What leads to the one who asks leads nowhere.
+    for address in managers
+        .iter()
+        .filter(|address| !address.ip().is_loopback())
+    {
+        places
+            .entry(address.port())
+            .or_default()
+            .push(address.ip().to_string());
+    }
+    let options = WriteOptions {
+        force: true,
+        ..WriteOptions::by(WRITER)
+    };
+    let subsets: Vec<Value> = places
+        .iter()
+        .map(|(port, addresses)| {
+            let addresses: Vec<_> = addresses.iter().map(|ip| json!({ "ip": ip })).collect();
+            json!({ "addresses": addresses, "ports": [{ "name": "https", "port": port, "protocol": "TCP" }] })
+        })
+        .collect();
+    let endpoints = Patch::Apply(json!({
+        "apiVersion": "v1", "kind": "Endpoints",
+        "metadata": {
+            "name": "kubernetes", "namespace": "default",
+            "labels": { "endpointslice.kubernetes.io/skip-mirror": "true" },
+        },
+        "subsets": subsets,
+    }));
+    let target = Target::new(&ENDPOINTS, "default", "kubernetes");
+    objects.patch(&target, &endpoints, &options).await?;
+    for (index, (port, addresses)) in places.iter().enumerate() {
+        let name = match index {
+            0 => "kubernetes".to_owned(),
+            _ => format!("kubernetes-{port}"),
+        };
+        let ready = json!({ "ready": true, "serving": true, "terminating": false });
+        let endpoints: Vec<_> = addresses
+            .iter()
+            .map(|ip| json!({ "addresses": [ip], "conditions": ready }))
+            .collect();
+        let slice = Patch::Apply(json!({
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
+            "metadata": {
+                "name": name, "namespace": "default",
+                "labels": { "kubernetes.io/service-name": "kubernetes" },
+            },
+            "addressType": "IPv4",
+            "endpoints": endpoints,
+            "ports": [{ "name": "https", "port": port, "protocol": "TCP" }],
+        }));
+        let target = Target::new(&ENDPOINT_SLICE, "default", &name);
+        objects.patch(&target, &slice, &options).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,270 @@
+//! Calls over real TLS, to a node whose only program says back what it hears.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use orc_base::clock::SystemClock;
+use orc_base::{Clock, Error, Kind, Result};
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+
+use super::{Find, Images, NodeClient, PROTOCOL, Serve};
+use crate::port::{self, AlpnHandler};
+use orc_kube::Object;
+use orc_kube::pki::authority::NODE_LIFE;
+use orc_kube::pki::identity::{NodeIdentity, Role, Subject};
+use orc_kube::pki::live::Live;
+use orc_kube::pki::rotation::Roots;
+use orc_kube::pki::tls::{self, ClientCertificates};
+use orc_kube::pki::trust::{Trust, open_gate};
+use orc_kube::streams::{
+    Connection, ContainerTarget, Log, LogOptions, NodeStreams, Size, Terminal,
+};
+
+struct Echo;
+
+#[async_trait]
+impl NodeStreams for Echo {
+    async fn exec(
+        &self,
+        _: &ContainerTarget,
+        command: &[String],
+        terminal: Terminal,
+    ) -> Result<i32> {
+        let Terminal {
+            stdin,
+            stdout,
+            stderr,
+            mut sizes,
+            ..
+        } = terminal;
+        let stdout = stdout.unwrap();
+        if command[0] == "size" {
+            let size = sizes.recv().await.unwrap();
+            stdout
+                .send(format!("{}x{}", size.width, size.height).into())
+                .await
+                .unwrap();
+            return Ok(0);
+        }
+        let mut stdin = stdin.unwrap();
+        while let Some(bytes) = stdin.recv().await {
+            stdout.send(bytes).await.unwrap();
+        }
+        stderr.unwrap().send("done".into()).await.unwrap();
+        Ok(7)
+    }
+
+    async fn attach(&self, target: &ContainerTarget, _: Terminal) -> Result<i32> {
+        Err(Error::not_found(format!(
+            "no container {}",
+            target.container
+        )))
+    }
+
+    async fn logs(&self, _: &ContainerTarget, options: &LogOptions) -> Result<Log> {
+        let tail = options.tail.unwrap_or(3) as usize;
+        let lines = ["one\n", "two\n", "three\n"].into_iter().skip(3 - tail);
+        let lines: Vec<Result<Bytes>> = lines.map(|line| Ok(Bytes::from(line))).collect();
+        Ok(Box::pin(stream::iter(lines)))
+    }
+
+    async fn forward(&self, _: &Object, port: u16) -> Result<Box<dyn Connection>> {
+        if port != 80 {
+            return Err(Error::unavailable("connection refused"));
+        }
+        let (ours, mut theirs) = tokio::io::duplex(64);
+        tokio::spawn(async move {
+            let mut text = [0; 4];
+            theirs.read_exact(&mut text).await.unwrap();
+            theirs.write_all(b"pong").await.unwrap();
+        });
+        Ok(Box::new(ours))
+    }
+}
+
+#[async_trait]
+impl Images for Echo {
+    async fn image(&self, name: &str) -> Result<Log> {
+        match name {
+            "large" => Ok(Box::pin(stream::iter(
+                (0..64).map(|_| Ok(vec![1; 1 << 20].into())),
+            ))),
+            _ => Err(Error::not_found(format!("no image {name}"))),
+        }
+    }
+}
+
+struct There(SocketAddr);
+
+#[async_trait]
+impl Find for There {
+    async fn find(&self, node: &str) -> Result<SocketAddr> {
+        match node {
+            "lost" => Err(Error::unavailable("the node's address is unknown")),
+            _ => Ok(self.0),
+        }
+    }
+}
+
+/// The ways of a manager and of a worker to node `n1`.
+async fn ways() -> (NodeClient, NodeClient, watch::Sender<bool>) {
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let roots = Roots::first("c1", clock.now()).unwrap();
+    let trust = Arc::new(Trust::new(roots.trusted()).unwrap());
+    let live = |node: &str, role| {
+        let identity = NodeIdentity::new("c1", node, role).unwrap();
+        let names = vec![];
+        let subject = Subject::Node { identity, names };
+        let signer = roots.signer().unwrap();
+        let issued = signer.issue(&subject, clock.now(), NODE_LIFE).unwrap();
+        Arc::new(Live::new(&issued.certificate, &issued.key).unwrap())
+    };
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let tls = tls::server(
+        live("n1", Role::Worker),
+        trust.clone(),
+        open_gate(),
+        ClientCertificates::Required,
+        &[PROTOCOL],
+        clock.clone(),
+    );
+    let door = AlpnHandler {
+        protocols: &[PROTOCOL],
+        tls: Arc::new(tls.unwrap()),
+        answer: Arc::new(Serve {
+            streams: Arc::new(Echo),
+            images: Arc::new(Echo),
+            figures: Arc::new(|| "up 1\n".to_owned()),
+            socket: "/nowhere".into(),
+        }),
+    };
+    let stop = watch::Sender::new(false);
+    tokio::spawn(port::serve(listener, vec![door], stop.subscribe().into()));
+    let calls = |node: &str, role| {
+        let shown = Some(live(node, role));
+        let tls = tls::client(
+            shown,
+            trust.clone(),
+            open_gate(),
+            &[PROTOCOL],
+            clock.clone(),
+        );
+        NodeClient::new("c1", tls.unwrap(), Arc::new(There(address)))
+    };
+    (calls("m1", Role::Manager), calls("w1", Role::Worker), stop)
+}
+
+fn target(node: &str) -> ContainerTarget {
+    let pod = json!({ "metadata": { "name": "web" }, "spec": { "nodeName": node } });
+    ContainerTarget {
+        pod: Object::from_value(pod).unwrap(),
+        container: "main".to_owned(),
+    }
+}
+
+#[tokio::test]
+async fn reaches_into_pods_of_other_nodes() {
+    let (calls, _, _stop) = ways().await;
+    assert_eq!(calls.figures("n1").await.unwrap(), "up 1\n");
+    let (input, stdin) = mpsc::channel(4);
+    let (stdout, mut output) = mpsc::channel(4);
+    let (stderr, mut complaints) = mpsc::channel(4);
+    let (size, sizes) = mpsc::channel(4);
+    let terminal = Terminal {
+        stdin: Some(stdin),
+        stdout: Some(stdout),
+        stderr: Some(stderr),
+        sizes,
+        tty: false,
+    };
+    let program = |word: &str| [word.to_owned()];
+    let cat = program("cat");
+    let there = target("n1");
+    let talk = async {
+        input.send("hello".into()).await.unwrap();
+        assert_eq!(output.recv().await.unwrap(), "hello");
+        drop(input);
+        assert_eq!(complaints.recv().await.unwrap(), "done");
+    };
+    let (code, ()) = tokio::join!(calls.exec(&there, &cat, terminal), talk);
+    assert_eq!(code.unwrap(), 7);
+    drop(size);
+
+    let (stdout, mut output) = mpsc::channel(4);
+    let (size, sizes) = mpsc::channel(4);
+    size.send(Size {
+        width: 80,
+        height: 25,
+    })
+    .await
+    .unwrap();
+    let terminal = Terminal {
+        stdin: None,
+        stdout: Some(stdout),
+        stderr: None,
+        sizes,
+        tty: true,
+    };
+    let told = calls.exec(&there, &program("size"), terminal).await;
+    assert_eq!(told.unwrap(), 0);
+    assert_eq!(output.recv().await.unwrap(), "80x25");
+
+    let options = LogOptions {
+        tail: Some(2),
+        ..LogOptions::default()
+    };
+    let log = calls.logs(&there, &options).await.unwrap();
+    let log: Vec<Bytes> = log.map(Result::unwrap).collect().await;
+    assert_eq!(log.concat(), b"two\nthree\n");
+
+    let mut port = calls.forward(&there.pod, 80).await.unwrap();
+    port.write_all(b"ping").await.unwrap();
+    port.flush().await.unwrap();
+    let mut text = [0; 4];
+    port.read_exact(&mut text).await.unwrap();
+    assert_eq!(&text, b"pong");
+}
+
+#[tokio::test]
+async fn says_why_not() {
+    let (manager, worker, _stop) = ways().await;
+    let refused = manager.forward(&target("n1").pod, 81).await.err().unwrap();
+    assert_eq!(refused.kind(), Kind::Unavailable);
+    let lost = manager
+        .logs(&target("lost"), &LogOptions::default())
+        .await
+        .err()
+        .unwrap();
+    assert_eq!(
+        lost.to_string(),
+        "send request to node lost: the node's address is unknown"
+    );
+    let reaches = worker
+        .logs(&target("n1"), &LogOptions::default())
+        .await
+        .err()
+        .unwrap();
+    assert_eq!(
+        reaches.to_string(),
+        "node w1 is not a manager and may not access pods"
+    );
+    let denied = worker.daemon("n1").await.err().unwrap();
+    assert_eq!(denied.kind(), Kind::Denied);
+    let absent = manager.daemon("n1").await.err().unwrap().to_string();
+    assert!(absent.contains("connect to the node's daemon"), "{absent}");
+    let missing = worker.image("n1", "nope").await.err().unwrap();
+    assert_eq!(missing.kind(), Kind::NotFound);
+    let mut image = worker.image("n1", "large").await.unwrap();
+    let mut bytes = 0;
+    while let Some(piece) = image.next().await {
+        bytes += piece.unwrap().len();
+    }
+    assert_eq!(bytes, 64 << 20);
+}

@@ -1,0 +1,68 @@
+//! HTTP/1.1 and HTTP/2 behind the port, by what the client wants (ALPN).
+//!
+//! Headers are bounded in size and time, and requests at once on one connection in number.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use orc_base::server::graceful;
+use orc_base::{Error, Result};
+
+use crate::port::{Answer, Client, Stop};
+use crate::server::service::Service;
+
+/// Requests at once on one HTTP/2 connection, at most: watches are requests.
+const MAX_REQUESTS: u32 = 1000;
+/// How long the headers of a request may take.
+const HEADERS: Duration = Duration::from_secs(10);
+/// Bytes of the headers of a request, at most.
+const MAX_HEADERS: usize = 64 << 10;
+
+/// The API behind a door.
+pub struct Api(pub Arc<Service>);
+
+#[async_trait]
+impl Answer for Api {
+    async fn answer(&self, client: Client, mut stop: Stop) -> Result<()> {
+        let Client { stream, peer } = client;
+        let speaks_2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        let service = self.0.clone();
+        let answer = service_fn(move |request: Request<Incoming>| {
+            let (service, peer) = (service.clone(), peer.clone());
+            async move { Ok::<_, Infallible>(service.answer(request, peer).await) }
+        });
+        let io = TokioIo::new(stream);
+        let ended = if speaks_2 {
+            let mut server = http2::Builder::new(TokioExecutor::new());
+            server
+                .timer(TokioTimer::new())
+                .max_concurrent_streams(MAX_REQUESTS)
+                .max_header_list_size(MAX_HEADERS as u32)
+                .keep_alive_interval(Duration::from_secs(30))
+                .keep_alive_timeout(Duration::from_secs(20));
+            let connection = server.serve_connection(io, answer);
+            graceful(connection, stop.wait(), |open| open.graceful_shutdown()).await
+        } else {
+            let mut server = http1::Builder::new();
+            server
+                .timer(TokioTimer::new())
+                .header_read_timeout(HEADERS)
+                .max_buf_size(MAX_HEADERS);
+            let connection = server.serve_connection(io, answer).with_upgrades();
+            graceful(connection, stop.wait(), |open| open.graceful_shutdown()).await
+        };
+        ended.map_err(|error| Error::unavailable(error.to_string()))
+    }
+
+    /// Ends watches and streams at once; other requests may end by themselves.
+    fn close(&self) {
+        self.0.stop();
+    }
+}

@@ -1,0 +1,16 @@
+//! The label and annotation keys of Node objects.
+
+/// The node's share of the pods' addresses. Nodes without it were made by hand.
+pub const SHARE: &str = "orc.dev/share";
+/// Where the node listens: `10.0.0.5:2377`.
+pub const ADDRESS: &str = "orc.dev/address";
+/// How often the node says that it lives, in milliseconds.
+pub const HEARTBEAT: &str = "orc.dev/heartbeat";
+/// The numbers of the certificates that the node may show, joined by commas.
+pub const CERTIFICATES: &str = "orc.dev/certificates";
+/// How the node's certificates should be.
+pub const ROOTS: &str = "orc.dev/roots";
+/// How they are: written by the node.
+pub const CERTIFIED: &str = "orc.dev/certified";
+/// Managers have this label.
+pub const MANAGER: &str = "node-role.kubernetes.io/control-plane";

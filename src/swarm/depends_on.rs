@@ -1,0 +1,44 @@
+//! Compose's `depends_on` as a pod annotation, which the scheduler reads.
+
+/// Compose's label of containers: `db:service_healthy:false`, joined by commas.
+const DEPENDS_ON: &str = "com.docker.compose.depends_on";
+
+/// How far a service has to be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    /// A task is running.
+    Started,
+    /// A task is ready.
+    Healthy,
+    /// A task has exited with code 0.
+    Completed,
+}
+
+impl Condition {
+    const ALL: [(Self, &str); 3] = [
+        (Self::Started, "service_started"),
+        (Self::Healthy, "service_healthy"),
+        (Self::Completed, "service_completed_successfully"),
+    ];
+
+    /// Parses the name that Compose uses.
+    pub fn parse(word: &str) -> Option<Self> {
+        let found = Self::ALL.into_iter().find(|(_, known)| *known == word);
+        found.map(|(point, _)| point)
+    }
+}
+
+/// The annotation for containers with these labels, in a stack of that name; nothing when they wait for nobody.
+pub fn annotation(
+    labels: &std::collections::BTreeMap<String, String>,
+    stack: &str,
+) -> Option<String> {
+    let all = labels.get(DEPENDS_ON)?.split(',').filter_map(|text| {
+        let (name, rest) = text.split_once(':')?;
+        let condition = rest.split(':').next()?;
+        Condition::parse(condition)?;
+        Some(format!("{stack}_{name}:{condition}"))
+    });
+    let all: Vec<String> = all.collect();
+    (!all.is_empty()).then(|| all.join(","))
+}

@@ -1,0 +1,54 @@
+//! What templates may ask: of the service when it is made, of the node and the task where it runs.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::id;
+use crate::keys::{SERVICE, SLOT};
+
+/// Answers by the names of what is asked: `.Task.Slot`.
+pub type Variables = BTreeMap<String, String>;
+
+/// What is known only where a task runs.
+pub(crate) const OF_TASK: [&str; 7] = [
+    ".Node.ID",
+    ".Node.Hostname",
+    ".Node.Platform.Architecture",
+    ".Node.Platform.OS",
+    ".Task.ID",
+    ".Task.Name",
+    ".Task.Slot",
+];
+
+/// What the service itself answers.
+pub fn of_service(id: &str, name: &str, labels: &BTreeMap<String, String>) -> Variables {
+    let own = [(".Service.ID", id), (".Service.Name", name)];
+    let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let labels = labels.iter();
+    let labels = labels.map(|(key, value)| (format!(".Service.Labels.{key}"), value.clone()));
+    own.into_iter().chain(labels).collect()
+}
+
+/// What a pod answers, and the node that asks.
+pub fn of_task(pod: &Pod, node: &str) -> Variables {
+    let meta = &pod.metadata;
+    let slot = meta.annotations.as_ref().and_then(|all| all.get(SLOT));
+    let node_id = id::of(node);
+    let task = id::of(meta.uid.as_deref().unwrap_or_default());
+    let service = meta.labels.as_ref().and_then(|all| all.get(SERVICE));
+    let service = service.map_or("", String::as_str);
+    // Of a global service there is one on each node.
+    let place = slot.unwrap_or(&node_id);
+    let answers = [
+        node_id.clone(),
+        node.to_owned(),
+        std::env::consts::ARCH.to_owned(),
+        std::env::consts::OS.to_owned(),
+        task.clone(),
+        format!("{service}.{place}.{task}"),
+        slot.cloned().unwrap_or_else(|| "0".to_owned()),
+    ];
+    let names = OF_TASK.into_iter().map(str::to_owned);
+    names.zip(answers).collect()
+}

@@ -1,0 +1,57 @@
+//! Ids as Docker's users know them: 25 of the characters `0-9a-z`.
+//!
+//! That of an object follows from its uid, and that of a node from its name, so all say the same without
+//! asking.
+
+use orc_base::id::random_bytes;
+
+/// As many as 128 bits need.
+const LENGTH: usize = 25;
+const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+
+/// The id of the object that has this uid, or of the node that has this name.
+pub fn of(uid: &str) -> String {
+    let plain: String = uid.chars().filter(|c| *c != '-').collect();
+    let number = match u128::from_str_radix(&plain, 16) {
+        Ok(number) if plain.len() == 32 => number,
+        _ => u128::from(hash(uid)) << 64 | u128::from(hash(&format!("{uid}/"))),
+    };
+    written(number)
+}
+
+/// An id that nobody has.
+pub fn random() -> String {
+    written(u128::from_le_bytes(random_bytes::<16>()))
+}
+
+/// FNV-1a of 64 bits, spread by a last multiplication.
+pub fn hash(text: &str) -> u64 {
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, mix)
+}
+
+fn written(mut number: u128) -> String {
+    let mut id = [b'0'; LENGTH];
+    for digit in id.iter_mut().rev() {
+        *digit = DIGITS[(number % 36) as usize];
+        number /= 36;
+    }
+    id.iter().copied().map(char::from).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn are_25_characters_and_tell_uids_apart() {
+        let one = of("00000000-0000-0000-0000-000000000025");
+        assert_eq!(one, "0000000000000000000000011");
+        assert_eq!(
+            of("ffffffff-ffff-ffff-ffff-ffffffffffff"),
+            "f5lxx1zz5pnorynqglhzmsp33"
+        );
+        assert_ne!(of("deploy-web"), of("deploy-db"));
+        assert_eq!(of("deploy-web").len(), LENGTH);
+    }
+}

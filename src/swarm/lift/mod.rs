@@ -1,0 +1,233 @@
+//! From objects of Kubernetes to a service of Swarm, for those that others made: pure.
+//!
+//! Says what Swarm has words for. The rest is not lost: an update compares services and carries over only
+//! what differs (`merge`).
+
+mod container;
+mod mounts;
+mod placement;
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use orc_host::container::{ContainerSpec, NamespaceMode, NetworkMode};
+use orc_host::network::Protocol;
+use orc_host::swarm::{
+    Hooks, STACK, ServiceMode, ServicePort, ServiceSpec, Sidecar, TaskSpec, UpdatePolicy,
+};
+use orc_kube::Object;
+use serde_json::Value;
+
+use crate::extras::Extras;
+use crate::extras::variables::Variables;
+use crate::keys::{ENDS, EXTRAS, FORCED, LOOPBACK, OF_TASKS, SERVICE};
+use crate::names::{of_workload, stack_of};
+
+/// The service that a workload and the Services before its pods are.
+pub fn lift(workload: &Object, services: &[&Object]) -> ServiceSpec {
+    let labels = workload.labels().into_iter();
+    let mut labels: std::collections::BTreeMap<String, String> = labels
+        .filter(|(key, _)| *key != SERVICE)
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect();
+    if let Some(stack) = stack_of(workload) {
+        labels.entry(STACK.to_owned()).or_insert(stack);
+    }
+    let empty = Value::Null;
+    let template = workload.at(&["spec", "template"]).unwrap_or(&empty);
+    let task = task(template, workload.namespace());
+    ServiceSpec {
+        name: of_workload(workload),
+        labels,
+        ports: ports(template, services),
+        mode: mode(workload, template),
+        update: policy(workload),
+        task,
+        ..ServiceSpec::default()
+    }
+}
+
+/// What a pod, or the template of one, runs.
+pub fn task(pod: &Value, namespace: &str) -> TaskSpec {
+    let spec = &pod["spec"];
+    // Extras that make no sense are as good as none.
+    let extras = text(&pod["metadata"]["annotations"][EXTRAS]);
+    let extras: Extras = serde_json::from_str(extras).unwrap_or_default();
+    let forced = text(&pod["metadata"]["annotations"][FORCED]);
+    let beside = extras.beside.iter().filter_map(|own| {
+        let container = items(&spec["containers"]).find(|one| one["name"] == own.of)?;
+        let mut task = part(pod, container, &extras, namespace);
+        let host = text(&pod["metadata"]["labels"][SERVICE]).to_owned();
+        if spec["shareProcessNamespace"] == true {
+            task.container.pid = NamespaceMode::Container(host.clone());
+        }
+        task.container.network_mode = NetworkMode::Container(host);
+        let named = |container: &str| {
+            let other = extras.about(container).and_then(|one| one.service.clone());
+            other.unwrap_or_else(|| text(&pod["metadata"]["labels"][SERVICE]).to_owned())
+        };
+        let after = own.after.iter();
+        let after = after.map(|(container, healthy)| (named(container), *healthy));
+        Some(Sidecar {
+            name: own.service.clone()?,
+            after: after.collect(),
+            task,
+        })
+    });
+    TaskSpec {
+        constraints: placement::constraints(spec),
+        spread: placement::spread(spec),
+        max_per_node: placement::most(spec),
+        force_update: forced.parse().unwrap_or(0),
+        beside: beside.collect(),
+        ..part(pod, &spec["containers"][0], &extras, namespace)
+    }
+}
+
+/// One container of a pod.
+fn part(pod: &Value, own: &Value, extras: &Extras, namespace: &str) -> TaskSpec {
+    let (mounts, secrets, configs) = mounts::mounts(&pod["spec"], own, namespace);
+    let mut container = container::container(pod, own);
+    container.mounts = mounts;
+    let hooks = add_extras(extras, text(&own["name"]), &mut container);
+    TaskSpec {
+        container,
+        secrets,
+        configs,
+        reservation: container::amounts(&own["resources"]["requests"]),
+        hooks,
+        ..TaskSpec::default()
+    }
+}
+
+/// Adds what the pod has no words for; the answer is what no container has words for either.
+fn add_extras(extras: &Extras, name: &str, container: &mut ContainerSpec) -> Hooks {
+    let Some(own) = extras.about(name) else {
+        return Hooks::default();
+    };
+    let mut whole = container.clone();
+    if extras.add(name, &mut whole, &Variables::new()).is_ok() {
+        whole.labels.retain(|key, _| !key.starts_with(OF_TASKS));
+        whole.hostname = own.hostname.clone().or(whole.hostname);
+        whole.extra_hosts.extend(own.extra_hosts.iter().cloned());
+        whole.restart_pace = own.pace.unwrap_or_default();
+        *container = whole;
+    }
+    own.hooks.clone()
+}
+
+fn mode(workload: &Object, template: &Value) -> ServiceMode {
+    let number = |field: &str, usual: u64| {
+        let number = workload.number(&["spec", field]);
+        number.map_or(usual, |number| u64::try_from(number).unwrap_or(0))
+    };
+    let ends = !template["metadata"]["annotations"][ENDS].is_null();
+    match workload.kind() {
+        "DaemonSet" if ends => ServiceMode::GlobalJob,
+        "DaemonSet" => ServiceMode::Global,
+        "Job" => {
+            let concurrent = number("parallelism", 1);
+            ServiceMode::ReplicatedJob {
+                concurrent,
+                completions: number("completions", concurrent.max(1)),
+            }
+        }
+        _ => ServiceMode::Replicated(number("replicas", 1)),
+    }
+}
+
+/// How its tasks are replaced; nothing for a job.
+fn policy(workload: &Object) -> Option<UpdatePolicy> {
+    let strategy = match workload.kind() {
+        "Deployment" => workload.at(&["spec", "strategy"])?,
+        "DaemonSet" => workload.at(&["spec", "updateStrategy"])?,
+        _ => return None,
+    };
+    let rolling = &strategy["rollingUpdate"];
+    let none = |value: &Value| value.is_null() || *value == 0 || *value == "0%";
+    let surge = &rolling["maxSurge"];
+    let start_first = !none(surge);
+    let lot = if start_first {
+        surge
+    } else {
+        &rolling["maxUnavailable"]
+    };
+    let pause = workload.number(&["spec", "minReadySeconds"]).unwrap_or(0);
+    Some(UpdatePolicy {
+        // A share of all has no word but "all".
+        parallelism: lot.as_u64().unwrap_or(0),
+        delay: Duration::from_secs(u64::try_from(pause).unwrap_or(0)),
+        monitor: crate::lower::strategy::usual().monitor,
+        start_first,
+        ..UpdatePolicy::default()
+    })
+}
+
+/// What is published: by Services on all nodes, and by the pods themselves on theirs.
+fn ports(template: &Value, services: &[&Object]) -> Vec<ServicePort> {
+    let outer = services.iter().flat_map(|service| published(service));
+    outer.chain(on_host(template)).collect()
+}
+
+/// The ports of its node that lead straight to a pod.
+pub fn on_host(pod: &Value) -> Vec<ServicePort> {
+    let containers = items(&pod["spec"]["containers"]);
+    let ports = containers.flat_map(|one| items(&one["ports"]));
+    let port = |port: &Value| {
+        let published = number(&port["hostPort"]).filter(|number| *number > 0)?;
+        Some(ServicePort {
+            protocol: protocol(port)?,
+            target: number(&port["containerPort"])?,
+            published: Some(published),
+            on_host: true,
+            loopback: is_loopback(text(&port["hostIP"])),
+            ..ServicePort::default()
+        })
+    };
+    ports.filter_map(port).collect()
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// The ports of a Service that every node answers on.
+pub fn published(service: &Object) -> Vec<ServicePort> {
+    let loopback = service.annotation(LOOPBACK).unwrap_or_default();
+    let loopback: Vec<&str> = loopback.split(',').collect();
+    let ports = service.list(&["spec", "ports"]).iter();
+    ports
+        .filter_map(|port| {
+            let published = number(&port["nodePort"]).filter(|number| *number > 0)?;
+            Some(ServicePort {
+                protocol: protocol(port)?,
+                // A port by its name is known to the pods alone.
+                target: number(&port["targetPort"]).or_else(|| number(&port["port"]))?,
+                published: Some(published),
+                loopback: port["name"]
+                    .as_str()
+                    .is_some_and(|name| loopback.contains(&name)),
+                ..ServicePort::default()
+            })
+        })
+        .collect()
+}
+
+fn protocol(port: &Value) -> Option<Protocol> {
+    match text(&port["protocol"]) {
+        "" => Some(Protocol::Tcp),
+        word => word.parse().ok(),
+    }
+}
+
+fn number(value: &Value) -> Option<u16> {
+    value.as_u64().and_then(|number| u16::try_from(number).ok())
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}

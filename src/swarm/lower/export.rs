@@ -1,0 +1,350 @@
+//! The workload of a Compose service for any Kubernetes cluster.
+//!
+//! The pod is the one that an orc cluster runs. What orc would put into its own annotation becomes a standard
+//! field where one is close enough, and a warning otherwise, so no setting is dropped silently.
+
+use std::collections::BTreeMap;
+
+use orc_base::Result;
+use orc_host::container::{ContainerSpec, Mount};
+use orc_host::exec::ExecSpec;
+use orc_host::swarm::{FailureAction, STACK, ServiceMode, ServiceSpec, SourceKind, TaskSpec};
+use orc_kube::Object;
+use serde_json::{Map, Value, json};
+
+use crate::extras::non_default;
+use crate::identity::Identity;
+use crate::lower::container::{self, literal, put};
+use crate::lower::template::{self, PodContainer};
+use crate::lower::warnings::Warnings;
+use crate::lower::{mounts, placement, strategy};
+use crate::names::{NamespacedName, dns_label};
+use crate::references::{References, SourceObject};
+
+const IGNORED: &str = "ignored: Kubernetes has no equivalent";
+const NOT_NUMERIC: &str = "names can only be resolved inside the image: use numeric IDs";
+const NOT_CLEARED: &str = "the image's default is used: Kubernetes cannot clear it";
+
+/// The Compose key and the warning for a field of `ContainerSpec` or `Resources`. Other fields are named like
+/// their key, and are [`IGNORED`].
+const KEYS: &[(&str, &str, &str)] = &[
+    ("block_io", "blkio_config", IGNORED),
+    ("command", "command", NOT_CLEARED),
+    ("cpu_period_us", "cpu_period", IGNORED),
+    ("cpu_quota_us", "cpu_quota", "ignored: use `cpus`"),
+    ("cpu_realtime_period_us", "cpu_rt_period", IGNORED),
+    ("cpu_realtime_runtime_us", "cpu_rt_runtime", IGNORED),
+    ("cpuset_cpus", "cpuset", IGNORED),
+    ("device_rules", "device_cgroup_rules", IGNORED),
+    ("devices", "devices", "ignored: use a device plugin"),
+    ("entrypoint", "entrypoint", NOT_CLEARED),
+    ("extra_hosts", "extra_hosts", "host-gateway is ignored"),
+    ("groups", "group_add", NOT_NUMERIC),
+    ("log", "logging", IGNORED),
+    ("memory_swap_bytes", "memswap_limit", IGNORED),
+    ("memory_swappiness", "mem_swappiness", IGNORED),
+    ("pids", "pids_limit", IGNORED),
+    ("restart_pace", "deploy.restart_policy", IGNORED),
+    ("seccomp_profile", "security_opt", "the profile is ignored"),
+    ("user", "user", NOT_NUMERIC),
+];
+
+/// What a workload needs besides its service. The name of a named volume is the name of its claim.
+#[derive(Debug)]
+pub struct Options<'a> {
+    /// The labels that select its pods.
+    pub selector: &'a Value,
+    /// The object name and data key of each secret and config.
+    pub sources: &'a BTreeMap<(SourceKind, String), (String, String)>,
+    /// Init containers. They get the mounts of the main container.
+    pub init: Vec<ContainerSpec>,
+}
+
+/// The Deployment, DaemonSet or Job of a service, without its `metadata`.
+pub fn workload(spec: &ServiceSpec, options: Options, warnings: &mut Warnings) -> Result<Object> {
+    let name = compose_name(spec, &spec.name);
+    let me = Identity {
+        name: spec.name.clone(),
+        id: String::new(),
+        place: NamespacedName {
+            namespace: String::new(),
+            name: dns_label(name),
+        },
+        container: dns_label(name),
+        selector: options.selector.clone(),
+        iteration: 0,
+        registry: None,
+    };
+    let mut known = References::default();
+    for (source, (name, key)) in options.sources {
+        let held = SourceObject {
+            namespace: String::new(),
+            name: name.clone(),
+            keys: vec![key.clone()],
+        };
+        known.sources.insert(source.clone(), held);
+    }
+    let portable = portable(spec, &mut |key, text| warnings.service(name, key, text));
+    let (spec, mut template) = (&portable, json!({ "metadata": { "labels": me.selector } }));
+    let (pod, main, sidecars) = template::pod(spec, &me, &known, warnings)?;
+    template["spec"] = pod.into();
+    let names = std::iter::once(&spec.name).chain(spec.task.beside.iter().map(|one| &one.name));
+    let parts = std::iter::once(main).chain(sidecars);
+    for ((mut part, task), name) in parts.zip(spec.containers()).zip(names) {
+        let mut warn =
+            |key: &str, text: &str| warnings.service(compose_name(spec, name), key, text);
+        if spec.mode.is_job() || part.left.restart_pace != task.container.restart_pace {
+            // This is the Job's backoff limit, or comes from `restart`.
+            part.left.restart_pace.max_attempts = None;
+        }
+        finish(part, task, &mut template, &mut warn)?;
+    }
+    for (number, mut init) in (1..).zip(options.init) {
+        prepare(&mut init, &mut |key, text| {
+            warnings.service(name, key, text);
+        });
+        let mut all = container::container(&format!("pre-start-{number}"), &mut init);
+        standard_fields(&mut all, &mut init);
+        let mounts = template["spec"]["containers"][0].get("volumeMounts");
+        put(&mut all, "volumeMounts", mounts.cloned());
+        push(&mut template["spec"]["initContainers"], all.into());
+    }
+    let mut object = super::workload(spec, &me, &template);
+    object.remove(&["metadata"]);
+    if object.number(&["spec", "minReadySeconds"]) == Some(0) {
+        // Both have their default values.
+        object.remove(&["spec", "minReadySeconds"]);
+        object.remove(&["spec", "progressDeadlineSeconds"]);
+    }
+    if object.kind() == "Deployment" && spec.update.is_none() {
+        // As in Compose, the old container has stopped before the new one uses its volumes.
+        object.set(&["spec", "strategy"], json!({ "type": "Recreate" }));
+    }
+    Ok(object)
+}
+
+/// `web` for the service `shop_web` of the stack `shop`.
+pub fn compose_name<'a>(spec: &ServiceSpec, name: &'a str) -> &'a str {
+    let stack = spec.labels.get(STACK).map_or("", String::as_str);
+    name.strip_prefix(&format!("{stack}_")).unwrap_or(name)
+}
+
+/// Reports a Compose key and what happens to it.
+type Warn<'a> = dyn FnMut(&str, &str) + 'a;
+
+/// The service without the settings that only orc's controllers implement.
+fn portable(spec: &ServiceSpec, warn: &mut Warn) -> ServiceSpec {
+    let mut spec = spec.clone();
+    if spec.mode == ServiceMode::GlobalJob {
+        warn("deploy.mode", "runs once: Kubernetes has no global jobs");
+        spec.mode = ServiceMode::ReplicatedJob {
+            concurrent: 1,
+            completions: 1,
+        };
+    }
+    if let Some(update) = &mut spec.update {
+        if update.monitor != strategy::usual().monitor {
+            update.delay = update.delay.max(update.monitor);
+        }
+        if update.on_failure != FailureAction::Pause || update.max_failure_ratio > 0.0 {
+            let text = "failure_action and max_failure_ratio are ignored: a rollout stops at the first pod that is not ready";
+            warn("deploy.update_config", text);
+        }
+    }
+    if spec.rollback.is_some() {
+        let text = "ignored: `kubectl rollout undo` uses the update strategy";
+        warn("deploy.rollback_config", text);
+    }
+    spec.task.constraints.retain(|text| {
+        let parsed = placement::constraint(text, &BTreeMap::new());
+        let report = |error| warn("deploy.placement", &format!("ignored: {error}"));
+        parsed.map_err(report).is_ok()
+    });
+    prepare(&mut spec.task.container, warn);
+    for sidecar in &mut spec.task.beside {
+        prepare(&mut sidecar.task.container, warn);
+    }
+    spec
+}
+
+/// Replaces values with the nearest that a standard field accepts.
+fn prepare(container: &mut ContainerSpec, warn: &mut Warn) {
+    container.networks.clear();
+    container.labels.remove(STACK);
+    container.hostname = container.hostname.as_deref().map(dns_label);
+    // The task's reservation has it too, and becomes the memory request.
+    container.resources.memory_reservation_bytes = None;
+    if let Some(user) = &mut container.user {
+        let ids = user
+            .split(':')
+            .map(|id| if id == "root" { "0" } else { id });
+        let ids: Vec<&str> = ids.collect();
+        *user = match ids[..] {
+            [uid, gid] if uid.parse::<u32>().is_ok() && gid.parse::<u32>().is_err() => {
+                warn("user", NOT_NUMERIC);
+                uid.to_owned()
+            }
+            _ => ids.join(":"),
+        };
+    }
+    for mount in &mut container.mounts {
+        // The kubelet rejects `DirectoryOrCreate` for a file.
+        if let Mount::Bind { create_source, .. } = mount {
+            *create_source = false;
+        }
+    }
+}
+
+/// Replaces the fields that need a feature gate or that mean something else than in Compose.
+fn standard_fields(all: &mut Map<String, Value>, left: &mut ContainerSpec) {
+    for field in [
+        "imagePullPolicy",
+        "restartPolicy",
+        "lifecycle",
+        "startupProbe",
+    ] {
+        all.remove(field);
+    }
+    // A Compose health check restarts nothing.
+    let probe = all.remove("livenessProbe");
+    put(all, "readinessProbe", probe);
+    // These contain `{{`, which is a template only on an orc cluster.
+    for (name, value) in left.env.iter().filter_map(|text| text.split_once('=')) {
+        let variable = json!({ "name": name, "value": literal(value) });
+        push(all.entry("env").or_insert(Value::Null), variable);
+    }
+    left.env.retain(|text| !text.contains('='));
+}
+
+/// Adds a container to the pod template, and warns about each field that is left.
+fn finish(
+    part: PodContainer,
+    task: &TaskSpec,
+    template: &mut Value,
+    warn: &mut Warn,
+) -> Result<()> {
+    let (mut all, mut left) = (part.said, part.left);
+    standard_fields(&mut all, &mut left);
+    for name in std::mem::take(&mut left.env) {
+        let text = format!("{name} is not set, so the image's default is used");
+        warn("environment", &text);
+    }
+    if (task.container.healthcheck.as_ref()).is_some_and(|check| check.test.is_empty()) {
+        let text = "Kubernetes does not use the image's health check: set `test`";
+        warn("healthcheck", text);
+    }
+    put(&mut all, "lifecycle", lifecycle(task, warn));
+    for target in part.owners.keys() {
+        let text = format!("{target} is owned by root: Kubernetes cannot set its owner");
+        let is_secret = task.secrets.iter().any(|file| file.target == *target);
+        warn(if is_secret { "secrets" } else { "configs" }, &text);
+    }
+    for (key, value) in std::mem::take(&mut left.labels) {
+        if orc_kube::names::qualified(&key).is_empty() {
+            template["metadata"]["annotations"][key] = value.into();
+        } else {
+            let text = format!("`{key}` is ignored: not a valid Kubernetes annotation key");
+            warn("labels", &text);
+        }
+    }
+    let pod = &mut template["spec"];
+    for mount in std::mem::take(&mut left.mounts) {
+        let mount = add_volume(&mut pod["volumes"], &mount);
+        push(all.entry("volumeMounts").or_insert(Value::Null), mount);
+    }
+    if let Some(Value::Array(mounts)) = all.get_mut("volumeMounts") {
+        // A directory must be mounted before what is mounted inside it.
+        mounts.sort_by_key(|mount| {
+            mount["mountPath"]
+                .as_str()
+                .map(|path| path.split('/').count())
+        });
+    }
+    // The pause process is PID 1 then, and reaps orphans.
+    if std::mem::take(&mut left.init) && pod.get("hostPID").is_none() {
+        pod["shareProcessNamespace"] = true.into();
+    }
+    push(&mut pod["containers"], all.into());
+    (left.platform, left.stop_signal) = (None, task.container.stop_signal.clone());
+    let resources = non_default(&std::mem::take(&mut left.resources))?;
+    for field in non_default(&left)?.keys().chain(resources.keys()) {
+        match KEYS.iter().find(|(known, ..)| known == field) {
+            Some((_, key, text)) => warn(key, text),
+            None => warn(field, IGNORED),
+        }
+    }
+    Ok(())
+}
+
+fn lifecycle(task: &TaskSpec, warn: &mut Warn) -> Option<Value> {
+    let is_plain = |hook: &ExecSpec| {
+        hook.user.is_none() && !hook.privileged && hook.working_dir.is_none() && hook.env.is_empty()
+    };
+    let mut all = Map::new();
+    for (key, field, hooks) in [
+        ("post_start", "postStart", &task.hooks.post_start),
+        ("pre_stop", "preStop", &task.hooks.pre_stop),
+    ] {
+        match hooks.as_slice() {
+            [] => {}
+            [hook] if is_plain(hook) => {
+                all.insert(field.into(), json!({ "exec": { "command": hook.command } }));
+            }
+            _ => warn(
+                key,
+                "ignored: Kubernetes supports only one command per hook, run with the container's user and environment",
+            ),
+        }
+    }
+    (!all.is_empty()).then(|| all.into())
+}
+
+/// Adds the volume of a mount to the pod's, and returns the `volumeMounts` entry.
+fn add_volume(volumes: &mut Value, mount: &Mount) -> Value {
+    let (mut volume, read_only, subpath) = match mount {
+        Mount::Volume {
+            name,
+            read_only,
+            subpath,
+            ..
+        } => {
+            let claim = json!({ "persistentVolumeClaim": { "claimName": name } });
+            let anonymous = name.is_empty().then(|| json!({ "emptyDir": {} }));
+            (anonymous.unwrap_or(claim), *read_only, subpath)
+        }
+        Mount::Bind {
+            source, read_only, ..
+        } => (json!({ "hostPath": { "path": source } }), *read_only, &None),
+        Mount::Image { image, subpath, .. } => {
+            (json!({ "image": { "reference": image } }), false, subpath)
+        }
+        Mount::Tmpfs { size_bytes, .. } => (mounts::memory(*size_bytes), false, &None),
+    };
+    let mut entry = mounts::place(mount.target(), read_only);
+    if let Some(subpath) = subpath {
+        entry["subPath"] = subpath.as_str().into();
+    }
+    // The kubelet hangs on a pod that has one claim as two volumes.
+    let existing = volumes.as_array().map_or(&[][..], Vec::as_slice);
+    let claim = volume.get("persistentVolumeClaim");
+    let same = |other: &&Value| claim.is_some() && other.get("persistentVolumeClaim") == claim;
+    if let Some(other) = existing.iter().find(same) {
+        entry["name"] = other["name"].clone();
+    } else {
+        let own = claim.and_then(|claim| claim["claimName"].as_str().map(str::to_owned));
+        let numbered = (existing.len() + 1..).map(|number| format!("mount-{number}"));
+        let is_free = |name: &String| existing.iter().all(|other| other["name"] != *name);
+        entry["name"] = own.into_iter().chain(numbered).find(is_free).into();
+        volume["name"] = entry["name"].clone();
+        push(volumes, volume);
+    }
+    entry
+}
+
+/// Appends to a list that may not exist yet.
+fn push(list: &mut Value, item: Value) {
+    match list {
+        Value::Array(items) => items.push(item),
+        _ => *list = json!([item]),
+    }
+}

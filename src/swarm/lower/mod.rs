@@ -1,0 +1,190 @@
+//! From a service of Swarm to objects of Kubernetes: pure.
+//!
+//! ```text
+//! replicated ─▶ Deployment      global ─▶ DaemonSet       + Service NAME: its tasks, on any port
+//! job        ─▶ Job             global job ─▶ DaemonSet   + Service NAME-published: ports on every node
+//! ```
+//!
+//! What a pod has no words for goes into its extras, so nothing is lost; what is not done at all is said in
+//! a sentence.
+
+mod container;
+pub mod export;
+mod mounts;
+pub mod placement;
+pub mod ports;
+pub mod strategy;
+mod template;
+pub mod warnings;
+
+use std::collections::BTreeSet;
+
+use orc_base::Result;
+use orc_host::container::RestartPolicy;
+use orc_host::swarm::{ServiceMode, ServiceSpec};
+use orc_kube::Object;
+use orc_kube::names::{label_value, qualified};
+use serde_json::{Map, Value, json};
+
+use crate::identity::Identity;
+use crate::keys::{ALIASES, ID, INTERNAL, ITERATION, LOOPBACK, NETWORKS, SERVICE};
+use crate::lower::warnings::Warnings;
+use crate::references::References;
+
+/// As many as there can be of anything.
+const MOST: u64 = i32::MAX as u64;
+
+/// The objects of a service.
+#[derive(Debug)]
+pub struct Lowered {
+    /// The workload first, then its Services.
+    pub objects: Vec<Object>,
+    /// What is not done as asked.
+    pub warnings: Vec<String>,
+}
+
+/// Makes objects of a service. `Invalid`, `Unsupported` or `NotFound` when that cannot be.
+pub fn lower(spec: &ServiceSpec, me: &Identity, known: &References) -> Result<Lowered> {
+    let mut notes = Warnings::default();
+    let template = template::template(spec, me, known, &mut notes)?;
+    let mut objects = vec![workload(spec, me, &template)];
+    objects.extend(services(spec, me, known, &mut notes)?);
+    Ok(Lowered {
+        objects,
+        warnings: notes.into_sentences(),
+    })
+}
+
+/// An object of the service with the labels that an object can have.
+fn object(spec: &ServiceSpec, me: &Identity, (api, kind): (&str, &str), name: &str) -> Object {
+    let mut object = Object::new(api, kind, &me.place.namespace, name);
+    let good = spec
+        .labels
+        .iter()
+        .filter(|(key, value)| qualified(key).is_empty() && label_value(value).is_empty());
+    let mut labels: Map<String, Value> = good
+        .map(|(key, value)| (key.clone(), value.as_str().into()))
+        .collect();
+    labels.insert(SERVICE.into(), me.name.as_str().into());
+    object.set(&["metadata", "labels"], labels);
+    object
+}
+
+fn workload(spec: &ServiceSpec, me: &Identity, template: &Value) -> Object {
+    let policy = spec.update.clone().unwrap_or_else(strategy::usual);
+    let selector = json!({ "matchLabels": me.selector });
+    let pause = strategy::pause(&policy);
+    let (kind, said) = match spec.mode {
+        ServiceMode::Replicated(count) => {
+            let said = json!({
+                "replicas": count.min(MOST),
+                "selector": selector,
+                "strategy": strategy::strategy(&policy),
+                "minReadySeconds": pause,
+                "progressDeadlineSeconds": pause + 600,
+                "template": template,
+            });
+            (("apps/v1", "Deployment"), said)
+        }
+        ServiceMode::Global | ServiceMode::GlobalJob => {
+            let said = json!({
+                "selector": selector,
+                "updateStrategy": strategy::strategy(&policy),
+                "minReadySeconds": pause,
+                "template": template,
+            });
+            (("apps/v1", "DaemonSet"), said)
+        }
+        ServiceMode::ReplicatedJob {
+            concurrent,
+            completions,
+        } => {
+            let said = job(spec, template, concurrent, completions);
+            (("batch/v1", "Job"), said)
+        }
+    };
+    let name = me.workload(kind.1 == "Job");
+    let mut object = object(spec, me, kind, &name);
+    object.set(&["metadata", "annotations", ID], me.id.as_str());
+    if me.iteration > 0 {
+        let iteration = me.iteration.to_string();
+        object.set(&["metadata", "annotations", ITERATION], iteration);
+    }
+    object.set(&["spec"], said);
+    object
+}
+
+/// Each task has its number, and tries of its own.
+fn job(spec: &ServiceSpec, template: &Value, concurrent: u64, completions: u64) -> Value {
+    let container = &spec.task.container;
+    let limit = match container.restart {
+        RestartPolicy::No => Some(0),
+        RestartPolicy::OnFailure { max_retries } => max_retries.filter(|count| *count > 0),
+        RestartPolicy::Always | RestartPolicy::UnlessStopped => None,
+    };
+    let pace = container.restart_pace.max_attempts;
+    let tries = limit.or(pace.filter(|count| *count > 0)).map(u64::from);
+    let all = completions.min(MOST);
+    let lot = match concurrent {
+        0 => all,
+        lot => lot.min(all),
+    };
+    json!({
+        "completionMode": "Indexed",
+        "completions": all,
+        "parallelism": lot,
+        "backoffLimitPerIndex": tries.unwrap_or(MOST).min(MOST),
+        "template": template,
+    })
+}
+
+/// The names by which the tasks are found, and what is published.
+fn services(
+    spec: &ServiceSpec,
+    me: &Identity,
+    known: &References,
+    notes: &mut Warnings,
+) -> Result<Vec<Object>> {
+    let service = |name: &str, said: Value| {
+        let mut object = object(spec, me, ("v1", "Service"), name);
+        object.set(&["spec"], said);
+        object
+    };
+    let own = &me.place.name;
+    let mut tasks = service(own, ports::inside(&me.selector));
+    let networks = template::networks(spec, known)?;
+    let internal = networks.keys().filter(|name| networks[*name]);
+    for (mark, names) in [
+        (ALIASES, aliases(spec, notes)),
+        (NETWORKS, networks.keys().cloned().collect()),
+        (INTERNAL, internal.cloned().collect()),
+    ] {
+        if !names.is_empty() {
+            let names: Vec<String> = names.into_iter().collect();
+            tasks.set(&["metadata", "annotations", mark], names.join(","));
+        }
+    }
+    let mut all = vec![tasks];
+    if let Some((said, loopback)) = ports::outside(spec, &me.selector) {
+        let mut front = service(&ports::published(own), said);
+        if !loopback.is_empty() {
+            front.set(&["metadata", "annotations", LOOPBACK], loopback.join(","));
+        }
+        all.push(front);
+    }
+    Ok(all)
+}
+
+/// Further names of the tasks.
+fn aliases(spec: &ServiceSpec, notes: &mut Warnings) -> BTreeSet<String> {
+    let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    let places = &spec.task.container.networks;
+    let mut all = BTreeSet::new();
+    for alias in places.iter().flat_map(|place| &place.aliases) {
+        match !alias.is_empty() && alias.chars().all(inner) {
+            true => drop(all.insert(alias.to_ascii_lowercase())),
+            false => notes.say(format!("ignoring invalid network alias {alias}")),
+        }
+    }
+    all
+}

@@ -1,0 +1,164 @@
+//! Where the tasks of a service may run: constraints, spread, and how many on one node.
+
+use std::collections::BTreeMap;
+
+use orc_base::{Error, Result};
+use orc_host::swarm::TaskSpec;
+use serde_json::{Value, json};
+
+const HOSTNAME: &str = "kubernetes.io/hostname";
+const OS: &str = "kubernetes.io/os";
+const ARCH: &str = "kubernetes.io/arch";
+const MANAGER: &str = "node-role.kubernetes.io/control-plane";
+
+/// The pod's affinity; `None` when it may run anywhere. `nodes` are names by ids.
+pub fn affinity(task: &TaskSpec, nodes: &BTreeMap<String, String>) -> Result<Option<Value>> {
+    let (mut labels, mut fields) = (Vec::new(), Vec::new());
+    for text in &task.constraints {
+        match constraint(text, nodes)? {
+            Term::Label(term) => labels.push(term),
+            Term::Name(term) => fields.push(term),
+        }
+    }
+    for (key, value) in platform(task.container.platform.as_deref()) {
+        labels.push(json!({ "key": key, "operator": "In", "values": [value] }));
+    }
+    if labels.is_empty() && fields.is_empty() {
+        return Ok(None);
+    }
+    let mut term = json!({});
+    for (field, terms) in [("matchExpressions", labels), ("matchFields", fields)] {
+        if !terms.is_empty() {
+            term[field] = terms.into();
+        }
+    }
+    let required = json!({ "nodeSelectorTerms": [term] });
+    Ok(Some(json!({
+        "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": required },
+    })))
+}
+
+pub(super) enum Term {
+    Label(Value),
+    Name(Value),
+}
+
+/// `node.labels.zone == a`, `node.role != manager`.
+pub(super) fn constraint(text: &str, nodes: &BTreeMap<String, String>) -> Result<Term> {
+    let wrong = |why: &str| Error::invalid(format!("invalid constraint `{text}`: {why}"));
+    let (left, value, is) = match (text.split_once("=="), text.split_once("!=")) {
+        (Some((left, value)), _) => (left.trim(), value.trim(), true),
+        (None, Some((left, value))) => (left.trim(), value.trim(), false),
+        (None, None) => return Err(wrong("expected operator `==` or `!=`")),
+    };
+    if left.is_empty() || value.is_empty() {
+        return Err(wrong("missing key or value"));
+    }
+    let operator = if is { "In" } else { "NotIn" };
+    let label = |key: &str, value: &str| {
+        Term::Label(json!({ "key": key, "operator": operator, "values": [value] }))
+    };
+    Ok(match left {
+        "node.id" => {
+            // An id of nobody is met by no name.
+            let name = nodes.get(value).map_or(value, String::as_str);
+            Term::Name(json!({ "key": "metadata.name", "operator": operator, "values": [name] }))
+        }
+        "node.hostname" => label(HOSTNAME, value),
+        "node.platform.os" => label(OS, value),
+        "node.platform.arch" => label(ARCH, architecture(value)),
+        "node.role" => {
+            let manager = match value {
+                "manager" => is,
+                "worker" => !is,
+                _ => return Err(wrong("the role must be `manager` or `worker`")),
+            };
+            let operator = if manager { "Exists" } else { "DoesNotExist" };
+            Term::Label(json!({ "key": MANAGER, "operator": operator }))
+        }
+        _ => {
+            let key = label_of(left).ok_or_else(|| {
+                wrong(
+                    "unknown key: use node.id, node.hostname, node.role, node.platform.os, node.platform.arch, node.labels or engine.labels",
+                )
+            })?;
+            check(key, value).map_err(|why| wrong(&why))?;
+            label(key, value)
+        }
+    })
+}
+
+/// The key in `node.labels.KEY` and `engine.labels.KEY`.
+fn label_of(text: &str) -> Option<&str> {
+    let key = text
+        .strip_prefix("node.labels.")
+        .or_else(|| text.strip_prefix("engine.labels."))?;
+    (!key.is_empty()).then_some(key)
+}
+
+/// What cannot be a label of a node there.
+fn check(key: &str, value: &str) -> Result<(), String> {
+    let keys = orc_kube::names::qualified(key);
+    let values = orc_kube::names::label_value(value);
+    match keys.into_iter().chain(values).next() {
+        Some(why) => Err(format!("invalid node label: {why}")),
+        None => Ok(()),
+    }
+}
+
+/// Go's word for a processor.
+fn architecture(word: &str) -> &str {
+    match word {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        word => word,
+    }
+}
+
+/// `linux/amd64` as labels of nodes.
+fn platform(platform: Option<&str>) -> impl Iterator<Item = (&'static str, String)> {
+    let mut parts = platform.unwrap_or_default().split('/');
+    let (os, arch) = (parts.next(), parts.next());
+    let arch = arch.map(architecture);
+    [(OS, os), (ARCH, arch)]
+        .into_iter()
+        .filter_map(|(key, value)| Some((key, value.filter(|text| !text.is_empty())?.to_owned())))
+        .collect::<Vec<_>>()
+        .into_iter()
+}
+
+/// How the pods of `selector` are spread. `Invalid` for what is no label of nodes.
+pub(super) fn spread(task: &TaskSpec, selector: &Value) -> Result<Vec<Value>> {
+    let mut all = Vec::new();
+    for text in &task.spread {
+        let key = match text.as_str() {
+            "node.hostname" | "node.id" => HOSTNAME,
+            "node.platform.arch" => ARCH,
+            "node.platform.os" => OS,
+            text => label_of(text).ok_or_else(|| {
+                Error::invalid(format!(
+                    "invalid spread preference `{text}`: use a node label, such as `node.labels.zone`"
+                ))
+            })?,
+        };
+        check(key, "").map_err(|why| Error::invalid(format!("`{text}` {why}")))?;
+        all.push(json!({
+            "maxSkew": 1,
+            "topologyKey": key,
+            "whenUnsatisfiable": "ScheduleAnyway",
+            "labelSelector": selector,
+        }));
+    }
+    if task.max_per_node > 0 {
+        // With more places asked for than there are, the emptiest counts as having none: so the skew is
+        // what a node has.
+        all.push(json!({
+            "maxSkew": task.max_per_node.min(i32::MAX as u64),
+            "minDomains": i32::MAX,
+            "topologyKey": HOSTNAME,
+            "whenUnsatisfiable": "DoNotSchedule",
+            "labelSelector": selector,
+        }));
+    }
+    Ok(all)
+}

@@ -1,0 +1,41 @@
+//! How tasks are replaced: the strategy of a workload.
+
+use std::time::Duration;
+
+use orc_host::swarm::UpdatePolicy;
+use serde_json::{Value, json};
+
+use crate::lower::container::seconds;
+
+/// Swarm's own, for services that say nothing of it.
+pub fn usual() -> UpdatePolicy {
+    UpdatePolicy {
+        parallelism: 1,
+        monitor: Duration::from_secs(5),
+        ..UpdatePolicy::default()
+    }
+}
+
+/// `strategy` of a Deployment, `updateStrategy` of a DaemonSet.
+pub fn strategy(policy: &UpdatePolicy) -> Value {
+    let lot = match policy.parallelism {
+        0 => json!("100%"),
+        lot => json!(lot.min(i32::MAX as u64)),
+    };
+    let (surge, unavailable) = match policy.start_first {
+        true => (lot, json!(0)),
+        false => (json!(0), lot),
+    };
+    json!({
+        "type": "RollingUpdate",
+        "rollingUpdate": { "maxSurge": surge, "maxUnavailable": unavailable },
+    })
+}
+
+/// How long a new task has been well before the next ones follow.
+pub(super) fn pause(policy: &UpdatePolicy) -> u64 {
+    match policy.delay.is_zero() {
+        true => 0,
+        false => seconds(policy.delay),
+    }
+}

@@ -1,0 +1,311 @@
+//! The pods of a service: their container, where they run, and what is left for the extras.
+
+use std::collections::BTreeMap;
+
+use orc_base::{Error, Result};
+use orc_host::container::{ContainerSpec, NamespaceMode, RestartPolicy};
+use orc_host::stream::STOP_TIMEOUT;
+use orc_host::swarm::{STACK, ServiceMode, ServiceSpec, TaskSpec};
+use serde_json::{Map, Value, json};
+
+use crate::depends_on;
+use crate::extras::Extras;
+use crate::extras::variables::of_service;
+use crate::identity::Identity;
+use crate::keys::{AFTER, AT_MOST_ONE, ENDS, EXTRAS, FORCED, ITERATION, OF_TASKS};
+use crate::lower::container::{self, Remainder, listed, put};
+use crate::lower::mounts::Mounts;
+use crate::lower::warnings::Warnings;
+use crate::lower::{placement, ports};
+use crate::names::NamespacedName;
+use crate::references::References;
+
+/// The pod template of a service on an orc cluster.
+pub(super) fn template(
+    spec: &ServiceSpec,
+    me: &Identity,
+    known: &References,
+    notes: &mut Warnings,
+) -> Result<Value> {
+    let spec = &expand_templates(spec, me)?;
+    let (mut pod, mut main, sidecars) = pod(spec, me, known, notes)?;
+    put(
+        &mut main.said,
+        "ports",
+        listed(ports::of_container(spec, notes)),
+    );
+    let mut containers = vec![main.said.clone()];
+    let mut extras = main.extras_of_pod(spec, me)?;
+    extras.networks = networks(spec, known)?;
+    for (one, part) in spec.task.beside.iter().zip(sidecars) {
+        containers.push(part.said.clone());
+        let name = |service| NamespacedName::of(service, &spec.labels).map(|it| it.name);
+        let after = one.after.iter().map(|(service, healthy)| {
+            if *service == me.name {
+                return Ok((me.container.clone(), *healthy));
+            }
+            name(service).map(|name| (name, *healthy))
+        });
+        extras.beside.push(Extras {
+            service: Some(one.name.clone()),
+            after: after.collect::<Result<_>>()?,
+            ..part.extras(&name(&one.name)?, &one.task)?
+        });
+    }
+    pod.insert("containers".into(), json!(containers));
+    let annotations = annotations(spec, me, &extras)?;
+    Ok(json!({
+        "metadata": { "labels": me.selector, "annotations": annotations },
+        "spec": pod,
+    }))
+}
+
+/// Expands the `{{.Service.…}}` placeholders. Those of the task are expanded on its node.
+fn expand_templates(spec: &ServiceSpec, me: &Identity) -> Result<ServiceSpec> {
+    let facts = of_service(&me.id, &me.name, &spec.labels);
+    let mut spec = spec.clone();
+    container::fill_all(&mut spec.task.container, &facts)?;
+    for sidecar in &mut spec.task.beside {
+        container::fill_all(&mut sidecar.task.container, &facts)?;
+    }
+    Ok(spec)
+}
+
+/// The pod spec without `containers`, the main container and the sidecars: all that standard fields express.
+pub(super) fn pod(
+    spec: &ServiceSpec,
+    me: &Identity,
+    known: &References,
+    notes: &mut Warnings,
+) -> Result<(Map<String, Value>, PodContainer, Vec<PodContainer>)> {
+    let task = &spec.task;
+    if spec.mode.is_job() && !task.beside.is_empty() {
+        return Err(Error::unsupported(
+            "jobs cannot have sidecars: the job would never complete",
+        ));
+    }
+    let together = || spec.containers().map(|one| &one.container);
+    if together().any(|one| one.image.is_empty()) {
+        return Err(Error::invalid("the service has no image"));
+    }
+    let mut volumes = Vec::new();
+    let mut left = task.container.clone();
+    leave_places(&mut left, known, notes)?;
+    left.stop_timeout = together()
+        .map(|one| one.stop_timeout.unwrap_or(STOP_TIMEOUT))
+        .max();
+    let sees_others = |one: &ContainerSpec| matches!(one.pid, NamespaceMode::Container(_));
+    // Who sees the processes of the node sees those of the others, too.
+    let shares_processes =
+        !task.beside.is_empty() && left.pid != NamespaceMode::Host && together().any(sees_others);
+    if shares_processes {
+        left.pid = NamespaceMode::default();
+    }
+    let mut pod = container::pod(&mut left, notes);
+    if shares_processes {
+        pod.insert("shareProcessNamespace".into(), true.into());
+    }
+    let mut main = PodContainer::of(&me.container, task, left, known, &mut volumes)?;
+    restarts(spec, &mut main.said, &mut pod);
+    let mut sidecars = Vec::new();
+    for one in &task.beside {
+        let mut left = one.task.container.clone();
+        container::share(&mut left);
+        let name = NamespacedName::of(&one.name, &spec.labels)?.name;
+        sidecars.push(PodContainer::of(
+            &name,
+            &one.task,
+            left,
+            known,
+            &mut volumes,
+        )?);
+    }
+    put(&mut pod, "volumes", listed(volumes));
+    put(
+        &mut pod,
+        "affinity",
+        placement::affinity(task, &known.nodes)?,
+    );
+    let selector = json!({ "matchLabels": me.selector });
+    let spread = placement::spread(task, &selector)?;
+    put(&mut pod, "topologySpreadConstraints", listed(spread));
+    let registry = me.registry.as_ref();
+    let registry = registry.map(|name| json!([{ "name": name }]));
+    put(&mut pod, "imagePullSecrets", registry);
+    Ok((pod, main, sidecars))
+}
+
+/// A container of the pods.
+pub(super) struct PodContainer {
+    /// As the pods say it.
+    pub(super) said: Map<String, Value>,
+    /// What they have no words for.
+    pub(super) left: Remainder,
+    /// Who owns the files that it is given.
+    pub(super) owners: BTreeMap<String, (u32, u32)>,
+}
+
+impl PodContainer {
+    /// Its volumes come to those of the pod.
+    fn of(
+        name: &str,
+        task: &TaskSpec,
+        mut left: Remainder,
+        known: &References,
+        volumes: &mut Vec<Value>,
+    ) -> Result<Self> {
+        let mounts = Mounts::of(task, &mut left, known, std::mem::take(volumes))?;
+        *volumes = mounts.volumes;
+        let mut said = container::container(name, &mut left);
+        let resources = container::resources(&mut left, &task.reservation);
+        put(&mut said, "resources", resources);
+        put(&mut said, "volumeMounts", listed(mounts.mounts));
+        Ok(Self {
+            said,
+            left,
+            owners: mounts.owners,
+        })
+    }
+
+    fn extras(mut self, name: &str, task: &TaskSpec) -> Result<Extras> {
+        let pace = std::mem::take(&mut self.left.restart_pace);
+        Ok(Extras {
+            owners: self.owners,
+            pace: Some(pace),
+            hooks: task.hooks.clone(),
+            ..Extras::left_of(name, &self.left)?
+        })
+    }
+
+    /// Those of the main container, and of the pod itself.
+    fn extras_of_pod(mut self, spec: &ServiceSpec, me: &Identity) -> Result<Extras> {
+        let left = &mut self.left;
+        let hostname = match (left.hostname.take(), left.domainname.take()) {
+            (Some(host), Some(domain)) => Some(format!("{host}.{domain}")),
+            (host, None) => host,
+            (None, Some(_)) => return Err(Error::invalid("a domain name requires a hostname")),
+        };
+        let extra_hosts = std::mem::take(&mut left.extra_hosts);
+        left.labels.extend(labels(me));
+        let mut extras = self.extras(&me.container, &spec.task)?;
+        if matches!(spec.mode, ServiceMode::ReplicatedJob { .. }) {
+            // Each try is a pod of its own.
+            extras.pace = None;
+        }
+        Ok(Extras {
+            hostname,
+            extra_hosts,
+            ..extras
+        })
+    }
+}
+
+/// The networks of the tasks, and whether they are internal.
+pub(crate) fn networks(spec: &ServiceSpec, known: &References) -> Result<BTreeMap<String, bool>> {
+    let places = spec.task.container.networks.iter();
+    let all = places.map(|place| known.network(&place.network));
+    all.map(|found| found.map(|network| (network.name.clone(), network.internal)))
+        .collect()
+}
+
+/// What is said of networks beside who is on them is left out.
+fn leave_places(left: &mut Remainder, known: &References, notes: &mut Warnings) -> Result<()> {
+    for place in std::mem::take(&mut left.networks) {
+        let network = known.network(&place.network)?;
+        let name = &network.name;
+        let fixed = place.ipv4.is_some() || place.ipv6.is_some() || place.mac.is_some();
+        if fixed || !place.links.is_empty() || !place.link_local.is_empty() {
+            notes.say(format!(
+                "ignoring static addresses and links on network {name}: not supported for tasks"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// When the container is started again. Pods of workloads that last say `Always`, whatever their
+/// containers say.
+fn restarts(spec: &ServiceSpec, own: &mut Map<String, Value>, pod: &mut Map<String, Value>) {
+    match spec.mode {
+        // Each try is a task of its own.
+        ServiceMode::ReplicatedJob { .. } => {
+            own.remove("restartPolicy");
+            pod.insert("restartPolicy".into(), "Never".into());
+        }
+        ServiceMode::GlobalJob if !own.contains_key("restartPolicy") => {
+            own.insert("restartPolicy".into(), "OnFailure".into());
+        }
+        _ => {}
+    }
+}
+
+/// Whether a task may end and is not replaced then.
+fn may_end(spec: &ServiceSpec) -> bool {
+    let container = &spec.task.container;
+    let always = matches!(
+        container.restart,
+        RestartPolicy::Always | RestartPolicy::UnlessStopped
+    );
+    let tries = container.restart_pace.max_attempts.unwrap_or(0);
+    match spec.mode {
+        ServiceMode::ReplicatedJob { .. } => false,
+        ServiceMode::GlobalJob => true,
+        ServiceMode::Replicated(_) | ServiceMode::Global => !always || tries > 0,
+    }
+}
+
+/// Docker's labels of the container of a task, by which people find it on its node.
+fn labels(me: &Identity) -> impl Iterator<Item = (String, String)> {
+    let labels = [
+        ("node.id", "{{.Node.ID}}"),
+        ("service.id", &me.id),
+        ("service.name", &me.name),
+        ("task", ""),
+        ("task.id", "{{.Task.ID}}"),
+        ("task.name", "{{.Task.Name}}"),
+    ];
+    let labels = labels.map(|(key, value)| (format!("{OF_TASKS}{key}"), value.to_owned()));
+    labels.into_iter()
+}
+
+fn is_at_most_one(spec: &ServiceSpec) -> Result<bool> {
+    let mut policies = spec.update.iter().chain(&spec.rollback);
+    match spec.labels.get(AT_MOST_ONE).map(String::as_str) {
+        None | Some("false") => Ok(false),
+        Some("true") if policies.any(|policy| policy.start_first) => Err(Error::invalid(format!(
+            "label {AT_MOST_ONE} conflicts with order start-first: use stop-first"
+        ))),
+        Some("true") => Ok(true),
+        Some(other) => Err(Error::invalid(format!(
+            "label {AT_MOST_ONE} must be true or false, not {other:?}"
+        ))),
+    }
+}
+
+/// The annotations of the pods: what they have no words for, and how they end.
+fn annotations(spec: &ServiceSpec, me: &Identity, extras: &Extras) -> Result<Map<String, Value>> {
+    let mut all = Map::new();
+    if !extras.is_empty() {
+        all.insert(EXTRAS.into(), extras.to_text()?.into());
+    }
+    // Another number is another template, which replaces all tasks.
+    let force = spec.task.force_update;
+    let again = matches!(spec.mode, ServiceMode::GlobalJob).then_some(me.iteration);
+    for (key, number) in [(FORCED, force), (ITERATION, again.unwrap_or(0))] {
+        if number > 0 {
+            all.insert(key.into(), number.to_string().into());
+        }
+    }
+    if is_at_most_one(spec)? {
+        all.insert(AT_MOST_ONE.into(), "true".into());
+    }
+    if may_end(spec) {
+        all.insert(ENDS.into(), "true".into());
+    }
+    let stack = spec.labels.get(STACK).map(String::as_str);
+    let after = depends_on::annotation(&spec.task.container.labels, stack.unwrap_or_default());
+    if let Some(after) = after {
+        all.insert(AFTER.into(), after.into());
+    }
+    Ok(all)
+}

@@ -1,0 +1,161 @@
+//! What things are called: Docker's names on one side, namespaces and names of Kubernetes on the other.
+//!
+//! `web` is `default/web`, and `shop_web`, of the stack `shop`, is `shop/web`. Kubernetes takes fewer names
+//! than Docker, so the exact one stands on the object, and what becomes one name is refused by the API.
+
+use std::collections::BTreeMap;
+
+use orc_base::{Error, Result};
+use orc_host::swarm::STACK;
+use orc_kube::Object;
+
+use crate::keys::{NAME, SERVICE};
+
+/// The labels of Compose projects.
+const PROJECT: &str = "com.docker.compose.project";
+const COMPOSE_SERVICE: &str = "com.docker.compose.service";
+/// Where things are that belong to no stack.
+pub const DEFAULT: &str = "default";
+/// The longest label of Kubernetes.
+const LONGEST: usize = 63;
+
+/// A namespace and a name in it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NamespacedName {
+    /// The namespace.
+    pub namespace: String,
+    /// The name.
+    pub name: String,
+}
+
+impl NamespacedName {
+    /// Where a thing of this name and labels is. `Invalid` when it has no place.
+    pub fn of(name: &str, labels: &BTreeMap<String, String>) -> Result<Self> {
+        if name.is_empty() {
+            return Err(Error::invalid("name must not be empty"));
+        }
+        let Some(stack) = labels.get(STACK).filter(|stack| !stack.is_empty()) else {
+            return Self::inside(DEFAULT, name);
+        };
+        let own = name
+            .strip_prefix(stack.as_str())
+            .and_then(|rest| rest.strip_prefix('_'));
+        let namespace = label(stack);
+        if namespace.starts_with("kube-") {
+            return Err(Error::invalid(format!(
+                "invalid stack name {stack}: namespace {namespace} is reserved for the cluster"
+            )));
+        }
+        Self::inside(&namespace, own.unwrap_or(name))
+    }
+
+    fn inside(namespace: &str, name: &str) -> Result<Self> {
+        let place = Self {
+            namespace: namespace.to_owned(),
+            name: label(name),
+        };
+        match place.namespace.is_empty() || place.name.is_empty() {
+            true => Err(Error::invalid(format!(
+                "cannot convert {name} to a valid Kubernetes name: use letters and digits"
+            ))),
+            false => Ok(place),
+        }
+    }
+}
+
+/// The nearest RFC 1123 label: lower-case letters, digits and inner hyphens. It may be empty.
+pub fn dns_label(text: &str) -> String {
+    let plain = text.to_ascii_lowercase();
+    let plain = plain.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let cut: String = plain.trim_matches('-').chars().take(LONGEST).collect();
+    cut.trim_end_matches('-').to_owned()
+}
+
+/// The nearest RFC 1035 label, which starts with a letter and is a valid name for every kind.
+pub fn label(text: &str) -> String {
+    let plain = dns_label(text);
+    if plain.starts_with(|c: char| c.is_ascii_digit()) {
+        return dns_label(&format!("n{plain}"));
+    }
+    plain
+}
+
+/// What Docker's users call a workload, whoever made it.
+pub fn of_workload(object: &Object) -> String {
+    if let Some(name) = object.label(SERVICE) {
+        return name.to_owned();
+    }
+    match (object.label(PROJECT), object.label(COMPOSE_SERVICE)) {
+        (Some(project), Some(service)) => format!("{project}_{service}"),
+        _ => of_place(object),
+    }
+}
+
+/// What they call a secret, config or network.
+pub fn of_source(object: &Object) -> String {
+    let exact = object.annotation(NAME).map(str::to_owned);
+    exact.unwrap_or_else(|| match object.label(PROJECT) {
+        Some(project) => format!("{project}_{}", object.name()),
+        None => of_place(object),
+    })
+}
+
+/// The stack of a thing: its label's, or that of its namespace.
+pub fn stack_of(object: &Object) -> Option<String> {
+    let labelled = object.label(STACK).or_else(|| object.label(PROJECT));
+    let own = labelled.map(str::to_owned);
+    own.or_else(|| (object.namespace() != DEFAULT).then(|| object.namespace().to_owned()))
+}
+
+fn of_place(object: &Object) -> String {
+    in_namespace(object.namespace(), object.name())
+}
+
+/// What Docker's users call a thing of a namespace that says nothing more.
+pub fn in_namespace(namespace: &str, name: &str) -> String {
+    match namespace {
+        DEFAULT => name.to_owned(),
+        namespace => format!("{namespace}_{name}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place(name: &str, stack: &str) -> Result<String> {
+        let labels = BTreeMap::from([(STACK.to_owned(), stack.to_owned())]);
+        NamespacedName::of(name, &labels).map(|place| format!("{}/{}", place.namespace, place.name))
+    }
+
+    #[test]
+    fn puts_stacks_into_namespaces() {
+        for (name, stack, wanted) in [
+            ("web", "", "default/web"),
+            ("my_DB", "", "default/my-db"),
+            ("shop_web", "shop", "shop/web"),
+            ("shop_my_db", "shop", "shop/my-db"),
+            ("other", "shop", "shop/other"),
+            ("My_Shop_web", "My_Shop", "my-shop/web"),
+            ("1web", "", "default/n1web"),
+        ] {
+            assert_eq!(place(name, stack).unwrap(), wanted);
+        }
+        for (name, stack) in [("", ""), ("___", ""), ("kube-system_web", "kube-system")] {
+            assert!(place(name, stack).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn calls_what_others_made_by_its_place() {
+        let mut object = Object::new("apps/v1", "Deployment", "default", "web");
+        assert_eq!(of_workload(&object), "web");
+        object.set(&["metadata", "namespace"], "shop");
+        assert_eq!(of_workload(&object), "shop_web");
+        object.set(&["metadata", "labels", PROJECT], "shop");
+        object.set(&["metadata", "labels", COMPOSE_SERVICE], "my_web");
+        assert_eq!(of_workload(&object), "shop_my_web");
+        object.set(&["metadata", "labels", SERVICE], "Shop_Web");
+        assert_eq!(of_workload(&object), "Shop_Web");
+    }
+}

@@ -1,0 +1,53 @@
+//! Overlay networks, kept as config maps. Pure.
+//!
+//! One overlay leads to all pods of a cluster; who of them hears whom follows from the networks that the Services
+//! of tasks name (`cluster/network`).
+
+use orc_base::{Error, Result, Time};
+use orc_host::network::{Network, NetworkSpec};
+use orc_kube::{Object, kinds};
+use serde_json::json;
+
+use crate::id;
+use crate::keys::{NAME, PART};
+use crate::names::NamespacedName;
+
+/// What marks the config maps.
+const NETWORK: &str = "network";
+/// The key of what was asked.
+const SPEC: &str = "spec";
+
+/// The object of a network.
+pub fn object(spec: &NetworkSpec) -> Result<Object> {
+    if !matches!(spec.driver.as_str(), "" | "overlay") {
+        return Err(Error::unsupported(format!(
+            "unsupported driver `{}`: cluster networks must use the `overlay` driver",
+            spec.driver
+        )));
+    }
+    let place = NamespacedName::of(&spec.name, &spec.labels)?;
+    let name = format!("{}.{NETWORK}", place.name);
+    let row = &kinds::CONFIG_MAP;
+    let mut object = Object::new(&row.api_version(), row.kind, &place.namespace, &name);
+    object.set(&["metadata", "labels", PART], NETWORK);
+    object.set(&["metadata", "annotations", NAME], spec.name.as_str());
+    object.set(&["data"], json!({ SPEC: serde_json::to_string(spec)? }));
+    Ok(object)
+}
+
+/// The network that a config map is, if it is one.
+pub fn read(object: &Object) -> Option<Network> {
+    if object.label(PART) != Some(NETWORK) || object.is_being_deleted() {
+        return None;
+    }
+    let spec: NetworkSpec = serde_json::from_str(object.text(&["data", SPEC])).ok()?;
+    Some(Network {
+        id: id::of(object.uid()),
+        spec: NetworkSpec {
+            driver: "overlay".to_owned(),
+            ..spec
+        },
+        created: object.creation_time().unwrap_or(Time::EPOCH),
+        endpoints: Vec::new(),
+    })
+}

@@ -1,0 +1,177 @@
+//! Secrets and configs as objects of Kubernetes, and back: pure.
+//!
+//! A Secret or a ConfigMap with one key, which is the name. Labels that Kubernetes does not take stand in an
+//! annotation. What others made is one, too, unless it is part of something else.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use orc_base::{Error, Result, Time};
+use orc_host::container::Content;
+use orc_host::swarm::{Source, SourceKind, SourceSpec};
+use orc_kube::names::{label_value, qualified};
+use orc_kube::{Object, ObjectKind, kinds};
+use serde_json::{Map, Value, json};
+
+use crate::id;
+use crate::keys::{LABELS, NAME, PART};
+use crate::names::{NamespacedName, of_source};
+use crate::references::{SourceObject, word};
+
+/// Bytes of a secret and of a config, at most: Docker's own.
+const MOST: [usize; 2] = [500 << 10, 1000 << 10];
+
+/// The kind of objects.
+pub fn row(kind: SourceKind) -> &'static ObjectKind {
+    match kind {
+        SourceKind::Secret => &kinds::SECRET,
+        SourceKind::Config => &kinds::CONFIG_MAP,
+    }
+}
+
+/// Whether an object is something that people made to give it to tasks.
+pub fn is_source(kind: SourceKind, object: &Object) -> bool {
+    let of_cluster = object.namespace().starts_with("kube-") || object.name() == "kube-root-ca.crt";
+    let plain = kind == SourceKind::Config || object.text(&["type"]) == "Opaque";
+    plain && !of_cluster && object.label(PART).is_none() && !object.is_being_deleted()
+}
+
+/// What Docker's users call it.
+pub fn name_of(object: &Object) -> String {
+    of_source(object)
+}
+
+/// The keys of its data.
+pub fn keys(object: &Object) -> Vec<String> {
+    let data = ["data", "binaryData"];
+    let maps = data
+        .iter()
+        .filter_map(|field| object.at(&[field])?.as_object());
+    maps.flat_map(Map::keys).cloned().collect()
+}
+
+/// The object of a secret or config. `Invalid` for a name or data that none can have.
+pub fn object(kind: SourceKind, spec: &SourceSpec) -> Result<Object> {
+    let (word, bytes) = (word(kind), &spec.data.0);
+    let most = MOST[usize::from(kind == SourceKind::Config)];
+    if bytes.len() > most || bytes.is_empty() && kind == SourceKind::Secret {
+        return Err(Error::invalid(format!(
+            "{word} data must be larger than 0 and less than {most} bytes"
+        )));
+    }
+    check_name(word, &spec.name)?;
+    let place = NamespacedName::of(&spec.name, &spec.labels)?;
+    let row = row(kind);
+    let mut object = Object::new(&row.api_version(), row.kind, &place.namespace, &place.name);
+    object.set(&["metadata", "annotations", NAME], spec.name.as_str());
+    label(&mut object, &spec.labels)?;
+    set_data(&mut object, &spec.name, bytes);
+    Ok(object)
+}
+
+/// Stores the content of a Secret or ConfigMap under one key.
+pub fn set_data(object: &mut Object, key: &str, bytes: &[u8]) {
+    match std::str::from_utf8(bytes) {
+        _ if object.kind() == "Secret" => {
+            object.set(&["type"], "Opaque");
+            object.set(&["data", key], BASE64_STANDARD.encode(bytes));
+        }
+        Ok(text) => object.set(&["data", key], text),
+        Err(_) => object.set(&["binaryData", key], BASE64_STANDARD.encode(bytes)),
+    }
+}
+
+/// Docker's rule, which is also that of keys.
+fn check_name(word: &str, name: &str) -> Result<()> {
+    let ends = [name.chars().next(), name.chars().last()];
+    let good = name.len() <= 64
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
+        && ends
+            .iter()
+            .all(|end| end.is_some_and(|c| c.is_ascii_alphanumeric()));
+    match good {
+        true => Ok(()),
+        false => Err(Error::invalid(format!(
+            "invalid {word} name `{name}`: use up to 64 letters, digits, `-`, `_` and `.`, starting and ending with a letter or digit"
+        ))),
+    }
+}
+
+/// Gives an object labels, and takes those it had.
+pub fn label(object: &mut Object, labels: &BTreeMap<String, String>) -> Result<()> {
+    let (good, others): (BTreeMap<_, _>, BTreeMap<_, _>) = labels
+        .iter()
+        .partition(|(key, value)| qualified(key).is_empty() && label_value(value).is_empty());
+    object.set(&["metadata", "labels"], json!(good));
+    match others.is_empty() {
+        true => drop(object.remove(&["metadata", "annotations", LABELS])),
+        false => {
+            let others = serde_json::to_string(&others)?;
+            object.set(&["metadata", "annotations", LABELS], others);
+        }
+    }
+    Ok(())
+}
+
+/// The labels that were given.
+pub(crate) fn labels_of(object: &Object) -> BTreeMap<String, String> {
+    let own = object.labels().into_iter();
+    let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let others = object.annotation(LABELS).unwrap_or_default();
+    let others: BTreeMap<String, String> = serde_json::from_str(others).unwrap_or_default();
+    own.chain(others).collect()
+}
+
+/// A secret, without what is in it, or a config.
+pub fn source(kind: SourceKind, object: &Object) -> Source {
+    let created = object.creation_time().unwrap_or(Time::EPOCH);
+    let data = match kind {
+        SourceKind::Secret => Content::default(),
+        SourceKind::Config => Content(data(object).unwrap_or_default()),
+    };
+    Source {
+        id: id::of(object.uid()),
+        version: object.revision().map_or(0, |revision| revision.0),
+        created,
+        updated: created,
+        spec: SourceSpec {
+            name: name_of(object),
+            labels: labels_of(object),
+            data,
+        },
+    }
+}
+
+/// What is in a secret or config that has one key.
+pub fn data(object: &Object) -> Option<Vec<u8>> {
+    let [key] = &keys(object)[..] else {
+        return None;
+    };
+    let text = |field: &str| object.at(&[field, key]).and_then(Value::as_str);
+    let encoded = match object.kind() {
+        "Secret" => text("data"),
+        _ => text("binaryData"),
+    };
+    match encoded {
+        Some(encoded) => BASE64_STANDARD.decode(encoded).ok(),
+        None => Some(text("data")?.as_bytes().to_vec()),
+    }
+}
+
+/// What a secret or config is called in another namespace, whose pods can only be given what is there.
+pub fn name_of_copy(held: &SourceObject) -> String {
+    format!("{}.{}.copy", held.namespace, held.name)
+}
+
+/// The same thing in another namespace.
+pub fn copy(object: &Object, held: &SourceObject, namespace: &str) -> Object {
+    let mut copy = object.clone();
+    copy.remove(&["metadata"]);
+    copy.set(&["metadata", "name"], name_of_copy(held));
+    copy.set(&["metadata", "namespace"], namespace);
+    copy.set(&["metadata", "labels", PART], "copy");
+    copy
+}
