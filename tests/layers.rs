@@ -73,8 +73,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The crates of the tests, which a layer's `testing.rs` may use: only tests compile it.
-const OF_TESTS: &[&str] = &["hostile"];
+/// Crates that any layer's `testing.rs` or `tests.rs` may use: only tests compile those files.
+const OF_TESTS: &[&str] = &["hostile", "apiserver"];
 
 /// Layers that speak to a machine only through their seams: see their `clippy.toml`.
 const WITHOUT_SYSTEM_CALLS: &[&str] = &["host", "spec", "compose", "swarm", "cluster"];
@@ -155,7 +155,8 @@ fn code_uses_only_lower_layers() {
             for rest in after(&code(&file), "orc_") {
                 let used = word(rest);
                 let is_path = rest[used.len()..].starts_with("::");
-                let of_tests = file.ends_with("testing.rs") && OF_TESTS.contains(&used);
+                let is_test = file.ends_with("testing.rs") || file.ends_with("tests.rs");
+                let of_tests = is_test && OF_TESTS.contains(&used);
                 assert!(
                     !is_path || of_tests || allowed.contains(&used),
                     "{} may not use orc_{used}",
