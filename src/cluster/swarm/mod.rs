@@ -84,12 +84,12 @@ impl Services for Swarm {
     }
 
     async fn list_services(&self) -> Result<Vec<Service>> {
-        let groups = read::groups(&*self.objects).await?;
+        let groups = tasks::counted_groups(&*self.objects).await?;
         Ok(groups.into_iter().map(|group| group.service).collect())
     }
 
     async fn inspect_service(&self, name: &str) -> Result<Service> {
-        let groups = read::groups(&*self.objects).await?;
+        let groups = tasks::counted_groups(&*self.objects).await?;
         Ok(find("service", name, &groups)?.service.clone())
     }
 

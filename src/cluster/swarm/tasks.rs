@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet};
 use orc_base::Result;
-use orc_host::swarm::{ServiceMode, Task};
+use orc_host::swarm::{Service, ServiceMode, Task, TaskState};
 use orc_kube::kinds::{NODE, POD, REPLICA_SET};
 use orc_kube::{Object, Objects};
 
@@ -109,6 +109,37 @@ impl Pods {
             groups.map(|group| (&owned.pod, &self.groups[*group]))
         })
     }
+}
+
+/// All services, with the counts of unfinished jobs taken from their tasks. A workload's status lags behind its
+/// pods, and clients that have seen the last task complete expect the service to agree.
+pub(crate) async fn counted_groups(objects: &dyn Objects) -> Result<Vec<Group>> {
+    let groups = read::groups(objects).await?;
+    let is_unfinished = |service: &Service| service.spec.mode.is_job() && service.wanted > 0;
+    if !groups.iter().any(|group| is_unfinished(&group.service)) {
+        return Ok(groups);
+    }
+    let mut pods = Pods::read(objects).await?;
+    let tasks = pods.tasks();
+    let services = pods.groups.iter_mut().map(|group| &mut group.service);
+    for job in services.filter(|service| is_unfinished(service)) {
+        let count = |state| {
+            let own = tasks.iter().filter(|task| task.service == job.id);
+            let current = own.filter(|task| task.is_current && task.desired == TaskState::Complete);
+            current.filter(|task| task.state == state).count() as u64
+        };
+        let (running, completed) = (count(TaskState::Running), count(TaskState::Complete));
+        let uncounted = completed.saturating_sub(job.completed);
+        job.running = running;
+        job.completed += uncounted;
+        job.wanted = match job.spec.mode {
+            ServiceMode::ReplicatedJob { completions, .. } => {
+                job.wanted.min(completions.saturating_sub(job.completed))
+            }
+            _ => job.wanted.saturating_sub(uncounted),
+        };
+    }
+    Ok(pods.groups)
 }
 
 /// Whether a job on all nodes has not reached them all. Docker's clients count its tasks when they see the

@@ -137,6 +137,25 @@ async fn a_global_service_is_on_every_node_and_goes_back_too() {
 }
 
 #[tokio::test]
+async fn a_job_is_complete_as_soon_as_its_tasks_are() {
+    let replicated = ServiceMode::ReplicatedJob {
+        concurrent: 2,
+        completions: 2,
+    };
+    for mode in [replicated, ServiceMode::GlobalJob] {
+        let mut town = Town::new(2).await;
+        let mut spec = service("sums", "ends");
+        spec.mode = mode;
+        spec.task.container.restart = RestartPolicy::No;
+        town.swarm.create_service(&spec).await.unwrap();
+        town.drive().await;
+        // The controllers do not run again, as during a leader election.
+        town.run_pods().await;
+        assert_eq!(town.state("sums").await, "0/0 (2 done)", "{mode:?}");
+    }
+}
+
+#[tokio::test]
 async fn jobs_end_and_begin_anew() {
     let mut town = Town::new(2).await;
     let mut spec = service("sums", "ends");

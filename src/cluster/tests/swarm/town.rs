@@ -118,7 +118,7 @@ impl Town {
         }
     }
 
-    async fn drive(&mut self) {
+    pub(super) async fn drive(&mut self) {
         let driver = self.driver.as_mut().unwrap();
         for _ in 0..2000 {
             driver.absorb().await.unwrap();
@@ -129,7 +129,7 @@ impl Town {
         panic!("the controllers go round in circles");
     }
 
-    async fn run_pods(&self) {
+    pub(super) async fn run_pods(&self) {
         let (scope, options) = (Scope::all(&POD), ListOptions::default());
         let all = self.objects.list(&scope, &options).await.unwrap();
         for pod in all.items {
