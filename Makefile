@@ -14,6 +14,8 @@ TEST_PACKAGES = $(DEMO_PACKAGES) docker-registry git iproute2 iptables nftables 
 TEST_PACKAGES += acl attr
 # The completion scripts and man pages are tested in the real programs.
 TEST_PACKAGES += dnsmasq-base fish man-db zsh
+# The scenarios of tests/compat use it.
+TEST_PACKAGES += jq
 
 export DEBIAN_FRONTEND = noninteractive
 install = @missing=; for package in $(1); do \
@@ -21,7 +23,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist demo test quick check unit e2e firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
+.PHONY: all dist demo test quick check unit e2e compat firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -93,6 +95,15 @@ unit: ## Unit tests of all crates
 
 e2e: deps-test images ## End-to-end tests; FILTER=NAME selects some
 	$(E2E) $(FILTER)
+
+# tests/compat/README.md describes these.
+SETUPS ?= docker,engine,orc
+FILES ?= $(wildcard tests/compat/scenarios/*.txt tests/compat/clients/*.txt)
+
+compat: deps-test images ## Compares orc with a real dockerd, Compose and buildx, and tests it with third-party clients
+	tests/compat/reference.sh target/compat/root
+	$(CARGO) build --locked --bin orc --bin compat
+	$(or $(CARGO_TARGET_DIR),target)/debug/compat $(SETUPS) $(FILES)
 
 corpus: deps-test images ## All hostile archives through all readers, and all mutated ones through three
 	CORPUS=all $(CARGO) test -p orc-image --lib --locked unpack:: -- --include-ignored
