@@ -23,7 +23,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist demo test quick check unit e2e compat firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
+.PHONY: all dist demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -76,18 +76,24 @@ demo: deps-demo ## Runs compose-examples/counter and visits on this machine, and
 target/debug/orc:
 	$(CARGO) build --locked --bin orc
 
-test: deps-test ## Lints and all tests, as CI runs them
-	$(MAKE) --no-print-directory --jobs=2 images check
+test: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/tests/clippy.sh
+test: deps-test format ## Lints and all tests, as CI runs them
+	$(MAKE) --no-print-directory --jobs=2 images all-targets
 	CARGO=$(CARGO) tests/run.sh
+
+all-targets:
+	$(CARGO) build --workspace --all-targets --all-features --locked
 
 quick: check unit ## Format, lints and unit tests
 
 SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find benches images packaging tests -name '*.sh')
 
-check: ## Format and lints
+format:
 	$(call install,shellcheck)
 	shellcheck $(SCRIPTS)
 	$(CARGO) fmt --all --check
+
+check: format ## Format and lints
 	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
 
 unit: ## Unit tests of all crates
@@ -98,7 +104,7 @@ e2e: deps-test images ## End-to-end tests; FILTER=NAME selects some
 
 # tests/compat/README.md describes these.
 SETUPS ?= docker,engine,orc
-FILES ?= $(wildcard tests/compat/scenarios/*.txt tests/compat/clients/*.txt)
+FILES ?= $(wildcard $(addprefix tests/compat/,scenarios/*.txt scenarios/slow/*.txt clients/*.txt))
 
 compat: deps-test images ## Compares orc with a real dockerd, Compose and buildx, and tests it with third-party clients
 	tests/compat/reference.sh target/compat/root

@@ -1,12 +1,14 @@
 #!/bin/bash
-# Runs all tests. The end-to-end tests often wait, so the unit tests run beside them.
+# Runs all tests, once `make test` has built them. The end-to-end tests often wait, so the unit tests and
+# Docker's recorded scenarios run beside them.
 # The output ends with the skipped tests and with the details of every failure.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
 # Always the whole workspace: a selection of packages has other features, and would be compiled again.
 cargo_test=("${CARGO:-cargo}" test --workspace --all-features --locked --no-fail-fast)
-logs=${CARGO_TARGET_DIR:-target}/test-logs
+target=${CARGO_TARGET_DIR:-target}
+logs=$target/test-logs
 # A rolling update gives every node one second to stop using a pod, which an overloaded host does not grant.
 alone=e2e::cluster::promises::updates::lose_no_request
 
@@ -15,10 +17,12 @@ lane() {
     RUST_TEST_THREADS=${RUST_TEST_THREADS:-$2} "${@:3}" 2>&1 | tee "$logs/$1.log"
 }
 
-"${cargo_test[@]}" --no-run || exit
 rm -rf "$logs" && mkdir -p "$logs" || exit
 status=0
-lane unit "$(nproc)" "${cargo_test[@]}" --lib --bins &
+{
+    lane unit "$(nproc)" "${cargo_test[@]}" --lib --bins || status=1
+    lane compat "$(nproc)" "$target/debug/compat" orc tests/compat/scenarios/*.txt && exit "$status"
+} &
 lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc -- e2e:: --skip="$alone" || status=1
 wait $! || status=1
 # The crates' integration tests compare the mount table before and after, so nothing may run beside them.
