@@ -115,5 +115,5 @@ fn stdin() -> Result<String> {
 }
 
 fn text(name: &str, bytes: Vec<u8>) -> Result<String> {
-    String::from_utf8(bytes).map_err(|_| Error::invalid(format!("{name} is not valid UTF-8")))
+    orc_base::text::decode(name, &bytes)
 }

@@ -76,8 +76,7 @@ pub fn load(paths: &[PathBuf]) -> Result<Value> {
 pub fn load_plain(path: &Path) -> Result<Value> {
     let name = path.display().to_string();
     let bytes = fs::read_limited(path, MAX_BYTES)?;
-    let text = String::from_utf8(bytes)
-        .map_err(|_| Error::invalid(format!("invalid kubeconfig {name}: not valid UTF-8")))?;
+    let text = orc_base::text::decode(&name, &bytes)?;
     parse(&name, &text)
 }
 

@@ -18,6 +18,7 @@ pub mod server;
 pub mod spelling;
 pub mod subnet;
 pub mod task;
+pub mod text;
 pub mod units;
 pub mod url;
 pub mod words;

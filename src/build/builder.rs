@@ -241,7 +241,7 @@ fn read(
         }
     };
     let parsed = Dockerfile::parse(&name, &bytes)?;
-    let text = String::from_utf8_lossy(&bytes).into_owned();
+    let text = orc_base::text::decode(&name, &bytes)?;
     let ignore = match beside {
         Some(text) => Some(text),
         None => contexts::ignore_file(main, &ignore::names(path))?,

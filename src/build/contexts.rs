@@ -177,7 +177,7 @@ pub fn dockerfile(root: &Root, path: &str) -> Result<Vec<u8>> {
 pub fn ignore_file(root: &Root, names: &[String]) -> Result<Option<String>> {
     for name in names {
         match read(root, name, MAX_IGNORE_BYTES as u64) {
-            Ok(bytes) => return Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+            Ok(bytes) => return orc_base::text::decode(name, &bytes).map(Some),
             Err(error) if error.kind() == Kind::NotFound => {}
             Err(error) => return Err(error.within(format!("read {name}"))),
         }

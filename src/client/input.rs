@@ -42,7 +42,7 @@ pub fn build_args(texts: &[String]) -> Result<BTreeMap<String, String>> {
 /// The text of a file of variables or labels.
 pub fn read_file(path: &str) -> Result<String> {
     let bytes = orc_base::fs::read_limited(std::path::Path::new(path), MAX_FILE_BYTES)?;
-    String::from_utf8(bytes).map_err(|_| Error::invalid(format!("{path} is not valid UTF-8")))
+    orc_base::text::decode(path, &bytes)
 }
 
 /// Reads at most `limit` bytes from a file, or from standard input for `-`.

@@ -206,9 +206,7 @@ pub(crate) fn last_good(dirs: &Dirs) -> PathBuf {
 }
 
 fn object(text: &[u8]) -> Result<Map<String, Value>> {
-    let text = std::str::from_utf8(text)
-        .map_err(|_| Error::invalid("invalid text encoding: save the file as UTF-8"))?;
-    let text = text.trim_start_matches('\u{feff}');
+    let text = &orc_base::text::decode("daemon.json", text)?;
     if text.trim().is_empty() {
         return Ok(Map::new());
     }

@@ -79,8 +79,7 @@ pub fn load(path: &Path) -> Result<Topology> {
     };
     let bytes = fs::read_limited(path, MAX_CONFIG_BYTES)?;
     let name = path.display().to_string();
-    let text = String::from_utf8(bytes);
-    let text = text.map_err(|_| Error::invalid(format!("{name} is not valid UTF-8")))?;
+    let text = orc_base::text::decode(&name, &bytes)?;
     let documents = documents::read(&name, &text)?;
     let [document] = documents.as_slice() else {
         return Err(Error::invalid(format!(

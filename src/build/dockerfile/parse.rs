@@ -20,7 +20,7 @@ impl Dockerfile {
     /// Reads a Dockerfile; `name` is what messages call it. Errors: `Invalid` with all mistakes,
     /// `Exhausted` when it is too large.
     pub fn parse(name: &str, bytes: &[u8]) -> Result<Self> {
-        let text = text(name, bytes)?;
+        let text = &text(name, bytes)?;
         let source = Source::new(name, text);
         let split = lines::split(text);
         let mut mistakes = split.mistakes;
@@ -89,22 +89,11 @@ pub fn instruction(text: &str) -> Result<Instruction> {
     }
 }
 
-fn text<'a>(name: &str, bytes: &'a [u8]) -> Result<&'a str> {
+fn text(name: &str, bytes: &[u8]) -> Result<String> {
     if bytes.len() > MAX_BYTES {
         return Err(too_large(name, &format!("{MAX_BYTES} bytes")));
     }
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let good = &bytes[..error.valid_up_to()];
-        let line = 1 + good.iter().filter(|byte| **byte == b'\n').count();
-        Error::invalid(format!("{name}:{line}: invalid UTF-8"))
-    })?;
-    if let Some(at) = text.find('\0') {
-        let line = 1 + text[..at].matches('\n').count();
-        return Err(Error::invalid(format!(
-            "{name}:{line}: unexpected NUL byte"
-        )));
-    }
-    Ok(text)
+    orc_base::text::decode(name, bytes)
 }
 
 fn too_large(name: &str, limit: &str) -> Error {

@@ -191,9 +191,7 @@ fn ignore_file(dockerfile: &Path) -> Result<Option<String>> {
     let mut name = dockerfile.as_os_str().to_owned();
     name.push(".dockerignore");
     match fs::read_limited(Path::new(&name), MAX_FILE) {
-        Ok(bytes) => String::from_utf8(bytes)
-            .map(Some)
-            .map_err(|_| Error::invalid(format!("{} is not valid UTF-8", name.display()))),
+        Ok(bytes) => orc_base::text::decode(&name.to_string_lossy(), &bytes).map(Some),
         Err(error) if error.kind() == Kind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
@@ -243,8 +241,7 @@ fn suggestions(directory: &Path) -> String {
 }
 
 fn text_of(name: &str, bytes: Vec<u8>) -> Result<DockerfileSource> {
-    let text = String::from_utf8(bytes)
-        .map_err(|_| Error::invalid(format!("{name} is not valid UTF-8")))?;
+    let text = orc_base::text::decode(name, &bytes)?;
     if text.trim().is_empty() {
         return Err(Error::invalid(format!("Dockerfile {name} is empty")));
     }
@@ -379,7 +376,7 @@ mod tests {
         }
         assert!(error(of(here, "-", None, b" \n").await).contains("is empty"));
         assert!(error(of(here, "-", Some("-"), b"x").await).contains("cannot read both"));
-        assert!(error(of(here, "-", None, b"FROM \xff").await).contains("not valid UTF-8"));
+        assert!(error(of(here, "-", None, b"FROM \xff").await).contains("invalid UTF-8"));
     }
 
     #[tokio::test]

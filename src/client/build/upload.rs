@@ -173,7 +173,7 @@ fn read_ignore(context: &Path, dockerfile: Option<&mut DockerfileSource>) -> Res
     };
     let (name, text, rules) = match std::mem::take(dockerfile) {
         DockerfileSource::Path(name) => {
-            let text = String::from_utf8_lossy(&contexts::dockerfile(&root, &name)?).into_owned();
+            let text = orc_base::text::decode(&name, &contexts::dockerfile(&root, &name)?)?;
             let rules = read(&ignore::names(&name))?;
             (name, text, rules)
         }

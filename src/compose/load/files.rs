@@ -29,7 +29,7 @@ pub enum Found {
 
 /// Where files come from: the disk, or a map in tests.
 pub trait Files: Send + Sync {
-    /// The text of a file, which must be UTF-8 and at most [`MAX_FILE_BYTES`] long.
+    /// The text of a file, which must be at most [`MAX_FILE_BYTES`] long.
     fn read(&self, path: &Path) -> Result<String>;
 
     /// What is at a path, links followed.
@@ -79,12 +79,7 @@ pub(crate) fn decode(path: &Path, bytes: Vec<u8>) -> Result<String> {
             MAX_FILE_BYTES >> 20
         )));
     }
-    let text = String::from_utf8(bytes)
-        .map_err(|_| Error::invalid(format!("{} is not valid UTF-8", path.display())))?;
-    Ok(match text.strip_prefix('\u{feff}') {
-        Some(rest) => rest.to_owned(),
-        None => text,
-    })
+    orc_base::text::decode(&path.to_string_lossy(), &bytes)
 }
 
 /// At most `most` bytes of a file.
@@ -227,7 +222,7 @@ mod tests {
 
     #[test]
     fn refuses_what_is_no_text() {
-        assert!(decode(Path::new("x"), vec![0xff, 0xfe]).is_err());
+        assert!(decode(Path::new("x"), vec![0xff, 0xff]).is_err());
         assert!(decode(Path::new("x"), vec![b'a'; MAX_FILE_BYTES as usize + 1]).is_err());
         assert_eq!(
             decode(Path::new("x"), b"\xef\xbb\xbfa".to_vec()).unwrap(),

@@ -144,7 +144,7 @@ fn ignore_file(directory: &Path, dockerfile: &str) -> Result<Option<Ignore>> {
             Err(error) if error.kind() == Kind::NotFound => continue,
             other => other?,
         };
-        let text = String::from_utf8_lossy(&bytes);
+        let text = orc_base::text::decode(&path.to_string_lossy(), &bytes)?;
         return Ignore::parse(&text)
             .map(Some)
             .context(|| path.display().to_string());

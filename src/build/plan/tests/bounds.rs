@@ -90,8 +90,14 @@ fn much_of_one_thing() {
 #[test]
 fn not_text() {
     for (bytes, wanted) in [
-        (&b"FROM a\n\nRUN \xff\n"[..], "Dockerfile:3: invalid UTF-8"),
-        (b"FROM a\nRUN \0\n", "Dockerfile:2: unexpected NUL byte"),
+        (
+            &b"FROM a\n\nRUN \xff\n"[..],
+            "Dockerfile:3: invalid UTF-8: save the file as UTF-8",
+        ),
+        (
+            b"FROM a\nRUN \0\n",
+            "Dockerfile:2: unexpected NUL byte: save the file as UTF-8",
+        ),
         (
             b"",
             "Dockerfile: the Dockerfile is empty: it must contain at least a FROM instruction",
