@@ -8,8 +8,10 @@
 
 pub mod documents;
 pub(crate) mod node;
+pub(crate) mod repair;
 pub(crate) mod source;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -26,12 +28,31 @@ const MAX_DOCUMENTS: usize = 1_000;
 /// How deep values may be nested.
 const MAX_DEPTH: usize = 200;
 
+const UNKNOWN_ANCHOR: &str =
+    "invalid YAML: unknown anchor: `*` starts an alias: define `&name` first, or quote the value";
+
 /// Parses all documents of a file. What is wrong and lets the rest be read is noted.
 pub(crate) fn parse(source: &Arc<Source>, ledger: &mut LoadContext) -> Result<Vec<Node>> {
+    let budget = ledger.budget;
+    let documents = compose(source, source.text(), ledger);
+    if documents
+        .as_ref()
+        .is_err_and(|error| error.kind() != Kind::Exhausted)
+        && let Cow::Owned(text) = repair::repaired(source.text())
+    {
+        ledger.budget = budget;
+        return compose(source, &text, ledger);
+    }
+    documents
+}
+
+/// Parses `text`, whose lines correspond to those of `source`.
+fn compose(source: &Arc<Source>, text: &str, ledger: &mut LoadContext) -> Result<Vec<Node>> {
     let mut composer = Composer {
-        parser: Parser::new_from_str_with_options(source.text(), options()),
+        parser: Parser::new_from_str_with_options(text, options()),
         file: source,
         anchors: HashMap::new(),
+        anchor_ids: HashMap::new(),
         ledger,
     };
     composer.documents()
@@ -41,6 +62,8 @@ fn options() -> Options {
     let mut options = granit_parser::options! {
         flow_nesting_limit: MAX_DEPTH,
         block_nesting_limit: MAX_DEPTH,
+        emit_anchor_events: true,
+        emit_unresolved_aliases: true,
     };
     options.set_emit_comments(false);
     options
@@ -51,6 +74,8 @@ struct Composer<'a> {
     file: &'a Arc<Source>,
     /// What each anchor names, and what was counted before and after it; `None` while it is read.
     anchors: HashMap<usize, Option<(Node, Budget, Budget)>>,
+    /// Anchors by name. In Compose, an alias may refer to an anchor of an earlier document.
+    anchor_ids: HashMap<Cow<'a, str>, usize>,
     ledger: &'a mut LoadContext,
 }
 
@@ -68,7 +93,6 @@ impl<'a> Composer<'a> {
                         let error = Trail::ROOT.error(&span, text);
                         return Err(error.with_kind(Kind::Exhausted));
                     }
-                    self.anchors.clear();
                     let (event, span) = self.next()?;
                     documents.push(self.node(event, span, &Trail::ROOT)?);
                 }
@@ -81,6 +105,18 @@ impl<'a> Composer<'a> {
     /// The next event that is data, and where it begins.
     fn next(&mut self) -> Result<(Event<'a>, Span)> {
         match self.parser.next_event() {
+            // The next event is a node's, so this recurses only once.
+            Some(Ok((Event::Anchor(id, name), _))) => {
+                self.anchor_ids.insert(name, id);
+                self.next()
+            }
+            Some(Ok((Event::UnresolvedAlias(name), span))) => {
+                let span = self.span(&span.start);
+                match self.anchor_ids.get(&name) {
+                    Some(id) => Ok((Event::Alias(*id), span)),
+                    None => Err(Trail::ROOT.error(&span, UNKNOWN_ANCHOR)),
+                }
+            }
             Some(Ok((event, span))) => Ok((event, self.span(&span.start))),
             Some(Err(error)) => {
                 let span = self.span(error.marker());
@@ -263,7 +299,7 @@ impl<'a> Composer<'a> {
 
 /// What people mostly did when the parser says that, as the end of a sentence.
 fn hint(info: &str) -> &'static str {
-    const HINTS: [(&str, &str); 9] = [
+    const HINTS: [(&str, &str); 7] = [
         (
             "recursion limit",
             ": values are nested more than 200 levels deep",
@@ -277,18 +313,10 @@ fn hint(info: &str) -> &'static str {
             "did not find expected key",
             ": keys of a mapping must have the same indentation",
         ),
-        (
-            "unknown anchor",
-            ": `*` starts an alias: define `&name` first, or quote the value",
-        ),
         ("unexpected character", ": quote the value"),
         (
             "illegal placement of ':'",
             ": check for an unclosed bracket above",
-        ),
-        (
-            "multiline quoted scalar",
-            ": check for an unclosed quote above",
         ),
         ("block scalar", ": quote the value"),
     ];
@@ -297,7 +325,9 @@ fn hint(info: &str) -> &'static str {
 }
 
 fn is_merge_key(event: &Event<'_>) -> bool {
-    matches!(event, Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<")
+    // `yq` writes the key as `!!merge <<`.
+    matches!(event, Event::Scalar(text, ScalarStyle::Plain, _, tag)
+        if text == "<<" && tag.as_ref().is_none_or(|tag| tag.suffix() == "merge"))
 }
 
 /// Puts the keys of a `<<` value under those that are there: a map, or a list of maps of which the

@@ -10,6 +10,7 @@ use granit_parser::{Event, Marker, Parser, StrInput};
 
 use crate::lint::remark::{Report, Rule};
 use crate::yaml::node::Span;
+use crate::yaml::repair::repaired;
 use crate::yaml::source::Source;
 
 /// Says what there is to say about one file.
@@ -17,8 +18,9 @@ pub(crate) fn check(report: &mut Report, name: &str, text: &str) {
     let mut options = granit_parser::options! {};
     options.emit_anchor_events = true;
     options.set_emit_comments(false);
+    let text = repaired(text);
     let mut scan = Scan {
-        parser: Parser::new_from_str_with_options(text, options),
+        parser: Parser::new_from_str_with_options(&text, options),
         file: Arc::new(Source::new(name, "")),
         anchors: BTreeMap::new(),
         used: BTreeSet::new(),
