@@ -1,14 +1,14 @@
 //! Which Compose project is meant, and reading it.
 
-use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-use orc_base::{Context, Error, Kind, Result};
+use orc_base::{Error, Kind, Result};
 use orc_client::exit::{Failure, OK, or_interrupted};
 use orc_client::input;
 use orc_compose::converge;
+use orc_compose::load::files::MAX_FILE_BYTES;
 use orc_compose::load::remote::Remotes;
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
@@ -26,9 +26,6 @@ use crate::cli::compose::settings::Settings;
 use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::session::Session;
 
-/// More of a Compose file on standard input is not read.
-const MAX_STDIN_BYTES: u64 = 8 << 20;
-
 /// What stands before or after the verb of `orc compose`, `orc up` and `orc down`.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ProjectFlags {
@@ -45,7 +42,7 @@ pub(crate) struct ProjectFlags {
     #[arg(long, value_name = "FILE", help_heading = "Project")]
     pub(crate) env_file: Vec<PathBuf>,
     /// Base directory for relative paths
-    #[arg(long, value_name = "DIR", help_heading = "Project")]
+    #[arg(long, alias = "workdir", value_name = "DIR", help_heading = "Project")]
     pub(crate) project_directory: Option<PathBuf>,
     /// Type of progress output [default: auto]
     #[arg(
@@ -53,8 +50,6 @@ pub(crate) struct ProjectFlags {
         long,
         value_name = "PROGRESS",
         value_enum,
-        env = "COMPOSE_PROGRESS",
-        hide_env = true,
         help_heading = "Project"
     )]
     pub(crate) typed_progress: Option<Mode>,
@@ -64,28 +59,28 @@ pub(crate) struct ProjectFlags {
         long,
         value_name = "ANSI",
         value_enum,
-        env = "COMPOSE_ANSI",
-        hide_env = true,
         help_heading = "Project"
     )]
     pub(crate) typed_ansi: Option<Ansi>,
+    /// Same as `--ansi never`
+    #[arg(long, hide = true, conflicts_with = "ansi")]
+    pub(crate) no_ansi: bool,
+    /// Accepted for compatibility; the client has no debug log
+    #[arg(long, hide = true)]
+    pub(crate) verbose: bool,
+    /// Accepted with a warning; the daemon decides which registries are insecure
+    #[arg(long, hide = true, value_name = "REGISTRY")]
+    pub(crate) insecure_registry: Vec<String>,
     /// Maximum parallelism; -1 for unlimited
     #[arg(
         long,
         value_name = "NUMBER",
-        env = "COMPOSE_PARALLEL_LIMIT",
-        hide_env = true,
         allow_negative_numbers = true,
         help_heading = "Project"
     )]
     pub(crate) parallel: Option<i64>,
     /// Separate name parts with `_`, as Compose v1 did
-    #[arg(
-        long,
-        env = "COMPOSE_COMPATIBILITY",
-        hide_env = true,
-        help_heading = "Project"
-    )]
+    #[arg(long, help_heading = "Project")]
     pub(crate) compatibility: bool,
     /// Include resources that no service uses; only affects `config`
     #[arg(long, global = true, help_heading = "Project")]
@@ -93,6 +88,9 @@ pub(crate) struct ProjectFlags {
     /// Print the planned actions without executing them
     #[arg(long, global = true, help_heading = "Project")]
     pub(crate) dry_run: bool,
+    /// The files are stack files; set by the `stack` commands
+    #[arg(skip)]
+    pub(crate) stack_syntax: bool,
     /// How progress is shown; set by `prepare`, as all below
     #[arg(skip)]
     pub(crate) progress: Mode,
@@ -146,7 +144,7 @@ impl ProjectFlags {
         Ok(LoadOptions {
             files: self.file.clone(),
             project_directory: self.project_directory.clone(),
-            project_name: self.project_name.clone(),
+            project_name: self.project_name.clone().filter(|name| !name.is_empty()),
             profiles: self.profile.clone(),
             env_files: self.env_file.clone(),
             environment: environment(),
@@ -154,6 +152,8 @@ impl ProjectFlags {
             services: services.to_vec(),
             remotes: self.remotes.clone(),
             compatibility: self.compatibility,
+            defer_checks: true,
+            stack_syntax: self.stack_syntax,
             ..LoadOptions::default()
         })
     }
@@ -164,6 +164,11 @@ impl ProjectFlags {
         self.settle(Settings::of(&self.place(&[])?))?;
         if let Some(wanted) = self.settings.yes("COMPOSE_STATUS_STDOUT") {
             status::set_data(wanted);
+        }
+        for registry in &self.insecure_registry {
+            out::warning(&format!(
+                "`--insecure-registry {registry}` is ignored: list it under `insecure-registries` in daemon.json"
+            ));
         }
         self.daemon = session.place.clone();
         let fetcher = Fetcher::new(session.place.clone(), |name| self.settings.get(name));
@@ -187,7 +192,8 @@ impl ProjectFlags {
         let progress = settings.word("COMPOSE_PROGRESS")?;
         self.progress = self.typed_progress.or(progress).unwrap_or_default();
         let ansi = settings.word("COMPOSE_ANSI")?;
-        self.ansi = self.typed_ansi.or(ansi).unwrap_or_default();
+        let no_ansi = self.no_ansi.then_some(Ansi::Never);
+        self.ansi = self.typed_ansi.or(no_ansi).or(ansi).unwrap_or_default();
         let parallel = settings.number("COMPOSE_PARALLEL_LIMIT")?;
         self.parallel = self.parallel.or(parallel);
         self.compatibility |= settings.yes("COMPOSE_COMPATIBILITY") == Some(true);
@@ -305,19 +311,8 @@ impl ProjectFlags {
         if !self.file.iter().any(|file| file.as_os_str() == "-") {
             return Ok(None);
         }
-        let mut text = String::new();
-        let read = std::io::stdin()
-            .lock()
-            .take(MAX_STDIN_BYTES + 1)
-            .read_to_string(&mut text);
-        read.context(|| "read the Compose file from standard input")?;
-        match text.len() as u64 > MAX_STDIN_BYTES {
-            true => Err(Error::exhausted(format!(
-                "the Compose file on standard input is larger than {} MiB",
-                MAX_STDIN_BYTES >> 20
-            ))),
-            false => Ok(Some(text)),
-        }
+        let bytes = input::read("-", MAX_FILE_BYTES)?;
+        orc_base::text::decode("standard input", &bytes).map(Some)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Carries out a plan: as much at once as its graph allows. The only branch is success or failure.
 
 pub(crate) mod hook;
+mod late_labels;
 pub(crate) mod log_tail;
 pub(crate) mod stop;
 pub(crate) mod undo;
@@ -8,7 +9,7 @@ pub(crate) mod update_monitor;
 pub(crate) mod wait;
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 
 use futures_util::StreamExt;
@@ -29,6 +30,7 @@ use crate::model::provider::Provided;
 use crate::plan::{Action, Operation, Plan};
 use crate::provider::run::{self, Said};
 use crate::provider::{NoPrograms, Programs};
+use crate::state::config_hash::SharedConfig;
 use crate::state::labels;
 
 /// More steps are never under way at once.
@@ -120,6 +122,7 @@ pub async fn carry_out(
         host,
         programs,
         given: &given,
+        shared: &plan.shared,
         observer,
     };
     let mut outcome = follow(plan, &world, &changes).await;
@@ -257,6 +260,7 @@ struct World<'a> {
     host: &'a dyn Host,
     programs: &'a dyn Programs,
     given: &'a Mutex<Provided>,
+    shared: &'a BTreeMap<String, SharedConfig>,
     observer: &'a dyn Observer,
 }
 
@@ -330,6 +334,7 @@ impl<'a> Step<'a> {
             }
             Action::CreateContainer { name, spec } => {
                 let spec = with_image(host, spec).await;
+                let spec = late_labels::complete(host, spec, self.world.shared).await;
                 let made = host.create_container(Some(name), &spec).await;
                 let made = made.map_err(naming("create", name))?;
                 for warning in made.warnings {

@@ -9,6 +9,7 @@ pub(crate) mod copies;
 pub(crate) mod diagnostics;
 pub(crate) mod discover;
 pub(crate) mod dotenv;
+pub(crate) mod effective;
 pub(crate) mod environment;
 pub(crate) mod extends;
 pub mod files;
@@ -33,6 +34,7 @@ use orc_base::{Error, Result};
 
 use crate::load::assemble::{Model, assemble};
 use crate::load::discover::Wanted;
+use crate::load::effective::effective;
 use crate::load::environment::Around;
 use crate::load::files::{Disk, Files};
 use crate::load::normalize::normalize;
@@ -40,7 +42,8 @@ use crate::load::reader::Reader;
 use crate::load::remote::Remotes;
 use crate::load::select::{Selection, select};
 use crate::lower;
-use crate::model::{Finding, Foreign, Project, Severity, Subject};
+use crate::model::{Finding, Foreign, Project, Severity, Subject, default_platform};
+use crate::state::config_hash;
 use crate::yaml::node::{Map, Node, Span, Trail};
 
 /// What somebody typed, and the process around it.
@@ -71,6 +74,10 @@ pub struct LoadOptions {
     pub no_normalize: bool,
     /// Do not check references between services, networks and volumes.
     pub no_consistency: bool,
+    /// Report an invalid name, address or policy only when a plan needs it, as Compose does.
+    pub defer_checks: bool,
+    /// Read the files as `docker stack` does: operators in a command string are ordinary arguments.
+    pub stack_syntax: bool,
     /// Leave paths as they are.
     pub no_path_resolution: bool,
     /// Leave `env_file` as it is.
@@ -142,10 +149,6 @@ fn read(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Project> {
             }
         }
     }
-    if !(options.no_interpolate || options.no_normalize) {
-        values::check(&tree, &mut reader.ledger.mistakes)?;
-    }
-    validate::shapes(&tree, &mut reader.ledger.mistakes)?;
     let selection = select(
         services(&tree),
         &profiles(options, &variables),
@@ -154,13 +157,27 @@ fn read(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Project> {
     if !reader.copies.is_empty() {
         confine(options, reader, &tree, &place.directory)?;
     }
+    let mut label_files = label_files(&tree);
     let mut findings = match options.no_env_resolution {
         true => Vec::new(),
         false => resolve_files(&mut tree, &selection, reader, &variables)?,
     };
+    let written = tree;
+    let platform = default_platform(&variables).filter(|_| !options.stack_syntax);
+    let mut tree = effective(&written, platform);
+    if !options.no_normalize {
+        normalize(&mut tree, &name, &variables);
+    }
+    let mistakes = &mut reader.ledger.mistakes;
+    if !(options.no_interpolate || options.no_normalize) {
+        findings.extend(values::check(&tree, options.defer_checks, mistakes)?);
+    }
+    validate::shapes(&tree, mistakes)?;
     if !options.no_consistency {
-        let lenient = options.no_interpolate;
-        validate::consistency(&tree, &selection, lenient, &mut reader.ledger.mistakes)?;
+        validate::consistency(&tree, &selection, options.no_interpolate, mistakes)?;
+        if !options.defer_checks {
+            validate::container_names(&tree, &selection.wanted, mistakes)?;
+        }
     }
     reader.refuse()?;
     findings.extend(support::findings(&tree, reader.files));
@@ -177,11 +194,28 @@ fn read(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Project> {
         ),
     };
     let lenient = options.no_interpolate || options.no_normalize;
-    let mut project = typed::project(tree, &selection, lenient)?;
+    let mut project = typed::project(&tree, &selection, lenient)?;
     let services = project.services.values_mut();
     for service in services.chain(project.disabled.values_mut()) {
         service.old_names = options.compatibility;
+        if let Some(node) = written.at(&["services", &service.name]) {
+            service.label_files = label_files.remove(&service.name).unwrap_or_default();
+            config_hash::assign(service, node, platform);
+        }
     }
+    for (section, sources) in [
+        ("secrets", &mut project.secrets),
+        ("configs", &mut project.configs),
+    ] {
+        for (key, source) in sources {
+            if let Some(variable) = source.environment.clone() {
+                source.content = reader
+                    .included_values
+                    .remove(&(section, key.clone(), variable));
+            }
+        }
+    }
+    project.tree = written;
     project.name = name;
     project.working_dir = place.directory;
     project.files = place.files;
@@ -290,6 +324,7 @@ fn reader<'a>(options: &'a LoadOptions, files: &'a dyn Files) -> Reader<'a> {
     reader.remotes = options.remotes.as_deref();
     reader.home = options.environment.get("HOME").map(String::as_str);
     reader.interpolate = !options.no_interpolate;
+    reader.stack_syntax = options.stack_syntax;
     reader.resolve_paths = !options.no_path_resolution;
     reader
 }
@@ -309,16 +344,29 @@ fn profiles(options: &LoadOptions, variables: &BTreeMap<String, String>) -> Vec<
         return options.profiles.clone();
     }
     let list = variables.get("COMPOSE_PROFILES").map_or("", String::as_str);
-    list.split(',')
-        .map(str::trim)
-        .filter(|profile| !profile.is_empty())
-        .map(str::to_owned)
-        .collect()
+    // As in Compose, an empty list activates the empty profile, which `${PROFILE:-}` gives.
+    list.split(',').map(str::trim).map(str::to_owned).collect()
 }
 
 fn services(tree: &Node) -> &Map {
     static NONE: std::sync::LazyLock<Map> = std::sync::LazyLock::new(Map::default);
     tree.get("services").and_then(Node::map).unwrap_or(&NONE)
+}
+
+/// The paths of each service's `label_file`, which [`resolve_files`] removes from the tree.
+fn label_files(tree: &Node) -> BTreeMap<String, Vec<String>> {
+    let paths = |service: &Node| {
+        let items = service.get("label_file").and_then(Node::list);
+        items
+            .unwrap_or_default()
+            .iter()
+            .filter_map(Node::scalar)
+            .collect()
+    };
+    let services = services(tree).iter();
+    services
+        .map(|(name, entry)| (name.clone(), paths(&entry.node)))
+        .collect()
 }
 
 /// Reads `env_file`s. A missing one is a mistake when its service is wanted, and else it is only said

@@ -92,7 +92,7 @@ pub(crate) fn program(project: &Project, service: &Service) -> Result<ContainerS
         image: service.image_name(&project.name),
         platform: service.platform.clone(),
         entrypoint: service.entrypoint.clone(),
-        command: service.command.clone(),
+        command: service.command.clone().filter(|words| !words.is_empty()),
         env: environment(project, service),
         working_dir: service.working_dir.clone(),
         user: service.user.clone(),
@@ -355,17 +355,10 @@ fn healthcheck(service: &Service) -> Option<Healthcheck> {
 
 fn network_mode(service: &Service, at: &Circumstances<'_>) -> Result<NetworkMode> {
     Ok(match service.network_mode.as_deref() {
-        None | Some("bridge" | "") => NetworkMode::Networks,
+        None => NetworkMode::Networks,
         Some("none") => NetworkMode::None,
         Some("host") => NetworkMode::Host,
-        Some(mode) => match shared(mode, at)? {
-            Some(container) => NetworkMode::Container(container),
-            None => {
-                return Err(Error::unsupported(format!(
-                    "unsupported network_mode `{mode}`"
-                )));
-            }
-        },
+        Some(mode) => shared(mode, at)?.map_or(NetworkMode::Networks, NetworkMode::Container),
     })
 }
 

@@ -113,6 +113,11 @@ impl Project {
         self.services.get(name).or_else(|| self.disabled.get(name))
     }
 
+    /// The platform of services that name none.
+    pub(crate) fn default_platform(&self) -> Option<&str> {
+        default_platform(&self.environment)
+    }
+
     /// Whether a service is to end: it says so, or others wait for its end and nothing starts it again.
     pub fn is_to_end(&self, service: &Service) -> bool {
         let is_waited_for = self.services.values().any(|other| {
@@ -168,4 +173,10 @@ impl Project {
         };
         Error::not_found(format!("no such service: {name}{hint}"))
     }
+}
+
+/// The value of `DOCKER_DEFAULT_PLATFORM`, unless it is empty.
+pub(crate) fn default_platform(variables: &BTreeMap<String, String>) -> Option<&str> {
+    let platform = variables.get("DOCKER_DEFAULT_PLATFORM")?;
+    (!platform.is_empty()).then_some(platform.as_str())
 }

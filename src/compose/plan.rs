@@ -43,6 +43,7 @@ use crate::model::provider::Model;
 use crate::model::service::Condition;
 use crate::provider::call::Call;
 use crate::provider::metadata::Verb;
+use crate::state::config_hash::SharedConfig;
 use crate::state::observe::{Observed, remembered};
 
 /// What somebody wants.
@@ -278,6 +279,8 @@ pub struct Plan {
     pub warnings: Vec<String>,
     /// More steps are not to be under way at the same time.
     pub at_once: Option<usize>,
+    /// By service, the config hashes that depend on the IDs of containers.
+    pub(crate) shared: BTreeMap<String, SharedConfig>,
     /// The networks that it recreates, as they were.
     pub(crate) replaced_networks: Vec<NetworkSpec>,
 }

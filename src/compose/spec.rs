@@ -5,6 +5,7 @@
 //! `support.rs` reports by them; adding a key is adding a row.
 
 pub(crate) mod build;
+pub(crate) mod command;
 pub(crate) mod deploy;
 pub(crate) mod notation;
 pub(crate) mod root;
@@ -91,6 +92,15 @@ pub(crate) struct Paths<'a> {
 }
 
 impl Paths<'_> {
+    /// Like [`Paths::resolve`], but an absolute path keeps its spelling, which Compose hashes.
+    pub(crate) fn resolve_relative(&self, path: &str) -> String {
+        if path.starts_with('/') {
+            path.to_owned()
+        } else {
+            self.resolve(path)
+        }
+    }
+
     /// The absolute, tidy path.
     pub(crate) fn resolve(&self, path: &str) -> String {
         let Some(base) = self.base else {

@@ -32,6 +32,7 @@ pub enum Mode {
     #[value(alias = "rawjson")]
     Json,
     /// Print warnings only.
+    #[value(alias = "none")]
     Quiet,
 }
 

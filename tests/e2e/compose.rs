@@ -390,10 +390,10 @@ fn config_prints_the_whole_project() {
 #[test]
 fn a_key_that_is_not_built_is_named() {
     let lab = Lab::with_busybox("unbuilt");
-    let file = format!("services:\n  a:\n    {BUSY}\n    credential_spec:\n      file: x.json\n");
+    let file = format!("services:\n  a:\n    {BUSY}\n    storage_opt:\n      size: 1G\n");
     let project = lab.project("unbuilt", &file);
     let ran = lab.sh(&project, "orc up -d");
-    assert!(ran.stderr.contains("credential_spec"), "{ran}");
+    assert!(ran.stderr.contains("storage_opt"), "{ran}");
     lab.sh(&project, "orc down").ok();
 }
 

@@ -333,7 +333,10 @@ fn images_are_pinned_pushed_and_the_project_published() {
         )
         .ok();
     let lock: serde_json::Value = serde_json::from_str(&lock).expect("JSON");
-    assert_eq!(lock["services"]["app"]["image"], digests.trim());
+    assert_eq!(
+        lock["services"]["app"]["image"],
+        digests.lines().next().expect("an image")
+    );
     assert_eq!(
         lock["services"]["app"]
             .as_object()

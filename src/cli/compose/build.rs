@@ -49,6 +49,18 @@ pub(crate) struct Build {
     /// Print the equivalent `docker buildx bake` file without building
     #[arg(long)]
     print: bool,
+    /// Type of progress output
+    #[arg(long, hide = true, value_enum)]
+    progress: Option<Mode>,
+    // Flags of docker-compose 1, which have no effect in Compose either.
+    #[arg(long, hide = true)]
+    parallel: bool,
+    #[arg(long, hide = true)]
+    compress: bool,
+    #[arg(long, hide = true)]
+    force_rm: bool,
+    #[arg(long, hide = true)]
+    no_rm: bool,
     // What Docker's flags promise and is not made here.
     #[arg(long, hide = true)]
     builder: Option<String>,
@@ -64,6 +76,7 @@ pub(crate) struct Build {
 impl Build {
     /// See the flags.
     pub(crate) async fn run(self, session: &Session, mut flags: ProjectFlags) -> Outcome {
+        flags.progress = self.progress.unwrap_or(flags.progress);
         if self.quiet {
             flags.progress = Mode::Quiet;
         }

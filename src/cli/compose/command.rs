@@ -12,6 +12,7 @@ use crate::cli::session::Session;
 
 /// Run multi-container applications defined in a Compose file
 #[derive(Debug, Args)]
+#[command(args_override_self = true)]
 pub(crate) struct Compose {
     #[command(flatten)]
     project: ProjectFlags,
@@ -105,6 +106,7 @@ enum Verb {
     #[command(subcommand, hide = true)]
     Alpha(alpha::Alpha),
     /// Show the orc version
+    #[command(short_flag = 'v', long_flag = "version")]
     Version(status::Version),
 }
 

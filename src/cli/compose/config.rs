@@ -7,10 +7,11 @@ use orc_base::{Context, Result};
 use orc_client::exit::{OK, Outcome};
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
+use orc_compose::output::config::{self, Selected};
 use orc_compose::output::explain::explain;
 use orc_compose::output::pins;
 use orc_compose::output::render::{self, render};
-use orc_compose::output::variables::variables;
+use orc_compose::output::variables::{self, variables};
 use orc_project::pin::pinned;
 use orc_ui::out;
 use orc_ui::table::Table;
@@ -98,12 +99,16 @@ pub(crate) struct Config {
 impl Config {
     /// Asks the daemon only for what tags lead to.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
+        let only_names = self.only_services || self.networks || self.volumes || self.models;
+        // In Compose, the flag turns normalization off here, but the variable does not.
+        let compatibility =
+            flags.compatibility && flags.settings.yes("COMPOSE_COMPATIBILITY") != Some(true);
         let options = LoadOptions {
             no_interpolate: self.no_interpolate || self.variables,
-            no_normalize: self.no_normalize || self.variables,
-            no_consistency: self.no_consistency,
+            no_normalize: self.no_normalize || self.variables || compatibility,
+            no_consistency: self.no_consistency || self.variables,
             no_path_resolution: self.no_path_resolution,
-            no_env_resolution: self.no_env_resolution || self.variables,
+            no_env_resolution: self.no_env_resolution || self.variables || only_names,
             ..flags.options(&self.services)?
         };
         let mut loaded = load::load(&options)?;
@@ -149,17 +154,22 @@ impl Config {
         if let Some(service) = &self.hash {
             return hashes(project, service);
         }
+        // Compose ignores service arguments for its lists of names.
+        let all = Selected::new(project, &[], all_resources)?;
+        let selected = Selected::new(project, &self.services, all_resources)?;
         Ok(match () {
-            () if self.only_services => lines(project.services.keys().cloned()),
-            () if self.networks => lines(project.networks.keys().cloned()),
-            () if self.volumes => lines(project.volumes.keys().cloned()),
-            () if self.images => lines(
-                project
-                    .services
-                    .values()
-                    .map(|service| service.image_name(&project.name)),
-            ),
-            () if self.models => lines(render::declared(project, "models").into_iter()),
+            () if self.only_services => lines(all.keys("services").cloned()),
+            () if self.networks => lines(all.keys("networks").cloned()),
+            () if self.volumes => lines(all.keys("volumes").cloned()),
+            () if self.images => selected
+                .images()
+                .into_iter()
+                .map(|image| image + "\n")
+                .collect(),
+            () if self.models => {
+                let models = all.keys("models").filter_map(|key| project.models.get(key));
+                lines(models.map(|model| model.model.clone()))
+            }
             () if self.variables => self.variables(project)?,
             () if self.profiles => {
                 let services = project.services.values().chain(project.disabled.values());
@@ -176,7 +186,14 @@ impl Config {
                     None | Some(Language::Yaml) => render::Format::Yaml,
                     Some(Language::Json) => render::Format::Json,
                 };
-                render(project, language, &self.services, all_resources)?
+                // An override file must not get the normal form's `command: null`, which resets it.
+                if self.no_interpolate || self.lock_image_digests {
+                    return render(project, language, &self.services, true);
+                }
+                if !self.no_consistency {
+                    selected.check()?;
+                }
+                selected.document(language)?
             }
         })
     }
@@ -187,7 +204,7 @@ impl Config {
             return Ok(serde_json::to_string_pretty(&found)? + "\n");
         }
         if let Some(Language::Yaml) = self.format {
-            return render::document(&serde_json::to_value(&found)?);
+            return variables::to_yaml(&found);
         }
         let mut table = Table::new(&["NAME", "REQUIRED", "DEFAULT VALUE", "ALTERNATE VALUE"]);
         for variable in found.into_values() {
@@ -211,18 +228,12 @@ fn lines(names: impl Iterator<Item = String>) -> String {
 }
 
 fn hashes(project: &Project, which: &str) -> Result<String> {
-    if which == "*" {
-        return Ok(lines(
-            project
-                .services
-                .iter()
-                .map(|(name, service)| format!("{name} {}", service.hash)),
-        ));
-    }
-    let one = |name: &str| match project.service(name) {
-        Some(service) => Ok(format!("{name} {}", service.hash)),
-        None => Err(project.no_such_service(name)),
+    let names: Vec<&str> = if which == "*" {
+        project.services.keys().map(String::as_str).collect()
+    } else {
+        which.split(',').collect()
     };
-    let found: Vec<String> = which.split(',').map(one).collect::<Result<_>>()?;
+    let line = |name: &str| Ok(format!("{name} {}", config::hash(project, name)?));
+    let found: Vec<String> = names.into_iter().map(line).collect::<Result<_>>()?;
     Ok(lines(found.into_iter()))
 }

@@ -28,7 +28,7 @@ pub(crate) enum Images {
     orc down -v     also remove volumes")]
 pub(crate) struct Down {
     /// Also remove volumes
-    #[arg(short, long)]
+    #[arg(short, long, alias = "volume")]
     volumes: bool,
     /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
@@ -37,7 +37,7 @@ pub(crate) struct Down {
     #[arg(long, value_enum, value_name = "WHICH")]
     rmi: Option<Images>,
     /// Remove containers of services that are not defined in the Compose file
-    #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
+    #[arg(long)]
     remove_orphans: bool,
     /// Remove the project from the cluster; with -v, also remove its volumes on all nodes
     #[arg(long)]

@@ -28,10 +28,10 @@ pub(crate) struct Exec {
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     index: u64,
     /// Do not allocate a TTY
-    #[arg(short = 'T', long)]
+    #[arg(short = 'T', long, alias = "no-TTY")]
     no_tty: bool,
     /// Keep standard input open (already the default)
-    #[arg(short, long, hide = true)]
+    #[arg(short, long, hide = true, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     interactive: bool,
     /// Allocate a TTY (already the default)
     #[arg(short, long, hide = true)]
@@ -78,7 +78,7 @@ impl Exec {
             working_dir: self.workdir,
             user: self.user,
             tty: !self.no_tty && !self.detach && terminal::stdin_is_terminal(),
-            stdin: !self.detach,
+            stdin: self.interactive && !self.detach,
             stdout: true,
             stderr: true,
             privileged: self.privileged,

@@ -112,7 +112,7 @@ pub(crate) struct Kill {
     #[arg(short, long, value_name = "SIGNAL")]
     signal: Option<String>,
     /// Include containers of services that are not defined in the Compose file
-    #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
+    #[arg(long)]
     remove_orphans: bool,
     /// Limit to these services
     #[arg(value_name = "SERVICE")]
@@ -134,6 +134,9 @@ impl Kill {
 /// Remove the project's stopped containers
 #[derive(Debug, Args)]
 pub(crate) struct Rm {
+    /// A flag of docker-compose 1, which has no effect in Compose either
+    #[arg(short, long, hide = true)]
+    all: bool,
     /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,

@@ -3,6 +3,7 @@
 use clap::{Args, ValueEnum};
 use orc_client::exit::{OK, Outcome};
 use orc_compose::lint;
+use orc_compose::load::LoadOptions;
 use orc_ui::{escape, out};
 
 use crate::cli::project::ProjectFlags;
@@ -35,7 +36,10 @@ pub(crate) struct Lint {
 impl Lint {
     /// Asks no daemon.
     pub(crate) fn run(&self, flags: &ProjectFlags) -> Outcome {
-        let remarks = lint::lint(&flags.options(&[])?)?;
+        let remarks = lint::lint(&LoadOptions {
+            defer_checks: false,
+            ..flags.options(&[])?
+        })?;
         match self.format {
             Format::Json => out::bytes(lint::to_json(&remarks).as_bytes()),
             Format::Text => {

@@ -44,8 +44,11 @@ pub(crate) struct Publish {
     #[arg(long)]
     with_env: bool,
     /// Do not prompt for confirmation
-    #[arg(short = 'y', long)]
+    #[arg(short = 'y', long, alias = "y")]
     yes: bool,
+    /// Accepted with a warning; the daemon decides which registries are insecure
+    #[arg(long, hide = true)]
+    insecure_registry: bool,
     /// Repository to publish to
     #[arg(value_name = "REPOSITORY[:TAG]")]
     repository: String,
@@ -54,6 +57,11 @@ pub(crate) struct Publish {
 impl Publish {
     /// Prints the name with the digest of what was sent.
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
+        if self.insecure_registry {
+            out::warning(
+                "`--insecure-registry` is ignored: list the registry under `insecure-registries` in daemon.json",
+            );
+        }
         if self.app {
             return Err(Error::unsupported(
                 "`--app` is not supported: images are pushed under their own names, which the published file references",

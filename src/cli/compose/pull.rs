@@ -31,6 +31,11 @@ pub(crate) struct Pull {
     /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
+    // Flags of docker-compose 1, which have no effect in Compose either.
+    #[arg(long, hide = true)]
+    parallel: bool,
+    #[arg(long, hide = true)]
+    no_parallel: bool,
     /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,

@@ -32,7 +32,7 @@ pub(crate) struct Rollback {
     #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
     timeout: Option<i64>,
     /// Remove containers of services that are not defined in the revision
-    #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
+    #[arg(long)]
     remove_orphans: bool,
     /// Revision number [default: the previous revision]
     #[arg(value_name = "REVISION")]

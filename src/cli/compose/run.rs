@@ -39,7 +39,7 @@ pub(crate) struct Run {
     #[arg(short, long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     interactive: bool,
     /// Set a label
-    #[arg(short, long, value_name = "KEY=VALUE")]
+    #[arg(short, long, alias = "labels", value_name = "KEY=VALUE")]
     label: Vec<String>,
     /// Container name
     #[arg(long)]
@@ -90,7 +90,7 @@ pub(crate) struct Run {
     #[arg(short, long)]
     user: Option<String>,
     /// Bind mount a path or mount a volume
-    #[arg(short, long, value_name = "VOLUME")]
+    #[arg(short, long, alias = "volumes", value_name = "VOLUME")]
     volume: Vec<String>,
     /// Working directory inside the container
     #[arg(short, long, value_name = "DIR")]

@@ -1,7 +1,7 @@
-//! The `COMPOSE_…` variables about the command line that stand in the project's `.env`.
+//! The `COMPOSE_…` variables that give defaults for flags.
 //!
-//! The environment says more than `.env`, and flags more than both; clap knows flags and environment,
-//! so here is only what neither says. Variables about the project itself are the loader's.
+//! A flag overrides the environment, which overrides the project's `.env`. An empty value means "not
+//! set". Variables about the project itself are the loader's.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,26 @@ use orc_compose::load::{self, LoadOptions};
 
 use orc_ui::status::is_yes;
 
-/// What `.env` says and the environment does not.
+/// The variables that are read from the environment too. Users of the others read it themselves.
+const FLAG_DEFAULTS: [&str; 5] = [
+    "COMPOSE_ANSI",
+    "COMPOSE_COMPATIBILITY",
+    "COMPOSE_PARALLEL_LIMIT",
+    "COMPOSE_PROGRESS",
+    "COMPOSE_REMOVE_ORPHANS",
+];
+
+/// Values by variable name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Settings(BTreeMap<String, String>);
 
 impl Settings {
     /// Those of the project that is meant.
     pub(crate) fn of(options: &LoadOptions) -> Self {
-        Self(load::settings(options))
+        let mut values = load::settings(options);
+        let set = |name: &str| Some((name.to_owned(), options.environment.get(name)?.clone()));
+        values.extend(FLAG_DEFAULTS.into_iter().filter_map(set));
+        Self(values)
     }
 
     /// The value of a variable, when it is not empty.
@@ -42,7 +54,8 @@ impl Settings {
             let words = words.filter_map(ValueEnum::to_possible_value);
             let words: Vec<String> = words.map(|word| word.get_name().to_owned()).collect();
             Error::invalid(format!(
-                "invalid value `{value}` for {name} in `.env`: use one of {}",
+                "invalid value `{value}` for {name}{}: use one of {}",
+                source(name),
                 words.join(", ")
             ))
         })
@@ -55,9 +68,19 @@ impl Settings {
         };
         value.parse().map(Some).map_err(|_| {
             Error::invalid(format!(
-                "invalid value `{value}` for {name} in `.env`: use an integer"
+                "invalid value `{value}` for {name}{}: use an integer",
+                source(name)
             ))
         })
+    }
+}
+
+/// Where a variable was set, for error messages.
+fn source(name: &str) -> &'static str {
+    if std::env::var_os(name).is_some() {
+        ""
+    } else {
+        " in `.env`"
     }
 }
 

@@ -62,7 +62,7 @@ pub(crate) struct MakeFlags {
     #[arg(long)]
     no_recreate: bool,
     /// Remove containers of services that are not defined in the Compose file
-    #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
+    #[arg(long)]
     remove_orphans: bool,
     /// Image pull policy
     #[arg(long, value_enum, value_name = "WHEN")]
@@ -83,7 +83,7 @@ pub(crate) struct MakeFlags {
     #[arg(long)]
     quiet_build: bool,
     /// Answer yes to all prompts
-    #[arg(short = 'y', long)]
+    #[arg(short = 'y', long, alias = "y")]
     yes: bool,
 }
 

@@ -79,6 +79,7 @@ impl Deploy {
     async fn deploy(self, session: &Session) -> Outcome {
         let mut flags = ProjectFlags {
             file: self.files,
+            stack_syntax: true,
             project_name: Some(self.name),
             ..ProjectFlags::default()
         };
@@ -122,6 +123,7 @@ impl Config {
     pub(super) fn run(self, session: &Session) -> Outcome {
         let mut flags = ProjectFlags {
             file: self.files,
+            stack_syntax: true,
             ..ProjectFlags::default()
         };
         flags.prepare(session)?;

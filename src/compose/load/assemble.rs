@@ -36,8 +36,9 @@ pub(crate) fn assemble(
     model: &Model<'_>,
     parsed: Vec<Vec<Node>>,
 ) -> Result<Node> {
-    let tree = files_of(reader, model, parsed, &mut Vec::new())?;
-    Ok(settle(tree, &ROOT))
+    let mut tree = settle(files_of(reader, model, parsed, &mut Vec::new())?, &ROOT);
+    services(&mut tree).for_each(complete);
+    Ok(tree)
 }
 
 /// `parsed` are the documents of the files, in order.
@@ -152,7 +153,24 @@ fn included(
         .map(|file| reader.parse(file))
         .collect::<Result<Vec<_>>>()
         .map_err(|error| at(error, item, "include", trail))?;
-    files_of(reader, &inner, parsed, including)
+    let tree = files_of(reader, &inner, parsed, including)?;
+    for section in ["secrets", "configs"] {
+        for (key, entry) in tree
+            .get(section)
+            .and_then(Node::map)
+            .into_iter()
+            .flat_map(Map::iter)
+        {
+            let name = entry.node.get("environment").and_then(Node::text);
+            if let Some((name, value)) = name.and_then(|name| variables.get_key_value(name)) {
+                let slot = reader
+                    .included_values
+                    .entry((section, key.clone(), name.clone()));
+                slot.or_insert_with(|| value.clone());
+            }
+        }
+    }
+    Ok(tree)
 }
 
 /// The error of something that is included, for the one who includes it.
@@ -284,6 +302,21 @@ fn default_contexts(tree: &mut Node, base: &Path) {
                 build.set_default("context", || {
                     Node::new(base.to_string_lossy().as_ref(), &span)
                 });
+            }
+        }
+    }
+}
+
+/// Drops empty name servers and sets the targets of secrets, as Compose does even without normalizing.
+fn complete(service: &mut Map) {
+    if let Some(Value::List(servers)) = service.get_mut("dns").map(|node| &mut node.value) {
+        servers.retain(|server| server.text() != Some(""));
+    }
+    if let Some(Value::List(secrets)) = service.get_mut("secrets").map(|node| &mut node.value) {
+        for secret in secrets.iter_mut().filter_map(Node::map_mut) {
+            if let Some(source) = secret.get("source").and_then(Node::scalar) {
+                let target = format!("/run/secrets/{source}");
+                secret.set_default("target", || Node::new(target, &Span::default()));
             }
         }
     }

@@ -4,12 +4,14 @@
 //! Unknown keys are refused with the nearest known one. What a `!reset` removes is left alone, and so
 //! is what is wrong: it is noted and marked, and what stands beside it is rewritten all the same.
 
+use std::collections::BTreeSet;
+
 use orc_base::{Kind, Result, spelling, units, words};
 use orc_spec::git::is_remote_context;
 
 use crate::load::context::LoadContext;
-use crate::spec::short;
 use crate::spec::{Bare, Field, Paths, Shape, find, is_extension};
+use crate::spec::{command, short};
 use crate::yaml::node::{Entry, Map, Mark, Node, Span, Trail, Value};
 
 /// How a tree is to be rewritten.
@@ -17,7 +19,10 @@ pub(crate) struct Rules<'a> {
     pub(crate) paths: Paths<'a>,
     /// Strings with a `$` pass where something else is wanted: nothing was interpolated.
     pub(crate) lenient: bool,
+    /// Commands are split as `docker stack` splits them.
+    pub(crate) stack_syntax: bool,
     pub(crate) ledger: &'a mut LoadContext,
+    pub(crate) warnings: &'a mut BTreeSet<String>,
 }
 
 impl Rules<'_> {
@@ -85,7 +90,7 @@ impl Rules<'_> {
                     }
                 }
             }
-            Shape::Command => command(node, trail),
+            Shape::Command => self.command(node, trail),
             Shape::Texts => {
                 let node = short::one_or_many(node, trail)?;
                 self.list(node, &Shape::Text, trail)
@@ -110,6 +115,28 @@ impl Rules<'_> {
                 Ok(node)
             }
         }
+    }
+
+    fn command(&mut self, node: Node, trail: &Trail<'_>) -> Result<Node> {
+        let Some(line) = node.text() else {
+            return arguments(node, trail);
+        };
+        // A variable that is not interpolated may contain operators.
+        let split = if self.stack_syntax || self.lenient {
+            words::split(line).map(|words| (words, ""))
+        } else {
+            command::split(line)
+        };
+        let (words, discarded) = split.map_err(|error| trail.error(&node.span, error))?;
+        if let Some(operator) = discarded.chars().next() {
+            let text = format!(
+                "the command ends at the unquoted `{operator}`, because no shell runs it: quote it, or use `sh -c`"
+            );
+            self.warnings.insert(trail.sentence(&node.span, text));
+        }
+        let words = words.into_iter().map(|word| Node::new(word, &node.span));
+        let words: Vec<Node> = words.collect();
+        Ok(node.with(words))
     }
 
     fn list(&mut self, node: Node, item: &'static Shape, trail: &Trail<'_>) -> Result<Node> {
@@ -188,6 +215,9 @@ impl Rules<'_> {
         let mut out = Map::default();
         for (key, mut entry) in map {
             let trail = trail.key(&key);
+            if !named && matches!(shape, Shape::Then(..)) && is_blank(&entry.node) {
+                continue;
+            }
             if let (true, Err(error)) = (named, check_name(&key, &entry, &trail)) {
                 self.ledger.mistakes.add(&entry.key, error)?;
             }
@@ -211,7 +241,9 @@ impl Rules<'_> {
         let mut out = Map::default();
         for (key, mut entry) in map {
             match find(fields, &key) {
+                Some(field) if is_blank(&entry.node) && !allows_blank(field) => continue,
                 Some(field) => {
+                    drop_blank_items(&mut entry.node, field);
                     entry.node = self.inside(entry.node, &field.shape, &trail.key(&key))?;
                 }
                 None if is_extension(&key) => {}
@@ -265,6 +297,39 @@ impl Rules<'_> {
             span,
             mark,
         })
+    }
+}
+
+/// An empty string, which usually comes from an unset variable and means "not given".
+fn is_blank(node: &Node) -> bool {
+    node.mark == Mark::Merge && node.text() == Some("")
+}
+
+/// Whether Compose keeps an empty string there. `effective.rs` drops most of these later.
+fn allows_blank(field: &Field) -> bool {
+    let is_text = matches!(
+        field.shape,
+        Shape::Text
+            | Shape::Texts
+            | Shape::Command
+            | Shape::Path
+            | Shape::PathOrUrl
+            | Shape::NullOr(Shape::Text)
+    );
+    is_text || matches!(field.key, "build" | "test")
+}
+
+/// Drops empty items of a list whose items have a short syntax.
+fn drop_blank_items(node: &mut Node, field: &Field) {
+    let is_short = matches!(
+        field.shape,
+        Shape::Short(..) | Shape::Spread(..) | Shape::List(Shape::Short(..))
+    );
+    if let Value::List(items) = &mut node.value
+        && is_short
+        && !allows_blank(field)
+    {
+        items.retain(|item| !is_blank(item));
     }
 }
 
@@ -441,17 +506,9 @@ fn mode(node: Node, trail: &Trail<'_>) -> Result<Node> {
     }
 }
 
-fn command(node: Node, trail: &Trail<'_>) -> Result<Node> {
+fn arguments(node: Node, trail: &Trail<'_>) -> Result<Node> {
     match &node.value {
         Value::Null => Ok(node),
-        Value::Text(line) => {
-            let words = words::split(line).map_err(|error| trail.error(&node.span, error))?;
-            let words: Vec<Node> = words
-                .into_iter()
-                .map(|word| Node::new(word, &node.span))
-                .collect();
-            Ok(node.with(words))
-        }
         Value::List(items) => {
             let words = items
                 .iter()
@@ -491,7 +548,7 @@ fn pair(item: &Node, bare: Bare, trail: &Trail<'_>) -> Result<(String, Value)> {
         Some((name, value)) => (name, Value::Text(value.into())),
         None => (text, nothing(bare)),
     };
-    if name.ends_with(char::is_whitespace) {
+    if bare == Bare::Null && name.ends_with(char::is_whitespace) {
         let text = format!("`{}` is declared with a trailing space", name.trim_end());
         return Err(trail.error(&item.span, text));
     }
@@ -520,7 +577,9 @@ mod tests {
                 home: Some("/home/u"),
             },
             lenient: false,
+            stack_syntax: false,
             ledger: &mut ledger,
+            warnings: &mut BTreeSet::new(),
         };
         let node = rules.apply(node, &ROOT, &Trail::ROOT)?;
         ledger.mistakes.refuse()?;

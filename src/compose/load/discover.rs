@@ -290,9 +290,11 @@ pub(crate) fn project_name(
         };
         let name = Interpolation::new(&place.variables)
             .text(text)
-            .and_then(|name| check_name(&name))
+            .and_then(|name| check_name(&normalise(&name)))
             .map_err(|error| trail.error(&node.span, error))?;
-        return Ok(name);
+        if !name.is_empty() {
+            return Ok(name);
+        }
     }
     let base = place.namesake.file_name().unwrap_or_default();
     let name = normalise(&base.to_string_lossy());

@@ -48,7 +48,18 @@ pub(crate) fn resolve(
     };
     if let Some(entry) = map.remove("env_file") {
         let trail = trail.key("env_file");
-        let found = read_all(&entry.node, &ENV_FILE, &trail, around, budget)?;
+        // Values in the files may refer to the service's own `environment`.
+        let own = map.get("environment").and_then(Node::map);
+        let own = own.into_iter().flat_map(Map::iter);
+        let mut variables: BTreeMap<_, _> = own
+            .filter_map(|(name, entry)| Some((name.clone(), entry.node.scalar()?)))
+            .collect();
+        variables.extend(around.variables.clone());
+        let around = Around {
+            variables: &variables,
+            ..*around
+        };
+        let found = read_all(&entry.node, &ENV_FILE, &trail, &around, budget)?;
         put_below(map, "environment", found, &span);
     }
     if let Some(entry) = map.remove("label_file") {

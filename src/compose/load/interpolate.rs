@@ -108,7 +108,9 @@ impl<'a> Interpolation<'a> {
                 out.push('$');
                 rest = after;
             } else if let Some(inner) = rest.strip_prefix('{') {
-                let end = closing_brace(inner).ok_or_else(|| invalid(text))?;
+                let end = closing_brace(inner)
+                    .or_else(|| inner.rfind('}'))
+                    .ok_or_else(|| invalid(text))?;
                 self.braced(&inner[..end], text, out, depth)?;
                 rest = &inner[end + 1..];
             } else {

@@ -37,6 +37,9 @@ pub(crate) struct Reader<'a> {
     pub(crate) home: Option<&'a str>,
     pub(crate) interpolate: bool,
     pub(crate) resolve_paths: bool,
+    pub(crate) stack_syntax: bool,
+    /// The content of included secrets and configs, by section, key and variable name.
+    pub(crate) included_values: BTreeMap<(&'static str, String, String), String>,
     pub(crate) warnings: BTreeSet<String>,
     /// What the files come to, and what is wrong in them.
     pub(crate) ledger: LoadContext,
@@ -54,6 +57,8 @@ impl<'a> Reader<'a> {
             home: None,
             interpolate: true,
             resolve_paths: true,
+            stack_syntax: false,
+            included_values: BTreeMap::new(),
             warnings: BTreeSet::new(),
             ledger: LoadContext::default(),
             read: 0,
@@ -155,7 +160,9 @@ impl<'a> Reader<'a> {
                 home: self.home,
             },
             lenient: !self.interpolate,
+            stack_syntax: self.stack_syntax,
             ledger: &mut self.ledger,
+            warnings: &mut self.warnings,
         };
         let mut document = rules.apply(document, &ROOT, &Trail::ROOT)?;
         self.copies.note_passed(&document);

@@ -14,7 +14,7 @@ use crate::lower::{LOG_ATTRIBUTES, LOG_DRIVERS, LOG_OPTIONS};
 use crate::model::{Finding, Severity, Subject};
 use crate::provider::call::check_name;
 use crate::spec::deploy::CLUSTER;
-use crate::spec::notation::{self, PullWhen};
+use crate::spec::notation;
 use crate::spec::root::ROOT;
 use crate::spec::{Shape, Support, find};
 use crate::yaml::node::{Map, Node, Trail, Value};
@@ -180,18 +180,6 @@ fn service(report: &mut Report, tree: &Node, node: &Node, trail: &Trail<'_>, fil
     if let Some(section) = node.get("build") {
         build(report, section, &trail.key("build"));
     }
-    if let Some((node, mode)) = text("network_mode") {
-        let known = matches!(mode, "none" | "host" | "bridge") || is_shared(mode);
-        if !known {
-            report.refuse(
-                node,
-                &trail.key("network_mode"),
-                &format!(
-                    "not supported: `{mode}`: use none, host, bridge, service:… or container:…"
-                ),
-            );
-        }
-    }
     for key in ["ipc", "pid", "uts"] {
         let Some((node, mode)) = text(key) else {
             continue;
@@ -207,13 +195,8 @@ fn service(report: &mut Report, tree: &Node, node: &Node, trail: &Trail<'_>, fil
     }
     for (key, same, text) in [
         (
-            "userns_mode",
-            &["host"][..],
-            "not supported: containers use the host's user namespace: remove it or set it to host",
-        ),
-        (
             "runtime",
-            &["runc", "io.containerd.runc.v2", "orc"],
+            &["runc", "io.containerd.runc.v2", "orc"][..],
             "not supported: orc only uses its built-in runtime: remove it (for GPUs, list the device nodes under `devices`)",
         ),
         (
@@ -229,6 +212,10 @@ fn service(report: &mut Report, tree: &Node, node: &Node, trail: &Trail<'_>, fil
         {
             report.refuse(node, &trail.key(key), text);
         }
+    }
+    if let Some((node, _)) = text("userns_mode").filter(|(_, mode)| *mode != "host") {
+        let text = "ignored: containers use the daemon's user namespace";
+        report.warn(node, &trail.key("userns_mode"), text);
     }
     if let Some(socket) = node.get("use_api_socket")
         && socket.value == Value::Bool(true)
@@ -277,14 +264,8 @@ fn pull_policy(report: &mut Report, node: &Node, trail: &Trail<'_>) {
     };
     let trail = trail.key("pull_policy");
     let after = node.get("pull_refresh_after").and_then(Node::text);
-    match notation::pull_policy(text, after) {
-        Ok(PullWhen::Build) if node.get("build").is_none() => report.refuse(
-            policy,
-            &trail,
-            "pull policy `build` requires a `build` section",
-        ),
-        Ok(_) => {}
-        Err(error) => report.refuse(policy, &trail, &error.to_string()),
+    if let Err(error) = notation::pull_policy(text, after) {
+        report.refuse(policy, &trail, &error.to_string());
     }
 }
 
@@ -348,6 +329,11 @@ fn security(report: &mut Report, node: &Node, trail: &Trail<'_>) {
                     "ignored: orc does not set SELinux labels or AppArmor profiles",
                 );
             }
+            "systempaths=unconfined" => report.warn(
+                item,
+                &trail,
+                "ignored: system paths under /proc and /sys stay masked",
+            ),
             _ => report.refuse(
                 item,
                 &trail,
@@ -441,6 +427,13 @@ fn volumes_of(report: &mut Report, node: &Node, trail: &Trail<'_>, files: &dyn F
             );
         }
         match kind {
+            "bind" if item.get("source").is_none() => {
+                report.refuse(
+                    item,
+                    &trail,
+                    "the `source` of a bind mount is empty: set a path",
+                );
+            }
             "bind" => bind(report, item, &trail, files),
             "image"
                 if item
@@ -508,11 +501,16 @@ fn bind(report: &mut Report, item: &Node, trail: &Trail<'_>, files: &dyn Files) 
     );
 }
 
-/// Whether a name has an extension, as files do and directories seldom.
+/// Extensions that files have and directories do not, unlike `example.com` or `conf.d`.
+const FILE_EXTENSIONS: &str = "cer cfg cnf conf config crt csv db env hcl htm html ico ini jar jpg js \
+    json key log lua pem php pl png properties pub py rb sh sock sql sqlite sqlite3 svg template toml ts txt \
+    xml yaml yml";
+
+/// Whether a name has the extension of a file.
 pub(crate) fn looks_like_file(path: &Path) -> bool {
     path.extension().is_some_and(|extension| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        !extension.is_empty() && !name.ends_with(".d")
+        let mut known = FILE_EXTENSIONS.split_whitespace();
+        known.any(|known| extension.eq_ignore_ascii_case(known))
     })
 }
 
@@ -566,9 +564,15 @@ fn sources(report: &mut Report, tree: &Node, files: &dyn Files) {
                     continue;
                 };
                 let path = file.text().unwrap_or_default();
+                // A directory can be bound, but not copied with another owner or mode.
+                let is_copied = ["uid", "gid", "mode"]
+                    .iter()
+                    .any(|key| item.get(key).is_some());
                 let problem = match files.look(Path::new(path)) {
-                    Found::File => continue,
-                    Found::Directory => format!("{path} is a directory: specify a file"),
+                    Found::Directory if is_copied => {
+                        format!("{path} is a directory: specify a file")
+                    }
+                    Found::File | Found::Directory => continue,
                     Found::Nothing => format!("file {path} does not exist"),
                 };
                 let section = Trail::ROOT.key(section);

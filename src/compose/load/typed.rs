@@ -16,35 +16,33 @@ use crate::yaml::node::{Map, Node};
 
 /// Reads the tree, which must be normalised and valid. `lenient`: a tree in which variables stand
 /// where numbers belong is only good for printing; what cannot be read is left at its default.
-pub(crate) fn project(tree: Node, selection: &Selection, lenient: bool) -> Result<Project> {
+pub(crate) fn project(tree: &Node, selection: &Selection, lenient: bool) -> Result<Project> {
     let mut project = Project {
-        networks: all::<Network>(&tree, "networks", lenient)?,
-        volumes: all::<Volume>(&tree, "volumes", lenient)?,
-        secrets: all::<FileSource>(&tree, "secrets", lenient)?,
-        configs: all::<FileSource>(&tree, "configs", lenient)?,
-        models: all::<Model>(&tree, "models", lenient)?,
+        networks: all::<Network>(tree, "networks", lenient)?,
+        volumes: all::<Volume>(tree, "volumes", lenient)?,
+        secrets: all::<FileSource>(tree, "secrets", lenient)?,
+        configs: all::<FileSource>(tree, "configs", lenient)?,
+        models: all::<Model>(tree, "models", lenient)?,
         ..Project::default()
     };
-    for (name, node) in children(&tree, "networks") {
+    for (name, node) in children(tree, "networks") {
         if let Some(network) = project.networks.get_mut(name) {
-            network.hash = config_hash::of_network(&json(node));
+            (network.hash, network.other_hash) = config_hash::of_network(node);
         }
     }
-    for (name, node) in children(&tree, "volumes") {
+    for (name, node) in children(tree, "volumes") {
         if let Some(volume) = project.volumes.get_mut(name) {
-            volume.hash = config_hash::of_volume(&json(node));
+            (volume.hash, volume.other_hash) = config_hash::of_volume(node);
         }
     }
-    for (name, node) in children(&tree, "services") {
+    for (name, node) in children(tree, "services") {
         let mut service: Service = read(node, "services", name, lenient)?;
         service.name.clone_from(name);
-        service.hash = config_hash::of_service(&json(node));
         match selection.disabled.contains(name) {
             true => project.disabled.insert(name.clone(), service),
             false => project.services.insert(name.clone(), service),
         };
     }
-    project.tree = tree;
     Ok(project)
 }
 

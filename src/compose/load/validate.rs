@@ -34,6 +34,21 @@ pub(crate) fn shapes(tree: &Node, mistakes: &mut Diagnostics) -> Result<()> {
         let section = Trail::ROOT.key("volumes");
         external_alone(&entry.node, &section.key(name), mistakes)?;
     }
+    let services = tree.get("services").and_then(Node::map);
+    for (name, entry) in services.into_iter().flat_map(Map::iter) {
+        let path = ["deploy", "resources", "reservations", "devices"];
+        let requests = entry.node.at(&path).and_then(Node::list);
+        for request in requests.unwrap_or_default() {
+            if request
+                .map()
+                .is_some_and(|map| !map.contains("capabilities"))
+            {
+                let key = format!("services.{name}.{}", path.join("."));
+                let text = "missing property 'capabilities': add `capabilities: [gpu]` for a GPU";
+                mistakes.note(&Trail::ROOT.key(&key), &request.span, text)?;
+            }
+        }
+    }
     Ok(())
 }
 
@@ -97,7 +112,6 @@ pub(crate) fn consistency(
             service(&around, name, node, &trail, mistakes)?;
         }
     }
-    container_names(services, selection, mistakes)?;
     cycles(services, &selection.enabled, mistakes)
 }
 
@@ -396,17 +410,23 @@ fn mounts(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<
     Ok(())
 }
 
-fn container_names(
-    services: &Map,
-    selection: &Selection,
+/// Fails if two of these services have the same `container_name`.
+pub(crate) fn unique_container_names(tree: &Node, names: &BTreeSet<String>) -> Result<()> {
+    let mut mistakes = Diagnostics::default();
+    let checked = container_names(tree, names, &mut mistakes);
+    mistakes.refuse().and(checked)
+}
+
+/// Notes each `container_name` that an earlier one of these services has too.
+pub(crate) fn container_names(
+    tree: &Node,
+    names: &BTreeSet<String>,
     mistakes: &mut Diagnostics,
 ) -> Result<()> {
     let mut taken: BTreeMap<&str, &str> = BTreeMap::new();
-    for name in &selection.enabled {
-        let Some(node) = services
-            .get(name)
-            .and_then(|service| service.get("container_name"))
-        else {
+    for name in names {
+        let node = tree.at(&["services", name, "container_name"]);
+        let Some(node) = node.filter(|node| node.text() != Some("")) else {
             continue;
         };
         let fixed = node.text().unwrap_or_default();

@@ -7,29 +7,49 @@ use std::net::IpAddr;
 use orc_base::{Name, Result};
 
 use crate::load::diagnostics::Diagnostics;
+use crate::model::{Finding, Severity, Subject};
 use crate::spec::notation;
 use crate::yaml::node::{Map, Node, Trail, Value};
 
-/// Checks a normalised tree.
-pub(crate) fn check(tree: &Node, mistakes: &mut Diagnostics) -> Result<()> {
-    let section = Trail::ROOT.key("services");
-    for (name, node) in children(tree, "services") {
-        service(node, &section.key(name), mistakes)?;
-    }
-    let section = Trail::ROOT.key("networks");
-    for (name, node) in children(tree, "networks") {
-        let trail = section.key(name);
-        named(node, &trail, mistakes)?;
-        let ipam = trail.key("ipam");
-        let config = ipam.key("config");
-        let pools = node.at(&["ipam", "config"]).and_then(Node::list);
-        for (index, item) in pools.unwrap_or_default().iter().enumerate() {
-            pool(item, &config.index(index), mistakes)?;
+/// Checks a normalised tree. With `defer`, an invalid string becomes a finding instead of a mistake.
+pub(crate) fn check(tree: &Node, defer: bool, mistakes: &mut Diagnostics) -> Result<Vec<Finding>> {
+    type Check = fn(&Node, &Trail<'_>, &mut Diagnostics) -> Result<()>;
+    type About = fn(String) -> Subject;
+    let sections: [(&str, Check, About); 3] = [
+        ("services", service, Subject::Service),
+        ("networks", network, Subject::Network),
+        ("volumes", named, Subject::Volume),
+    ];
+    let mut findings = Vec::new();
+    for (key, check, subject) in sections {
+        let section = Trail::ROOT.key(key);
+        for (name, node) in children(tree, key) {
+            let trail = section.key(name);
+            counts(node, &trail, mistakes)?;
+            if !defer {
+                check(node, &trail, mistakes)?;
+                continue;
+            }
+            let mut own = Diagnostics::default();
+            let checked = check(node, &trail, &mut own);
+            findings.extend(own.refuse().and(checked).err().map(|error| Finding {
+                subject: subject(name.clone()),
+                text: error.to_string(),
+                severity: Severity::Unsupported,
+                alone: false,
+            }));
         }
     }
-    let section = Trail::ROOT.key("volumes");
-    for (name, node) in children(tree, "volumes") {
-        named(node, &section.key(name), mistakes)?;
+    Ok(findings)
+}
+
+fn network(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
+    named(node, trail, mistakes)?;
+    let ipam = trail.key("ipam");
+    let config = ipam.key("config");
+    let pools = node.at(&["ipam", "config"]).and_then(Node::list);
+    for (index, item) in pools.unwrap_or_default().iter().enumerate() {
+        pool(item, &config.index(index), mistakes)?;
     }
     Ok(())
 }
@@ -98,7 +118,7 @@ fn service(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result
             notation::address(text).map(drop)
         })?;
     }
-    counts(node, trail, mistakes)
+    Ok(())
 }
 
 /// Numbers that count something are not negative.

@@ -22,6 +22,15 @@ pub(crate) fn endpoints(
     service: &Service,
     container: &str,
 ) -> Result<Vec<EndpointSpec>> {
+    if let Some(network) = service.network_mode.clone().filter(|mode| mode != "bridge") {
+        // A network that `network_mode` names is joined without aliases.
+        let mac = service.mac_address.clone();
+        return Ok(vec![EndpointSpec {
+            network,
+            mac,
+            ..EndpointSpec::default()
+        }]);
+    }
     let mut joined: Vec<_> = service.networks.iter().collect();
     joined.sort_by_key(|(_, options)| -options.as_ref().map_or(0, |options| options.priority));
     joined

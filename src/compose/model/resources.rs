@@ -32,6 +32,9 @@ pub struct Network {
     /// Digest of all that the file says about it.
     #[serde(skip)]
     pub hash: String,
+    /// The hash that earlier programs compute for the same configuration.
+    #[serde(skip)]
+    pub other_hash: String,
 }
 
 /// `networks.*.ipam`.
@@ -75,6 +78,9 @@ pub struct Volume {
     /// Digest of all that the file says about it.
     #[serde(skip)]
     pub hash: String,
+    /// The hash that earlier programs compute for the same configuration.
+    #[serde(skip)]
+    pub other_hash: String,
 }
 
 /// Where the content of a secret or config comes from: exactly one of these.

@@ -20,6 +20,12 @@ pub struct Service {
     /// Digest of what the file says about its containers: docker compose's.
     #[serde(skip)]
     pub hash: String,
+    /// The hashes that Compose 2 and orc 0.1.0 compute for the same configuration.
+    #[serde(skip)]
+    pub other_hashes: Vec<String>,
+    /// The values to hash, if the label also depends on the IDs of other containers.
+    #[serde(skip)]
+    pub shared_config: Option<serde_json::Value>,
     /// Digest of what else its containers are made from: files they are given. Empty when there is
     /// nothing of the kind.
     #[serde(skip)]
@@ -37,7 +43,7 @@ pub struct Service {
     pub pull_refresh_after: Option<String>,
     /// `linux/amd64`.
     pub platform: Option<String>,
-    /// `None`: the image's; empty: none.
+    /// `None` or empty: the image's.
     pub command: Option<Vec<String>>,
     /// `None`: the image's; empty: none.
     pub entrypoint: Option<Vec<String>>,
@@ -57,6 +63,9 @@ pub struct Service {
     pub container_name: Option<String>,
     /// `label_file` and `labels` put together.
     pub labels: BTreeMap<String, String>,
+    /// The paths of `label_file`, which Compose prints and hashes.
+    #[serde(skip)]
+    pub label_files: Vec<String>,
     /// OCI annotations.
     pub annotations: BTreeMap<String, String>,
     /// A terminal.

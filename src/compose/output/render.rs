@@ -1,8 +1,9 @@
-//! Prints the canonical project: `config`.
+//! Prints a project with all that its files say, for loading it again. `config.rs` has Compose's form.
 
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
+use serde::Serialize;
 use serde_json::Value as Json;
 
 use crate::model::Project;
@@ -18,7 +19,7 @@ pub enum Format {
     Json,
 }
 
-/// The project in docker compose's normal form, which loads as the same project again. `services`:
+/// The project in the long syntax, which loads as the same project again. `services`:
 /// only these and what they need, all when empty; `all_resources`: also networks, volumes, secrets
 /// and configs that no service uses.
 pub fn render(
@@ -44,45 +45,22 @@ pub fn render(
 
 /// Any document as YAML, as docker compose writes it.
 pub fn document(document: &Json) -> Result<String> {
-    serde_saphyr::to_string_with_options(document, layout())
+    yaml(document, 2)
+}
+
+/// Lists are indented, and no line is folded.
+pub(crate) fn yaml(value: &impl Serialize, indent: usize) -> Result<String> {
+    let layout = serde_saphyr::ser_options! {
+        compact_list_indent: false,
+        indent_step: indent,
+        folded_wrap_chars: usize::MAX / 2,
+    };
+    serde_saphyr::to_string_with_options(value, layout)
         .map_err(|error| Error::internal(format!("serialize the project as YAML: {error}")))
 }
 
-/// Lists are indented, and nothing is folded: as docker compose writes.
-fn layout() -> serde_saphyr::SerializerOptions {
-    serde_saphyr::ser_options! {
-        compact_list_indent: false,
-    }
-}
-
-/// The images of the selected services, each once, in order.
-pub fn images(project: &Project, services: &[String]) -> Result<BTreeSet<String>> {
-    let names = project.with_dependencies(&project.select(services)?);
-    Ok(names
-        .iter()
-        .filter_map(|name| project.service(name))
-        .map(|service| service.image_name(&project.name))
-        .collect())
-}
-
-/// All profiles that some service names.
-pub fn profiles(project: &Project) -> BTreeSet<String> {
-    project
-        .services
-        .values()
-        .chain(project.disabled.values())
-        .flat_map(|service| service.profiles.iter().cloned())
-        .collect()
-}
-
-/// The names of what is declared in a section of the files, such as `models`.
-pub fn declared(project: &Project, section: &str) -> BTreeSet<String> {
-    let map = project.tree.get(section).and_then(Node::map);
-    map.into_iter().flat_map(Map::keys).cloned().collect()
-}
-
 /// The tree with these services, and of the rest what they use.
-fn selected(project: &Project, names: &BTreeSet<String>, all_resources: bool) -> Node {
+pub(crate) fn selected(project: &Project, names: &BTreeSet<String>, all_resources: bool) -> Node {
     let mut tree = project.tree.clone();
     let Some(top) = tree.map_mut() else {
         return tree;

@@ -4,10 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use orc_base::Result;
 use serde::Serialize;
 
 use crate::load::interpolate::{closing_brace, name};
 use crate::model::Project;
+use crate::output::encode::Encoded;
+use crate::output::render::yaml;
 use crate::yaml::node::{Node, Value};
 
 /// How deep variables in defaults of variables are looked for.
@@ -33,7 +36,22 @@ pub fn variables(project: &Project) -> BTreeMap<String, Variable> {
     asked(&project.tree)
 }
 
-/// The same of a tree in which nothing was put in yet.
+/// The variables as YAML, in which Compose's member names are in lower case.
+pub fn to_yaml(variables: &BTreeMap<String, Variable>) -> Result<String> {
+    let members = variables.iter().map(|(name, variable)| {
+        let members = [
+            ("name", name.as_str().into()),
+            ("defaultvalue", variable.default_value.as_str().into()),
+            ("presencevalue", variable.presence_value.as_str().into()),
+            ("required", variable.required.into()),
+        ];
+        let members = members.map(|(key, value)| (key.to_owned(), Encoded::Json(value)));
+        (name.clone(), Encoded::Map(members.into()))
+    });
+    yaml(&Encoded::Map(members.collect()), 4)
+}
+
+/// The variables of a tree in which nothing was put in yet.
 pub(crate) fn asked(tree: &Node) -> BTreeMap<String, Variable> {
     let mut found = BTreeMap::new();
     walk(tree, &mut found);

@@ -7,6 +7,7 @@ use crate::model::Project;
 use crate::model::service::Service;
 use crate::plan::Until;
 use crate::provider::given;
+use crate::state::config_hash;
 use crate::state::labels;
 use crate::state::observe::{Observed, label};
 
@@ -17,7 +18,8 @@ pub(crate) fn divergence(
     observed: &Observed,
     container: &Container,
 ) -> Option<&'static str> {
-    if label(container, labels::CONFIG_HASH) != Some(service.hash.as_str()) {
+    let hash = label(container, labels::CONFIG_HASH);
+    if !hash.is_some_and(|hash| config_hash::matches(service, observed, hash)) {
         return Some("configuration changed");
     }
     let wanted = given::inputs(project, service);

@@ -9,6 +9,7 @@ use orc_base::Result;
 use orc_host::container::{Container, State};
 
 use crate::image_build::Overrides;
+use crate::load::validate::unique_container_names;
 use crate::lower::{self, Circumstances};
 use crate::model::Project;
 use crate::model::service::{Condition, Service};
@@ -22,6 +23,7 @@ use crate::plan::resources::{self, Resources};
 use crate::plan::{
     Action, Plan, Recreate, Until, Up, fate, graph, hooks, images, provide, rolling,
 };
+use crate::state::config_hash::SharedConfig;
 use crate::state::observe::{Observed, number};
 
 /// `up` says nothing about builds beside the files.
@@ -102,6 +104,7 @@ impl<'a> Planner<'a> {
         refuse::numbers(project, &replicas, &mut refusals);
         refuse::ports(project, &replicas, &mut refusals)?;
         refusals.end()?;
+        unique_container_names(&project.tree, &scope)?;
         let order = graph::order(project, &scope)?;
         let mut planner = Self {
             project,
@@ -340,6 +343,13 @@ impl<'a> Planner<'a> {
         )?;
         if let Some(old) = old.filter(|_| !self.options.renew_anonymous_volumes) {
             carry_over(old, &mut spec, self.observed);
+        }
+        if let Some(config) = service.shared_config.clone() {
+            let first =
+                |other: &str| Some((other.into(), self.first_container.get(other)?.clone()));
+            let containers = service.shares_with().filter_map(first).collect();
+            let shared = SharedConfig { config, containers };
+            self.plan.shared.insert(service.name.clone(), shared);
         }
         let further = service.further_images();
         after.extend(further.filter_map(|(image, _)| self.builds.steps.get(image)));

@@ -158,7 +158,7 @@ fn is_other_volume(project: &Project, volume: &Volume, observed: &Observed) -> b
     observed.volumes.get(&volume.name).is_some_and(|existing| {
         let hash = existing.labels.get(labels::CONFIG_HASH);
         existing.labels.get(labels::PROJECT) == Some(&project.name)
-            && hash.is_some_and(|hash| *hash != volume.hash)
+            && hash.is_some_and(|hash| *hash != volume.hash && *hash != volume.other_hash)
     })
 }
 
@@ -171,7 +171,7 @@ fn mounts(container: &Container, volume: &str) -> bool {
 fn has_changed(network: &Network, observed: &Observed) -> bool {
     let existing = observed.networks.get(&network.name);
     let hash = existing.and_then(|existing| existing.spec.labels.get(labels::CONFIG_HASH));
-    hash.is_some_and(|hash| *hash != network.hash)
+    hash.is_some_and(|hash| *hash != network.hash && *hash != network.other_hash)
 }
 
 /// Adds the steps for all that `services` use, after the images are there: a wrong image then leaves

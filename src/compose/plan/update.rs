@@ -15,6 +15,7 @@ use crate::plan::planner::{Planner, replica};
 use crate::plan::removal::Removal;
 use crate::plan::rolling::{self, Course};
 use crate::plan::{Action, FailurePolicy};
+use crate::state::config_hash;
 use crate::state::labels;
 use crate::state::observe::label;
 
@@ -72,7 +73,7 @@ impl<'a> Planner<'a> {
         }
         let was = replaced()
             .filter_map(|old| label(old, labels::CONFIG_HASH))
-            .find(|hash| *hash != service.hash)
+            .find(|hash| !config_hash::matches(service, self.observed, hash))
             .map(str::to_owned);
         Ok(Some(Update {
             course,

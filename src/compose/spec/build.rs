@@ -31,7 +31,10 @@ static FIELDS: &[Field] = &[
     key("sbom", Shape::Scalar),
     key("secrets", Shape::List(&SECRET)),
     key("shm_size", Shape::Bytes),
-    key("ssh", Shape::Pairs(Bare::Empty)),
+    key(
+        "ssh",
+        Shape::Then(&Shape::Pairs(Bare::Empty), short::ssh_keys),
+    ),
     key("tags", TEXTS).unique(itself),
     key("target", Shape::Text),
     key("ulimits", Shape::Dict(&ULIMIT)),

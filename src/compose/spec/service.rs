@@ -10,8 +10,6 @@ use crate::yaml::node::Node;
 pub(crate) static SERVICE: Shape = Shape::Object(FIELDS);
 
 const WINDOWS: &str = "only applies to Windows";
-const CREDENTIALS: &str =
-    "credential specs only apply to Windows accounts: remove it and pass files with `secrets`";
 const NO_QUOTA: &str = "container layers have no storage quota: remove it and write growing data to a size-limited `tmpfs` or a volume";
 
 static FIELDS: &[Field] = &[
@@ -35,13 +33,13 @@ static FIELDS: &[Field] = &[
     key("cpu_shares", Shape::Int),
     key("cpus", Shape::Float),
     key("cpuset", Shape::Text),
-    key("credential_spec", Shape::Object(CREDENTIAL_SPEC)).refused(CREDENTIALS),
+    key("credential_spec", Shape::Object(CREDENTIAL_SPEC)).ignored(WINDOWS),
     key(
         "depends_on",
         Shape::Short(short::depends_on, &Shape::Dict(&DEPENDENCY)),
     ),
-    key("deploy", DEPLOY),
-    key("develop", Shape::Object(DEVELOP)),
+    key("deploy", Shape::NullOr(&DEPLOY)),
+    key("develop", Shape::NullOr(&Shape::Object(DEVELOP))),
     key("device_cgroup_rules", TEXTS),
     key("devices", Shape::List(&DEVICE)).unique(target),
     key("dns", Shape::Texts).unique(itself),
@@ -143,7 +141,7 @@ static BLKIO_RATE: &[Field] = &[key("path", Shape::Text), key("rate", Shape::Byt
 
 static CREDENTIAL_SPEC: &[Field] = &[
     key("config", Shape::Text),
-    key("file", Shape::Path),
+    key("file", Shape::Text),
     key("registry", Shape::Text),
 ];
 

@@ -323,7 +323,7 @@ pub(crate) fn top_volume(node: &mut Node, paths: &Paths<'_>, trail: &Trail<'_>) 
         .and_then(|options| options.map_mut()?.get_mut("device"))
         && let Value::Text(path) = &mut device.value
     {
-        *path = paths.resolve(path);
+        *path = paths.resolve_relative(path);
     }
     Ok(())
 }
@@ -391,6 +391,18 @@ pub(crate) fn contexts(node: &mut Node, paths: &Paths<'_>, _: &Trail<'_>) -> Res
             && !text.starts_with("service:")
         {
             *text = paths.resolve(text);
+        }
+    }
+    Ok(())
+}
+
+/// Resolves the paths of `build.ssh`. An empty one stands for the default agent.
+pub(crate) fn ssh_keys(node: &mut Node, paths: &Paths<'_>, _: &Trail<'_>) -> Result<()> {
+    for (_, entry) in node.map_mut().into_iter().flat_map(Map::iter_mut) {
+        if let Value::Text(path) = &mut entry.node.value
+            && !path.is_empty()
+        {
+            *path = paths.resolve(path);
         }
     }
     Ok(())

@@ -1,560 +1,179 @@
-//! The digests of docker compose's label `config-hash`, byte for byte: what one program made the other
-//! one leaves alone.
+//! The values of the `config-hash` label, by which a changed container, network or volume is detected.
 //!
-//! docker compose hashes the JSON that Go writes of its structures: keys in the order of the
-//! structure, empty values left out unless a key says otherwise, maps sorted, `<`, `>` and `&` escaped.
-//! The tables give that order as compose-go 2 has it. Keys that say when and how often a service runs
-//! (`build`, `pull_policy`, `scale`, `deploy.replicas`, `depends_on`, `profiles`) do not count, nor do
-//! extensions.
+//! orc writes the hash that Compose 5 writes, so that each leaves the other's objects alone. Compose 2
+//! and orc 0.1.0 encode a few attributes differently, and their hashes are recognized too.
 
-use std::fmt::Write;
+use std::collections::BTreeMap;
+use std::path::Path;
 
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
+use crate::load::effective::clean_bind_sources;
+use crate::load::files::join;
+use crate::model::service::Service;
+use crate::output::encode::{self, Dialect, Encoded};
+use crate::output::render;
+use crate::output::structs::{Field, NETWORK, SERVICE, VOLUME};
 use crate::state::digest;
+use crate::state::observe::Observed;
+use crate::yaml::node::{Node, Value};
 
-/// What Go's JSON encoder does with a key.
-#[derive(Debug, Clone, Copy)]
-enum Rule {
-    /// Left out when it is empty: `omitempty` of a plain value.
-    Plain,
-    /// The same for bytes, which are written as text.
-    Bytes,
-    /// Left out when it is not there: `omitempty` of a pointer.
-    Pointer,
-    /// Always there, `null` when it is not.
-    Always,
-    /// A structure that is no pointer is always there.
-    Inline,
-    /// Left out when it is true.
-    OptOut,
+/// Attributes that do not affect a container's configuration.
+const NOT_HASHED: [&str; 5] = ["build", "depends_on", "profiles", "pull_policy", "scale"];
+/// Attributes whose `service:NAME` Compose replaces with a container ID before it hashes them.
+const NAMESPACES: [&str; 3] = ["network_mode", "ipc", "pid"];
+
+/// The configuration of a service whose hash depends on the IDs of other containers.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct SharedConfig {
+    pub(crate) config: Json,
+    /// The name of the first container of each service that it refers to.
+    pub(crate) containers: BTreeMap<String, String>,
 }
 
-/// What stands behind a key.
-#[derive(Debug, Clone, Copy)]
-enum Shape {
-    /// Scalars, lists and maps of them.
-    Value,
-    Struct(&'static [Field]),
-    List(&'static Shape),
-    Map(&'static Shape),
-    /// Lists and maps of text, in which numbers are text too.
-    Text,
+fn hash(value: &Json, fields: &[Field], dialect: Dialect) -> String {
+    // Serialization cannot fail: all keys are strings.
+    let text = serde_json::to_string(&Encoded::Map(dialect.members(value, fields)));
+    digest::of(&encode::escape_html(&text.unwrap_or_default()))
 }
 
-type Field = (&'static str, Rule, Shape);
-
-use Rule::{Always, Bytes, Inline, OptOut, Plain, Pointer};
-use Shape::{List, Map, Struct, Text, Value};
-
-const fn plain(key: &'static str) -> Field {
-    (key, Plain, Value)
+/// The hash of a service's values.
+pub(crate) fn of_service(config: &Json, dialect: Dialect) -> String {
+    let mut config = config.clone();
+    if let Some(members) = config.as_object_mut() {
+        members.retain(|key, _| !NOT_HASHED.contains(&key.as_str()));
+    }
+    if let Some(Json::Object(deploy)) = config.get_mut("deploy") {
+        deploy.remove("replicas");
+    }
+    hash(&config, SERVICE, dialect)
 }
 
-/// `types.ServiceConfig`, without the keys that do not count.
-static SERVICE: &[Field] = &[
-    plain("annotations"),
-    ("attach", Pointer, Value),
-    ("develop", Pointer, Struct(DEVELOP)),
-    ("blkio_config", Pointer, Struct(BLKIO)),
-    plain("cap_add"),
-    plain("cap_drop"),
-    plain("cgroup_parent"),
-    plain("cgroup"),
-    plain("cpu_count"),
-    plain("cpu_percent"),
-    plain("cpu_period"),
-    plain("cpu_quota"),
-    plain("cpu_rt_period"),
-    plain("cpu_rt_runtime"),
-    plain("cpus"),
-    plain("cpuset"),
-    plain("cpu_shares"),
-    ("command", Always, Value),
-    ("configs", Plain, List(&Struct(GRANT))),
-    plain("container_name"),
-    ("credential_spec", Pointer, Struct(CREDENTIAL_SPEC)),
-    ("deploy", Pointer, Struct(DEPLOY)),
-    plain("device_cgroup_rules"),
-    ("devices", Plain, List(&Struct(DEVICE))),
-    plain("dns"),
-    plain("dns_opt"),
-    plain("dns_search"),
-    plain("domainname"),
-    ("entrypoint", Always, Value),
-    ("provider", Pointer, Struct(PROVIDER)),
-    plain("environment"),
-    ("env_file", Plain, List(&Struct(ENV_FILE))),
-    ("expose", Plain, Text),
-    plain("external_links"),
-    plain("extra_hosts"),
-    ("group_add", Plain, Text),
-    ("gpus", Plain, List(&Struct(DEVICE_REQUEST))),
-    plain("hostname"),
-    ("healthcheck", Pointer, Struct(HEALTHCHECK)),
-    plain("image"),
-    ("init", Pointer, Value),
-    plain("ipc"),
-    plain("isolation"),
-    plain("labels"),
-    plain("label_file"),
-    plain("links"),
-    ("logging", Pointer, Struct(LOGGING)),
-    ("mem_limit", Bytes, Value),
-    ("mem_reservation", Bytes, Value),
-    ("memswap_limit", Bytes, Value),
-    ("mem_swappiness", Bytes, Value),
-    plain("mac_address"),
-    ("models", Plain, Map(&Struct(MODEL))),
-    plain("network_mode"),
-    ("networks", Plain, Map(&Struct(NETWORK_OF_SERVICE))),
-    plain("oom_kill_disable"),
-    plain("oom_score_adj"),
-    plain("pid"),
-    plain("pids_limit"),
-    plain("platform"),
-    ("ports", Plain, List(&Struct(PORT))),
-    plain("privileged"),
-    plain("read_only"),
-    plain("restart"),
-    plain("runtime"),
-    ("secrets", Plain, List(&Struct(GRANT))),
-    plain("security_opt"),
-    ("shm_size", Bytes, Value),
-    plain("stdin_open"),
-    ("stop_grace_period", Pointer, Value),
-    plain("stop_signal"),
-    plain("storage_opt"),
-    plain("sysctls"),
-    plain("tmpfs"),
-    plain("tty"),
-    ("ulimits", Plain, Map(&Struct(ULIMIT))),
-    plain("use_api_socket"),
-    plain("user"),
-    plain("userns_mode"),
-    plain("uts"),
-    ("volumes", Plain, List(&Struct(VOLUME_OF_SERVICE))),
-    plain("volumes_from"),
-    plain("working_dir"),
-    ("pre_start", Plain, List(&Struct(HOOK))),
-    ("post_start", Plain, List(&Struct(HOOK))),
-    ("pre_stop", Plain, List(&Struct(HOOK))),
-];
-
-static DEVELOP: &[Field] = &[("watch", Plain, List(&Struct(TRIGGER)))];
-static TRIGGER: &[Field] = &[
-    ("path", Always, Value),
-    ("action", Always, Value),
-    plain("target"),
-    ("exec", Inline, Struct(HOOK)),
-    plain("include"),
-    plain("ignore"),
-    plain("initial_sync"),
-];
-static HOOK: &[Field] = &[
-    ("command", Always, Value),
-    plain("image"),
-    plain("user"),
-    plain("privileged"),
-    plain("working_dir"),
-    plain("environment"),
-    plain("per_replica"),
-];
-static BLKIO: &[Field] = &[
-    plain("weight"),
-    ("weight_device", Plain, List(&Struct(WEIGHT_DEVICE))),
-    ("device_read_bps", Plain, List(&Struct(THROTTLE_DEVICE))),
-    ("device_read_iops", Plain, List(&Struct(THROTTLE_DEVICE))),
-    ("device_write_bps", Plain, List(&Struct(THROTTLE_DEVICE))),
-    ("device_write_iops", Plain, List(&Struct(THROTTLE_DEVICE))),
-];
-/// These structures name no keys, and are written under Go's own names.
-static WEIGHT_DEVICE: &[Field] = &[("path", Always, Value), ("weight", Always, Value)];
-static THROTTLE_DEVICE: &[Field] = &[("path", Always, Value), ("rate", Always, Value)];
-static GRANT: &[Field] = &[
-    plain("source"),
-    plain("target"),
-    plain("uid"),
-    plain("gid"),
-    ("mode", Pointer, Value),
-];
-static CREDENTIAL_SPEC: &[Field] = &[plain("config"), plain("file"), plain("registry")];
-static DEPLOY: &[Field] = &[
-    plain("mode"),
-    plain("labels"),
-    ("update_config", Pointer, Struct(UPDATE)),
-    ("rollback_config", Pointer, Struct(UPDATE)),
-    ("resources", Inline, Struct(RESOURCES)),
-    ("restart_policy", Pointer, Struct(RESTART)),
-    ("placement", Inline, Struct(PLACEMENT)),
-    plain("endpoint_mode"),
-];
-static UPDATE: &[Field] = &[
-    ("parallelism", Pointer, Value),
-    plain("delay"),
-    plain("failure_action"),
-    plain("monitor"),
-    plain("max_failure_ratio"),
-    plain("order"),
-];
-static RESOURCES: &[Field] = &[
-    ("limits", Pointer, Struct(RESOURCE)),
-    ("reservations", Pointer, Struct(RESOURCE)),
-];
-static RESOURCE: &[Field] = &[
-    plain("cpus"),
-    ("memory", Bytes, Value),
-    plain("pids"),
-    ("devices", Plain, List(&Struct(DEVICE_REQUEST))),
-    ("generic_resources", Plain, List(&Struct(GENERIC))),
-];
-static GENERIC: &[Field] = &[("discrete_resource_spec", Pointer, Struct(DISCRETE))];
-static DISCRETE: &[Field] = &[("kind", Always, Value), ("value", Always, Value)];
-static DEVICE_REQUEST: &[Field] = &[
-    plain("capabilities"),
-    plain("driver"),
-    plain("count"),
-    plain("device_ids"),
-    plain("options"),
-];
-static RESTART: &[Field] = &[
-    plain("condition"),
-    ("delay", Pointer, Value),
-    ("max_attempts", Pointer, Value),
-    ("window", Pointer, Value),
-];
-static PLACEMENT: &[Field] = &[
-    plain("constraints"),
-    ("preferences", Plain, List(&Struct(PREFERENCE))),
-    plain("max_replicas_per_node"),
-];
-static PREFERENCE: &[Field] = &[plain("spread")];
-static DEVICE: &[Field] = &[plain("source"), plain("target"), plain("permissions")];
-static PROVIDER: &[Field] = &[plain("type"), plain("options")];
-static ENV_FILE: &[Field] = &[plain("path"), ("required", Always, Value), plain("format")];
-static HEALTHCHECK: &[Field] = &[
-    plain("test"),
-    ("timeout", Pointer, Value),
-    ("interval", Pointer, Value),
-    ("retries", Pointer, Value),
-    ("start_period", Pointer, Value),
-    ("start_interval", Pointer, Value),
-    plain("disable"),
-];
-static LOGGING: &[Field] = &[plain("driver"), plain("options")];
-static MODEL: &[Field] = &[plain("endpoint_var"), plain("model_var")];
-static NETWORK_OF_SERVICE: &[Field] = &[
-    plain("aliases"),
-    plain("driver_opts"),
-    plain("gw_priority"),
-    plain("interface_name"),
-    plain("ipv4_address"),
-    plain("ipv6_address"),
-    plain("link_local_ips"),
-    plain("mac_address"),
-    plain("priority"),
-];
-static PORT: &[Field] = &[
-    plain("name"),
-    plain("mode"),
-    plain("host_ip"),
-    plain("target"),
-    plain("published"),
-    plain("protocol"),
-    plain("app_protocol"),
-];
-static ULIMIT: &[Field] = &[plain("single"), plain("soft"), plain("hard")];
-static VOLUME_OF_SERVICE: &[Field] = &[
-    plain("type"),
-    plain("source"),
-    plain("target"),
-    plain("read_only"),
-    plain("consistency"),
-    ("bind", Pointer, Struct(BIND)),
-    ("volume", Pointer, Struct(VOLUME_OPTIONS)),
-    ("tmpfs", Pointer, Struct(TMPFS)),
-    ("image", Pointer, Struct(&[plain("subpath")])),
-];
-static BIND: &[Field] = &[
-    plain("selinux"),
-    plain("propagation"),
-    ("create_host_path", OptOut, Value),
-    plain("recursive"),
-];
-static VOLUME_OPTIONS: &[Field] = &[plain("labels"), plain("nocopy"), plain("subpath")];
-static TMPFS: &[Field] = &[("size", Bytes, Value), plain("mode")];
-
-/// `types.NetworkConfig`.
-static NETWORK: &[Field] = &[
-    plain("name"),
-    plain("driver"),
-    plain("driver_opts"),
-    ("ipam", Inline, Struct(IPAM)),
-    plain("external"),
-    plain("internal"),
-    plain("attachable"),
-    plain("labels"),
-    ("enable_ipv4", Pointer, Value),
-    ("enable_ipv6", Pointer, Value),
-];
-static IPAM: &[Field] = &[plain("driver"), ("config", Plain, List(&Struct(POOL)))];
-static POOL: &[Field] = &[
-    plain("subnet"),
-    plain("gateway"),
-    plain("ip_range"),
-    plain("aux_addresses"),
-];
-
-/// `types.VolumeConfig`.
-static VOLUME: &[Field] = &[
-    plain("name"),
-    plain("driver"),
-    plain("driver_opts"),
-    plain("external"),
-    plain("labels"),
-];
-
-/// The digest of a service of the normalised tree.
-pub(crate) fn of_service(service: &Json) -> String {
-    digest::of(&written(service, SERVICE))
-}
-
-/// The digest of a network.
-pub(crate) fn of_network(network: &Json) -> String {
-    digest::of(&written(network, NETWORK))
-}
-
-/// The digest of a volume; no driver is the local one.
-pub(crate) fn of_volume(volume: &Json) -> String {
-    let mut volume = volume.clone();
-    if let Some(volume) = volume.as_object_mut()
-        && volume.get("driver").is_none_or(is_empty)
+/// The values of a service, with the default platform if it is built.
+pub(crate) fn hashed_values(
+    service: &Service,
+    node: &Node,
+    default_platform: Option<&str>,
+) -> Json {
+    let mut config = encode::service(node, &service.label_files);
+    if let Some(platform) = default_platform
+        && node.get("build").is_some()
+        && config["platform"].as_str().is_none_or(str::is_empty)
     {
-        volume.insert("driver".into(), "local".into());
+        config["platform"] = platform.into();
     }
-    digest::of(&written(&volume, VOLUME))
+    config
 }
 
-fn written(value: &Json, fields: &'static [Field]) -> String {
-    let mut text = String::new();
-    structure(value, fields, &mut text);
-    text
+/// Sets the hashes of a service from its values as written.
+pub(crate) fn assign(service: &mut Service, node: &Node, default_platform: Option<&str>) {
+    let mut config = hashed_values(service, node, default_platform);
+    if service.use_api_socket {
+        add_api_socket(&mut config);
+    }
+    service.hash = of_service(&config, Dialect::V5);
+    service.other_hashes = vec![
+        of_service(&config, Dialect::V2),
+        of_service(&legacy_values(node), Dialect::Legacy),
+    ];
+    let shares = service.shares_with().next().is_some() || !service.volumes_from.is_empty();
+    service.shared_config = shares.then_some(config);
 }
 
-fn structure(value: &Json, fields: &'static [Field], text: &mut String) {
-    text.push('{');
-    let mut first = true;
-    for (key, rule, shape) in fields {
-        let found = value.get(*key).unwrap_or(&Json::Null);
-        let left_out = match rule {
-            Always | Inline => false,
-            Pointer => found.is_null(),
-            Plain => is_empty(found),
-            Bytes => is_empty(found) || found.as_str() == Some("0"),
-            OptOut => found.is_null() || found.as_bool() == Some(true),
-        };
-        if left_out {
-            continue;
-        }
-        if !std::mem::take(&mut first) {
-            text.push(',');
-        }
-        string(key_of(key, fields), text);
-        text.push(':');
-        match (rule, found) {
-            (Bytes, Json::Number(number)) => string(&number.to_string(), text),
-            (Inline, _) => shaped(found, shape, text),
-            (_, Json::Null) => text.push_str("null"),
-            _ => shaped(found, shape, text),
+/// Compose implements `use_api_socket` by adding these to the service.
+fn add_api_socket(config: &mut Json) {
+    let socket = "/var/run/docker.sock";
+    let mount = json!({"type": "bind", "source": socket, "target": socket});
+    let credentials = json!({"source": "#apisocket", "target": "/run/secrets/docker/config.json"});
+    for (key, item) in [("volumes", mount), ("configs", credentials)] {
+        match &mut config[key] {
+            Json::Array(items) => items.push(item),
+            other => *other = json!([item]),
         }
     }
-    text.push('}');
-}
-
-/// Go's own names for the keys of structures that give none.
-fn key_of(key: &'static str, fields: &'static [Field]) -> &'static str {
-    let unnamed = std::ptr::eq(fields, WEIGHT_DEVICE) || std::ptr::eq(fields, THROTTLE_DEVICE);
-    match (unnamed, key) {
-        (true, "path") => "Path",
-        (true, "weight") => "Weight",
-        (true, "rate") => "Rate",
-        _ => key,
+    let environment = &mut config["environment"];
+    if environment.get("DOCKER_CONFIG").is_none() {
+        environment["DOCKER_CONFIG"] = "/run/secrets/docker".into();
     }
 }
 
-fn is_empty(value: &Json) -> bool {
-    match value {
-        Json::Null => true,
-        Json::Bool(value) => !value,
-        Json::Number(number) => number.as_f64() == Some(0.0),
-        Json::String(text) => text.is_empty(),
-        Json::Array(items) => items.is_empty(),
-        Json::Object(map) => map.is_empty(),
-    }
-}
-
-fn shaped(value: &Json, shape: &'static Shape, text: &mut String) {
-    match (shape, value) {
-        (Struct(fields), Json::Object(_) | Json::Null) => structure(value, fields, text),
-        (List(item), Json::Array(items)) => list(items, text, |item_value, text| {
-            shaped(item_value, item, text);
-        }),
-        (Map(item), Json::Object(map)) => sorted(map, text, |found, text| match found {
-            Json::Null => text.push_str("null"),
-            found => shaped(found, item, text),
-        }),
-        (Text, Json::Array(items)) => list(items, text, |item, text| match item {
-            Json::Number(number) => string(&number.to_string(), text),
-            item => any(item, text),
-        }),
-        _ => any(value, text),
-    }
-}
-
-fn any(value: &Json, text: &mut String) {
-    match value {
-        Json::Null => text.push_str("null"),
-        Json::Bool(value) => text.push_str(if *value { "true" } else { "false" }),
-        Json::Number(number) => number_of(number, text),
-        Json::String(value) => string(value, text),
-        Json::Array(items) => list(items, text, any),
-        Json::Object(map) => sorted(map, text, any),
-    }
-}
-
-fn list(items: &[Json], text: &mut String, write: impl Fn(&Json, &mut String)) {
-    text.push('[');
-    for (index, item) in items.iter().enumerate() {
-        if index > 0 {
-            text.push(',');
+/// The values of a service as orc 0.1.0 held them: with clean paths, and without the defaults of
+/// mounts and secrets, which are the values there that no file is the source of.
+fn legacy_values(node: &Node) -> Json {
+    let mut node = node.clone();
+    if let Some(service) = node.map_mut() {
+        clean_bind_sources(service);
+        for key in ["volumes", "secrets"] {
+            if let Some(Value::List(items)) = service.get_mut(key).map(|list| &mut list.value) {
+                for item in items.iter_mut().filter_map(Node::map_mut) {
+                    item.retain(|_, entry| entry.node.span.file.is_some());
+                }
+            }
         }
-        write(item, text);
     }
-    text.push(']');
+    render::json(&node)
 }
 
-fn sorted(
-    map: &serde_json::Map<String, Json>,
-    text: &mut String,
-    write: impl Fn(&Json, &mut String),
-) {
-    let mut entries: Vec<_> = map.iter().collect();
-    entries.sort_by_key(|(key, _)| *key);
-    text.push('{');
-    for (index, (key, value)) in entries.into_iter().enumerate() {
-        if index > 0 {
-            text.push(',');
+/// Replaces references to other services with what `id_of` gives as the ID of their first container.
+pub(crate) fn resolved<'a>(config: &Json, id_of: impl Fn(&str) -> Option<&'a str>) -> Json {
+    let mut config = config.clone();
+    for key in NAMESPACES {
+        let service = config[key]
+            .as_str()
+            .and_then(|mode| mode.strip_prefix("service:"));
+        if let Some(id) = service.and_then(&id_of) {
+            config[key] = format!("container:{id}").into();
         }
-        string(key, text);
-        text.push(':');
-        write(value, text);
     }
-    text.push('}');
+    if let Some(Json::Array(sources)) = config.get_mut("volumes_from") {
+        for source in sources {
+            let mut parts = source.as_str().unwrap_or_default().split(':');
+            let container = match parts.next() {
+                Some("container") => parts.next().map(str::to_owned),
+                service => service.and_then(&id_of).map(str::to_owned),
+            };
+            if let Some(container) = container {
+                *source = container.into();
+            }
+        }
+    }
+    config
 }
 
-/// Fractions have 32 bits there: `0.1` and not what 64 bits make of it.
-fn number_of(number: &serde_json::Number, text: &mut String) {
-    let _ = match (number.as_i64(), number.as_u64(), number.as_f64()) {
-        (Some(number), _, _) => write!(text, "{number}"),
-        (_, Some(number), _) => write!(text, "{number}"),
-        (_, _, number) => write!(text, "{}", number.unwrap_or_default() as f32),
-    };
+/// Whether a container with the hash `label` has the configuration of `service`.
+pub(crate) fn matches(service: &Service, observed: &Observed, label: &str) -> bool {
+    label == service.hash
+        || service.other_hashes.iter().any(|hash| hash == label)
+        || service.shared_config.as_ref().is_some_and(|config| {
+            let id_of =
+                |name: &str| Some(observed.of_service(name).into_iter().next()?.id.as_str());
+            let config = resolved(config, id_of);
+            [Dialect::V5, Dialect::V2]
+                .into_iter()
+                .any(|dialect| of_service(&config, dialect) == label)
+        })
 }
 
-/// Text as Go's encoder escapes it, HTML included.
-fn string(value: &str, text: &mut String) {
-    text.push('"');
-    for c in value.chars() {
-        let _ = match c {
-            '"' => write!(text, "\\\""),
-            '\\' => write!(text, "\\\\"),
-            '\n' => write!(text, "\\n"),
-            '\r' => write!(text, "\\r"),
-            '\t' => write!(text, "\\t"),
-            '\u{8}' => write!(text, "\\b"),
-            '\u{c}' => write!(text, "\\f"),
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => write!(text, "\\u{:04x}", u32::from(c)),
-            c if u32::from(c) < 0x20 => write!(text, "\\u{:04x}", u32::from(c)),
-            c => write!(text, "{c}"),
-        };
-    }
-    text.push('"');
+/// The hash of a network, and the one of Compose 2 and orc 0.1.0.
+pub(crate) fn of_network(node: &Node) -> (String, String) {
+    let network = render::json(node);
+    (
+        hash(&network, NETWORK, Dialect::V5),
+        hash(&network, NETWORK, Dialect::V2),
+    )
 }
 
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn check(service: &Json, expected: &str) {
-        assert_eq!(written(service, SERVICE), expected);
+/// The hash of a volume, and the one of orc 0.1.0, which cleaned the path of a bound device.
+pub(crate) fn of_volume(node: &Node) -> (String, String) {
+    let mut volume = render::json(node);
+    if let Some(members) = volume.as_object_mut() {
+        members.entry("driver").or_insert_with(|| "local".into());
     }
-
-    #[test]
-    fn keys_stand_as_in_the_structure_and_empty_ones_do_not() {
-        check(
-            &json!({"image": "x", "networks": {"default": null}, "command": null, "tty": false}),
-            r#"{"command":null,"entrypoint":null,"image":"x","networks":{"default":null}}"#,
-        );
-        check(
-            &json!({
-                "working_dir": "/", "user": "", "command": [], "entrypoint": ["sh", "-c"],
-                "environment": {"B": null, "A": "<&>"}, "init": false, "attach": true,
-                "mem_limit": "1048576", "shm_size": "0", "cpus": 0.1, "privileged": false,
-                "labels": {}, "x-more": 1,
-            }),
-            r#"{"attach":true,"cpus":0.1,"command":[],"entrypoint":["sh","-c"],"environment":{"A":"\u003c\u0026\u003e","B":null},"init":false,"mem_limit":"1048576","working_dir":"/"}"#,
-        );
+    let current = hash(&volume, VOLUME, Dialect::V5);
+    if let Some(Json::String(device)) = volume.pointer_mut("/driver_opts/device")
+        && device.starts_with('/')
+    {
+        *device = join(Path::new("/"), device).to_string_lossy().into_owned();
     }
-
-    #[test]
-    fn what_says_when_and_how_often_does_not_count() {
-        check(
-            &json!({
-                "build": {"context": "/"}, "pull_policy": "always", "scale": 3, "depends_on": {"b": {}},
-                "profiles": ["p"], "deploy": {"replicas": 2},
-            }),
-            r#"{"command":null,"deploy":{"resources":{},"placement":{}},"entrypoint":null}"#,
-        );
-    }
-
-    #[test]
-    fn structures_below() {
-        check(
-            &json!({
-                "ports": [{"mode": "ingress", "target": 80, "published": "8080", "protocol": "tcp"}],
-                "volumes": [
-                    {"type": "bind", "source": "/a", "target": "/b", "bind": {"create_host_path": true}},
-                    {"type": "bind", "source": "/a", "target": "/c", "bind": {"create_host_path": false}},
-                    {"type": "volume", "source": "v", "target": "/v", "volume": {}, "x-a": 1},
-                ],
-                "ulimits": {"nproc": 65535, "nofile": {"soft": 1, "hard": 2}},
-                "healthcheck": {"retries": 0, "test": ["CMD", "true"], "interval": "1m30s"},
-                "networks": {"a": {"priority": 0, "aliases": ["x"]}},
-            }),
-            concat!(
-                r#"{"command":null,"entrypoint":null,"#,
-                r#""healthcheck":{"test":["CMD","true"],"interval":"1m30s","retries":0},"#,
-                r#""networks":{"a":{"aliases":["x"]}},"#,
-                r#""ports":[{"mode":"ingress","target":80,"published":"8080","protocol":"tcp"}],"#,
-                r#""ulimits":{"nofile":{"soft":1,"hard":2},"nproc":65535},"#,
-                r#""volumes":[{"type":"bind","source":"/a","target":"/b","bind":{}},"#,
-                r#"{"type":"bind","source":"/a","target":"/c","bind":{"create_host_path":false}},"#,
-                r#"{"type":"volume","source":"v","target":"/v","volume":{}}]}"#,
-            ),
-        );
-    }
-
-    #[test]
-    fn networks_and_volumes() {
-        let network = json!({"name": "demo_default", "ipam": {}, "enable_ipv6": true});
-        assert_eq!(
-            written(&network, NETWORK),
-            r#"{"name":"demo_default","ipam":{},"enable_ipv6":true}"#
-        );
-        let volume = json!({"name": "demo_data"});
-        let same = json!({"name": "demo_data", "driver": "local"});
-        assert_eq!(of_volume(&volume), of_volume(&same));
-    }
+    (current, hash(&volume, VOLUME, Dialect::Legacy))
 }

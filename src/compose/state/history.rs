@@ -15,8 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::load::{LoadOptions, load};
 use crate::model::Project;
+use crate::model::service::Service;
 use crate::output::render::{Format, render};
-use crate::state::observe::Observed;
+use crate::state::observe::{Observed, label};
+use crate::state::{config_hash, labels};
 
 /// How many revisions are kept.
 pub const MAX_REVISIONS: usize = 20;
@@ -66,10 +68,14 @@ impl Revision {
     /// What runs now, without a number. The images are those of the containers, not those that their
     /// names lead to by now.
     pub fn now(project: &Project, observed: &Observed, time: Time, by: &str) -> Result<Self> {
-        let ran = |name: &str, hash: &str| {
-            let image = project.services.get(name)?.image_name(&project.name);
-            let containers = observed.of_service(name);
-            let image_id = &containers.first()?.image_id;
+        let ran = |service: &Service| {
+            let image = service.image_name(&project.name);
+            let container = observed.of_service(&service.name).into_iter().next()?;
+            let image_id = &container.image_id;
+            // A failed update looks its revision up by the label, which may be an equivalent hash.
+            let hash = label(container, labels::CONFIG_HASH)
+                .filter(|hash| config_hash::matches(service, observed, hash))
+                .unwrap_or(&service.hash);
             let found = observed.image(image_id);
             Some(Ran {
                 image,
@@ -87,7 +93,7 @@ impl Revision {
             files: project.files.clone(),
             text: render(project, Format::Yaml, &[], true)?,
             services: services
-                .filter_map(|(name, service)| Some((name.clone(), ran(name, &service.hash)?)))
+                .filter_map(|(name, service)| Some((name.clone(), ran(service)?)))
                 .collect(),
         })
     }
@@ -108,6 +114,7 @@ impl Revision {
             profiles: vec!["*".into()],
             environment: environment.clone(),
             working_dir: self.working_dir.clone(),
+            defer_checks: true,
             ..LoadOptions::default()
         };
         let mut project = load(&options)

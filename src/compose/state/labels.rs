@@ -23,6 +23,8 @@ pub const DEPENDS_ON: &str = "com.docker.compose.depends_on";
 pub const VERSION: &str = "com.docker.compose.version";
 /// The id of the image the container was made of.
 pub const IMAGE: &str = "com.docker.compose.image";
+/// `target=image ID` of each mounted image, sorted and joined by commas.
+pub const IMAGE_VOLUME_DIGEST: &str = "com.docker.compose.image-volume-digest";
 /// The random part of a one-off container's name.
 pub const SLUG: &str = "com.docker.compose.slug";
 /// `pre_start`, for a container that runs before a service starts.

@@ -107,13 +107,8 @@ async fn a_policy_of_build_builds_each_time() {
     let plan = plan_of(&host, &project, &refresh(BuildPolicy::Never)).await;
     assert_plan(&plan.unwrap(), "");
     let without = "services:\n  a: {image: busybox, pull_policy: build}\n";
-    let error = plan_of(&host, &super::support::project(without), &up()).await;
-    assert!(
-        error
-            .unwrap_err()
-            .to_string()
-            .contains("requires a `build` section")
-    );
+    let plan = plan_of(&host, &super::support::project(without), &up()).await;
+    assert!(plan.unwrap().to_string().contains("demo-a-1"));
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use super::support::{load_with, options, project};
 use crate::load::LoadOptions;
-use crate::output::render::{Format, images, profiles, render};
+use crate::output::render::{Format, render};
 
 const TEXT: &str = "
 name: shop
@@ -64,7 +64,10 @@ services:
       - source: data
         target: /data
         type: volume
-      - read_only: true
+        volume: {}
+      - bind:
+          create_host_path: true
+        read_only: true
         source: /home/demo/conf
         target: /conf
         type: bind
@@ -84,7 +87,12 @@ fn what_is_printed_loads_as_the_same_project() {
     for format in [Format::Yaml, Format::Json] {
         let text = render(&first, format, &[], true).unwrap();
         let second = project(&text);
-        assert_eq!(first.services, second.services);
+        for (name, service) in &first.services {
+            let mut reloaded = second.services[name].clone();
+            // The printed file spells out defaults, which changes what orc 0.1.0 would hash.
+            reloaded.other_hashes.clone_from(&service.other_hashes);
+            assert_eq!(*service, reloaded);
+        }
         assert_eq!(first.networks, second.networks);
         assert_eq!(first.volumes, second.volumes);
         assert_eq!(render(&second, format, &[], true).unwrap(), text);
@@ -102,8 +110,6 @@ fn only_what_is_selected() {
     assert!(render(&project, Format::Json, &["nope".into()], false).is_err());
     let all = render(&project, Format::Json, &[], true).unwrap();
     assert!(all.contains("\"unused\""));
-    assert_eq!(images(&project, &[]).unwrap().len(), 2);
-    assert_eq!(profiles(&project).into_iter().collect::<Vec<_>>(), ["dev"]);
 }
 
 #[test]

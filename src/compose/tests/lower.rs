@@ -54,14 +54,11 @@ async fn what_the_program_sees() {
 }
 
 #[tokio::test]
-async fn nothing_means_the_images_own_and_empty_means_none() {
+async fn an_empty_entrypoint_clears_the_images_and_an_empty_command_does_not() {
     let unset = spec("{image: busybox}", "").await;
     assert_eq!((unset.entrypoint, unset.command), (None, None));
     let cleared = spec("{image: busybox, entrypoint: [], command: ''}", "").await;
-    assert_eq!(
-        (cleared.entrypoint, cleared.command),
-        (Some(vec![]), Some(vec![]))
-    );
+    assert_eq!((cleared.entrypoint, cleared.command), (Some(vec![]), None));
 }
 
 #[tokio::test]
@@ -391,4 +388,19 @@ async fn health_checks_and_the_rest() {
     assert_eq!(checked.dns, ["1.1.1.1"]);
     let off = spec("{image: busybox, healthcheck: {disable: true}}", "").await;
     assert_eq!(off.healthcheck.unwrap().test, ["NONE"]);
+}
+
+#[tokio::test]
+async fn empty_values_are_not_given() {
+    let plain = spec(
+        "{image: busybox, deploy: {resources: {limits: {memory: 1g}}}}",
+        "",
+    )
+    .await;
+    let blank = "{image: busybox, deploy: {resources: {limits: {memory: 1g}}}, mem_limit: 0, cpus: '',
+        container_name: '', privileged: '', stop_grace_period: '', network_mode: '', env_file: '', ports: [''],
+        volumes: [''], devices: [''], cap_add: [''], dns_search: '', environment: [''], ulimits: {nofile: ''}}";
+    let mut blank = spec(blank, "").await;
+    blank.labels.clone_from(&plain.labels);
+    assert_eq!(blank, plain);
 }

@@ -11,6 +11,7 @@ mod explain;
 mod generate;
 mod golden;
 mod graph;
+mod hashes;
 mod hooks;
 mod lifecycle;
 mod lint;

@@ -121,7 +121,6 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "build: {context: /, privileged: true}",
         "",
     ),
-    ("network_mode: overlay", "network_mode: overlay", ""),
     ("ipc: nothing", "ipc: nothing", ""),
     ("pid: nothing", "pid: nothing", ""),
     ("uts: nothing", "uts: nothing", ""),
@@ -129,7 +128,6 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("runtime: nvidia", "runtime: nvidia", ""),
     ("isolation: hyperv", "isolation: hyperv", ""),
     ("use_api_socket: true", "use_api_socket: true", ""),
-    ("pull_policy: build", "pull_policy: build", ""),
     ("pull_policy: often", "pull_policy: often", ""),
     ("logging.driver: syslog", "logging: {driver: syslog}", ""),
     (
@@ -150,6 +148,11 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     (
         "security_opt: [apparmor=unconfined]",
         "security_opt: ['apparmor=unconfined']",
+        "",
+    ),
+    (
+        "security_opt: [systempaths=unconfined]",
+        "security_opt: ['systempaths=unconfined']",
         "",
     ),
     (

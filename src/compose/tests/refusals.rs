@@ -176,16 +176,12 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
             "services.a.deploy.resources.reservations.devices: not supported: GPU and device requests",
         ),
         (
-            "services:\n  a: {image: x, credential_spec: {file: x.json}}\n",
-            "services.a.credential_spec: not supported: credential specs only apply to Windows accounts: remove it",
+            "services:\n  a: {image: x, volumes: [{type: bind, source: '', target: /c}]}\n",
+            "services.a.volumes[0]: the `source` of a bind mount is empty",
         ),
         (
             "services:\n  a: {image: x, isolation: hyperv}\n",
             "services.a.isolation: not supported: only applies to Windows: remove it",
-        ),
-        (
-            "services:\n  a: {image: x, userns_mode: keep-id}\n",
-            "services.a.userns_mode: not supported: containers use the host's user namespace: remove it",
         ),
         (
             "services:\n  a: {image: x, storage_opt: {size: 1G}}\n",
@@ -264,7 +260,7 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
             "compose.yaml:3:21: configs.c.file: file /home/demo/gone does not exist",
         ),
         (
-            "services:\n  a: {image: x, secrets: [s]}\nsecrets: {s: {file: .}}\n",
+            "services:\n  a: {image: x, secrets: [{source: s, mode: 0400}]}\nsecrets: {s: {file: .}}\n",
             "secrets.s.file: /home/demo is a directory: specify a file",
         ),
     ] {

@@ -5,7 +5,7 @@ use orc_spec::mount::PROPAGATIONS;
 
 use crate::spec::short::int;
 use crate::spec::{Paths, is_windows_absolute};
-use crate::yaml::node::{Map, Node, Trail, Value};
+use crate::yaml::node::{Map, Node, Span, Trail, Value};
 
 /// An item of `volumes`: a string or the long form.
 pub(crate) fn spread(node: Node, trail: &Trail<'_>) -> Result<Vec<Node>> {
@@ -32,6 +32,10 @@ pub(crate) fn spread(node: Node, trail: &Trail<'_>) -> Result<Vec<Node>> {
         [target] => {
             map.set("type", put("volume"));
             map.set("target", put(target));
+            // Compose does not parse a text this short.
+            if target.len() > 2 {
+                options_of(&mut map, "volume");
+            }
         }
         [source, target] | [source, target, _] => {
             let is_bind = is_path(source);
@@ -40,6 +44,17 @@ pub(crate) fn spread(node: Node, trail: &Trail<'_>) -> Result<Vec<Node>> {
             map.set("target", put(target));
             if let [_, _, options] = parts[..] {
                 apply_options(&mut map, options, is_bind, &node);
+            }
+            if is_bind {
+                nest(
+                    &mut map,
+                    "bind",
+                    "create_host_path",
+                    true.into(),
+                    &Node::default(),
+                );
+            } else {
+                options_of(&mut map, "volume");
             }
         }
         _ => {
@@ -83,16 +98,29 @@ fn apply_options(map: &mut Map, options: &str, is_bind: bool, place: &Node) {
     for option in options.split(',') {
         match option {
             "ro" => map.set("read_only", Node::new(true, &place.span)),
+            "rw" => drop(map.remove("read_only")),
             "nocopy" => nest(map, "volume", "nocopy", Value::Bool(true), place),
-            "z" | "Z" if is_bind => nest(map, "bind", "selinux", option.into(), place),
-            _ if is_bind && PROPAGATIONS.contains(&option) => {
-                nest(map, "bind", "propagation", option.into(), place);
+            _ if matches!(option, "z" | "Z") || PROPAGATIONS.contains(&option) => {
+                if !is_bind {
+                    options_of(map, "bind");
+                }
+                let key = if option.len() == 1 {
+                    "selinux"
+                } else {
+                    "propagation"
+                };
+                nest(map, "bind", key, option.into(), place);
             }
-            // `rw`, `cached`, `consistent`, `delegated` and unknown words change nothing, as in
-            // docker compose.
+            // `cached`, `consistent`, `delegated` and unknown words change nothing, as in Compose.
             _ => {}
         }
     }
+}
+
+/// Adds the empty options that Compose's long form has. They have no source position, by which
+/// `config_hash.rs` knows that orc 0.1.0 did not hash them.
+fn options_of(map: &mut Map, kind: &str) {
+    map.set_default(kind, || Node::new(Map::default(), &Span::default()));
 }
 
 fn nest(map: &mut Map, outer: &str, key: &str, value: Value, place: &Node) {
@@ -114,11 +142,11 @@ pub(crate) fn finish(node: &mut Node, paths: &Paths<'_>, trail: &Trail<'_>) -> R
     };
     let source = map.get("source").and_then(Node::text).unwrap_or_default();
     match kind.as_str() {
-        "bind" if source.is_empty() => {
+        "bind" if !map.contains("source") => {
             return Err(trail.error(&span, "field Source must not be empty"));
         }
-        "bind" => {
-            let resolved = paths.resolve(source);
+        "bind" if !source.is_empty() => {
+            let resolved = paths.resolve_relative(source);
             if let Some(source) = map.get_mut("source") {
                 source.value = resolved.into();
             }
@@ -151,7 +179,7 @@ pub(crate) fn device(node: Node, trail: &Trail<'_>) -> Result<Node> {
     };
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, permissions) = match parts[..] {
-        [source] => (source, source, "rwm"),
+        [source] | [source, ""] => (source, source, "rwm"),
         [source, second] if is_permissions(second) => (source, source, second),
         [source, target] => (source, target, "rwm"),
         [source, target, permissions] => (source, target, permissions),

@@ -72,9 +72,10 @@ pub(crate) fn identity(node: &Node) -> String {
     if let Some(text) = node.text() {
         return text.to_owned();
     }
+    let host_ip = text_of(node, "host_ip");
     format!(
         "{}:{}:{}/{}",
-        text_of(node, "host_ip"),
+        if host_ip == "0.0.0.0" { "" } else { &host_ip },
         text_of(node, "published"),
         text_of(node, "target"),
         text_of(node, "protocol"),
