@@ -87,7 +87,7 @@ pub(crate) struct ProjectFlags {
         help_heading = "Project"
     )]
     pub(crate) compatibility: bool,
-    /// Include resources that no service uses; only affects `config`
+    /// Include resources that no service uses
     #[arg(long, global = true, help_heading = "Project")]
     pub(crate) all_resources: bool,
     /// Print the planned actions without executing them
@@ -293,6 +293,25 @@ impl ProjectFlags {
             }
             other => other,
         }
+    }
+
+    /// The project, for commands on existing containers. `-p` without `-f` selects all containers with
+    /// that project name; a file that is found only adds hooks and providers, and need not be valid.
+    pub(crate) fn load_existing(&self, services: &[String]) -> Result<Project> {
+        let by_name = self.project_name.is_some() && self.file.is_empty();
+        if !by_name {
+            return self.load_or_name(services);
+        }
+        let mut project = match self.load(services).or_else(|_| self.load(&[])) {
+            Ok(project) => project,
+            Err(_) => {
+                let mut project = Project::default();
+                project.name = load::project_name(&self.options(&[])?)?;
+                project
+            }
+        };
+        project.files.clear();
+        Ok(project)
     }
 
     fn is_only_named(&self) -> bool {

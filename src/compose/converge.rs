@@ -183,6 +183,10 @@ async fn walk(plan: &Plan, world: &World<'_>, changes: &Changes) -> Outcome {
         };
         let operation = &operations[id];
         let verdict = match ran {
+            Some(Err(error)) if is_optional(plan, operation, &error) => {
+                step(operation).tell("Skipped", Phase::Done);
+                Verdict::Forgiven(error)
+            }
             Some(done) => trials.judge(operation, done),
             None => Verdict::Forgiven(Error::conflict("skipped")),
         };
@@ -234,6 +238,17 @@ enum Run {
     Fail(Error),
     /// It is not wanted any more.
     LeaveOut,
+}
+
+/// Whether the plan continues after this failure, with a warning.
+fn is_optional(plan: &Plan, operation: &Operation, error: &Error) -> bool {
+    match operation.action {
+        Action::Wait { required, .. } => !required,
+        Action::RemoveVolume { .. } | Action::RemoveImage { .. } => {
+            plan.keeps_used && error.kind() == Kind::Conflict
+        }
+        _ => false,
+    }
 }
 
 fn is_wait(operation: &Operation) -> bool {
@@ -310,7 +325,18 @@ impl<'a> Step<'a> {
     async fn act(&self, changes: &Changes) -> Result<()> {
         let host = self.world.host;
         match &self.operation.action {
-            Action::PullImage { image, platform } => self.pull(image, platform.as_deref()).await,
+            Action::PullImage {
+                image,
+                platform,
+                or_build,
+            } => match (self.pull(image, platform.as_deref()).await, or_build) {
+                (Err(error), Some(build)) => {
+                    let text = format!("{error}; building the image instead");
+                    self.tell("Warning", Phase::Warning(text));
+                    self.build(build).await.map_err(naming("build", image))
+                }
+                (pulled, _) => pulled,
+            },
             Action::BuildImage { image, build } => {
                 self.build(build).await.map_err(naming("build", image))
             }
@@ -431,17 +457,10 @@ impl<'a> Step<'a> {
                 let waited = waited.map_err(|error| {
                     error.within(format!("{} ({})", service, self.operation.cause))
                 });
-                match waited {
-                    Err(error) if !required => {
-                        // A warning is one line.
-                        let error = error.to_string().replace('\n', " ");
-                        self.tell(
-                            "Warning",
-                            Phase::Warning(format!("optional dependency: {error}")),
-                        );
-                        Ok(())
-                    }
-                    waited => waited,
+                if *required {
+                    waited
+                } else {
+                    waited.map_err(|error| error.within("optional dependency"))
                 }
             }
         }

@@ -67,9 +67,16 @@ fn lower(project: &Project, service: &Service, at: &Circumstances<'_>) -> Result
         volumes_from: mounts::volumes_from(service, at.first_container)?,
         files: grants::given(project, service)?,
         ports,
-        networks: match publishes {
-            true => endpoints::endpoints(project, service, at.name)?,
-            false => Vec::new(),
+        networks: if service.is_on_default_bridge() {
+            Vec::from_iter(endpoints::on_default_bridge(
+                project,
+                service,
+                at.first_container,
+            ))
+        } else if publishes {
+            endpoints::endpoints(project, service, at.name)?
+        } else {
+            Vec::new()
         },
         network_mode,
         restart: restart(service)?,

@@ -1,16 +1,22 @@
 //! `run`: one more container of a service, for one command.
 
+use std::collections::BTreeMap;
+
 use orc_base::{Error, Result};
 use orc_host::container::{ContainerSpec, Mount, RestartPolicy};
 use orc_host::network::PortBinding;
 
+use crate::load::budget::Budget;
+use crate::load::dotenv::{self, Grammar};
 use crate::lower::{self, Circumstances};
 use crate::model::Project;
 use crate::model::service::Service;
 use crate::plan::before::before_one_off;
-use crate::plan::{BuildPolicy, Plan, PullPolicy, Up};
+use crate::plan::resources::uses_volume;
+use crate::plan::{BuildPolicy, Plan, PullPolicy, Up, hooks};
 use crate::state::labels;
 use crate::state::observe::Observed;
+use crate::yaml::source::Source;
 
 /// Options of `run`.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -19,7 +25,7 @@ pub struct RunOptions {
     pub command: Vec<String>,
     /// `--entrypoint`, split into words.
     pub entrypoint: Option<Vec<String>>,
-    /// `-e`: `NAME=value`, or `NAME` to pass the caller's on (already resolved by the caller).
+    /// `NAME=value`, as [`environment`] returns it.
     pub environment: Vec<String>,
     /// `-v`.
     pub mounts: Vec<Mount>,
@@ -66,6 +72,47 @@ pub struct OneOff {
     pub name: String,
     /// What it is made from.
     pub spec: ContainerSpec,
+    /// The `post_start` hooks, to run once it has started.
+    pub hooks: Plan,
+}
+
+/// The variables of `-e`, over those of `--env-from-file`. `files` are names and contents, in the
+/// syntax of `.env`. A name without a value takes the project's, or is left out.
+pub fn environment(
+    project: &Project,
+    flags: &[String],
+    files: &[(String, String)],
+) -> Result<Vec<String>> {
+    let mut variables = BTreeMap::new();
+    for (name, text) in files {
+        let (source, mut budget) = (Source::new(name, text), Budget::default());
+        let outer = &project.environment;
+        variables.extend(dotenv::parse(
+            &source,
+            Grammar::Compose,
+            outer,
+            &mut budget,
+        )?);
+    }
+    for flag in flags {
+        let (name, value) = match flag.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => (
+                flag.as_str(),
+                project.environment.get(flag).map(String::as_str),
+            ),
+        };
+        if name.is_empty() {
+            return Err(Error::invalid(format!(
+                "invalid variable `{flag}`: the name is empty"
+            )));
+        }
+        variables.extend(value.map(|value| (name.to_owned(), value.to_owned())));
+    }
+    let lines = variables
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"));
+    Ok(lines.collect())
 }
 
 /// Prepares a one-off container of `service`. `slug` is twelve random hexadecimal digits.
@@ -114,10 +161,36 @@ pub fn one_off(
             first_container: &first_container,
         },
     )?;
-    apply(&mut spec, service, options);
+    apply(
+        &mut spec,
+        service,
+        &with_project_volumes(project, service, options),
+    );
+    spec.labels.remove(labels::CONTAINER_NUMBER);
     spec.labels.insert(labels::ONE_OFF.into(), "True".into());
     spec.labels.insert(labels::SLUG.into(), slug.into());
-    Ok(OneOff { plan, name, spec })
+    let hooks = hooks::of_one_off(project, service, &name);
+    Ok(OneOff {
+        plan,
+        name,
+        spec,
+        hooks,
+    })
+}
+
+/// `-v KEY:PATH` means the project's volume, if the service or one of its dependencies uses it.
+fn with_project_volumes(project: &Project, service: &Service, options: &RunOptions) -> RunOptions {
+    let services = project.with_dependencies(&[service.name.clone()].into());
+    let mut options = options.clone();
+    for mount in &mut options.mounts {
+        if let Mount::Volume { name, .. } = mount
+            && let Some(volume) = project.volumes.get(name.as_str())
+            && uses_volume(project, &services, name)
+        {
+            name.clone_from(&volume.name);
+        }
+    }
+    options
 }
 
 /// Puts what was typed over what the service says.
@@ -162,6 +235,8 @@ pub(crate) fn apply(spec: &mut ContainerSpec, service: &Service, options: &RunOp
         .working_dir
         .clone()
         .or_else(|| spec.working_dir.take());
+    spec.cap_drop.retain(|one| !options.cap_add.contains(one));
+    spec.cap_add.retain(|one| !options.cap_drop.contains(one));
     spec.cap_add.extend(options.cap_add.iter().cloned());
     spec.cap_drop.extend(options.cap_drop.iter().cloned());
     spec.tty = options.tty.unwrap_or(service.tty);

@@ -12,7 +12,7 @@ mod describe;
 mod down;
 mod fate;
 mod graph;
-mod hooks;
+pub(crate) mod hooks;
 mod images;
 mod initial;
 mod lifecycle;
@@ -22,7 +22,7 @@ mod preview;
 mod provide;
 mod refuse;
 mod removal;
-mod resources;
+pub(crate) mod resources;
 mod rolling;
 mod up;
 mod update;
@@ -43,7 +43,7 @@ use crate::model::provider::Model;
 use crate::model::service::Condition;
 use crate::provider::call::Call;
 use crate::provider::metadata::Verb;
-use crate::state::observe::{Observed, remembered};
+use crate::state::observe::{Observed, with_observed_services};
 
 /// What somebody wants.
 #[derive(Debug, Clone, PartialEq)]
@@ -90,6 +90,10 @@ pub struct Up {
     pub no_deps: bool,
     /// Remove containers of services that the files do not know.
     pub remove_orphans: bool,
+    /// Also create the networks and volumes that no selected service uses.
+    pub all_resources: bool,
+    /// Start completed dependencies again, even if they are unchanged.
+    pub rerun_completed: bool,
     /// Over the services' own `pull_policy`.
     pub pull: Option<PullPolicy>,
     /// When images are built that have a `build` section.
@@ -122,6 +126,8 @@ impl Default for Up {
             recreate_dependencies: Recreate::Diverged,
             no_deps: false,
             remove_orphans: false,
+            all_resources: false,
+            rerun_completed: false,
             pull: None,
             build: BuildPolicy::Missing,
             refreshed: false,
@@ -185,10 +191,12 @@ pub struct Build {
 /// Options of `down`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Down {
-    /// Only these; then networks, volumes and images stay.
+    /// The services to remove; all active ones when empty.
     pub services: Vec<String>,
     /// Named volumes of the files and anonymous ones too.
     pub volumes: bool,
+    /// Include the networks and volumes that no selected service uses.
+    pub all_resources: bool,
     /// Images too.
     pub images: Option<RemoveImages>,
     /// Containers of services that the files do not know too.
@@ -276,10 +284,14 @@ pub struct Plan {
     operations: Vec<Operation>,
     /// One sentence each.
     pub warnings: Vec<String>,
+    /// The images that `pull` skips, each with the reason.
+    pub skipped: Vec<(String, &'static str)>,
     /// More steps are not to be under way at the same time.
     pub at_once: Option<usize>,
     /// The networks that it recreates, as they were.
     pub(crate) replaced_networks: Vec<NetworkSpec>,
+    /// A volume or image that is still in use is kept with a warning, instead of failing the plan.
+    pub(crate) keeps_used: bool,
 }
 
 /// One step.
@@ -306,6 +318,8 @@ pub enum Action {
         image: String,
         /// `linux/amd64`.
         platform: Option<String>,
+        /// How to build the image if the pull fails.
+        or_build: Option<Box<ImageBuild>>,
     },
     /// Builds an image.
     BuildImage {
@@ -524,11 +538,9 @@ impl Action {
 ///
 /// A project without files is known by the labels of what is left of it.
 pub fn plan(project: &Project, observed: &Observed, goal: &Goal) -> Result<Plan> {
-    let remembered = match project.files.is_empty() {
-        true => Some(remembered(&project.name, observed)),
-        false => None,
-    };
-    let project = remembered.as_ref().unwrap_or(project);
+    let by_name = project.files.is_empty();
+    let completed = by_name.then(|| with_observed_services(project, observed));
+    let project = completed.as_ref().unwrap_or(project);
     match goal {
         Goal::Refresh(options) => images::refresh(project, observed, options),
         Goal::Provide(options) => provide::round(project, observed, options),

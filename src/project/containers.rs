@@ -119,26 +119,26 @@ pub async fn list(
 
 /// Rejects a service that the project does not define, unless only the project's name is known.
 pub fn check_service(project: &Project, service: &str) -> Result<()> {
-    if project.services.is_empty() || project.service(service).is_some() {
+    if project.files.is_empty() || project.service(service).is_some() {
         return Ok(());
     }
     Err(project.no_such_service(service))
 }
 
-/// The container of a service with a number; the first one that runs when it is 0.
+/// The container of a service with a number. For 0 it is the first running replica, or else a running
+/// one-off container.
 pub async fn replica(
     host: &dyn Host,
     project: &Project,
     service: &str,
     index: u64,
 ) -> Result<Container> {
-    check_service(project, service)?;
-    let containers = self::service(host, &project.name, service).await?;
     let wanted = |container: &Container| match index {
         0 => container.state.is_running(),
-        index => number(container) == index,
+        index => !names::is_one_off(container) && number(container) == index,
     };
-    containers
+    replicas_first(host, project, service)
+        .await?
         .into_iter()
         .find(wanted)
         .ok_or_else(|| match index {
@@ -159,14 +159,11 @@ pub async fn replicas(
     index: u64,
     one_offs: bool,
 ) -> Result<Vec<Container>> {
-    check_service(project, service)?;
-    let all = ContainerFilter::everything();
-    let mut found = list(host, &project.name, &[service.into()], all).await?;
+    let mut found = replicas_first(host, project, service).await?;
     found.retain(|container| {
         let one_off = names::is_one_off(container);
         (one_offs || !one_off) && (index == 0 || (!one_off && number(container) == index))
     });
-    found.sort_by_key(|container| (names::is_one_off(container), number(container)));
     match found.is_empty() {
         false => Ok(found),
         true if index > 0 => Err(Error::not_found(format!(
@@ -177,4 +174,24 @@ pub async fn replicas(
             project.name
         ))),
     }
+}
+
+/// All containers of a service, which may be an orphan: replicas by number, then one-off containers.
+async fn replicas_first(
+    host: &dyn Host,
+    project: &Project,
+    service: &str,
+) -> Result<Vec<Container>> {
+    let all = ContainerFilter::everything();
+    let mut found = list(host, &project.name, &[service.into()], all).await?;
+    if found.is_empty() {
+        check_service(project, service)?;
+    }
+    found.sort_by_key(|container| (names::is_one_off(container), number(container)));
+    Ok(found)
+}
+
+/// Whether the container's service is defined and in an active profile. Without files all are.
+pub fn is_active(project: &Project, container: &Container) -> bool {
+    project.files.is_empty() || project.services.contains_key(names::service(container))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::TryStreamExt;
 use orc_base::{Kind, Result};
-use orc_compose::converge::{Outcome, Quiet, carry_out};
+use orc_compose::converge::{Observer, Outcome, carry_out};
 use orc_compose::model::Project;
 use orc_compose::model::provider::Provided;
 use orc_compose::model::service::Service;
@@ -179,9 +179,9 @@ impl Work<'_> {
         }
     }
 
-    /// Does what was planned and shows nothing but warnings.
-    pub(crate) async fn carry_out_quietly(&self, plan: &Plan) -> Result<()> {
-        carry_out(plan, &*self.host, &OfThisMachine, &Quiet)
+    /// Executes the plan and reports only to `observer`.
+    pub(crate) async fn carry_out_with(&self, plan: &Plan, observer: &dyn Observer) -> Result<()> {
+        carry_out(plan, &*self.host, &OfThisMachine, observer)
             .await
             .done
     }

@@ -49,6 +49,8 @@ pub struct Services {
     pub followed: Option<BTreeSet<String>>,
     /// Of the others only the end is noticed.
     pub shown: Option<BTreeSet<String>>,
+    /// The followed services whose exits are reported and waited for.
+    pub awaited: Option<BTreeSet<String>>,
 }
 
 /// Follows the containers of a project.
@@ -62,8 +64,8 @@ pub struct Follower {
     news: mpsc::Receiver<News>,
     readers: JoinSet<()>,
     followed: BTreeMap<String, Followed>,
-    /// Say when containers end, which `logs -f` does not.
-    tells_ends: bool,
+    /// Write the containers' standard error to standard output, as `logs` does.
+    merges_streams: bool,
 }
 
 /// A container that is followed.
@@ -71,6 +73,7 @@ pub struct Follower {
 struct Followed {
     name: String,
     shown: bool,
+    awaited: bool,
     /// It runs, or what it wrote is not all shown.
     alive: bool,
     /// It ended, and its restart policy will start it again.
@@ -88,7 +91,7 @@ impl Follower {
         project: &str,
         prefixes: Prefixes,
         services: Services,
-        tells_ends: bool,
+        merges_streams: bool,
     ) -> Result<Self> {
         let filter = EventFilter {
             subjects: vec![Subject::Container],
@@ -108,8 +111,13 @@ impl Follower {
             news,
             readers: JoinSet::new(),
             followed: BTreeMap::new(),
-            tells_ends,
+            merges_streams,
         })
+    }
+
+    /// The prefixes of the containers that are known so far.
+    pub(crate) fn prefixes(&self) -> Prefixes {
+        self.prefixes.clone()
     }
 
     /// The entry of a container; `None` when it is not followed.
@@ -123,6 +131,7 @@ impl Follower {
             return None;
         }
         let shown = holds(&self.services.shown);
+        let awaited = holds(&self.services.awaited);
         let name = names::display(container, &self.project);
         if shown {
             self.prefixes.add(&name);
@@ -133,6 +142,7 @@ impl Follower {
                 .or_insert_with(|| Followed {
                     name,
                     shown,
+                    awaited,
                     alive: false,
                     restarts: false,
                     last: None,
@@ -218,11 +228,11 @@ impl Follower {
         }
     }
 
-    /// Whether nothing that is followed runs, or will by itself.
+    /// Whether nothing that is awaited runs, or will by itself.
     pub fn is_over(&self) -> bool {
         self.followed
             .values()
-            .all(|followed| !followed.alive && !followed.restarts)
+            .all(|followed| !followed.awaited || (!followed.alive && !followed.restarts))
     }
 
     /// Shows the last lines of containers that have stopped, for a moment at most.
@@ -241,7 +251,11 @@ impl Follower {
         if let Some(followed) = self.followed.get_mut(id) {
             followed.last = Some(line.time);
             let bytes = self.prefixes.line(&followed.name, line.time, &line.bytes);
-            out::stream(line.output, &bytes);
+            if self.merges_streams {
+                out::bytes(&bytes);
+            } else {
+                out::stream(line.output, &bytes);
+            }
         }
     }
 
@@ -276,7 +290,7 @@ impl Follower {
             // Removed: how it ended is not known any more.
             Err(error) if error.kind() == Kind::NotFound => {
                 followed.restarts = false;
-                return Ok(Some(Exited(0)));
+                return Ok(followed.awaited.then_some(Exited(0)));
             }
             Err(error) => return Err(error),
         };
@@ -291,13 +305,16 @@ impl Follower {
             return Ok(None);
         }
         followed.told = Some(exit.finished_at);
-        if self.tells_ends && followed.shown {
-            out::note(
-                &self
-                    .prefixes
-                    .status(&followed.name, &format!("exited with code {}", exit.code)),
-            );
+        if !followed.awaited {
+            return Ok(None);
         }
+        let restarting = if followed.restarts {
+            " (restarting)"
+        } else {
+            ""
+        };
+        let text = format!("exited with code {}{restarting}", exit.code);
+        out::line(&self.prefixes.status(&followed.name, &text));
         Ok(Some(Exited(exit.code)))
     }
 }

@@ -4,11 +4,12 @@
 //! are shown. Ctrl-C stops them in order, and a second one kills them.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use orc_base::{Result, Time};
 use orc_client::ufw;
+use orc_compose::converge::Quiet;
 use orc_compose::plan::{BuildPolicy, Goal, Kill, Plan, PullPolicy, Recreate, Stop, Up as Wanted};
 use orc_compose::state::labels;
 use orc_compose::state::observe::Observed;
@@ -16,13 +17,14 @@ use orc_host::container::{Container, ContainerFilter};
 use orc_host::stream::LogOptions;
 use orc_ui::color::Ansi;
 use orc_ui::prefix::Prefixes;
-use orc_ui::progress::Mode;
+use orc_ui::progress::{Mode, Progress};
 use orc_ui::{escape, out};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::connection::Connection;
 use crate::execute::{ProjectLock, Work};
 use crate::follow::{Exited, Follower, Services};
+use crate::hook_output::HookOutput;
 use crate::menu::{self, Key, Menu};
 use crate::names;
 use crate::revisions;
@@ -140,7 +142,8 @@ impl<'a> Foreground<'a> {
         services: Services,
         lock: ProjectLock,
     ) -> Result<Exit> {
-        let all_services = wanted.services.is_empty();
+        // Dependencies of the named services keep running at the end.
+        let about = wanted.services.clone();
         let (wanted, seen) = tokio::select! {
             refreshed = self.work.refresh(wanted, seen, "up") => refreshed?,
             () = self.signals.next() => return Ok(Exit::Interrupted),
@@ -168,10 +171,6 @@ impl<'a> Foreground<'a> {
         };
         let plan = self.work.plan(&Goal::Up(start)).await?;
         drop(lock);
-        let about: Vec<String> = match all_services {
-            true => Vec::new(),
-            false => services.followed.iter().flatten().cloned().collect(),
-        };
         let mut follower = self.follower(services).await?;
         let since = updates.then_some(begun);
         self.attach(&mut follower, &plan, since).await?;
@@ -204,7 +203,7 @@ impl<'a> Foreground<'a> {
             &self.work.project.name,
             prefixes,
             services,
-            true,
+            false,
         )
         .await
     }
@@ -232,7 +231,7 @@ impl<'a> Foreground<'a> {
             });
         }
         if !attached.is_empty() {
-            out::note(&format!(
+            out::line(&format!(
                 "Attaching to {}",
                 escape::line(&attached.join(", "))
             ));
@@ -250,7 +249,14 @@ impl<'a> Foreground<'a> {
 
     /// Starts what is to be started and shows lines, until there is a reason to end.
     async fn until_end(&mut self, follower: &mut Follower, plan: &Plan) -> Result<End> {
-        let mut start = std::pin::pin!(self.work.carry_out_quietly(plan));
+        let work = self.work;
+        let hooks = HookOutput {
+            project: &work.project.name,
+            plan,
+            prefixes: Mutex::new(follower.prefixes()),
+            others: &Quiet,
+        };
+        let mut start = std::pin::pin!(work.carry_out_with(plan, &hooks));
         let mut started = false;
         let mut menu = Menu::open(self.up.menu)?;
         let end = loop {
@@ -354,7 +360,14 @@ impl<'a> Foreground<'a> {
 }
 
 async fn stop_and_show(work: &Work<'_>, plan: &Plan, follower: &mut Follower) -> Result<()> {
-    let mut stop = std::pin::pin!(work.carry_out(plan, "stop"));
+    let display = Progress::new(work.options.progress, work.options.ansi, "stop");
+    let hooks = HookOutput {
+        project: &work.project.name,
+        plan,
+        prefixes: Mutex::new(follower.prefixes()),
+        others: &display,
+    };
+    let mut stop = std::pin::pin!(work.carry_out_with(plan, &hooks));
     loop {
         tokio::select! {
             stopped = &mut stop => {

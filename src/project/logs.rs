@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use orc_base::{Result, Time};
+use orc_base::{Kind, Result, Time};
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::stream::{LogLine, LogOptions, Stream};
@@ -14,7 +14,8 @@ use orc_ui::prefix::Prefixes;
 use crate::follow::{Follower, Services};
 use crate::{containers, names};
 
-/// Shows the logs of `services`, or of all. `index` selects one replica.
+/// Shows the logs of `services`, or of all. `index` selects one replica. All lines go to standard
+/// output.
 pub async fn show(
     host: Arc<dyn Host>,
     project: &str,
@@ -37,16 +38,21 @@ pub async fn show(
         names.iter().for_each(|name| prefixes.add(name));
         let mut logs = Vec::new();
         for (container, name) in containers.iter().zip(names) {
-            let lines = host.logs(&container.id, options).await?;
-            logs.push(Log { name, lines });
+            match host.logs(&container.id, options).await {
+                Ok(lines) => logs.push(Log { name, lines }),
+                Err(error) if error.kind() == Kind::Unsupported => {
+                    out::warning(&format!("cannot read the logs of {name}: {error}"));
+                }
+                Err(error) => return Err(error),
+            }
         }
         return merge(logs, &mut prefixes).await;
     }
     let services = Services {
         followed: (!services.is_empty()).then(|| services.iter().cloned().collect()),
-        shown: None,
+        ..Services::default()
     };
-    let mut follower = Follower::new(host, project, prefixes, services, false).await?;
+    let mut follower = Follower::new(host, project, prefixes, services, true).await?;
     // All names first, so that all lines are padded alike.
     for container in &containers {
         follower.expect(container);
@@ -78,7 +84,7 @@ async fn merge(mut logs: Vec<Log>, prefixes: &mut Prefixes) -> Result<()> {
     while let Some(((_, index), line)) = next.pop_first() {
         let log = &mut logs[index];
         let bytes = prefixes.line(&log.name, line.time, &line.bytes);
-        out::stream(line.output, &bytes);
+        out::bytes(&bytes);
         if let Some(line) = log.lines.next().await {
             let line = line?;
             next.insert((line.time, index), line);

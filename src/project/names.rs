@@ -20,57 +20,33 @@ pub fn is_one_off(container: &Container) -> bool {
         .is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-/// The name without the project's.
+/// The name without the project's, unless it was set with `container_name`.
 pub fn display(container: &Container, project: &str) -> String {
-    let short = container
-        .name
-        .strip_prefix(project)
-        .and_then(|rest| rest.strip_prefix(['-', '_']));
-    short.unwrap_or(&container.name).to_owned()
+    shorten(&container.name, project, service(container)).to_owned()
+}
+
+/// `web-1` for `demo-web-1`; a name of another form stays whole.
+pub(crate) fn shorten<'n>(name: &'n str, project: &str, service: &str) -> &'n str {
+    let after = |text: &'n str, part: &str| text.strip_prefix(part)?.strip_prefix(['-', '_']);
+    let is_replica =
+        |short: &&'n str| after(short, service).is_some_and(|number| number.parse::<u64>().is_ok());
+    after(name, project).filter(is_replica).unwrap_or(name)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use orc_base::Time;
-    use orc_host::container::{ContainerSpec, State};
-
     use super::*;
-
-    fn container(name: &str) -> Container {
-        Container {
-            id: "0".repeat(64),
-            name: name.into(),
-            spec: ContainerSpec::default(),
-            created: Time::EPOCH,
-            image_id: String::new(),
-            args: Vec::new(),
-            env: Vec::new(),
-            working_dir: String::new(),
-            labels: BTreeMap::new(),
-            healthcheck: None,
-            stop_signal: String::new(),
-            hostname: String::new(),
-            state: State::Removing,
-            health: None,
-            restart_count: 0,
-            mounts: Vec::new(),
-            endpoints: Vec::new(),
-            published: Vec::new(),
-            log_path: String::new(),
-            cgroup: String::new(),
-        }
-    }
 
     #[test]
     fn names_without_the_project() {
-        assert_eq!(display(&container("demo-web-1"), "demo"), "web-1");
-        assert_eq!(display(&container("demo_web_1"), "demo"), "web_1");
-        assert_eq!(display(&container("database"), "demo"), "database");
-        assert_eq!(
-            display(&container("demonstration"), "demo"),
-            "demonstration"
-        );
+        for (name, expected) in [
+            ("demo-web-1", "web-1"),
+            ("demo_web_1", "web_1"),
+            ("demo-web", "demo-web"),
+            ("database", "database"),
+            ("demonstration", "demonstration"),
+        ] {
+            assert_eq!(shorten(name, "demo", "web"), expected);
+        }
     }
 }

@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
-use orc_client::exit::{OK, Outcome};
+use futures_util::StreamExt;
+use orc_client::exit::{Failure, OK, Outcome};
 use orc_client::stdio::StdioOptions;
 use orc_client::{attach, container};
+use orc_compose::converge::Quiet;
 use orc_compose::one_off::{RunOptions, one_off};
 use orc_compose::plan::PullPolicy;
+use orc_compose::state::labels;
+use orc_host::event::EventFilter;
 use orc_ui::out;
 
 use crate::connection::Connection;
@@ -26,7 +30,8 @@ pub async fn run(
     detach: bool,
     quiet_pull: bool,
 ) -> Outcome {
-    let plan = async || one_off(work.project, &work.look().await?, service, options, &slug());
+    let slug = slug();
+    let plan = async || one_off(work.project, &work.look().await?, service, options, &slug);
     let (mut one_off, mut lock) = (plan().await?, None);
     // An `up` may be waiting for what this container does, so lock only to change something.
     if !one_off.plan.is_empty() {
@@ -45,10 +50,39 @@ pub async fn run(
     let id = container::create(&*host, name, &spec, PullPolicy::Missing, quiet_pull).await?;
     if detach {
         host.start_container(&id).await?;
-        out::line(&one_off.name);
+        out::line(&id);
+        work.carry_out_with(&one_off.hooks, &Quiet).await?;
         return Ok(OK);
     }
-    attach::start_attached(host, &id, &spec, StdioOptions::new(&spec)).await
+    let attached = async {
+        let outcome = attach::start_attached(host, &id, &spec, StdioOptions::new(&spec)).await;
+        // Compose exits with 1 where `docker run` has 125 to 127.
+        outcome.map_err(|failure| {
+            failure
+                .error
+                .map_or(Failure::silent(failure.code), Failure::from)
+        })
+    };
+    if one_off.hooks.is_empty() {
+        return attached.await;
+    }
+    let filter = EventFilter {
+        actions: vec!["start".into()],
+        labels: vec![(labels::SLUG.into(), Some(slug))],
+        ..EventFilter::default()
+    };
+    let mut starts = work.host.events(filter).await?;
+    let hooks = async {
+        starts.next().await.transpose()?;
+        work.carry_out_with(&one_off.hooks, &Quiet).await
+    };
+    let mut attached = std::pin::pin!(attached);
+    tokio::select! {
+        outcome = &mut attached => return outcome,
+        // A short command can exit before its hooks do, so their failure is not the command's.
+        done = hooks => done.unwrap_or_else(|error| out::warning(&error.to_string())),
+    }
+    attached.await
 }
 
 #[cfg(test)]

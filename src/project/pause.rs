@@ -20,7 +20,9 @@ pub async fn set_paused(work: &Work<'_>, services: &[String], paused: bool) -> R
     let running = ContainerFilter::default();
     let mut containers = containers::list(&**host, &work.project.name, services, running).await?;
     containers.retain(|container| match container.state {
-        _ if names::is_one_off(container) => false,
+        _ if names::is_one_off(container) || !containers::is_active(work.project, container) => {
+            false
+        }
         State::Running { .. } => paused,
         State::Paused { .. } => !paused,
         _ => false,

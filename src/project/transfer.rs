@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orc_base::Result;
+use orc_compose::converge::{Observer, OperationEvent, Phase};
 use orc_compose::model::Project;
 use orc_compose::plan::{Action, Plan};
 use orc_host::Host;
@@ -56,6 +57,20 @@ pub async fn push(host: &Arc<dyn Host>, options: RunOptions, images: &[String]) 
     actions::carry_out(display, options.parallel, deeds.collect()).await
 }
 
+/// Reports the images that a `pull` skips.
+pub fn report_skipped(options: RunOptions, plan: &Plan) {
+    let display = Progress::new(options.progress, options.ansi, "pull");
+    for (id, (image, reason)) in plan.skipped.iter().enumerate() {
+        display.event(OperationEvent {
+            id,
+            subject: format!("Image {image}"),
+            text: format!("Skipped ({reason})"),
+            phase: Phase::Done,
+        });
+    }
+    display.finish();
+}
+
 /// Fetches every image of a plan, whatever becomes of the others. Returns what went wrong.
 pub async fn fetch_all(work: &Work<'_>, plan: &Plan) -> Vec<orc_base::Error> {
     let display = &Progress::new(work.options.progress, work.options.ansi, "pull");
@@ -63,7 +78,9 @@ pub async fn fetch_all(work: &Work<'_>, plan: &Plan) -> Vec<orc_base::Error> {
         .operations()
         .iter()
         .filter_map(|operation| match &operation.action {
-            Action::PullImage { image, platform } => Some((image, platform)),
+            Action::PullImage {
+                image, platform, ..
+            } => Some((image, platform)),
             _ => None,
         });
     let deeds = images.enumerate().map(|(id, (image, platform))| {

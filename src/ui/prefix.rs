@@ -10,7 +10,7 @@ use crate::color::{CYCLE, Color};
 use crate::escape;
 
 /// How the lines of a project are marked.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Prefixes {
     colored: bool,
     hidden: bool,

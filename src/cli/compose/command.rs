@@ -94,7 +94,7 @@ enum Verb {
     Stats(status::Stats),
     /// Stream events from the project's containers
     Events(status::Events),
-    /// Wait until the first container of the given services exits
+    /// Wait until the containers of the given services exit
     Wait(status::Wait),
     /// Start the project and watch its files for changes
     Watch(watch::Watch),

@@ -45,7 +45,7 @@ impl Cp {
         let (from, to) = (copy::location(&self.source), copy::location(&self.target));
         copy::check(&from, &to)?;
         let host = session.host().await?;
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         match (from, to) {
             (Location::Container { name, path }, to) => {
                 let found =
@@ -117,7 +117,7 @@ impl Commit {
     /// Prints the image's id.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let host = session.host().await?;
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         let container = containers::replica(&*host, &project, &self.service, self.index).await?;
         if flags.dry_run {
             let name = self.name.as_deref().unwrap_or("an untagged image");
@@ -146,7 +146,7 @@ impl Export {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         archive::check_output(self.output.as_deref())?;
         let host = session.host().await?;
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         let container = containers::replica(&*host, &project, &self.service, self.index).await?;
         if flags.dry_run {
             out::line(&format!("export {}", container.name));

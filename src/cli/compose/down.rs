@@ -36,13 +36,13 @@ pub(crate) struct Down {
     /// Also remove images
     #[arg(long, value_enum, value_name = "WHICH")]
     rmi: Option<Images>,
-    /// Remove containers of services that are not defined in the Compose file
+    /// Also remove one-off containers, and those of services that are not defined in the Compose file
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
     /// Remove the project from the cluster; with -v, also remove its volumes on all nodes
     #[arg(long)]
     cluster: bool,
-    /// Limit to these services; networks and volumes are kept
+    /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -50,7 +50,11 @@ pub(crate) struct Down {
 impl Down {
     /// Works by name alone when the files are gone.
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&self.services)?;
+        let project = if self.cluster {
+            flags.load_or_name(&self.services)?
+        } else {
+            flags.load_existing(&self.services)?
+        };
         let mut removed = Ok(());
         if self.cluster && !flags.dry_run {
             let membership = session.membership().await?;
@@ -73,6 +77,7 @@ impl Down {
         let wanted = Wanted {
             services: self.services,
             volumes: self.volumes,
+            all_resources: flags.all_resources,
             images: self.rmi.map(|which| match which {
                 Images::Local => RemoveImages::Local,
                 Images::All => RemoveImages::All,

@@ -57,7 +57,7 @@ impl Exec {
             return Err(Error::invalid("a service and a command are required").into());
         };
         let host = session.host().await?;
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         let id = match containers::replica(&*host, &project, service, self.index).await {
             Ok(container) => container.id,
             Err(error) if error.kind() == Kind::NotFound => {
@@ -72,9 +72,16 @@ impl Exec {
             }
             Err(error) => return Err(error.into()),
         };
+        let variables = self
+            .env
+            .iter()
+            .map(|text| match project.environment.get(text) {
+                Some(value) => format!("{text}={value}"),
+                None => text.clone(),
+            });
         let spec = ExecSpec {
             command: command.to_vec(),
-            env: input::variables(&self.env, &[])?,
+            env: input::variables(&Vec::from_iter(variables), &[])?,
             working_dir: self.workdir,
             user: self.user,
             tty: !self.no_tty && !self.detach && terminal::stdin_is_terminal(),
@@ -111,7 +118,7 @@ impl Attach {
     /// Ends with the container's exit code, or 0 when it was left.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let host = session.host().await?;
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         let container = containers::replica(&*host, &project, &self.service, self.index).await?;
         let keys = DetachKeys::or_default(self.detach_keys.as_deref())?;
         let how = AttachOptions {

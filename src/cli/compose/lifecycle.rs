@@ -1,14 +1,12 @@
 //! Verbs that are one plan each: `start`, `stop`, `restart`, `kill`, `rm`, `scale`.
 
-use std::time::Duration;
-
 use clap::Args;
 use orc_client::exit::{OK, Outcome};
-use orc_compose::plan::{self, Goal};
+use orc_compose::plan::{self, Action, Goal};
 use orc_spec::flags::time;
-use orc_ui::prompt;
+use orc_ui::{escape, out, prompt};
 
-use crate::cli::compose::up::scales;
+use crate::cli::compose::up::{scales, wait_timeout};
 use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 
@@ -20,7 +18,7 @@ async fn converge(
     goal: Goal,
     verb: &str,
 ) -> Outcome {
-    let project = flags.load_or_name(services)?;
+    let project = flags.load_existing(services)?;
     let work = flags.work(session, &project).await?;
     // `stop` and `kill` do not wait: they are how a command that hangs is ended.
     let _lock = match goal {
@@ -51,7 +49,7 @@ impl Start {
         let goal = Goal::Start(plan::Start {
             services: self.services.clone(),
             wait: self.wait,
-            wait_timeout: self.wait_timeout.map(Duration::from_secs),
+            wait_timeout: wait_timeout(self.wait_timeout),
         });
         converge(session, &flags, &self.services, goal, "start").await
     }
@@ -151,7 +149,7 @@ pub(crate) struct Rm {
 impl Rm {
     /// Asks before, unless told not to.
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&self.services)?;
+        let project = flags.load_existing(&self.services)?;
         let work = flags.work(session, &project).await?;
         let goal = Goal::Remove(plan::Remove {
             services: self.services,
@@ -161,11 +159,20 @@ impl Rm {
         let _lock = work.lock(session).await?;
         let plan = work.plan(&goal).await?;
         if plan.is_empty() {
-            orc_ui::out::note("No stopped containers");
+            out::note("No stopped containers");
             return Ok(OK);
         }
-        let what = format!("This will remove containers of project {}.", project.name);
-        if !self.force && !flags.dry_run && !prompt::ask(what).await? {
+        let removed = plan
+            .operations()
+            .iter()
+            .filter_map(|step| match &step.action {
+                Action::RemoveContainer { name, .. } => Some(escape::line(name)),
+                _ => None,
+            });
+        let what = format!("Going to remove {}", Vec::from_iter(removed).join(", "));
+        if self.force {
+            out::line(&what);
+        } else if !flags.dry_run && !prompt::ask(what).await? {
             return Ok(OK);
         }
         work.carry_out(&plan, "rm").await?;
@@ -195,6 +202,7 @@ impl Scale {
             services: names,
             scale,
             no_deps: self.no_deps,
+            all_resources: flags.all_resources,
             ..plan::Up::default()
         };
         let project = flags

@@ -1,6 +1,6 @@
 //! `ps` of a project, and `ls` of all projects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use orc_base::{Error, Result};
@@ -58,7 +58,7 @@ pub(crate) struct Ps {
 impl Ps {
     /// See the flags.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         known(&project, &self.services)?;
         if self.cluster {
             return self.on_cluster(session, &project.name).await;
@@ -67,21 +67,21 @@ impl Ps {
         let filters: Vec<String> = self.filter.iter().cloned().chain(statuses).collect();
         let mut filter = filter::containers(&filters)?;
         filter.all = self.all;
+        let one_offs = self.all || !filter.statuses.is_empty();
         let format = self.format.read()?;
         let host = session.host().await?;
         let mut containers =
             containers::list(&*host, &project.name, &self.services, filter).await?;
         containers.retain(|container| {
-            let service = names::service(container);
-            // Without files nothing is known, so nothing is an orphan.
-            let orphan = !project.files.is_empty() && project.service(service).is_none();
-            !names::is_one_off(container) && (self.orphans || !orphan)
+            let named = !self.services.is_empty();
+            (one_offs || !names::is_one_off(container))
+                && (self.orphans || named || containers::is_active(&project, container))
         });
         if self.only_services {
             let mut services: Vec<&str> = containers.iter().map(names::service).collect();
             services.sort_unstable();
             services.dedup();
-            services.into_iter().for_each(out::line);
+            out::line(&services.join("\n"));
             return Ok(OK);
         }
         if self.quiet {
@@ -146,7 +146,7 @@ pub(crate) struct Ls {
 impl Ls {
     /// Knows projects by the labels of their containers.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let wanted = filter::named(&self.filter, &["name"])?;
+        let wanted = filter::named(&self.filter, &["name"])?.names()?;
         let filter = ContainerFilter {
             all: self.all,
             labels: vec![(labels::PROJECT.into(), None)],
@@ -154,16 +154,13 @@ impl Ls {
         };
         let containers = session.host().await?.list_containers(&filter).await?;
         let mut projects: BTreeMap<&str, Vec<&Container>> = BTreeMap::new();
-        for container in containers
-            .iter()
-            .filter(|container| !names::is_one_off(container))
-        {
+        for container in &containers {
             projects
                 .entry(&container.labels[labels::PROJECT])
                 .or_default()
                 .push(container);
         }
-        projects.retain(|name, _| wanted.field_matches("name", |pattern| name.contains(pattern)));
+        projects.retain(|name, _| wanted.matches(name));
         if self.quiet {
             projects
                 .keys()
@@ -189,7 +186,7 @@ pub(crate) struct Volumes {
     /// Only show names
     #[arg(short, long)]
     quiet: bool,
-    /// Limit to volumes used by these services' containers
+    /// Limit to volumes used by these services' running containers
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -197,16 +194,16 @@ pub(crate) struct Volumes {
 impl Volumes {
     /// Knows volumes by their labels, and those of services by what their containers mount.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         known(&project, &self.services)?;
         let format = Format::parse(self.format.as_deref(), false)?;
         let host = session.host().await?;
         let mut volumes = host.list_volumes().await?;
-        if self.services.is_empty() {
-            volumes.retain(|volume| volume.labels.get(labels::PROJECT) == Some(&project.name));
-        } else {
-            let all = ContainerFilter::everything();
-            let containers = containers::list(&*host, &project.name, &self.services, all).await?;
+        volumes.retain(|volume| volume.labels.get(labels::PROJECT) == Some(&project.name));
+        if !self.services.is_empty() {
+            let running = ContainerFilter::default();
+            let containers =
+                containers::list(&*host, &project.name, &self.services, running).await?;
             let mounts = containers.iter().flat_map(|container| &container.mounts);
             let mounted: Vec<_> = mounts.filter_map(|mount| mount.name.as_ref()).collect();
             volumes.retain(|volume| mounted.contains(&&volume.name));
@@ -246,7 +243,7 @@ pub(crate) struct Images {
 impl Images {
     /// The images of the project's containers.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         let format = Format::parse(self.format.as_deref(), false)?;
         let host = session.host().await?;
         let all = ContainerFilter::everything();
@@ -254,7 +251,7 @@ impl Images {
         let images = host.list_images().await?;
         let as_json = format == Format::Json;
         let now = session.now();
-        let mut rows = Vec::new();
+        let (mut rows, mut printed) = (Vec::new(), BTreeSet::new());
         for container in &containers {
             let image = images.iter().find(|image| image.id == container.image_id);
             let image = image.ok_or_else(|| {
@@ -264,7 +261,9 @@ impl Images {
                 ))
             })?;
             if self.quiet {
-                out::line(describe::short_id(&image.id));
+                if printed.insert(&image.id) {
+                    out::line(image.id.trim_start_matches("sha256:"));
+                }
                 continue;
             }
             rows.push(views::project::image_row(container, image, now, as_json));

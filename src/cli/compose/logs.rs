@@ -47,11 +47,12 @@ impl Logs {
 
     /// With `-f` it ends when all containers have.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         for service in &self.services {
             containers::check_service(&project, service)?;
         }
-        if self.index.is_some() && self.services.len() != 1 {
+        let index = self.index.filter(|index| *index > 0);
+        if index.is_some() && self.services.len() != 1 {
             return Err(Error::invalid("`--index` requires exactly one service").into());
         }
         let ansi = if self.no_color {
@@ -69,16 +70,19 @@ impl Logs {
             follow(&brought, &project.name, &options, is_shown, prefixes).await?;
             return Ok(OK);
         }
-        let (host, services) = (session.host().await?, &self.services);
-        logs::show(
-            host,
-            &project.name,
-            services,
-            self.index,
-            &options,
-            prefixes,
-        )
-        .await?;
+        let host = session.host().await?;
+        let mut services = self.services;
+        if services.is_empty() && !project.files.is_empty() {
+            let attached = project
+                .services
+                .values()
+                .filter(|one| one.attach != Some(false));
+            services = attached.map(|service| service.name.clone()).collect();
+            if services.is_empty() {
+                services.extend(project.services.keys().cloned());
+            }
+        }
+        logs::show(host, &project.name, &services, index, &options, prefixes).await?;
         Ok(OK)
     }
 }

@@ -22,7 +22,7 @@ impl Pause {
         flags: &ProjectFlags,
         paused: bool,
     ) -> Outcome {
-        let project = flags.load_or_name(&self.services)?;
+        let project = flags.load_existing(&self.services)?;
         let work = flags.work(session, &project).await?;
         set_paused(&work, &self.services, paused).await?;
         Ok(OK)

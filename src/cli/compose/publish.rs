@@ -69,13 +69,13 @@ impl Publish {
         let first = publication(&options, self.with_env, &BTreeMap::new())?;
         let project = everything.load(&[])?;
         let images: Vec<String> = images(&project, &[], false)?.into_keys().collect();
+        if !self.confirm(&first.concerns).await? {
+            return Ok(OK);
+        }
         if flags.dry_run {
             let push = |image: &String| out::line(&format!("push {image}"));
             images.iter().for_each(push);
             out::line(&format!("publish {}", self.repository));
-            return Ok(OK);
-        }
-        if !self.confirm(&first.concerns).await? {
             return Ok(OK);
         }
         let host = session.host().await?;

@@ -5,7 +5,7 @@ use orc_base::Result;
 use orc_client::exit::{OK, Outcome};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Goal};
-use orc_project::transfer::fetch_all;
+use orc_project::transfer::{fetch_all, report_skipped};
 use orc_ui::out;
 use orc_ui::progress::Mode;
 
@@ -54,6 +54,7 @@ impl Pull {
             policy: self.policy.map(Into::into),
         });
         let plan = work.plan(&goal).await?;
+        report_skipped(work.options, &plan);
         match self.ignore_pull_failures && !flags.dry_run {
             false => work.carry_out(&plan, "pull").await?,
             true => {

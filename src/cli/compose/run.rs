@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use orc_base::{Error, Result};
+use orc_base::{Error, Result, words};
 use orc_client::exit::Outcome;
 use orc_client::input;
-use orc_compose::one_off::RunOptions;
+use orc_compose::model::Project;
+use orc_compose::one_off::{RunOptions, environment};
 use orc_compose::plan::Up;
 use orc_compose::stack::job::Job;
 use orc_host::container::Mount;
@@ -23,7 +24,7 @@ use crate::cli::session::Session;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  orc compose run --rm web python manage.py migrate")]
 pub(crate) struct Run {
-    /// Run in the background and print the container's name
+    /// Run in the background and print the container's ID
     #[arg(short, long)]
     detach: bool,
     /// Override the image's entrypoint
@@ -107,7 +108,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    fn options(&self, command: &[String]) -> Result<RunOptions> {
+    fn options(&self, project: &Project, command: &[String]) -> Result<RunOptions> {
         let here = input::current_dir()?;
         let mounts = self
             .volume
@@ -125,13 +126,13 @@ impl Run {
                 }),
             });
         let ports = self.publish.iter().map(|text| port::publish(text));
+        let files = self.env_from_file.iter();
+        let files = files.map(|name| Ok((name.clone(), input::read_file(name)?)));
+        let files = files.collect::<Result<Vec<_>>>()?;
         Ok(RunOptions {
             command: command.to_vec(),
-            entrypoint: self
-                .entrypoint
-                .as_ref()
-                .map(|program| program.split_whitespace().map(str::to_owned).collect()),
-            environment: input::variables(&self.env, &self.env_from_file)?,
+            entrypoint: self.entrypoint.as_deref().map(words::split).transpose()?,
+            environment: environment(project, &self.env, &files)?,
             mounts: mounts.collect::<Result<_>>()?,
             ports: ports.collect::<Result<Vec<_>>>()?.concat(),
             service_ports: self.service_ports,
@@ -148,12 +149,12 @@ impl Run {
                     && terminal::stdin_is_terminal()
                     && terminal::stdout_is_terminal(),
             ),
-            interactive: self.interactive && !self.detach,
+            interactive: self.interactive && !(self.detach && self.cluster),
             remove: self.rm,
             no_deps: self.no_deps,
             remove_orphans: self.remove_orphans,
             pull: self.pull.map(Into::into),
-            build: build_policy(self.build, false),
+            build: build_policy(self.build, false, self.pull),
         })
     }
 
@@ -167,7 +168,7 @@ impl Run {
         }
         let named = std::slice::from_ref(service);
         let project = flags.load_to_make(session, named, false).await?;
-        let options = self.options(command)?;
+        let options = self.options(&project, command)?;
         let needed = Up {
             services: vec![service.clone()],
             no_deps: options.no_deps,

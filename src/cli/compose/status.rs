@@ -2,19 +2,17 @@
 
 use clap::Args;
 use futures_util::StreamExt;
-use futures_util::future::select_all;
 use orc_base::Error;
 use orc_client::exit::{OK, Outcome, exit_code};
 use orc_client::stats::Selection;
 use orc_compose::plan::{Down, Goal};
 use orc_compose::state::labels;
-use orc_host::container::{ContainerFilter, WaitFor};
+use orc_host::container::ContainerFilter;
 use orc_host::event::{EventFilter, Subject};
 use orc_host::network::Port;
-use orc_project::containers;
+use orc_project::{containers, wait};
 use orc_spec::flags::time;
-use orc_ui::views::describe;
-use orc_ui::{escape, out, prefix};
+use orc_ui::{escape, out, prefix, views};
 use serde_json::json;
 
 use crate::cli::container::stats::{self, StatsFlags};
@@ -30,15 +28,16 @@ pub(crate) struct Top {
 }
 
 impl Top {
-    /// One table a container.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         let host = session.host().await?;
         let running = ContainerFilter::default();
+        let mut tops = Vec::new();
         for container in containers::list(&*host, &project.name, &self.services, running).await? {
-            out::line(&escape::line(&container.name));
-            out::line(&describe::top(&host.top(&container.id).await?));
+            let top = host.top(&container.id).await?;
+            tops.push((container, top));
         }
+        out::bytes(views::project::top(&tops).as_bytes());
         Ok(OK)
     }
 }
@@ -56,7 +55,7 @@ pub(crate) struct Stats {
 impl Stats {
     /// Goes on until it is interrupted.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         if let Some(service) = &self.service
             && !project.files.is_empty()
         {
@@ -98,9 +97,9 @@ impl PortOf {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let wanted: Port = match self.port.contains('/') {
             true => self.port.parse()?,
-            false => format!("{}/{}", self.port, self.protocol).parse()?,
+            false => format!("{}/{}", self.port, self.protocol.to_lowercase()).parse()?,
         };
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         let container =
             containers::replica(&*session.host().await?, &project, &self.service, self.index)
                 .await?;
@@ -115,6 +114,9 @@ impl PortOf {
         Ok(OK)
     }
 }
+
+/// The length of a timestamp up to its microseconds.
+const MICROSECONDS: usize = "2006-01-02 15:04:05.000000".len();
 
 /// Stream events from the project's containers
 #[derive(Debug, Args)]
@@ -136,13 +138,16 @@ pub(crate) struct Events {
 impl Events {
     /// Goes on until it is interrupted or `--until` is reached.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_existing(&[])?;
         let now = session.now();
         let filter = EventFilter {
             since: time::parse_optional(self.since.as_deref(), now)?,
             until: time::parse_optional(self.until.as_deref(), now)?,
             subjects: vec![Subject::Container],
-            labels: vec![(labels::PROJECT.into(), Some(project.name.clone()))],
+            labels: vec![
+                (labels::PROJECT.into(), Some(project.name.clone())),
+                (labels::ONE_OFF.into(), Some("False".into())),
+            ],
             ..EventFilter::default()
         };
         let mut events = session.host().await?.events(filter).await?;
@@ -175,6 +180,7 @@ impl Events {
                         .iter()
                         .map(|(key, value)| format!("{key}={value}"))
                         .collect();
+                    let time: String = time.replace('T', " ").chars().take(MICROSECONDS).collect();
                     let line = format!(
                         "{time} container {} {} ({})",
                         event.action,
@@ -189,7 +195,7 @@ impl Events {
     }
 }
 
-/// Wait until the first container of the given services exits
+/// Wait until the containers of the given services exit
 #[derive(Debug, Args)]
 pub(crate) struct Wait {
     /// Remove the project afterwards
@@ -201,42 +207,22 @@ pub(crate) struct Wait {
 }
 
 impl Wait {
-    /// Ends with that container's exit code.
+    /// Exits with the code of the last container.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&[])?;
+        let mut project = flags.load_existing(&[])?;
         let host = session.host().await?;
-        let mut waits = Vec::new();
-        for service in &self.services {
-            for container in containers::service(&*host, &project.name, service).await? {
-                let host = std::sync::Arc::clone(&host);
-                waits.push(Box::pin(async move {
-                    let exit = host
-                        .wait_container(&container.id, WaitFor::NotRunning)
-                        .await;
-                    (container.name, exit)
-                }));
-            }
-        }
-        if waits.is_empty() {
-            return Err(Error::not_found(format!(
-                "no containers found for {}: start them with `orc up`",
-                self.services.join(", ")
-            ))
-            .into());
-        }
-        let ((name, exit), ..) = select_all(waits).await;
-        let exit = exit?;
-        out::line(&format!(
-            "container {} exited with status code {}",
-            escape::line(&name),
-            exit.code
-        ));
+        let code = wait::until_exited(&*host, &project.name, &self.services).await?;
         if self.down_project {
+            // The whole project is removed, by its name: inactive profiles too.
+            project.files.clear();
             let work = flags.work(session, &project).await?;
-            let goal = Goal::Down(Down { ..Down::default() });
+            let goal = Goal::Down(Down {
+                remove_orphans: true,
+                ..Down::default()
+            });
             work.reach(&goal, "down").await?;
         }
-        Ok(exit_code(exit.code))
+        Ok(exit_code(code))
     }
 }
 

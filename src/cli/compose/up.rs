@@ -37,9 +37,12 @@ pub(crate) enum Pull {
     /// Always pull
     Always,
     /// Pull if the image is not present locally
+    #[value(alias = "if_not_present")]
     Missing,
     /// Never pull
     Never,
+    /// Build instead of pulling
+    Build,
 }
 
 impl From<Pull> for PullPolicy {
@@ -47,7 +50,7 @@ impl From<Pull> for PullPolicy {
         match pull {
             Pull::Always => Self::Always,
             Pull::Missing => Self::Missing,
-            Pull::Never => Self::Never,
+            Pull::Never | Pull::Build => Self::Never,
         }
     }
 }
@@ -103,20 +106,30 @@ impl MakeFlags {
                 false => Recreate::Diverged,
             },
             remove_orphans: flags.removes_orphans(self.remove_orphans),
+            all_resources: flags.all_resources,
             pull: self.pull.map(Into::into),
-            build: build_policy(self.build, self.no_build),
+            build: build_policy(self.build, self.no_build, self.pull),
             ..Wanted::default()
         })
     }
 }
 
-/// `--build` and `--no-build`.
-pub(crate) fn build_policy(build: bool, no_build: bool) -> BuildPolicy {
-    match (build, no_build) {
-        (true, _) => BuildPolicy::Always,
-        (false, true) => BuildPolicy::Never,
-        (false, false) => BuildPolicy::Missing,
+/// `--build`, `--no-build` and `--pull build`.
+pub(crate) fn build_policy(build: bool, no_build: bool, pull: Option<Pull>) -> BuildPolicy {
+    if no_build {
+        BuildPolicy::Never
+    } else if build || pull == Some(Pull::Build) {
+        BuildPolicy::Always
+    } else {
+        BuildPolicy::Missing
     }
+}
+
+/// `--wait-timeout`, where 0 means no limit.
+pub(crate) fn wait_timeout(seconds: Option<u64>) -> Option<Duration> {
+    seconds
+        .filter(|seconds| *seconds > 0)
+        .map(Duration::from_secs)
 }
 
 /// `--scale SERVICE=NUMBER`.
@@ -194,7 +207,7 @@ pub(crate) struct Up {
     /// Recreate the dependencies of the given services, even if nothing changed
     #[arg(long, conflicts_with = "no_recreate")]
     always_recreate_deps: bool,
-    /// Give recreated containers new anonymous volumes
+    /// Recreate containers with new anonymous volumes
     #[arg(short = 'V', long)]
     renew_anon_volumes: bool,
     /// Show timestamps
@@ -244,10 +257,15 @@ pub(crate) struct Up {
 }
 
 impl Up {
-    fn check(&self) -> Result<()> {
-        let follows = self.abort_on_container_exit
+    /// Whether the exit of a container can stop the project.
+    fn aborts(&self) -> bool {
+        self.abort_on_container_exit
             || self.abort_on_container_failure
-            || self.exit_code_from.is_some();
+            || self.exit_code_from.is_some()
+    }
+
+    fn check(&self) -> Result<()> {
+        let follows = self.aborts();
         let shows = follows || self.watch || !self.attach.is_empty();
         if (self.detach || self.wait) && shows {
             return Err(Error::invalid(
@@ -268,9 +286,14 @@ impl Up {
             no_deps: self.no_deps,
             start: !self.no_start,
             wait: self.wait,
-            wait_timeout: self.wait_timeout.map(Duration::from_secs),
+            wait_timeout: wait_timeout(self.wait_timeout),
             timeout: time::timeout(self.timeout),
+            rerun_completed: self.aborts(),
             renew_anonymous_volumes: self.renew_anon_volumes,
+            recreate: match made.recreate {
+                Recreate::Diverged if self.renew_anon_volumes => Recreate::Force,
+                recreate => recreate,
+            },
             recreate_dependencies: match self.always_recreate_deps {
                 true => Recreate::Force,
                 false => made.recreate_dependencies,
@@ -287,6 +310,10 @@ impl Up {
         }
         let yes = self.make.yes;
         let mut project = flags.load_to_make(session, &self.services, yes).await?;
+        if project.services.is_empty() && !flags.all_resources {
+            let text = "no service selected: name one, or enable a profile with `--profile`";
+            return Err(Error::invalid(text).into());
+        }
         let watch = self.begin_watch(&mut project, &flags)?;
         for service in self
             .attach
@@ -391,7 +418,7 @@ impl Up {
             },
             allow_empty_volumes: self.allow_empty_volumes,
             until: Some(until),
-            limit: self.wait_timeout.map(Duration::from_secs),
+            limit: wait_timeout(self.wait_timeout),
             ..DeployRequest::new("up", wanted.build)
         };
         if flags.dry_run {
@@ -462,7 +489,7 @@ impl Up {
             (false, _) => self.attach.iter().cloned().collect(),
             (true, true) => followed.clone(),
             (true, false) if self.attach_dependencies => followed.clone(),
-            (true, false) => named,
+            (true, false) => named.clone(),
         };
         shown.retain(|service| {
             let asked = self.attach.contains(service);
@@ -471,7 +498,11 @@ impl Up {
                 .is_some_and(|service| service.attach == Some(false));
             !self.no_attach.contains(service) && (asked || !off)
         });
+        let candidates = [&named, &shown, &followed];
+        let awaited = candidates.into_iter().find(|services| !services.is_empty());
+        let awaited = awaited.into_iter().flatten().chain(&self.exit_code_from);
         Ok(Services {
+            awaited: Some(awaited.cloned().collect()),
             followed: Some(followed),
             shown: Some(shown),
         })

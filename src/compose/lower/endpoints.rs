@@ -3,7 +3,7 @@
 //! What a link calls another service is known to who links only, and is looked up when it is asked
 //! for: the other one may come later, be made anew or have several containers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::Result;
 use orc_host::network::{EndpointSpec, Link};
@@ -85,6 +85,37 @@ fn links(project: &Project, service: &Service, network: &str) -> Vec<Link> {
     ours.chain(theirs)
         .filter(|link| link.peer != link.alias)
         .collect()
+}
+
+/// The endpoint of a service with `network_mode: bridge`, if it has links. The default bridge has no
+/// service aliases, so each link names a container, and also gives it its name in the project.
+pub(crate) fn on_default_bridge(
+    project: &Project,
+    service: &Service,
+    first_container: &BTreeMap<String, String>,
+) -> Option<EndpointSpec> {
+    let mut links = Vec::new();
+    for Link { peer, alias } in service.links.iter().map(|text| split(text)) {
+        let Some(container) = first_container.get(&peer) else {
+            continue;
+        };
+        let replica = format!("{peer}-1");
+        let full = format!("{}-{replica}", project.name);
+        for alias in [alias, replica, full] {
+            let peer = container.clone();
+            let link = Link { peer, alias };
+            if !links.contains(&link) {
+                links.push(link);
+            }
+        }
+    }
+    links.extend(service.external_links.iter().map(|text| split(text)));
+    (!links.is_empty()).then(|| EndpointSpec {
+        network: "bridge".into(),
+        links,
+        mac: service.mac_address.clone(),
+        ..EndpointSpec::default()
+    })
 }
 
 /// `db`, or `db:database` for another name.

@@ -260,6 +260,11 @@ impl Service {
             .chain(volumes)
     }
 
+    /// Whether it has `network_mode: bridge`.
+    pub(crate) fn is_on_default_bridge(&self) -> bool {
+        self.network_mode.as_deref() == Some("bridge")
+    }
+
     /// The images it uses beside its own, and why one is fetched: those it mounts, and those of
     /// containers that run before it.
     pub fn further_images(&self) -> impl Iterator<Item = (&str, &'static str)> {

@@ -35,6 +35,7 @@ pub(crate) fn before_one_off(
     planner.image(service)?;
     planner.provide(Some(service))?;
     planner.services()?;
+    planner.orphans();
     if !options.no_deps {
         planner.dependencies_of(service);
     }

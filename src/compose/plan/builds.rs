@@ -42,6 +42,26 @@ impl<'a> Builds<'a> {
         service: &Service,
         cause: &str,
     ) -> Result<Option<usize>> {
+        self.add_step(plan, service, cause, false)
+    }
+
+    /// Like [`Self::add`], but the image is built only if it cannot be pulled.
+    pub(super) fn add_after_pull(
+        &mut self,
+        plan: &mut Plan,
+        service: &Service,
+        cause: &str,
+    ) -> Result<Option<usize>> {
+        self.add_step(plan, service, cause, true)
+    }
+
+    fn add_step(
+        &mut self,
+        plan: &mut Plan,
+        service: &Service,
+        cause: &str,
+        pull_first: bool,
+    ) -> Result<Option<usize>> {
         let Some(section) = &service.build else {
             return Ok(None);
         };
@@ -70,9 +90,16 @@ impl<'a> Builds<'a> {
             }
         }
         self.path.pop();
-        let action = Action::BuildImage {
-            build: Box::new(builds::build(self.project, service, section, self.over)?),
-            image: image.clone(),
+        let build = Box::new(builds::build(self.project, service, section, self.over)?);
+        let action = if pull_first {
+            Action::PullImage {
+                image: image.clone(),
+                platform: service.platform.clone(),
+                or_build: Some(build),
+            }
+        } else {
+            let image = image.clone();
+            Action::BuildImage { image, build }
         };
         let step = plan.add(Some(&service.name), action, cause, after);
         self.steps.insert(image, step);

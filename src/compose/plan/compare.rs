@@ -125,6 +125,22 @@ pub(crate) fn is_up(container: &Container) -> bool {
     container.state.is_running() || matches!(container.state, State::Restarting { .. })
 }
 
+/// Whether `up` and `start` try to start the container. For a paused one that fails, as it must: its
+/// service does not answer.
+pub(crate) fn needs_start(container: &Container) -> bool {
+    !is_up(container) || matches!(container.state, State::Paused { .. })
+}
+
+/// Whether a container whose namespaces or volumes this one shares was removed or replaced since.
+pub(crate) fn lost_shared(service: &Service, observed: &Observed, container: &Container) -> bool {
+    service.shares_with().any(|other| {
+        let shared = observed.of_service(other);
+        shared
+            .first()
+            .is_none_or(|shared| shared.created > container.created)
+    })
+}
+
 /// Whether it ended with exit code 0.
 pub(crate) fn has_completed(container: &Container) -> bool {
     matches!(&container.state, State::Exited { exit } if exit.code == 0)

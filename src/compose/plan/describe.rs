@@ -107,6 +107,11 @@ impl Action {
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::PullImage {
+                image,
+                or_build: Some(_),
+                ..
+            } => write!(f, "pull {image}, or build it"),
             Self::PullImage { image, .. } => write!(f, "pull {image}"),
             Self::BuildImage { image, .. } => write!(f, "build {image}"),
             Self::CreateNetwork(spec) => write!(f, "create network {}", spec.name),

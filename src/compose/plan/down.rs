@@ -1,4 +1,6 @@
-//! `down`: nothing of the project is left.
+//! `down`: removes the selected services and what only they use.
+//!
+//! Services of inactive profiles stay, and so do one-off containers without `--remove-orphans`.
 
 use std::collections::BTreeSet;
 
@@ -6,192 +8,167 @@ use orc_base::Result;
 use orc_host::container::{Container, Mount};
 
 use crate::model::Project;
+use crate::plan::lifecycle::{all_of_service, selected};
 use crate::plan::orphans::{orphans, warn_of};
 use crate::plan::removal::{Removal, backwards, remove_container};
+use crate::plan::resources::{uses_network, uses_volume};
 use crate::plan::{Action, Down, Plan, RemoveImages, graph, provide};
 use crate::provider::metadata::Verb;
 use crate::state::labels;
-use crate::state::observe::{Observed, label};
+use crate::state::observe::{Observed, is_hook, is_one_off};
 
 /// Plans `down`.
 pub(super) fn plan(project: &Project, observed: &Observed, options: &Down) -> Result<Plan> {
-    let mut plan = Plan::default();
-    let everything = options.services.is_empty();
-    let scope: BTreeSet<String> = match everything {
-        true => project
-            .services
-            .keys()
-            .chain(project.disabled.keys())
-            .cloned()
-            .collect(),
-        false => project.select(&options.services)?,
+    let mut plan = Plan {
+        keeps_used: true,
+        ..Plan::default()
     };
+    let scope = selected(project, &options.services)?;
+    if !options.services.is_empty() && scope.iter().all(|name| project.service(name).is_none()) {
+        return Ok(plan);
+    }
     let order = graph::order(project, &scope)?;
     let removal = Removal {
         cause: "down",
         timeout: options.timeout,
         volumes: options.volumes,
     };
-    let mut removed = backwards(
+    let of_service = |service: &str| {
+        let mut containers = all_of_service(observed, service);
+        containers.retain(|one| options.remove_orphans || !is_one_off(one) || is_hook(one));
+        containers
+    };
+    let mut steps = backwards(
         &mut plan,
         project,
         &order,
-        &|service| of_service(observed, service),
+        &of_service,
         &|plan, container, after| Some(remove_container(plan, project, container, &removal, after)),
         &|plan, service, after| provide::end(plan, project, observed, service, Verb::Down, after),
     );
-    let orphans = orphans(project, observed);
-    let mut left: BTreeSet<&str> = BTreeSet::new();
-    let known = |container: &Container| {
-        label(container, labels::SERVICE).is_some_and(|name| scope.contains(name))
+    let mut containers: Vec<&Container> = order.iter().flat_map(|name| of_service(name)).collect();
+    let mut orphans = orphans(project, observed);
+    orphans.retain(|orphan| containers.iter().all(|one| one.id != orphan.id));
+    if options.remove_orphans {
+        let removal = Removal {
+            cause: "orphan",
+            ..removal
+        };
+        for orphan in &orphans {
+            steps.push(remove_container(&mut plan, project, orphan, &removal, &[]));
+        }
+        containers.extend(orphans);
+    } else if options.services.is_empty() {
+        warn_of(&orphans, project, &mut plan);
+    }
+    let teardown = Teardown {
+        project,
+        observed,
+        options,
+        scope,
+        containers,
+        steps,
     };
-    let is_orphan = |container: &Container| orphans.iter().any(|one| one.id == container.id);
-    for container in observed.containers.iter().filter(|one| !known(one)) {
-        match options.remove_orphans && is_orphan(container) {
-            true => {
-                let removal = Removal {
-                    cause: "orphan",
-                    ..removal
-                };
-                removed.push(remove_container(
-                    &mut plan,
-                    project,
-                    container,
-                    &removal,
-                    &[],
-                ));
-            }
-            false => {
-                left.insert(&container.id);
-            }
-        }
+    teardown.networks(&mut plan);
+    if options.volumes {
+        teardown.volumes(&mut plan);
     }
-    if !options.remove_orphans && everything {
-        let unknown: Vec<_> = orphans
-            .iter()
-            .filter(|container| !known(container))
-            .copied()
-            .collect();
-        warn_of(&unknown, project, &mut plan);
-    }
-    if everything {
-        networks(&mut plan, project, observed, &removed, &left);
-        if options.volumes {
-            volumes(&mut plan, project, observed, &removed);
-        }
-        if let Some(which) = options.images {
-            images(&mut plan, project, observed, which, &removed);
-        }
+    if let Some(which) = options.images {
+        teardown.images(&mut plan, which);
     }
     Ok(plan)
 }
 
-/// All containers of a service, one-offs too.
-pub(super) fn of_service<'o>(observed: &'o Observed, service: &str) -> Vec<&'o Container> {
-    observed
-        .containers
-        .iter()
-        .filter(|container| label(container, labels::SERVICE) == Some(service))
-        .collect()
+/// Removes the resources of the selected services, after their containers.
+struct Teardown<'a> {
+    project: &'a Project,
+    observed: &'a Observed,
+    options: &'a Down,
+    scope: BTreeSet<String>,
+    /// The containers that are removed, and the last steps of that.
+    containers: Vec<&'a Container>,
+    steps: Vec<usize>,
 }
 
-/// The project's own networks, by their label.
-fn networks(
-    plan: &mut Plan,
-    project: &Project,
-    observed: &Observed,
-    removed: &[usize],
-    left: &BTreeSet<&str>,
-) {
-    let own = observed
-        .networks
-        .values()
-        .filter(|network| network.spec.labels.get(labels::PROJECT) == Some(&project.name));
-    for network in own {
-        let ours = |id: &str| {
-            observed
-                .containers
-                .iter()
-                .any(|container| container.id == id)
-        };
-        let stays = network.endpoints.iter().find(|endpoint| {
-            left.contains(endpoint.container.as_str()) || !ours(&endpoint.container)
-        });
-        if let Some(endpoint) = stays {
-            plan.warn(format!(
-                "network {} not removed: still in use by container {}",
-                network.spec.name, endpoint.name
-            ));
-            continue;
-        }
-        let action = Action::RemoveNetwork {
-            name: network.spec.name.clone(),
-        };
-        plan.add(None, action, "down", removed.to_vec());
-    }
-}
-
-/// The volumes that the files declare, or, without files, those with the project's label.
-fn volumes(plan: &mut Plan, project: &Project, observed: &Observed, removed: &[usize]) {
-    let declared: BTreeSet<&str> = project
-        .volumes
-        .values()
-        .filter(|volume| !volume.external)
-        .map(|volume| volume.name.as_str())
-        .collect();
-    let external: BTreeSet<&str> = project
-        .volumes
-        .values()
-        .filter(|volume| volume.external)
-        .map(|volume| volume.name.as_str())
-        .collect();
-    // The engine removes anonymous volumes with the container that they were made for. One that went
-    // from container to container has outlived that one.
-    let carried: BTreeSet<&str> = observed
-        .containers
-        .iter()
-        .filter(|container| label(container, labels::SERVICE).is_some())
-        .flat_map(|container| &container.spec.mounts)
-        .filter_map(|mount| match mount {
-            Mount::Volume { name, .. } => Some(name.as_str()),
-            _ => None,
-        })
-        .collect();
-    for volume in observed.volumes.values() {
-        let labelled = volume.labels.get(labels::PROJECT) == Some(&project.name);
-        let own = match project.files.is_empty() {
-            true => labelled,
-            false => declared.contains(volume.name.as_str()),
-        };
-        let own = own || (volume.anonymous && carried.contains(volume.name.as_str()));
-        if own && !external.contains(volume.name.as_str()) {
-            let action = Action::RemoveVolume {
-                name: volume.name.clone(),
+impl Teardown<'_> {
+    /// The networks with the project's label, unless the files declare them for other services.
+    fn networks(&self, plan: &mut Plan) {
+        let (project, everything) = (self.project, self.options.services.is_empty());
+        let services = project.with_dependencies(&self.scope);
+        let all = project.files.is_empty() || self.options.all_resources;
+        for (name, network) in &self.observed.networks {
+            let mut declared = project.networks.iter();
+            let wanted = match declared.find(|(_, one)| one.name == *name) {
+                Some((_, one)) if one.external => false,
+                Some((key, _)) => all || uses_network(project, &services, key),
+                None => all || everything,
             };
-            plan.add(None, action, "down --volumes", removed.to_vec());
+            if !wanted || network.spec.labels.get(labels::PROJECT) != Some(&project.name) {
+                continue;
+            }
+            let is_removed = |id: &str| self.containers.iter().any(|one| one.id == id);
+            let mut endpoints = network.endpoints.iter();
+            match endpoints.find(|endpoint| !is_removed(&endpoint.container)) {
+                Some(endpoint) if everything => plan.warn(format!(
+                    "network {name} not removed: still in use by container {}",
+                    endpoint.name
+                )),
+                Some(_) => {}
+                None => {
+                    let action = Action::RemoveNetwork { name: name.clone() };
+                    plan.add(None, action, "down", self.steps.clone());
+                }
+            }
         }
     }
-}
 
-fn images(
-    plan: &mut Plan,
-    project: &Project,
-    observed: &Observed,
-    which: RemoveImages,
-    removed: &[usize],
-) {
-    let services = project.services.values().chain(project.disabled.values());
-    let names: BTreeSet<String> = services
-        .filter(|service| which == RemoveImages::All || service.image.is_none())
-        .map(|service| service.image_name(&project.name))
-        .filter(|image| observed.image(image).is_some())
-        .collect();
-    for image in names {
-        plan.add(
-            None,
-            Action::RemoveImage { image },
-            "down --rmi",
-            removed.to_vec(),
-        );
+    /// The volumes that the files declare for the services, or, without files, those with the
+    /// project's label.
+    fn volumes(&self, plan: &mut Plan) {
+        let (project, options) = (self.project, self.options);
+        let mounted: BTreeSet<&str> = self
+            .containers
+            .iter()
+            .flat_map(|container| &container.spec.mounts)
+            .filter_map(|mount| match mount {
+                Mount::Volume { name, .. } => Some(name.as_str()),
+                _ => None,
+            })
+            .collect();
+        for (name, volume) in &self.observed.volumes {
+            let is_mounted = mounted.contains(name.as_str());
+            let mut declared = project.volumes.iter();
+            let wanted = match declared.find(|(_, one)| one.name == *name) {
+                Some((_, one)) if one.external => false,
+                // The engine removes anonymous volumes with the container that they were made for. One
+                // that went from container to container has outlived that one.
+                _ if volume.anonymous => is_mounted,
+                _ if project.files.is_empty() => {
+                    volume.labels.get(labels::PROJECT) == Some(&project.name)
+                        && (options.services.is_empty() || is_mounted)
+                }
+                Some((key, _)) => options.all_resources || uses_volume(project, &self.scope, key),
+                None => false,
+            };
+            if wanted {
+                let action = Action::RemoveVolume { name: name.clone() };
+                plan.add(None, action, "down --volumes", self.steps.clone());
+            }
+        }
+    }
+
+    fn images(&self, plan: &mut Plan, which: RemoveImages) {
+        let names: BTreeSet<String> = self
+            .scope
+            .iter()
+            .filter_map(|name| self.project.service(name))
+            .filter(|service| which == RemoveImages::All || service.image.is_none())
+            .map(|service| service.image_name(&self.project.name))
+            .filter(|image| self.observed.image(image).is_some())
+            .collect();
+        for image in names {
+            let action = Action::RemoveImage { image };
+            plan.add(None, action, "down --rmi", self.steps.clone());
+        }
     }
 }

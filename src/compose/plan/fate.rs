@@ -3,11 +3,9 @@
 //! Pure and without the rest of the plan, so that the rules stand in one place: which of two with one
 //! number stays, who goes when there are too many, and which numbers new ones get.
 
-use std::collections::BTreeSet;
-
 use orc_host::container::Container;
 
-use crate::plan::compare::is_up;
+use crate::plan::compare::{is_up, needs_start};
 use crate::state::observe::number;
 
 /// Why one of two containers with the same replica number is removed.
@@ -53,14 +51,15 @@ pub(super) fn fates<'a>(
         surplus.extend(extra.iter().map(|(one, _)| (*one, "too many replicas")));
         kept.sort_by_key(|(container, _)| number(container));
     }
-    let taken: BTreeSet<u64> = kept.iter().map(|(one, _)| number(one)).collect();
-    let free = (1..).filter(|number| !taken.contains(number));
+    let numbers = kept.iter().map(|(one, _)| number(one));
+    let highest = numbers.filter(|number| *number != u64::MAX).max();
+    let free = highest.unwrap_or(0) + 1..u64::MAX;
     let missing = wanted.saturating_sub(kept.len());
     let replicas = kept
         .into_iter()
         .map(|(container, cause)| match cause {
             Some(cause) => Fate::Replace(container, cause),
-            None if is_up(container) || rests(container) => Fate::Keep(container),
+            None if !needs_start(container) || rests(container) => Fate::Keep(container),
             None => Fate::Start(container),
         })
         .chain(free.take(missing).map(Fate::Create))

@@ -1,6 +1,6 @@
 //! Hooks of services: what runs after a start, before a stop, and to its end before the first start.
 //!
-//! Only a project that is known by its files has hooks; a container of `run` has none.
+//! Only a project that is known by its files has hooks; a container of `run` has only `post_start`.
 
 use orc_host::container::Container;
 
@@ -31,6 +31,22 @@ pub(crate) fn after_start(
         vec![started],
     );
     steps.last().copied().unwrap_or(started)
+}
+
+/// The `post_start` hooks of a one-off container.
+pub(crate) fn of_one_off(project: &Project, service: &Service, container: &str) -> Plan {
+    let mut plan = Plan::default();
+    let (when, hooks) = (When::PostStart, &service.post_start);
+    add(
+        &mut plan,
+        project,
+        service,
+        container,
+        when,
+        hooks,
+        Vec::new(),
+    );
+    plan
 }
 
 /// Adds the hooks of a container that is going to be stopped, after some steps. The answer is what the

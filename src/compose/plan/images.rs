@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
+use orc_host::image::Image;
+use orc_spec::reference;
 
 use crate::image_build::Overrides;
 use crate::model::Project;
@@ -32,7 +34,7 @@ pub(super) fn refresh(project: &Project, observed: &Observed, options: &Up) -> R
         let there = service.image.is_some() && observed.image(&image).is_some();
         let (policy, cause) = policy(project, service, observed, options.pull)?;
         if there && policy == PullPolicy::Always && seen.insert(image) {
-            add(&mut plan, project, service, &cause);
+            pull_or_build(&mut plan, &mut builds, service, options, &cause)?;
         }
     }
     Ok(plan)
@@ -49,30 +51,55 @@ pub(super) fn pull(project: &Project, observed: &Observed, options: &Pull) -> Re
     let mut seen = BTreeSet::new();
     let services = scope.iter().filter_map(|name| project.service(name));
     for service in services.filter(|service| service.provider.is_none()) {
-        let image = service.image_name(&project.name);
         if service.image.is_none() {
             plan.warn(format!(
                 "service {} has no image to pull: it must be built",
                 service.name
             ));
-            continue;
         }
-        let there = observed.image(&image).is_some();
-        let own = match (options.policy, &service.pull_policy) {
-            (Some(policy), _) => Some(policy),
-            (None, Some(_)) => Some(own_policy(project, service, observed)?.0),
-            (None, None) => None,
-        };
-        let wanted = match own {
-            Some(PullPolicy::Never) => false,
-            Some(PullPolicy::Missing) => !there,
-            Some(PullPolicy::Always) | None => true,
-        };
-        if wanted && seen.insert(image) {
-            add(&mut plan, project, service, "requested");
+        let of_hooks = service
+            .pre_start
+            .iter()
+            .filter_map(|hook| hook.image.as_ref());
+        let of_hooks = of_hooks.filter(|image| builder_of(project, image).is_none());
+        for image in service.image.iter().chain(of_hooks) {
+            match reason_to_skip(service, image, observed, options.policy)? {
+                Some(reason) => plan.skipped.push((image.clone(), reason)),
+                None if seen.insert(image.clone()) => {
+                    add(&mut plan, service, image, "requested");
+                }
+                None => {}
+            }
         }
     }
+    plan.skipped.retain(|(image, _)| !seen.contains(image));
+    plan.skipped.dedup();
     Ok(plan)
+}
+
+/// Why an explicit `pull` skips an image. It ignores refresh intervals, and `missing` does not apply
+/// to the tag `latest`.
+fn reason_to_skip(
+    service: &Service,
+    image: &str,
+    observed: &Observed,
+    policy: Option<PullPolicy>,
+) -> Result<Option<&'static str>> {
+    let when = match (policy, &service.pull_policy) {
+        (Some(PullPolicy::Always), _) | (None, None) => PullWhen::Always,
+        (Some(PullPolicy::Missing), _) => PullWhen::Missing,
+        (Some(PullPolicy::Never), _) => PullWhen::Never,
+        (None, Some(_)) => pull_when(service)?,
+    };
+    let is_latest = matches!(reference::split(image), (_, None | Some("latest"), None));
+    Ok(match when {
+        PullWhen::Never => Some("pull policy is never"),
+        PullWhen::Build => Some("pull policy is build"),
+        PullWhen::Missing if !is_latest && observed.image(image).is_some() => {
+            Some("image is already present")
+        }
+        PullWhen::Missing | PullWhen::Always | PullWhen::Older(_) => None,
+    })
 }
 
 /// Why a service's image is built even though there is one.
@@ -99,41 +126,82 @@ pub(super) fn provide(
     if let Some(step) = builds.steps.get(&image) {
         return Ok(Some(*step));
     }
-    let there = observed.image(&image).is_some();
+    let local = observed.image(&image);
+    let there = local.is_some_and(|local| !has_wrong_platform(project, service, local));
     if let Some(cause) = build_each_time(service, options).filter(|_| !options.refreshed) {
         return builds.add(plan, service, cause);
     }
-    // An image that can be built is only fetched when the file or the caller says so.
-    let fetched = options.pull.is_some()
-        || matches!(service.pull_policy.as_deref(), Some(policy) if policy != "build");
-    if service.build.is_some() && (service.image.is_none() || !fetched) {
-        return match (there, options.build) {
-            (true, _) => Ok(None),
-            (false, BuildPolicy::Never) => Err(Error::not_found(format!(
-                "service {}: image {image} not found and building is disabled: build or load it first",
-                service.name
-            ))),
-            (false, _) => builds.add(plan, service, "image is missing"),
-        };
-    }
     let (policy, why) = policy(project, service, observed, options.pull)?;
-    let cause = match policy {
-        PullPolicy::Always if !there || !options.refreshed => why.as_str(),
-        PullPolicy::Missing if !there => "image is missing",
-        PullPolicy::Never if !there && service.build.is_some() => {
-            return builds.add(plan, service, "image is missing");
+    let only_built = service.image.is_none()
+        || (options.pull.is_none() && service.pull_policy.as_deref() == Some("build"));
+    match policy {
+        _ if only_built => {}
+        PullPolicy::Always if !there || !options.refreshed => {
+            return pull_or_build(plan, builds, service, options, &why);
         }
-        PullPolicy::Never if !there => {
-            return Err(Error::not_found(format!(
-                "service {}: image {image} not found and the pull policy is `never`: pull or load it first",
-                service.name
-            )));
+        PullPolicy::Missing if !there => {
+            return pull_or_build(plan, builds, service, options, "image is missing");
         }
-        _ => return Ok(None),
+        _ => {}
+    }
+    match (there, &service.build, options.build) {
+        (true, ..) => Ok(None),
+        (false, Some(_), BuildPolicy::Never) => Err(Error::not_found(format!(
+            "service {}: image {image} not found and building is disabled: build or load it first",
+            service.name
+        ))),
+        (false, Some(_), _) => builds.add(plan, service, "image is missing"),
+        (false, None, _) => Err(Error::not_found(format!(
+            "service {}: image {image} not found and the pull policy is `never`: pull or load it first",
+            service.name
+        ))),
+    }
+}
+
+/// Whether the local image has another architecture than `platform` asks for, and no other service
+/// would lose its variant if the name were moved to the right one.
+fn has_wrong_platform(project: &Project, service: &Service, local: &Image) -> bool {
+    let name = service.image_name(&project.name);
+    let mut users = project
+        .services
+        .values()
+        .filter(|one| one.image_name(&project.name) == name);
+    let platform = service.platform.as_deref().unwrap_or_default();
+    let wanted = match platform.split('/').nth(1) {
+        Some("x86_64" | "x86-64") => "amd64",
+        Some("aarch64") => "arm64",
+        Some(architecture) => architecture,
+        None => return false,
     };
-    let step = add(plan, project, service, cause);
+    wanted != local.architecture && users.all(|one| one.platform == service.platform)
+}
+
+/// Pulls a service's image. If that fails, a service with a `build` section for the image builds it.
+fn pull_or_build(
+    plan: &mut Plan,
+    builds: &mut Builds<'_>,
+    service: &Service,
+    options: &Up,
+    cause: &str,
+) -> Result<Option<usize>> {
+    let image = service.image_name(&builds.project.name);
+    let builder = if service.build.is_some() {
+        Some(service)
+    } else {
+        builder_of(builds.project, &image)
+    };
+    if let Some(builder) = builder.filter(|_| options.build != BuildPolicy::Never) {
+        return builds.add_after_pull(plan, builder, cause);
+    }
+    let step = add(plan, service, &image, cause);
     builds.steps.insert(image, step);
     Ok(Some(step))
+}
+
+/// The service whose `build` section produces `image`.
+fn builder_of<'p>(project: &'p Project, image: &str) -> Option<&'p Service> {
+    let mut all = project.services.values().chain(project.disabled.values());
+    all.find(|service| service.build.is_some() && service.image_name(&project.name) == image)
 }
 
 /// Adds the steps that fetch the images that a service uses beside its own, once an image. One that a
@@ -154,9 +222,7 @@ pub(super) fn provide_further(
         if observed.image(image).is_some() {
             continue;
         }
-        let all = project.services.values().chain(project.disabled.values());
-        let mut makers = all.filter(|other| other.build.is_some());
-        if let Some(maker) = makers.find(|other| other.image_name(&project.name) == image) {
+        if let Some(maker) = builder_of(project, image) {
             let cause = format!("required by {}", service.name);
             steps.extend(builds.add(plan, maker, &cause)?);
             continue;
@@ -167,21 +233,18 @@ pub(super) fn provide_further(
                 service.name
             )));
         }
-        let action = Action::PullImage {
-            image: image.to_owned(),
-            platform: service.platform.clone(),
-        };
-        let step = plan.add(Some(&service.name), action, cause, Vec::new());
+        let step = add(plan, service, image, cause);
         builds.steps.insert(image.to_owned(), step);
         steps.push(step);
     }
     Ok(steps)
 }
 
-fn add(plan: &mut Plan, project: &Project, service: &Service, cause: &str) -> usize {
+fn add(plan: &mut Plan, service: &Service, image: &str, cause: &str) -> usize {
     let action = Action::PullImage {
-        image: service.image_name(&project.name),
+        image: image.to_owned(),
         platform: service.platform.clone(),
+        or_build: None,
     };
     plan.add(Some(&service.name), action, cause, Vec::new())
 }
@@ -206,9 +269,7 @@ fn own_policy(
     observed: &Observed,
 ) -> Result<(PullPolicy, String)> {
     let text = service.pull_policy.as_deref().unwrap_or_default();
-    let when = notation::pull_policy(text, service.pull_refresh_after.as_deref())
-        .map_err(|error| error.within(format!("service {}", service.name)))?;
-    let policy = match when {
+    let policy = match pull_when(service)? {
         PullWhen::Always => PullPolicy::Always,
         PullWhen::Never => PullPolicy::Never,
         PullWhen::Missing | PullWhen::Build => PullPolicy::Missing,
@@ -229,4 +290,10 @@ fn own_policy(
         }
     };
     Ok((policy, "pull policy is always".into()))
+}
+
+fn pull_when(service: &Service) -> Result<PullWhen> {
+    let text = service.pull_policy.as_deref().unwrap_or_default();
+    notation::pull_policy(text, service.pull_refresh_after.as_deref())
+        .map_err(|error| error.within(format!("service {}", service.name)))
 }

@@ -2,9 +2,9 @@
 //!
 //! Each is made, started, waited for and removed. One that fails stays for people to look at, and the
 //! next attempt removes it first. Those that run once run before the first replica that is started,
-//! the others before each.
+//! unless another replica keeps running; the others run before each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::Result;
 
@@ -20,6 +20,8 @@ use crate::state::observe::Observed;
 pub(super) struct Initial {
     /// The last step of what runs once, by service.
     once: BTreeMap<String, usize>,
+    /// The services with a replica that keeps running.
+    running: BTreeSet<String>,
 }
 
 /// A container that is going to be started.
@@ -34,6 +36,11 @@ pub(super) struct Before<'a> {
 }
 
 impl Initial {
+    /// Skips the hooks that run once: a running replica may be using the data that they prepare.
+    pub(super) fn set_running(&mut self, service: &Service) {
+        self.running.insert(service.name.clone());
+    }
+
     /// Adds what runs before the container starts, after some steps. The answer is what the start
     /// comes after.
     pub(super) fn before(
@@ -46,7 +53,7 @@ impl Initial {
         let numbered = || (1_usize..).zip(&service.pre_start);
         if let Some(step) = self.once.get(&service.name) {
             after.push(*step);
-        } else {
+        } else if !self.running.contains(&service.name) {
             let mut last = None;
             for (number, hook) in numbered().filter(|(_, hook)| !hook.per_replica) {
                 let name = format!("{}-{}-pre_start-{number}", what.project.name, service.name);

@@ -1,80 +1,146 @@
 //! `start`, `stop`, `restart`, `kill` and `rm`: containers that exist, as they are.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_host::container::Container;
 
 use crate::model::Project;
-use crate::plan::compare::{ends_for_good, has_completed, is_so_far, is_up, replicas};
+use crate::model::service::Dependency;
+use crate::plan::compare::{ends_for_good, has_completed, is_so_far, is_up, needs_start, replicas};
 use crate::plan::hooks;
 use crate::plan::initial::{Before, Initial};
 use crate::plan::orphans::{orphans, warn_of};
 use crate::plan::removal::{self, Removal, backwards, remove_container};
 use crate::plan::{Action, Kill, Plan, Remove, Restart, Start, Stop, Until, graph, provide};
 use crate::provider::metadata::Verb;
-use crate::state::observe::{Observed, number};
+use crate::state::labels;
+use crate::state::observe::{Observed, is_one_off, label, number};
 
-/// Plans `start`.
+/// Orders the starts of existing containers by the conditions of their dependencies.
+struct Starts<'a> {
+    project: &'a Project,
+    observed: &'a Observed,
+    timeout: Option<Duration>,
+    /// The last steps that start each service.
+    steps: BTreeMap<String, Vec<usize>>,
+    waits: BTreeMap<(String, u8, bool), usize>,
+}
+
+impl<'a> Starts<'a> {
+    fn new(project: &'a Project, observed: &'a Observed, timeout: Option<Duration>) -> Self {
+        Self {
+            project,
+            observed,
+            timeout,
+            steps: BTreeMap::new(),
+            waits: BTreeMap::new(),
+        }
+    }
+
+    /// The steps after which `other` is in the state that `dependent` asks for.
+    fn after(
+        &mut self,
+        plan: &mut Plan,
+        dependent: &str,
+        other: &str,
+        dependency: &Dependency,
+    ) -> Result<Vec<usize>> {
+        let mut after = self.steps.get(other).cloned().unwrap_or_default();
+        if let Some(until) = Until::of(dependency.condition) {
+            let cause = format!("{dependent} depends on it");
+            after.extend(self.wait(plan, other, until, dependency.required, &cause)?);
+        }
+        Ok(after)
+    }
+
+    /// Adds the step that waits for a service, unless it is in that state already.
+    fn wait(
+        &mut self,
+        plan: &mut Plan,
+        service: &str,
+        until: Until,
+        required: bool,
+        cause: &str,
+    ) -> Result<Option<usize>> {
+        let containers = replicas(self.observed, service);
+        if containers.is_empty() && required && has_replicas(self.project, service) {
+            return Err(no_container(service).within(format!("{service} ({cause})")));
+        }
+        let started = self.steps.get(service).cloned().unwrap_or_default();
+        if started.is_empty() && containers.iter().all(|one| is_so_far(one, until)) {
+            return Ok(None);
+        }
+        let key = (service.to_owned(), until as u8, required);
+        let action = Action::Wait {
+            service: service.to_owned(),
+            containers: names(&containers),
+            until,
+            required,
+            timeout: self.timeout,
+        };
+        let step = self.waits.entry(key);
+        Ok(Some(*step.or_insert_with(|| {
+            plan.add(Some(service), action, cause, started)
+        })))
+    }
+}
+
+/// Whether an active service should have containers.
+fn has_replicas(project: &Project, service: &str) -> bool {
+    let service = project.services.get(service);
+    service.is_some_and(|service| service.provider.is_none() && service.replicas() > 0)
+}
+
+fn no_container(service: &str) -> Error {
+    Error::not_found(format!(
+        "service \"{service}\" has no container to start: create it with `orc up`"
+    ))
+}
+
+/// Plans `start`. Services without containers are skipped, unless the whole project has none.
 pub(super) fn start(project: &Project, observed: &Observed, options: &Start) -> Result<Plan> {
     let selected = project.select(&options.services)?;
     let scope = project.with_dependencies(&selected);
+    if observed.containers.iter().all(is_one_off) {
+        if project.files.is_empty() {
+            return Err(Error::not_found(format!(
+                "project {} has no containers to start",
+                project.name
+            )));
+        }
+        if let Some(name) = selected.iter().find(|name| has_replicas(project, name)) {
+            return Err(no_container(name));
+        }
+    }
     let mut plan = Plan::default();
     let mut initial = Initial::default();
     let first_container = first_containers(project, observed);
-    let mut starts: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    let mut waits: BTreeMap<(String, u8, bool), usize> = BTreeMap::new();
+    let mut starts = Starts::new(project, observed, options.wait_timeout);
     for name in graph::order(project, &scope)? {
-        let containers = replicas(observed, &name);
-        if containers.is_empty() && options.services.contains(&name) {
-            return Err(Error::not_found(format!(
-                "service \"{name}\" has no container to start: create it with `orc up`"
-            )));
-        }
         let Some(service) = project.service(&name) else {
             continue;
         };
-        let resting: Vec<&&Container> = containers
-            .iter()
-            .filter(|container| !is_up(container))
-            .filter(|container| !is_finished(project, &name, container))
-            .collect();
-        if resting.is_empty() {
+        let containers = replicas(observed, &name);
+        let is_named = options.services.contains(&name);
+        if containers.is_empty() {
+            if is_named {
+                plan.warn(no_container(&name).to_string());
+            }
             continue;
         }
         let mut after = Vec::new();
         for (other, dependency) in &service.depends_on {
-            let others = replicas(observed, other);
-            let started = starts.get(other).cloned().unwrap_or_default();
-            after.extend(&started);
-            let Some(until) = Until::of(dependency.condition) else {
-                continue;
-            };
-            let settled = others.is_empty()
-                || (started.is_empty()
-                    && others.iter().all(|container| is_so_far(container, until)));
-            if settled {
+            after.extend(starts.after(&mut plan, &name, other, dependency)?);
+        }
+        if containers.iter().any(|container| is_up(container)) {
+            initial.set_running(service);
+        }
+        for container in containers {
+            if !needs_start(container) || (!is_named && is_finished(project, &name, container)) {
                 continue;
             }
-            let key = (other.clone(), until as u8, dependency.required);
-            let step = *waits.entry(key).or_insert_with(|| {
-                let action = Action::Wait {
-                    service: other.clone(),
-                    containers: names(&others),
-                    until,
-                    required: dependency.required,
-                    timeout: options.wait_timeout,
-                };
-                plan.add(
-                    Some(other),
-                    action,
-                    format!("{name} depends on it"),
-                    started,
-                )
-            });
-            after.push(step);
-        }
-        for container in resting {
             let action = Action::StartContainer {
                 name: container.name.clone(),
             };
@@ -88,27 +154,12 @@ pub(super) fn start(project: &Project, observed: &Observed, options: &Start) -> 
             let after = initial.before(&mut plan, &before, after.clone())?;
             let step = plan.add(Some(&name), action, "start", after);
             let step = hooks::after_start(&mut plan, project, service, &container.name, step);
-            starts.entry(name.clone()).or_default().push(step);
+            starts.steps.entry(name.clone()).or_default().push(step);
         }
     }
     if options.wait {
         for name in &scope {
-            let containers = replicas(observed, name);
-            let started = starts.get(name).cloned().unwrap_or_default();
-            let settled = started.is_empty()
-                && containers
-                    .iter()
-                    .all(|container| is_so_far(container, Until::Ready));
-            if !settled {
-                let action = Action::Wait {
-                    service: name.clone(),
-                    containers: names(&containers),
-                    until: Until::Ready,
-                    required: true,
-                    timeout: options.wait_timeout,
-                };
-                plan.add(Some(name), action, "wait requested", started);
-            }
+            starts.wait(&mut plan, name, Until::Ready, true, "wait requested")?;
         }
     }
     Ok(plan)
@@ -157,28 +208,34 @@ pub(super) fn stop(project: &Project, observed: &Observed, options: &Stop) -> Re
 /// Plans `restart`.
 pub(super) fn restart(project: &Project, observed: &Observed, options: &Restart) -> Result<Plan> {
     let mut plan = Plan::default();
-    let mut scope = selected(project, &options.services)?;
+    let mut scope = project.select(&options.services)?;
     if !options.no_deps {
         draw_in_dependents(project, &mut scope);
     }
-    let mut restarts: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    let mut restarts = Starts::new(project, observed, None);
     for name in graph::order(project, &scope)? {
-        let after: Vec<usize> = graph::needs(project, &name)
-            .filter_map(|other| restarts.get(other))
-            .flatten()
-            .copied()
-            .collect();
+        let Some(service) = project.service(&name) else {
+            continue;
+        };
+        let mut after = Vec::new();
+        for (other, dependency) in &service.depends_on {
+            let Some(steps) = restarts.steps.get(other) else {
+                continue;
+            };
+            after.extend(steps);
+            if dependency.restart {
+                after.extend(restarts.after(&mut plan, &name, other, dependency)?);
+            }
+        }
         for container in replicas(observed, &name) {
             let after = hooks::before_stop(&mut plan, project, container, &after);
             let action = Action::RestartContainer {
                 name: container.name.clone(),
                 timeout: options.timeout,
             };
-            let mut step = plan.add(Some(&name), action, "restart", after);
-            if let Some(service) = project.service(&name) {
-                step = hooks::after_start(&mut plan, project, service, &container.name, step);
-            }
-            restarts.entry(name.clone()).or_default().push(step);
+            let step = plan.add(Some(&name), action, "restart", after);
+            let step = hooks::after_start(&mut plan, project, service, &container.name, step);
+            restarts.steps.entry(name.clone()).or_default().push(step);
         }
     }
     Ok(plan)
@@ -210,12 +267,21 @@ pub(super) fn kill(project: &Project, observed: &Observed, options: &Kill) -> Re
     let scope = selected(project, &options.services)?;
     let mut victims: Vec<&Container> = scope
         .iter()
-        .flat_map(|name| observed.of_service(name))
+        .flat_map(|name| all_of_service(observed, name))
         .collect();
     let orphans = orphans(project, observed);
-    match options.remove_orphans {
-        true => victims.extend(orphans),
-        false => warn_of(&orphans, project, &mut plan),
+    if !options.remove_orphans {
+        warn_of(&orphans, project, &mut plan);
+    } else if options.services.is_empty() {
+        victims = observed
+            .containers
+            .iter()
+            .filter(|one| {
+                let service = label(one, labels::SERVICE).unwrap_or_default();
+                project.service(service).is_some()
+                    || orphans.iter().any(|orphan| orphan.id == one.id)
+            })
+            .collect();
     }
     for container in victims
         .into_iter()
@@ -225,13 +291,13 @@ pub(super) fn kill(project: &Project, observed: &Observed, options: &Kill) -> Re
             name: container.name.clone(),
             signal: options.signal.clone(),
         };
-        let service = crate::state::observe::label(container, crate::state::labels::SERVICE);
+        let service = label(container, labels::SERVICE);
         plan.add(service, action, "kill", Vec::new());
     }
     Ok(plan)
 }
 
-/// Plans `rm`: one-offs are containers of their service too.
+/// Plans `rm`.
 pub(super) fn remove(project: &Project, observed: &Observed, options: &Remove) -> Result<Plan> {
     let mut plan = Plan::default();
     let order = graph::order(project, &selected(project, &options.services)?)?;
@@ -245,7 +311,8 @@ pub(super) fn remove(project: &Project, observed: &Observed, options: &Remove) -
         project,
         &order,
         &|service| {
-            super::down::of_service(observed, service)
+            observed
+                .of_service(service)
                 .into_iter()
                 .filter(|container| options.stop || !is_up(container))
                 .collect()
@@ -256,17 +323,21 @@ pub(super) fn remove(project: &Project, observed: &Observed, options: &Remove) -
     Ok(plan)
 }
 
-/// The named services, or all, also those that are off: their containers may exist.
-fn selected(project: &Project, names: &[String]) -> Result<BTreeSet<String>> {
-    match names {
-        [] => Ok(project
-            .services
-            .keys()
-            .chain(project.disabled.keys())
-            .cloned()
-            .collect()),
-        names => project.select(names),
+/// The named services, or all active ones. Without files any name may be a service that is gone.
+pub(super) fn selected(project: &Project, names: &[String]) -> Result<BTreeSet<String>> {
+    if project.files.is_empty() && !names.is_empty() {
+        return Ok(names.iter().cloned().collect());
     }
+    project.select(names)
+}
+
+/// All containers of a service, one-offs too.
+pub(super) fn all_of_service<'o>(observed: &'o Observed, service: &str) -> Vec<&'o Container> {
+    observed
+        .containers
+        .iter()
+        .filter(|container| label(container, labels::SERVICE) == Some(service))
+        .collect()
 }
 
 fn names(containers: &[&Container]) -> Vec<String> {

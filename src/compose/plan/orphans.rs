@@ -5,13 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use orc_host::container::Container;
+use orc_host::container::{Container, State};
 
 use crate::model::Project;
 use crate::plan::Plan;
-use crate::plan::compare::is_up;
 use crate::state::labels;
-use crate::state::observe::{Observed, is_one_off, label};
+use crate::state::observe::{Observed, is_hook, is_one_off, label};
 
 /// The project's containers whose service the files do not know, and one-offs that have ended.
 pub(super) fn orphans<'o>(project: &Project, observed: &'o Observed) -> Vec<&'o Container> {
@@ -19,7 +18,7 @@ pub(super) fn orphans<'o>(project: &Project, observed: &'o Observed) -> Vec<&'o 
         .containers
         .iter()
         .filter(|container| match is_one_off(container) {
-            true => !is_up(container) && container.state.pid().is_none(),
+            true => matches!(container.state, State::Exited { .. }),
             false => {
                 let service = label(container, labels::SERVICE);
                 let unknown = service.is_none_or(|name| project.service(name).is_none());
@@ -50,11 +49,11 @@ fn are_ignored(project: &Project) -> bool {
     set.is_some_and(|value| matches!(value.as_str(), "1" | "t" | "true" | "y" | "yes" | "on"))
 }
 
-/// Says that there are orphans, ended one-offs not counted.
+/// Says that there are orphans, except failed `pre_start` hooks, which the next attempt removes.
 pub(super) fn warn_of(orphans: &[&Container], project: &Project, plan: &mut Plan) {
     let names: Vec<&str> = orphans
         .iter()
-        .filter(|container| !is_one_off(container))
+        .filter(|container| !is_hook(container))
         .map(|container| container.name.as_str())
         .collect();
     if !names.is_empty() && !are_ignored(project) {

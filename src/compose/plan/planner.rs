@@ -151,6 +151,12 @@ impl<'a> Planner<'a> {
             &pulls,
             &self.options.renew_volumes,
         )?;
+        let mut selected: BTreeSet<String> = self.order.iter().cloned().collect();
+        selected.extend(extra.map(|service| service.name.clone()));
+        let selected = self.project.with_dependencies(&selected);
+        let selected = (!self.options.all_resources).then_some(&selected);
+        let (plan, resources) = (&mut self.plan, &self.resources);
+        resources.create_remaining(plan, self.project, self.observed, selected, &pulls)?;
         Ok(())
     }
 
@@ -197,7 +203,8 @@ impl<'a> Planner<'a> {
             Recreate::Force => Some("forced"),
             Recreate::Diverged => divergence(self.project, service, self.observed, container)
                 .or_else(|| {
-                    self.shares_renewed(service).then_some(
+                    let lost = compare::lost_shared(service, self.observed, container);
+                    (lost || self.shares_renewed(service)).then_some(
                         "shares a namespace or volumes with a recreated or restarted service",
                     )
                 }),
@@ -221,7 +228,10 @@ impl<'a> Planner<'a> {
                     dependency.condition == Condition::ServiceCompletedSuccessfully
                 })
         });
+        let requested =
+            self.options.rerun_completed || self.options.services.contains(&service.name);
         (waited_for || service.is_job())
+            && !requested
             && has_completed(container)
             && lower::restart(service).is_ok_and(compare::ends_for_good)
     }
@@ -313,6 +323,27 @@ impl<'a> Planner<'a> {
         removed
     }
 
+    /// The dependencies whose containers the service refers to by name: as `container:NAME`, or with a
+    /// link on the default bridge.
+    fn shared_by_name(&self, service: &'a Service) -> Vec<&'a str> {
+        let modes = [&service.network_mode, &service.ipc, &service.pid];
+        let references = modes.into_iter().flatten().chain(&service.volumes_from);
+        let names: Vec<&str> = references
+            .filter_map(|text| text.strip_prefix("container:")?.split(':').next())
+            .collect();
+        let is_named = |other: &&str| {
+            let mut containers = self.containers.get(*other).into_iter().flatten();
+            let mut linked = service
+                .links
+                .iter()
+                .filter_map(|link| link.split(':').next());
+            containers.any(|name| names.contains(&name.as_str()))
+                || (service.is_on_default_bridge() && linked.any(|name| name == *other))
+        };
+        let dependencies = service.depends_on.keys().map(String::as_str);
+        dependencies.filter(is_named).collect()
+    }
+
     /// Adds the step that makes a container.
     pub(super) fn make(
         &mut self,
@@ -344,7 +375,7 @@ impl<'a> Planner<'a> {
         let further = service.further_images();
         after.extend(further.filter_map(|(image, _)| self.builds.steps.get(image)));
         // The container that a namespace or volumes are shared with exists first.
-        for other in service.shares_with() {
+        for other in service.shares_with().chain(self.shared_by_name(service)) {
             after.extend(self.creates.get(other).into_iter().flatten());
             after.extend(self.starts.get(other).into_iter().flatten());
         }

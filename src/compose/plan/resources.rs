@@ -63,6 +63,37 @@ impl Resources {
         networks.chain(volumes).copied().collect()
     }
 
+    /// Creates the missing networks and volumes that no new container needs: those of the `selected`
+    /// services, or all.
+    pub(super) fn create_remaining(
+        &self,
+        plan: &mut Plan,
+        project: &Project,
+        observed: &Observed,
+        selected: Option<&BTreeSet<String>>,
+        pulls: &[usize],
+    ) -> Result<()> {
+        for (key, network) in &project.networks {
+            let exists =
+                self.networks.contains_key(key) || observed.networks.contains_key(&network.name);
+            let wanted = selected.is_none_or(|names| uses_network(project, names, key));
+            if wanted && !exists && !network.external {
+                let action = Action::CreateNetwork(lower::network(project, key, network)?);
+                plan.add(None, action, "network is missing", pulls.to_vec());
+            }
+        }
+        for (key, volume) in &project.volumes {
+            let exists =
+                self.volumes.contains_key(key) || observed.volumes.contains_key(&volume.name);
+            let wanted = selected.is_none_or(|names| uses_volume(project, names, key));
+            if wanted && !exists && !volume.external {
+                let action = Action::CreateVolume(lower::volume(project, key, volume));
+                plan.add(None, action, "volume is missing", pulls.to_vec());
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a container is stopped or removed because its network or volume is recreated.
     pub(super) fn interrupts(&self, container: &Container) -> bool {
         self.stopped.contains_key(&container.name) || self.removed.contains_key(&container.name)
@@ -84,6 +115,18 @@ impl Resources {
     }
 }
 
+/// Whether one of the services joins the network with this key.
+pub(super) fn uses_network(project: &Project, services: &BTreeSet<String>, key: &str) -> bool {
+    let mut services = services.iter().filter_map(|name| project.service(name));
+    services.any(|service| service.network_mode.is_none() && service.networks.contains_key(key))
+}
+
+/// Whether one of the services mounts the volume with this key.
+pub(crate) fn uses_volume(project: &Project, services: &BTreeSet<String>, key: &str) -> bool {
+    let mut services = services.iter().filter_map(|name| project.service(name));
+    services.any(|service| crate::plan::refuse::mounts_volume(service, key))
+}
+
 /// The services that have containers on a network which `scope` makes anew: they go with it.
 pub(super) fn drawn_in(
     project: &Project,
@@ -95,7 +138,7 @@ pub(super) fn drawn_in(
         .networks
         .iter()
         .filter(|(key, _)| services().any(|service| service.networks.contains_key(*key)))
-        .filter(|(_, network)| !network.external && has_changed(network, observed))
+        .filter(|(_, network)| !network.external && has_changed(project, network, observed))
         .map(|(_, network)| network.name.as_str())
         .collect();
     observed
@@ -140,14 +183,10 @@ pub(super) fn changed_volumes(
     observed: &Observed,
     scope: &BTreeSet<String>,
 ) -> BTreeSet<String> {
-    let used = |key: &str| {
-        let mut services = scope.iter().filter_map(|name| project.service(name));
-        services.any(|service| crate::plan::refuse::mounts_volume(service, key))
-    };
     project
         .volumes
         .iter()
-        .filter(|(key, volume)| !volume.external && used(key))
+        .filter(|(key, volume)| !volume.external && uses_volume(project, scope, key))
         .filter(|(_, volume)| is_other_volume(project, volume, observed))
         .map(|(_, volume)| volume.name.clone())
         .collect()
@@ -168,8 +207,10 @@ fn mounts(container: &Container, volume: &str) -> bool {
 }
 
 /// Whether a network is there, is the project's, and is not as the file says.
-fn has_changed(network: &Network, observed: &Observed) -> bool {
+fn has_changed(project: &Project, network: &Network, observed: &Observed) -> bool {
+    let is_ours = |name: &String| *name == project.name;
     let existing = observed.networks.get(&network.name);
+    let existing = existing.filter(|one| one.spec.labels.get(labels::PROJECT).is_some_and(is_ours));
     let hash = existing.and_then(|existing| existing.spec.labels.get(labels::CONFIG_HASH));
     hash.is_some_and(|hash| *hash != network.hash)
 }
@@ -210,12 +251,12 @@ pub(super) fn provide(
             Some(existing) => {
                 let owner = existing.spec.labels.get(labels::PROJECT);
                 if owner != Some(&project.name) {
-                    return Err(Error::conflict(format!(
+                    plan.warn(format!(
                         "a network with name {} exists but was not created for project {}: set `external: true` to use it, or choose a different `name`",
                         network.name, project.name
-                    )));
+                    ));
                 }
-                if !has_changed(network, observed) {
+                if !has_changed(project, network, observed) {
                     continue;
                 }
                 let removed = remove_network(

@@ -16,7 +16,7 @@ use crate::plan::fate::{Fate, fates};
 use crate::plan::orphans::{orphans, warn_of};
 use crate::plan::planner::{Planner, replica};
 use crate::plan::resources::NETWORK_CHANGED;
-use crate::plan::{Action, Plan, Until, Up, hooks};
+use crate::plan::{Action, Plan, Until, Up, hooks, removal};
 use crate::state::observe::Observed;
 
 /// Plans `up` or `create`.
@@ -89,6 +89,10 @@ impl<'a> Planner<'a> {
             // An update that was cut short goes on where it ended: what it began has to work first.
             fates.sort_by_key(|fate| matches!(fate, Fate::Replace(..)));
         }
+        let keeps_running = |fate: &Fate<'_>| matches!(fate, Fate::Keep(one) if is_up(one) && !self.resources.interrupts(one));
+        if fates.iter().any(keeps_running) {
+            self.initial.set_running(service);
+        }
         let mut names = Vec::new();
         for fate in fates {
             let name = match fate {
@@ -155,16 +159,28 @@ impl<'a> Planner<'a> {
             .iter()
             .find(|(other, dependency)| dependency.restart && self.renewed.contains(*other))
             .map(|(other, _)| other.clone());
-        let Some(other) = because.filter(|_| self.options.start && is_up(container)) else {
+        // A running service is no success while the conditions of its dependencies are unmet.
+        let after = if self.options.start {
+            self.dependencies_of(service)
+        } else {
+            Vec::new()
+        };
+        let Some(other) = because.filter(|_| is_up(container)) else {
             return;
         };
-        let after = self.dependencies_of(service);
+        let cause = format!("{other} was recreated or restarted");
+        if !self.options.start {
+            // Whatever starts the dependency then starts this container too.
+            let (plan, timeout) = (&mut self.plan, self.options.timeout);
+            let replaced = self.creates.get(&other).cloned().unwrap_or_default();
+            removal::stop(plan, self.project, container, &cause, timeout, &replaced);
+            return;
+        }
         let after = hooks::before_stop(&mut self.plan, self.project, container, &after);
         let action = Action::RestartContainer {
             name: container.name.clone(),
             timeout: self.options.timeout,
         };
-        let cause = format!("{other} was recreated or restarted");
         let step = self.plan.add(Some(&service.name), action, cause, after);
         let name = &container.name;
         let step = hooks::after_start(&mut self.plan, self.project, service, name, step);
@@ -192,7 +208,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Containers of services that the files do not know.
-    fn orphans(&mut self) {
+    pub(super) fn orphans(&mut self) {
         let orphans = orphans(self.project, self.observed);
         if self.options.remove_orphans {
             for container in orphans {

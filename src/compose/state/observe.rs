@@ -146,6 +146,21 @@ pub fn remembered(name: &str, observed: &Observed) -> Project {
     project
 }
 
+/// A project that is selected by name: it includes every service that has containers. Definitions
+/// that `project` has are preferred to the labels, which do not record hooks or providers.
+pub(crate) fn with_observed_services(project: &Project, observed: &Observed) -> Project {
+    let remembered = remembered(&project.name, observed);
+    if project.services.is_empty() && project.disabled.is_empty() {
+        return remembered;
+    }
+    let mut project = project.clone();
+    for (name, service) in remembered.services {
+        let service = project.disabled.remove(&name).unwrap_or(service);
+        project.services.entry(name).or_insert(service);
+    }
+    project
+}
+
 fn remembered_dependencies(container: &Container) -> BTreeMap<String, Dependency> {
     let text = label(container, labels::DEPENDS_ON).unwrap_or_default();
     text.split(',')
@@ -191,6 +206,11 @@ pub(crate) fn label<'a>(container: &'a Container, key: &str) -> Option<&'a str> 
 /// Whether `run` made it.
 pub(crate) fn is_one_off(container: &Container) -> bool {
     label(container, labels::ONE_OFF).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+/// Whether it runs a `pre_start` hook.
+pub(crate) fn is_hook(container: &Container) -> bool {
+    label(container, labels::HOOK).is_some()
 }
 
 /// Which replica it is; those without a number come last.

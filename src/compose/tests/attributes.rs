@@ -317,6 +317,5 @@ async fn an_image_that_is_old_is_fetched_again() {
     });
     assert!(!after(None, &refreshed).await.to_string().contains("pull"));
     let pull = Goal::Pull(Pull::default());
-    assert!(after(Some(3600), &pull).await.is_empty());
-    assert!(!after(Some(25 * 3600), &pull).await.is_empty());
+    assert!(!after(Some(3600), &pull).await.is_empty());
 }

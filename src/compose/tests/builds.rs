@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use orc_host::Images as _;
-use orc_host::image::ImageConfig;
 use orc_host::image_build::{ContextSource, DockerfileSource};
 
 use super::support::{
@@ -128,20 +127,20 @@ async fn nothing_is_built_that_is_not_to_be() {
     );
 }
 
-/// With a name and a `build` section the image is built, unless the file says to fetch it.
 #[tokio::test]
-async fn an_image_with_a_name_is_built_under_it() {
+async fn a_named_image_is_built_if_it_cannot_be_pulled() {
     let host = machine();
-    host.add_remote_image("example/web", ImageConfig::default());
-    let built = WEB.replace("web:\n", "web:\n    image: example/web\n");
-    let plan = plan_of(&host, &project(&built), &up()).await.unwrap();
-    assert_eq!(asked(&plan).spec.tags, ["example/web"]);
-    let fetched = format!("{built}    pull_policy: missing\n");
-    let plan = plan_of(&host, &project(&fetched), &up()).await.unwrap();
-    assert!(
-        plan.to_string().starts_with("  0 pull example/web"),
-        "{plan}"
+    let text = WEB.replace("web:\n", "web:\n    image: example/web\n");
+    let project = project(&format!(
+        "{text}  a: {{image: example/web, command: sleep 1}}\n"
+    ));
+    let plan = plan_of(&host, &project, &up()).await.unwrap();
+    assert_eq!(
+        plan.operations()[0].to_string(),
+        "pull example/web, or build it  (image is missing)"
     );
+    reach(&host, &project, &up()).await.unwrap();
+    assert!(host.inspect_image("example/web").await.is_ok());
 }
 
 #[tokio::test]

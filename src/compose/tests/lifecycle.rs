@@ -146,5 +146,8 @@ async fn pull_fetches_each_image_once() {
         policy: Some(PullPolicy::Missing),
         ..Pull::default()
     });
-    assert_plan(&plan_of(&host, &project, &missing).await.unwrap(), "");
+    assert_plan(
+        &plan_of(&host, &project, &missing).await.unwrap(),
+        "0 pull busybox  (requested)",
+    );
 }

@@ -235,7 +235,7 @@ async fn scales_up_and_down() {
         1 remove demo-a-2  (too many replicas)  after 0
         ",
     );
-    // A free number is used again.
+    // New replicas are numbered after the highest one.
     host.remove_container(
         "demo-a-1",
         orc_host::container::RemoveOptions {
@@ -246,7 +246,7 @@ async fn scales_up_and_down() {
     .await
     .unwrap();
     let plan = plan_of(&host, &project, &up()).await.unwrap();
-    assert!(plan.to_string().contains("create demo-a-1"), "{plan}");
+    assert!(plan.to_string().contains("create demo-a-3"), "{plan}");
 }
 
 #[tokio::test]
@@ -523,8 +523,9 @@ async fn somebody_elses_network_is_left_alone() {
     };
     host.create_network(&network).await.unwrap();
     let project = project("services: {a: {image: busybox}}");
-    let error = plan_of(&host, &project, &up()).await.unwrap_err();
-    assert_eq!(error.kind(), orc_base::Kind::Conflict);
+    let plan = plan_of(&host, &project, &up()).await.unwrap();
+    assert!(!plan.to_string().contains("network"), "{plan}");
+    assert!(plan.warnings[0].contains("was not created for project demo"));
 }
 
 #[tokio::test]

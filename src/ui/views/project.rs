@@ -1,14 +1,15 @@
-//! `compose ps`, `ls` and `images`.
+//! `compose ps`, `ls`, `top` and `images`.
 
 use std::collections::BTreeMap;
 
 use orc_base::Time;
 use orc_compose::state::labels;
-use orc_host::container::Container;
+use orc_host::container::{Container, State, Top};
 use orc_host::image::Image;
 use serde_json::{Value, json};
 
 use crate::format::{Column, Row};
+use crate::table::Table;
 use crate::views::describe;
 
 /// The default columns of `compose ps`.
@@ -24,7 +25,7 @@ pub const COLUMNS: &[Column] = &[
 
 /// One container with docker compose's fields.
 pub fn row(container: &Container, project: &str, now: Time, whole: bool) -> Row {
-    let publishers: Vec<Value> = container
+    let mut publishers: Vec<Value> = container
         .published
         .iter()
         .map(|port| {
@@ -34,12 +35,22 @@ pub fn row(container: &Container, project: &str, now: Time, whole: bool) -> Row 
             })
         })
         .collect();
+    if container.state.is_running() {
+        let bound = container.published.iter().map(|port| port.port).collect();
+        publishers.extend(container.spec.exposed_ports.difference(&bound).map(|port| {
+            json!({
+                "URL": "", "TargetPort": port.number,
+                "PublishedPort": 0, "Protocol": port.protocol.to_string(),
+            })
+        }));
+    }
+    publishers.sort_by_key(|publisher| publisher["TargetPort"].as_u64());
     let general = describe::container(container, now, whole);
-    let exit = container.state.exit().map_or(0, |exit| exit.code);
-    let health = container
-        .health
-        .as_ref()
-        .map_or("", |health| health.status.as_str());
+    let (exit, health) = match (&container.state, &container.health) {
+        (State::Exited { exit }, _) => (exit.code, ""),
+        (State::Running { .. }, Some(health)) => (0, health.status.as_str()),
+        _ => (0, ""),
+    };
     let service = container.labels.get(labels::SERVICE);
     let mut row = general
         .with("ExitCode", exit)
@@ -69,13 +80,37 @@ pub fn project(name: &str, containers: &[&Container]) -> Row {
         .iter()
         .map(|(state, count)| format!("{state}({count})"))
         .collect();
-    let files = containers
+    let mut files: Vec<&str> = Vec::new();
+    let lists = containers
         .iter()
-        .find_map(|container| container.labels.get(labels::CONFIG_FILES));
+        .filter_map(|one| one.labels.get(labels::CONFIG_FILES));
+    for file in lists.flat_map(|list| list.split_terminator(',')) {
+        if !files.contains(&file) {
+            files.push(file);
+        }
+    }
     Row::default()
         .with("Name", name)
         .with("Status", status.join(", "))
-        .with("ConfigFiles", files.cloned().unwrap_or_default())
+        .with("ConfigFiles", files.join(","))
+}
+
+/// The processes of all containers as one table; empty if there are none.
+pub fn top(containers: &[(Container, Top)]) -> String {
+    let Some((_, first)) = containers.first() else {
+        return String::new();
+    };
+    let mut titles = vec!["SERVICE", "#"];
+    titles.extend(first.titles.iter().map(String::as_str));
+    let mut table = Table::new(&titles);
+    for (container, top) in containers {
+        let replica = [labels::SERVICE, labels::CONTAINER_NUMBER]
+            .map(|key| container.labels.get(key).cloned().unwrap_or_default());
+        for process in &top.processes {
+            table.row(replica.iter().chain(process).cloned());
+        }
+    }
+    table.render()
 }
 
 /// The default columns of `compose images`.

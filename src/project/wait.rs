@@ -1,0 +1,46 @@
+//! Waits for the containers of services to exit.
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use orc_base::{Error, Result};
+use orc_host::Host;
+use orc_host::container::{Container, ContainerFilter, State, WaitFor};
+use orc_ui::out;
+
+use crate::{containers, names};
+
+/// Waits for all running containers of `services`, prints each exit and returns the last exit code.
+/// If none is running, the replicas that have exited already are reported.
+pub async fn until_exited(host: &dyn Host, project: &str, services: &[String]) -> Result<i32> {
+    let all = containers::list(host, project, services, ContainerFilter::everything()).await?;
+    let (mut awaited, mut others): (Vec<Container>, Vec<Container>) = all
+        .into_iter()
+        .partition(|one| one.state.is_running() || matches!(one.state, State::Restarting { .. }));
+    if awaited.is_empty() {
+        others.retain(|one| matches!(one.state, State::Exited { .. }) && !names::is_one_off(one));
+        awaited = others;
+    }
+    let mut exits: FuturesUnordered<_> = awaited
+        .iter()
+        .map(|one| async move {
+            (
+                &one.id,
+                host.wait_container(&one.id, WaitFor::NotRunning).await,
+            )
+        })
+        .collect();
+    let mut last = None;
+    while let Some((id, exit)) = exits.next().await {
+        let code = exit?.code;
+        out::line(&format!(
+            "container \"{id}\" exited with status code {code}"
+        ));
+        last = Some(code);
+    }
+    last.ok_or_else(|| {
+        Error::not_found(format!(
+            "no containers found for {}: start them with `orc up`",
+            services.join(", ")
+        ))
+    })
+}
