@@ -180,7 +180,7 @@ enum Command {
     /// Run a multi-node cluster on this host for learning and testing
     Lab(lab::Lab),
 
-    /// Show details of containers, images, networks or volumes
+    /// Show details of containers, images and other objects
     Inspect(inspect::Inspect),
     /// Stream events from the daemon
     Events(status::Events),

@@ -1,8 +1,8 @@
-//! How the rows of a list are printed: the flags that all lists share.
+//! The output flags that lists share, and each list's default format in Docker's `config.json`.
 
 use clap::Args;
 use orc_base::Result;
-
+use orc_client::settings;
 use orc_ui::format::Format;
 
 /// How the rows are printed.
@@ -20,5 +20,88 @@ impl FormatFlags {
     /// What they mean. `Invalid` for a template that cannot be read.
     pub(crate) fn read(&self) -> Result<Format> {
         Format::parse(self.format.as_deref(), self.json)
+    }
+
+    /// The format of one of Docker's lists.
+    pub(crate) fn read_for(&self, list: Listing) -> Result<Format> {
+        list.format(self.text(list).as_deref())
+    }
+
+    /// The format as it was typed or configured.
+    pub(crate) fn text(&self, list: Listing) -> Option<String> {
+        list.text(self.format.as_deref().or(self.json.then_some("json")))
+    }
+}
+
+/// The lists whose default format is configurable.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Listing {
+    Configs,
+    Containers,
+    Images,
+    Networks,
+    Nodes,
+    Secrets,
+    Services,
+    Stats,
+    Tasks,
+    Volumes,
+}
+
+impl Listing {
+    /// `typed`, or else the format in `config.json`.
+    pub(crate) fn text(self, typed: Option<&str>) -> Option<String> {
+        let key = match self {
+            Self::Configs => "configFormat",
+            Self::Containers => "psFormat",
+            Self::Images => "imagesFormat",
+            Self::Networks => "networksFormat",
+            Self::Nodes => "nodesFormat",
+            Self::Secrets => "secretFormat",
+            Self::Services => "servicesFormat",
+            Self::Stats => "statsFormat",
+            Self::Tasks => "tasksFormat",
+            Self::Volumes => "volumesFormat",
+        };
+        settings::or_configured(typed, key)
+    }
+
+    /// Any text is a template here, as in Docker.
+    pub(crate) fn format(self, text: Option<&str>) -> Result<Format> {
+        let text = text.unwrap_or("table");
+        Format::of_text(self.raw().filter(|_| text == "raw").unwrap_or(text))
+    }
+
+    /// The template of `--format raw`.
+    fn raw(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Containers => {
+                "container_id: {{.ID}}\nimage: {{.Image}}\ncommand: {{.Command}}\n\
+                 created_at: {{.CreatedAt}}\nstate: {{.State}}\nstatus: {{.Status}}\n\
+                 names: {{.Names}}\nlabels:{{pad .Labels 1 0}}\nports:{{pad .Ports 1 0}}\n"
+            }
+            Self::Images => {
+                "repository: {{.Repository}}\ntag: {{.Tag}}\nimage_id: {{.ID}}\n\
+                 created_at: {{.CreatedAt}}\nvirtual_size: {{.Size}}\n"
+            }
+            Self::Networks => {
+                "network_id: {{.ID}}\nname: {{.Name}}\ndriver: {{.Driver}}\nscope: {{.Scope}}\n"
+            }
+            Self::Nodes => {
+                "node_id: {{.ID}}\nhostname: {{.Hostname}}\nstatus: {{.Status}}\n\
+                 availability: {{.Availability}}\nmanager_status: {{.ManagerStatus}}\n"
+            }
+            Self::Services => {
+                "id: {{.ID}}\nname: {{.Name}}\nmode: {{.Mode}}\nreplicas: {{.Replicas}}\n\
+                 image: {{.Image}}\nports: {{.Ports}}\n"
+            }
+            Self::Tasks => {
+                "id: {{.ID}}\nname: {{.Name}}\nimage: {{.Image}}\nnode: {{.Node}}\n\
+                 desired_state: {{.DesiredState}}\ncurrent_state: {{.CurrentState}}\n\
+                 error: {{.Error}}\nports: {{.Ports}}\n"
+            }
+            Self::Volumes => "name: {{.Name}}\ndriver: {{.Driver}}\n",
+            Self::Configs | Self::Secrets | Self::Stats => return None,
+        })
     }
 }

@@ -1,33 +1,40 @@
 //! `inspect`: all that is known of things, as Docker's JSON or through a template.
 
-use std::collections::BTreeMap;
-
-use clap::{Args, ValueEnum};
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use orc_base::{Error, Result};
-use orc_client::container;
-use orc_client::exit::{Failure, OK, Outcome};
-use orc_host::network::Network;
-use orc_host::{Host, swarm};
-use orc_ui::template::{self, Node};
-use orc_ui::{error, escape, out, render, terminal};
-use serde::Serialize;
-use serde_json::Value;
+use orc_client::exit::{Failure, OK, OrExit, Outcome};
+use orc_client::settings;
+use orc_docker::Client;
+use orc_ui::template::Template;
+use orc_ui::{error, escape, json, out, terminal};
 
 use crate::cli::image::platform::PlatformFlag;
-use crate::cli::networks;
 use crate::cli::session::Session;
 
-/// What kind of thing a name is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Kind {
-    /// A container.
-    Container,
-    /// An image.
-    Image,
-    /// A network.
-    Network,
-    /// A volume.
-    Volume,
+pub(crate) use orc_docker::client::inspect::ObjectKind as Kind;
+
+/// Docker's exit status for a template that does not parse.
+pub(crate) const BAD_TEMPLATE: u8 = 64;
+
+/// Each kind with its name and its Go type, in the order in which a name is looked up.
+const KINDS: [(Kind, &str, &str); 9] = [
+    (Kind::Container, "container", "container.InspectResponse"),
+    (Kind::Image, "image", "image.InspectResponse"),
+    (Kind::Network, "network", "network.Inspect"),
+    (Kind::Volume, "volume", "volume.Volume"),
+    (Kind::Service, "service", "swarm.Service"),
+    (Kind::Task, "task", "swarm.Task"),
+    (Kind::Node, "node", "swarm.Node"),
+    (Kind::Secret, "secret", "swarm.Secret"),
+    (Kind::Config, "config", "swarm.Config"),
+];
+
+fn kind_parser() -> impl TypedValueParser<Value = Kind> {
+    PossibleValuesParser::new(KINDS.map(|(_, name, _)| name)).try_map(|name| {
+        let found = KINDS.iter().find(|(_, known, _)| *known == name);
+        found.map(|(kind, ..)| *kind).ok_or("unknown type")
+    })
 }
 
 /// Names, and how they are shown.
@@ -79,11 +86,11 @@ impl OfNetworks {
     }
 }
 
-/// Show details of containers, images, networks or volumes
+/// Show details of containers, images and other objects
 #[derive(Debug, Args)]
 pub(crate) struct Inspect {
     /// Inspect only objects of this type
-    #[arg(long = "type", value_name = "KIND")]
+    #[arg(long = "type", value_name = "KIND", value_parser = kind_parser())]
     kind: Option<Kind>,
     #[command(flatten)]
     of: Of,
@@ -92,67 +99,93 @@ pub(crate) struct Inspect {
 impl Inspect {
     /// A name may be that of any kind of thing.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        match self.kind {
-            Some(kind) => self.of.run(session, kind).await,
-            None => {
-                let order = [Kind::Container, Kind::Image, Kind::Network, Kind::Volume];
-                self.of.show(session, &order).await
-            }
-        }
+        self.of.show(session, self.kind).await
     }
 }
 
 impl Of {
     /// Names of one kind of thing.
     pub(crate) async fn run(self, session: &Session, kind: Kind) -> Outcome {
-        self.show(session, &[kind]).await
+        self.show(session, Some(kind)).await
     }
 
-    async fn show(&self, session: &Session, kinds: &[Kind]) -> Outcome {
-        let nodes = nodes(self.format.as_deref())?;
-        let host = session.host().await?;
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
+    async fn show(&self, session: &Session, kind: Option<Kind>) -> Outcome {
+        let output = Output::parse(self.format.as_deref())?;
+        let client = session.client().await?;
+        let mut found = Vec::new();
         for name in &self.names {
-            match look_up(session, &*host, name, kinds).await {
-                Ok(mut value) => {
-                    if self.size && value.get("HostConfig").is_some() {
-                        let found = [host.inspect_container(name).await?];
-                        let (own, all) = container::sizes(&*host, &found).await?[0];
-                        value["SizeRw"] = own.into();
-                        value["SizeRootFs"] = all.into();
-                    }
-                    found.push(value);
+            found.push(look_up(&client, name, kind, self.size).await);
+        }
+        output.print(found)
+    }
+}
+
+/// An object as compact JSON, with its Go type for templates.
+pub(crate) struct Object {
+    pub(crate) go_type: &'static str,
+    pub(crate) json: String,
+}
+
+/// What `--format` asks for.
+pub(crate) enum Output {
+    Indented,
+    Compact,
+    Template(Template),
+}
+
+impl Output {
+    pub(crate) fn parse(format: Option<&str>) -> Result<Self, Failure> {
+        if format == Some("json") {
+            return Ok(Self::Compact);
+        }
+        Ok(template(format)?.map_or(Self::Indented, Self::Template))
+    }
+
+    /// Prints the objects that were found, and then the errors.
+    pub(crate) fn print(&self, found: impl IntoIterator<Item = Result<Object>>) -> Outcome {
+        let text = |object: Object| -> Result<String> {
+            match self {
+                Self::Template(template) => {
+                    template.render_object(object.go_type, &serde_json::from_str(&object.json)?)
                 }
-                Err(error) => errors.push(error),
+                Self::Indented | Self::Compact => Ok(object.json),
             }
-        }
-        tell(nodes.as_deref(), found, &errors)
+        };
+        report(
+            found.into_iter().map(|object| text(object?)),
+            |texts| match self {
+                Self::Indented => show(&json::indent(&format!("[{}]", texts.join(",")))),
+                Self::Compact => show(&format!("[{}]", texts.join(","))),
+                Self::Template(_) => show(&texts.join("\n")),
+            },
+        )
     }
 }
 
-/// What `--format` means; nothing means all, as JSON.
-fn nodes(format: Option<&str>) -> Result<Option<Vec<Node>>> {
-    match format {
-        None => Ok(None),
-        Some("json") => template::parse("{{json .}}").map(Some),
-        Some(format) => template::parse(format).map(Some),
-    }
+/// The template of a `--format` that applies to a whole object; `None` if none is given.
+pub(crate) fn template(format: Option<&str>) -> Result<Option<Template>, Failure> {
+    let source = match format.unwrap_or_default() {
+        "" => return Ok(None),
+        "json" => "{{json .}}",
+        source => source,
+    };
+    Template::parse(source).map(Some).or_exit(BAD_TEMPLATE)
 }
 
-/// Prints what was found, and then what was not.
-fn tell(nodes: Option<&[Node]>, found: Vec<Value>, errors: &[Error]) -> Outcome {
-    match nodes {
-        None => show(&pretty(&Value::Array(found))?),
-        Some(nodes) => {
-            for value in &found {
-                show(&render::render(nodes, value, &BTreeMap::new())?);
-            }
+fn report(results: impl IntoIterator<Item = Result<String>>, print: impl Fn(&[String])) -> Outcome {
+    let (mut texts, mut errors) = (Vec::new(), Vec::new());
+    for result in results {
+        match result {
+            Ok(text) => texts.push(text),
+            Err(error) => errors.push(error),
         }
     }
+    print(&texts);
     errors.iter().for_each(error::print);
-    match errors.is_empty() {
-        true => Ok(OK),
-        false => Err(Failure::silent(1)),
+    if errors.is_empty() {
+        Ok(OK)
+    } else {
+        Err(Failure::silent(1))
     }
 }
 
@@ -167,108 +200,65 @@ pub(crate) struct InspectFlags {
     pretty: bool,
 }
 
-/// One thing, for programs and for people.
-pub(crate) struct One {
-    /// Docker's JSON of it.
-    pub(crate) json: Value,
-    /// A page about it.
-    pub(crate) pretty: String,
-}
-
 impl InspectFlags {
-    /// Prints things of which some may not have been found.
-    pub(crate) fn show(&self, found: Vec<Result<One>>) -> Outcome {
-        let nodes = nodes(self.format.as_deref())?;
-        let (mut ones, mut errors) = (Vec::new(), Vec::new());
-        for one in found {
-            match one {
-                Ok(one) => ones.push(one),
-                Err(error) => errors.push(error),
-            }
+    /// Takes the format from `key` in `config.json` if none was typed.
+    #[must_use]
+    pub(crate) fn or_configured(self, key: &str) -> Self {
+        Self {
+            format: settings::or_configured(self.format.as_deref(), key),
+            ..self
         }
-        if !self.pretty {
-            let found = ones.into_iter().map(|one| one.json).collect();
-            return tell(nodes.as_deref(), found, &errors);
-        }
-        for one in &ones {
-            show(&format!("{}\n", one.pretty));
-        }
-        tell(Some(&[]), Vec::new(), &errors)
     }
-}
 
-fn show(text: &str) {
-    match terminal::stdout_is_terminal() {
-        true => out::line(&escape::text(text)),
-        false => out::line(text),
+    /// Whether [`show_pages`] is wanted instead of [`Self::show`].
+    pub(crate) fn is_pretty(&self) -> bool {
+        self.pretty || self.format.as_deref() == Some("pretty")
     }
-}
 
-/// The first kind of thing that has the name.
-async fn look_up(session: &Session, host: &dyn Host, name: &str, kinds: &[Kind]) -> Result<Value> {
-    let mut missing = None;
-    for kind in kinds {
-        let found = match kind {
-            Kind::Container => host
-                .inspect_container(name)
-                .await
-                .and_then(|found| orc_docker::inspect::container(&found)),
-            Kind::Image => host
-                .inspect_image(name)
-                .await
-                .and_then(|found| orc_docker::inspect::image(&found)),
-            Kind::Network => network(session, host, name)
-                .await
-                .and_then(|found| orc_docker::inspect::network(&found)),
-            Kind::Volume => host
-                .inspect_volume(name)
-                .await
-                .and_then(|found| orc_docker::inspect::volume(&found)),
+    /// Prints the objects as JSON or through the template.
+    pub(crate) async fn show(self, session: &Session, kind: Kind, names: &[String]) -> Outcome {
+        let of = Of {
+            format: self.format,
+            size: false,
+            names: names.to_vec(),
         };
-        match found {
-            Err(error) if error.kind() == orc_base::Kind::NotFound => missing = Some(error),
-            other => return other,
-        }
+        of.run(session, kind).await
     }
-    Err(match missing {
-        Some(error) if kinds.len() == 1 => error,
-        _ => Error::not_found(format!(
-            "no container, image, network or volume named `{name}`"
-        )),
+}
+
+/// Prints the pages of `--pretty`, and then the errors.
+pub(crate) fn show_pages(pages: impl IntoIterator<Item = Result<String>>) -> Outcome {
+    report(pages, |pages| {
+        pages.iter().for_each(|page| show(&format!("{page}\n")))
     })
 }
 
-/// A network of this machine or of its cluster.
-async fn network(session: &Session, host: &dyn Host, name: &str) -> Result<Network> {
-    let missing = match host.inspect_network(name).await {
-        Err(error) if error.kind() == orc_base::Kind::NotFound => error,
-        found => return found,
-    };
-    let all = networks::of_cluster(session).await?;
-    let found = swarm::find(&all, name, |one| (&one.id, &one.spec.name));
-    found.cloned().ok_or(missing)
-}
-
-/// JSON with four spaces, as Docker's.
-fn pretty(value: &Value) -> Result<String> {
-    let mut bytes = Vec::new();
-    let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
-    value.serialize(&mut serde_json::Serializer::with_formatter(
-        &mut bytes, formatter,
-    ))?;
-    String::from_utf8(bytes).map_err(|_| Error::internal("JSON output is not valid UTF-8"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn four_spaces() {
-        assert_eq!(
-            pretty(&serde_json::json!([{"A": 1}])).unwrap(),
-            "[\n    {\n        \"A\": 1\n    }\n]"
-        );
-        assert_eq!(pretty(&Value::Array(Vec::new())).unwrap(), "[]");
+/// Prints text from the daemon and a newline; on a terminal its control characters are escaped.
+pub(crate) fn show(text: &str) {
+    if terminal::stdout_is_terminal() {
+        out::line(&escape::text(text));
+    } else {
+        out::line(text);
     }
+}
+
+/// The object of this name and kind, or without a kind the first one of this name.
+async fn look_up(client: &Client, name: &str, only: Option<Kind>, size: bool) -> Result<Object> {
+    use orc_base::Kind::{Invalid, NotFound, Unavailable, Unsupported};
+    let kinds = KINDS.into_iter();
+    for (kind, _, go_type) in kinds.filter(|(kind, ..)| only.is_none_or(|only| only == *kind)) {
+        let error = match client.inspect_json(kind, name, size).await {
+            Ok(json) => return Ok(Object { go_type, json }),
+            Err(error) => error,
+        };
+        match (only, error.kind()) {
+            (None, NotFound) => {}
+            // The name may be valid for another kind.
+            (None, Invalid) if kind != Kind::Container => {}
+            // Only a Swarm manager has the remaining kinds.
+            (None, Unavailable | Unsupported) if kind == Kind::Service => break,
+            _ => return Err(error),
+        }
+    }
+    Err(Error::not_found(format!("No such object: {name}")))
 }

@@ -11,7 +11,7 @@ use orc_ui::out;
 use orc_ui::views::describe;
 
 use crate::cli::batch::for_each;
-use crate::cli::format_flags::FormatFlags;
+use crate::cli::format_flags::{FormatFlags, Listing};
 use crate::cli::inspect;
 use crate::cli::session::Session;
 use crate::cli::system::prune;
@@ -54,7 +54,7 @@ impl Networks {
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Filter by name=…, id=…, driver=…, label=… or dangling=true
+    /// Filter by name=…, id=…, driver=…, label=…, scope=…, type=builtin|custom or dangling=true
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
@@ -69,9 +69,12 @@ pub(crate) struct List {
 
 impl List {
     async fn run(self, session: &Session) -> Outcome {
-        let wanted = filter::named(&self.filter, &["name", "id", "driver", "dangling"])?;
+        let wanted = filter::named(
+            &self.filter,
+            &["name", "id", "driver", "dangling", "scope", "type"],
+        )?;
         let names = wanted.names()?;
-        let format = self.format.read()?;
+        let format = self.format.read_for(Listing::Networks)?;
         let mut networks = session.host().await?.list_networks().await?;
         networks.extend(of_cluster(session).await?);
         networks.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
@@ -80,6 +83,14 @@ impl List {
                 && names.matches(&network.spec.name)
                 && wanted.field_matches("id", |id| network.id.starts_with(id))
                 && wanted.field_matches("driver", |driver| network.spec.driver == driver)
+                && wanted.field_matches("scope", |scope| describe::scope(network) == scope)
+                && wanted.field_matches("type", |kind| {
+                    kind == if is_predefined(network) {
+                        "builtin"
+                    } else {
+                        "custom"
+                    }
+                })
                 && wanted.dangling.is_none_or(|dangling| {
                     dangling == (network.endpoints.is_empty() && !is_predefined(network))
                 })

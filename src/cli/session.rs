@@ -57,7 +57,8 @@ impl Session {
         Ok(self.client().await?)
     }
 
-    async fn client(&self) -> Result<Arc<Client>> {
+    /// The API client; the daemon is started when none answers.
+    pub(crate) async fn client(&self) -> Result<Arc<Client>> {
         let client = self.client.get_or_try_init(|| async {
             let client = connect::connect(&self.place).await?;
             let settings = UserSettings::new(&self.place.socket()?);

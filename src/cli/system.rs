@@ -8,12 +8,13 @@ pub(crate) mod prune;
 
 use clap::{Args, Subcommand};
 use orc_client::exit::{OK, Outcome};
-use orc_ui::format::{Format, Row};
+use orc_docker::Client;
+use orc_image::oci::platform::Platform;
 use orc_ui::{out, views};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::cli::connect;
 use crate::cli::session::Session;
+use crate::cli::{connect, inspect};
 
 /// Manage disk usage, storage checks and the systemd service
 #[derive(Debug, Subcommand)]
@@ -62,23 +63,21 @@ impl Version {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         use orc_host::System as _;
         let version = env!("CARGO_PKG_VERSION");
-        let server = match connect::running(&session.place).await? {
+        let template = inspect::template(self.format.as_deref())?;
+        let client = connect::running(&session.place).await?;
+        if let Some(template) = template {
+            let server = match client {
+                Some(client) => client.version_json().await?,
+                None => Value::Null,
+            };
+            let json = json!({"Client": client_version(), "Server": server});
+            inspect::show(&template.render_object("cli.Version", &json)?);
+            return Ok(OK);
+        }
+        let server = match client {
             Some(client) => Some(client.info().await?),
             None => None,
         };
-        if let Some(format) = &self.format {
-            let server = server.map(|info| json!({
-                "Version": info.version, "Os": "linux", "Arch": info.architecture, "KernelVersion": info.kernel,
-            }));
-            let row = Row::default()
-                .with(
-                    "Client",
-                    json!({"Version": version, "Os": "linux", "Arch": std::env::consts::ARCH}),
-                )
-                .with("Server", server.unwrap_or_default());
-            Format::parse(Some(format), false)?.print(&[], &[row])?;
-            return Ok(OK);
-        }
         out::line(&format!(
             "Client:\n Version:    {version}\n OS/Arch:    linux/{}",
             std::env::consts::ARCH
@@ -94,6 +93,18 @@ impl Version {
     }
 }
 
+/// The client's part of `version` and `info`.
+fn client_version() -> Value {
+    json!({
+        "Version": env!("CARGO_PKG_VERSION"),
+        "ApiVersion": Client::api_version(),
+        "DefaultAPIVersion": Client::api_version(),
+        "Os": "linux",
+        "Arch": Platform::host().architecture,
+        "Context": "default",
+    })
+}
+
 /// Show system-wide information
 #[derive(Debug, Args)]
 pub(crate) struct Info {
@@ -105,13 +116,18 @@ pub(crate) struct Info {
 impl Info {
     /// Warnings go to standard error.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let info = session.host().await?.info().await?;
-        let part = session.membership().await?.state().await?;
-        if let Some(format) = &self.format {
-            let row = views::info::row(info, orc_docker::inspect::local(&part)?);
-            Format::parse(Some(format), false)?.print(&[], &[row])?;
+        if let Some(template) = inspect::template(self.format.as_deref())? {
+            let mut json = session.client().await?.info_json().await?;
+            if let Some(members) = json.as_object_mut() {
+                let mut client = client_version();
+                client["Plugins"] = json!([]);
+                members.insert("ClientInfo".into(), client);
+            }
+            inspect::show(&template.render_object("cli.Info", &json)?);
             return Ok(OK);
         }
+        let info = session.host().await?.info().await?;
+        let part = session.membership().await?.state().await?;
         views::info::print(info, &part);
         Ok(OK)
     }

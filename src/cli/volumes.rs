@@ -13,7 +13,7 @@ use orc_ui::out;
 use orc_ui::views::describe;
 
 use crate::cli::batch::for_each;
-use crate::cli::format_flags::FormatFlags;
+use crate::cli::format_flags::{FormatFlags, Listing};
 use crate::cli::session::Session;
 use crate::cli::system::prune;
 use crate::cli::{inspect, volume_data};
@@ -115,7 +115,7 @@ impl List {
         }
         let wanted = filter::named(&self.filter, &["name", "driver", "dangling"])?;
         let names = wanted.names()?;
-        let format = self.format.read()?;
+        let format = self.format.read_for(Listing::Volumes)?;
         let host = session.host().await?;
         let volumes = host.list_volumes().await?;
         let used = match wanted.dangling {

@@ -15,6 +15,7 @@ use orc_host::image::Credentials;
 use orc_host::image_build::BuildSpec;
 use orc_host::proxy::Proxies;
 use orc_image::credentials::config_file::{ClientConfig, default_file};
+use orc_spec::flags::detach::DetachKeys;
 use orc_spec::reference::Reference;
 use orc_ui::out;
 
@@ -84,6 +85,39 @@ impl Settings for UserSettings {
 /// The stored credentials for the registry of `image`.
 pub async fn credentials(image: &str) -> Option<Credentials> {
     find(&sources(), &registry_of(image)?).await
+}
+
+/// The value of a flag, or else of `key` in `config.json`. An empty value counts as none.
+pub fn or_configured(flag: Option<&str>, key: &str) -> Option<String> {
+    let given = |text: Option<&str>| text.filter(|text| !text.is_empty()).map(str::to_owned);
+    given(flag).or_else(|| given(config_file().get(key)?.as_str()))
+}
+
+/// The keys of `--detach-keys`, or else of `detachKeys` in `config.json`.
+pub fn detach_keys(flag: Option<&str>) -> Result<DetachKeys> {
+    DetachKeys::or_default(or_configured(flag, "detachKeys").as_deref())
+}
+
+/// The `--filter` flags of a `prune` command, and the `pruneFilters` of `config.json`. A flag
+/// overrides a configured label filter that says the opposite.
+pub fn prune_filters(flags: &[String]) -> Vec<String> {
+    let config = config_file();
+    let configured = config.get("pruneFilters").and_then(|all| all.as_array());
+    let configured = configured
+        .into_iter()
+        .flatten()
+        .filter_map(|one| one.as_str());
+    let is_overridden = |filter: &str| match filter.split_once('=') {
+        Some(("label", label)) => flags.contains(&format!("label!={label}")),
+        Some(("label!", label)) => flags.contains(&format!("label={label}")),
+        Some(_) => false,
+        None => true,
+    };
+    let configured = configured.filter(|filter| !is_overridden(filter));
+    configured
+        .map(str::to_owned)
+        .chain(flags.iter().cloned())
+        .collect()
 }
 
 /// `None` for an invalid name, which the daemon reports.

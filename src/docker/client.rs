@@ -6,6 +6,7 @@
 mod address;
 mod attach;
 mod connection;
+pub mod inspect;
 mod membership;
 mod request;
 mod services;
@@ -198,6 +199,13 @@ fn log_address(address: Address, options: &LogOptions) -> Address {
         .extended()
 }
 
+fn events_address(wanted: &EventFilter) -> Address {
+    Address::new("/events")
+        .maybe("since", wanted.since.map(time::seconds).as_deref())
+        .maybe("until", wanted.until.map(time::seconds).as_deref())
+        .filtered(&filter::of_events(wanted))
+}
+
 fn path_stat(headers: &hyper::HeaderMap) -> Result<PathStat> {
     let header = headers.get(archive::PATH_STAT);
     let header = header.and_then(|value| value.to_str().ok());
@@ -215,10 +223,7 @@ impl orc_host::System for Client {
     }
 
     async fn events(&self, wanted: EventFilter) -> Result<Stream<Event>> {
-        let address = Address::new("/events")
-            .maybe("since", wanted.since.map(time::seconds).as_deref())
-            .maybe("until", wanted.until.map(time::seconds).as_deref())
-            .filtered(&filter::of_events(&wanted));
+        let address = events_address(&wanted);
         let lines = Ask::get(address).lines(&self.connections).await?;
         Ok(until_error(
             lines.map(|line| line.and_then(event::from_wire)),

@@ -9,7 +9,6 @@
 mod body;
 pub mod client;
 mod convert;
-pub mod inspect;
 pub mod server;
 pub mod storage;
 mod stream;

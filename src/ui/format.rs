@@ -1,7 +1,7 @@
 //! Rows of a list in the shape that `--format`, `-q` and `--json` ask for.
 //!
 //! A row is a list of named fields in Docker's spelling. `table` prints titles and columns, `json`
-//! one object a line, and anything else is a template (`template.rs`).
+//! one object a line, and anything else is a template (`template/`).
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use orc_base::{Error, Result};
 use serde_json::{Map, Value};
 
 use crate::table::Table;
-use crate::template::{self, Node, Term};
-use crate::{escape, out, render, terminal};
+use crate::template::Template;
+use crate::{escape, out, terminal};
 
 /// One thing of a list.
 #[derive(Debug, Clone, Default)]
@@ -30,10 +30,13 @@ impl Row {
         }
     }
 
-    /// One more field.
+    /// Adds a field, or replaces the one of that name.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
-        self.fields.push((name, value.into()));
+        match self.fields.iter_mut().find(|(field, _)| *field == name) {
+            Some((_, field)) => *field = value.into(),
+            None => self.fields.push((name, value.into())),
+        }
         self
     }
 
@@ -64,38 +67,48 @@ pub enum Format {
     /// Titles and the usual columns.
     Table,
     /// Titles made of the fields that the template names.
-    TableOf(Vec<Node>),
+    TableOf(Template),
     /// One JSON object a line.
     Json,
     /// A template for each row.
-    Template(Vec<Node>),
+    Template(Template),
 }
 
 impl Format {
     /// What `--format` means; nothing means the table.
     pub fn parse(text: Option<&str>, json: bool) -> Result<Self> {
+        let text = text.filter(|text| !text.is_empty());
         let text = text.unwrap_or(if json { "json" } else { "table" });
-        match text.trim() {
-            "table" => Ok(Self::Table),
-            "json" => Ok(Self::Json),
-            "" => Err(Error::invalid(
-                "`--format` is empty: use table, json or a template such as '{{.ID}}'",
-            )),
-            trimmed => match trimmed.strip_prefix("table ") {
-                Some(columns) => Ok(Self::TableOf(template::parse(&unescape(columns.trim()))?)),
-                None if !trimmed.contains("{{") => Err(Error::invalid(format!(
-                    "invalid --format `{trimmed}`: use table, json or a template such as '{{{{.ID}}}}'"
-                ))),
-                None => Ok(Self::Template(template::parse(&unescape(text))?)),
-            },
+        match Self::of_text(text)? {
+            Self::Template(_) if !text.contains("{{") => Err(Error::invalid(format!(
+                "invalid --format `{text}`: use table, json or a template such as '{{{{.ID}}}}'"
+            ))),
+            format => Ok(format),
         }
+    }
+
+    /// Like [`Self::parse`], but text without any action is a template too.
+    pub fn of_text(text: &str) -> Result<Self> {
+        let template = |text: &str| Template::parse(&unescape(text.trim_matches(' ')));
+        Ok(match text.trim() {
+            "table" => Self::Table,
+            "json" => Self::Json,
+            _ => match text.trim_start().strip_prefix("table") {
+                Some(columns) => Self::TableOf(template(columns)?),
+                None => Self::Template(template(text)?),
+            },
+        })
+    }
+
+    /// Whether a template shows `field`, which may be expensive to compute.
+    pub fn uses(&self, field: &str) -> bool {
+        matches!(self, Self::TableOf(template) | Self::Template(template) if template.uses(field))
     }
 
     /// The text of all rows.
     pub fn render(&self, columns: &[Column], rows: &[Row]) -> Result<String> {
-        let none = BTreeMap::new();
-        let lines = |nodes: &[Node]| -> Result<Vec<String>> {
-            let line = |row: &Row| render::render(nodes, &row.object(), &row.labels);
+        let lines = |template: &Template| -> Result<String> {
+            let line = |row: &Row| Ok(template.render_row(&row.fields, &row.labels)? + "\n");
             rows.iter().map(line).collect()
         };
         Ok(match self {
@@ -103,13 +116,12 @@ impl Format {
                 .iter()
                 .map(|row| format!("{}\n", json_line(row)))
                 .collect(),
-            Self::Template(nodes) => lines(nodes)?.into_iter().map(|line| line + "\n").collect(),
+            Self::Template(template) => lines(template)?,
             Self::Table => usual(columns, rows),
-            Self::TableOf(nodes) => {
-                let titles = render::render(nodes, &titles(nodes, columns), &none)?;
-                let titles: Vec<&str> = titles.split('\t').collect();
-                let mut table = Table::new(&titles);
-                for line in lines(nodes)? {
+            Self::TableOf(template) => {
+                let header = template.render_header(|field| title(field, columns));
+                let mut table = Table::default();
+                for line in format!("{header}\n{}", lines(template)?).lines() {
                     table.row(line.split('\t').map(str::to_owned));
                 }
                 table.render()
@@ -166,24 +178,30 @@ fn cell(value: &Value) -> String {
     }
 }
 
-/// The title of each field the template names: the usual one, or its name in capitals.
-fn titles(nodes: &[Node], columns: &[Column]) -> Value {
-    let mut titles = Map::new();
-    for node in nodes {
-        if let Node::Print(pipe) = node {
-            for term in pipe.iter().flatten() {
-                if let Term::Field(path) = term
-                    && let [name] = path.as_slice()
-                {
-                    let usual = columns.iter().find(|(_, field)| field == name);
-                    let title =
-                        usual.map_or_else(|| name.to_uppercase(), |(title, _)| (*title).to_owned());
-                    titles.insert(name.clone(), Value::String(title));
-                }
-            }
-        }
+/// The title of the default column of `field`, or else its words in capitals: `CREATED AT`.
+fn title(field: &str, columns: &[Column]) -> String {
+    const IRREGULAR: &[Column] = &[
+        ("", "Self"),
+        ("SIZE", "VirtualSize"),
+        ("TLS STATUS", "TLSStatus"),
+    ];
+    if let Some((title, _)) = columns
+        .iter()
+        .chain(IRREGULAR)
+        .find(|(_, name)| *name == field)
+    {
+        return (*title).to_owned();
     }
-    Value::Object(titles)
+    let mut title = String::new();
+    let mut after_lowercase = false;
+    for letter in field.chars() {
+        if after_lowercase && letter.is_uppercase() {
+            title.push(' ');
+        }
+        after_lowercase = letter.is_lowercase();
+        title.push(letter.to_ascii_uppercase());
+    }
+    title
 }
 
 /// `\t` and `\n` as shells pass them on.
@@ -232,7 +250,7 @@ mod tests {
 
     #[test]
     fn refusals() {
-        for bad in ["", "yaml", "{{.ID", "{{.Nope}}"] {
+        for bad in ["yaml", "{{.ID", "{{.Nope}}"] {
             let rendered =
                 Format::parse(Some(bad), false).and_then(|format| format.render(COLUMNS, &rows()));
             assert!(rendered.is_err(), "{bad}");

@@ -57,7 +57,7 @@ fn flags_of_run_are_kept_and_shown() {
          {{.HostConfig.OomKillDisable}} {{.HostConfig.BlkioWeight}} {{.HostConfig.PidMode}} \
          {{.Config.Healthcheck.StartInterval}}' a",
     );
-    assert_eq!(shown.ok(), "v 5 true 300 host 2000000000\n");
+    assert_eq!(shown.ok(), "v 5 true 300 host 2s\n");
     // A file that is there stops everything before there is a container.
     let again = at("orc run --name second --cidfile id example/busybox:1 true");
     assert_eq!(again.code, 125, "{again}");

@@ -4,10 +4,10 @@ use clap::Args;
 use orc_base::{Error, Kind};
 use orc_client::cluster::task_container;
 use orc_client::exit::Outcome;
+use orc_client::settings;
 use orc_client::{attach, input};
 use orc_host::exec::ExecSpec;
 use orc_project::containers::{self, Target};
-use orc_spec::flags::detach::DetachKeys;
 use orc_ui::terminal;
 
 use crate::cli::project::{ProjectFlags, ServiceFlags};
@@ -60,7 +60,7 @@ impl Exec {
         let Some((name, command)) = self.name_and_command.split_first() else {
             return Err(Error::invalid("a container and a command are required").into());
         };
-        let keys = DetachKeys::or_default(self.detach_keys.as_deref())?;
+        let keys = settings::detach_keys(self.detach_keys.as_deref())?;
         let host = session.host().await?;
         let flags = ProjectFlags::from(self.project);
         let found = containers::find(&*host, name, || flags.load_or_name(&[])).await;

@@ -8,8 +8,9 @@ use orc_host::container::ContainerFilter;
 use orc_spec::flags::filter;
 use orc_ui::out;
 use orc_ui::views::describe;
+use serde_json::Value;
 
-use crate::cli::format_flags::FormatFlags;
+use crate::cli::format_flags::{FormatFlags, Listing};
 use crate::cli::session::Session;
 
 /// List containers
@@ -49,18 +50,15 @@ impl Ps {
     fn wanted(&self) -> Result<ContainerFilter> {
         let mut wanted = filter::containers(&self.filter)?;
         wanted.all = self.all;
-        wanted.limit = match (self.latest, self.last) {
-            (true, _) => Some(1),
-            (false, Some(last)) => usize::try_from(last).ok(),
-            (false, None) => None,
-        };
+        let last = self.last.and_then(|last| usize::try_from(last).ok());
+        wanted.limit = last.or(self.latest.then_some(1)).filter(|limit| *limit > 0);
         Ok(wanted)
     }
 
     /// See the flags.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let wanted = self.wanted()?;
-        let format = self.format.read()?;
+        let format = self.format.read_for(Listing::Containers)?;
         let containers = session.host().await?.list_containers(&wanted).await?;
         if self.quiet {
             for container in &containers {
@@ -73,12 +71,16 @@ impl Ps {
             return Ok(OK);
         }
         let now = session.now();
-        let mut rows: Vec<_> = containers
-            .iter()
-            .map(|container| describe::container(container, now, self.no_trunc))
-            .collect();
+        let row = |container| {
+            let row = describe::container(container, now, self.no_trunc);
+            // Docker knows the platform only with its containerd image store.
+            let mut row = row.with("Platform", Value::Null);
+            row.fields.sort_by_key(|(name, _)| *name);
+            row
+        };
+        let mut rows: Vec<_> = containers.iter().map(row).collect();
         let mut columns = describe::CONTAINERS.to_vec();
-        if self.size {
+        if self.size || format.uses("Size") {
             columns.push(("SIZE", "Size"));
             let sizes = container::sizes(&*session.host().await?, &containers).await?;
             for (row, (own, all)) in rows.iter_mut().zip(sizes) {

@@ -4,10 +4,10 @@ use clap::{ArgAction, Args};
 use orc_base::{Error, Result};
 use orc_client::cidfile::CidFile;
 use orc_client::exit::{DAEMON, OK, OrExit, Outcome};
+use orc_client::settings;
 use orc_client::stdio::{self, StdioOptions};
 use orc_client::{attach, container, input, ufw};
 use orc_host::container::ContainerSpec;
-use orc_spec::flags::detach::DetachKeys;
 use orc_ui::out;
 
 use crate::cli::container::flags::CreateFlags;
@@ -70,7 +70,7 @@ impl Run {
         if self.detach && !self.attach.is_empty() {
             return Err(Error::invalid("`-d` conflicts with `-a`")).or_exit(DAEMON);
         }
-        let keys = DetachKeys::or_default(self.detach_keys.as_deref()).or_exit(DAEMON)?;
+        let keys = settings::detach_keys(self.detach_keys.as_deref()).or_exit(DAEMON)?;
         let only = |stream: &str| {
             self.attach.is_empty()
                 || self

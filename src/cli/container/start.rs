@@ -4,9 +4,9 @@ use clap::{ArgAction, Args};
 use orc_base::Error;
 use orc_client::attach::{self, AttachOptions};
 use orc_client::exit::{OK, Outcome};
+use orc_client::settings;
 use orc_client::stdio::StdioOptions;
 use orc_host::stream::Begin;
-use orc_spec::flags::detach::DetachKeys;
 
 use crate::cli::container::targets::Targets;
 use crate::cli::session::Session;
@@ -44,7 +44,7 @@ impl Start {
         let container = host.inspect_container(&name?).await?;
         let options = StdioOptions {
             stdin: self.interactive && container.spec.open_stdin,
-            detach: DetachKeys::or_default(self.detach_keys.as_deref())?,
+            detach: settings::detach_keys(self.detach_keys.as_deref())?,
             ..StdioOptions::new(&container.spec)
         };
         attach::start_attached(host, &container.id, &container.spec, options).await
@@ -71,7 +71,7 @@ pub(crate) struct AttachTo {
 impl AttachTo {
     /// Ends with the container's exit code, or 0 when it was left.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let keys = DetachKeys::or_default(self.detach_keys.as_deref())?;
+        let keys = settings::detach_keys(self.detach_keys.as_deref())?;
         let how = AttachOptions {
             stdin: !self.no_stdin,
             sig_proxy: self.sig_proxy,

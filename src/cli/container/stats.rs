@@ -1,7 +1,7 @@
 //! `stats`: what containers use, again and again.
 //!
-//! A rate needs two looks, so what is shown once is looked at twice. A container that does not run, or
-//! that ended between two looks, is shown with dashes.
+//! A rate needs two looks, so what is shown once is looked at twice. A container that ended between two
+//! looks is shown with dashes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use orc_host::stats::Stats as Used;
 use orc_ui::format::{Format, Row};
 use orc_ui::{out, terminal, views};
 
+use crate::cli::format_flags::Listing;
 use crate::cli::session::Session;
 
 /// Between two looks.
@@ -69,8 +70,9 @@ impl Stats {
 
 /// Shows what containers use.
 pub(crate) async fn show(host: &dyn Host, flags: &StatsFlags, wanted: &Selection) -> Outcome {
-    let format = Format::parse(flags.format.as_deref(), false)?;
-    let live = !flags.no_stream && format == Format::Table && terminal::stdout_is_terminal();
+    let format = Listing::Stats.format(Listing::Stats.text(flags.format.as_deref()).as_deref())?;
+    let is_table = matches!(format, Format::Table | Format::TableOf(_));
+    let live = !flags.no_stream && is_table && terminal::stdout_is_terminal();
     let mut before: Option<BTreeMap<String, Used>> = None;
     loop {
         let containers = wanted.containers(host).await?;
@@ -82,7 +84,14 @@ pub(crate) async fn show(host: &dyn Host, flags: &StatsFlags, wanted: &Selection
                 .iter()
                 .map(|container| {
                     let id = &container.id;
-                    views::stats::row(container, now.get(id), earlier(id), flags.no_trunc)
+                    let row =
+                        views::stats::row(container, now.get(id), earlier(id), flags.no_trunc);
+                    let is_typed =
+                        |name: &&String| **name == container.name || id.starts_with(*name);
+                    match wanted.names.iter().find(is_typed) {
+                        Some(name) => row.with("Container", name.clone()),
+                        None => row,
+                    }
                 })
                 .collect();
             if live {

@@ -3,14 +3,18 @@
 use clap::Args;
 use futures_util::StreamExt;
 use orc_base::Error;
-use orc_client::exit::{OK, Outcome};
+use orc_client::exit::{OK, OrExit, Outcome};
 use orc_host::network::Port;
 use orc_spec::flags::{filter, time};
-use orc_ui::format::Format;
 use orc_ui::views::{self, describe};
 use orc_ui::{escape, out};
+use serde_json::json;
 
+use crate::cli::inspect;
 use crate::cli::session::Session;
+
+/// The Go type of an event in a template.
+const EVENT: &str = "events.Message";
 
 /// List the processes running in a container
 #[derive(Debug, Args)]
@@ -114,17 +118,25 @@ impl Events {
             time::parse_optional(self.since.as_deref(), now)?,
             time::parse_optional(self.until.as_deref(), now)?,
         )?;
-        let format = match (&self.format, self.json) {
-            (None, false) => None,
-            (text, json) => Some(Format::parse(text.as_deref(), json)?),
-        };
+        let format = self.format.as_deref().or(self.json.then_some("json"));
+        if let Some(template) = inspect::template(format)? {
+            // A wrong field is reported now, not at the first event.
+            let empty = json!({
+                "Type": "", "Action": "", "Actor": {"ID": "", "Attributes": {}},
+                "scope": "", "time": 0, "timeNano": 0,
+            });
+            template
+                .render_object(EVENT, &empty)
+                .or_exit(inspect::BAD_TEMPLATE)?;
+            let mut events = session.client().await?.events_json(&wanted).await?;
+            while let Some(event) = events.next().await {
+                inspect::show(&template.render_object(EVENT, &event?)?);
+            }
+            return Ok(OK);
+        }
         let mut events = session.host().await?.events(wanted).await?;
         while let Some(event) = events.next().await {
-            let event = event?;
-            match &format {
-                None => out::line(&escape::line(&views::event::line(&event))),
-                Some(format) => format.print(&[], &[views::event::row(&event)])?,
-            }
+            out::line(&escape::line(&views::event::line(&event?)));
         }
         Ok(OK)
     }

@@ -1,10 +1,9 @@
 //! `images`, `history`, `tag`, `rmi` and `image prune`: what images there are.
 
-use std::collections::BTreeSet;
-
 use clap::Args;
 use orc_base::{Error, Kind, Result, Time};
 use orc_client::exit::{OK, Outcome};
+use orc_host::container::ContainerFilter;
 use orc_host::image::{Image, Removal};
 use orc_spec::flags::filter::{self, ListFilter};
 use orc_spec::flags::time;
@@ -14,7 +13,7 @@ use orc_ui::out;
 use orc_ui::views::{self, describe};
 
 use crate::cli::batch::for_each;
-use crate::cli::format_flags::FormatFlags;
+use crate::cli::format_flags::{FormatFlags, Listing};
 use crate::cli::image::platform::PlatformFlag;
 use crate::cli::session::Session;
 
@@ -44,39 +43,50 @@ pub(crate) struct List {
 }
 
 impl List {
+    fn format(&self) -> Result<Format> {
+        if self.quiet {
+            return Format::of_text("{{.ID}}");
+        }
+        let text = self.format.text(Listing::Images);
+        match (Listing::Images.format(text.as_deref())?, text) {
+            (Format::TableOf(template), Some(text)) if self.digests && !template.uses("Digest") => {
+                Format::of_text(&format!("{text}\t{{{{.Digest}}}}"))
+            }
+            (format, _) => Ok(format),
+        }
+    }
+
     /// One line for each name.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         const KEYS: &[&str] = &["reference", "dangling", "before", "since", "until"];
-        let wanted = filter::named(&self.filter, KEYS)?;
-        let format = self.format.read()?;
-        let now = session.now();
-        let images = session.host().await?.list_images().await?;
+        let mut wanted = filter::named(&self.filter, KEYS)?;
+        let name = self.name.as_deref().filter(|name| !name.is_empty());
+        wanted
+            .fields
+            .extend(name.map(|name| ("reference".to_owned(), name.to_owned())));
+        let format = self.format()?;
+        let (host, now) = (session.host().await?, session.now());
+        let images = host.list_images().await?;
         let span = Span::of(&wanted, &images, now)?;
-        let images = images
+        let containers = if format == Format::Json || format.uses("Containers") {
+            host.list_containers(&ContainerFilter::everything()).await?
+        } else {
+            Vec::new()
+        };
+        let mut rows = Vec::new();
+        for image in images
             .iter()
-            .filter(|image| matches(&wanted, image) && span.holds(image));
-        if self.quiet {
-            let mut shown = BTreeSet::new();
-            for image in images.filter(|image| is_named(image, self.name.as_deref())) {
-                let id = if self.no_trunc {
-                    &image.id
-                } else {
-                    describe::short_id(&image.id)
-                };
-                if shown.insert(id) {
-                    out::line(id);
-                }
-            }
-            return Ok(OK);
+            .filter(|image| matches(&wanted, image) && span.holds(image))
+        {
+            let users = containers
+                .iter()
+                .filter(|one| one.image_id == image.id)
+                .count();
+            let named = describe::image(image, now, self.no_trunc).into_iter();
+            let named = named
+                .filter(|row| wanted.field_matches("reference", |name| row_is_named(row, name)));
+            rows.extend(named.map(|row| row.with("Containers", users.to_string())));
         }
-        let rows: Vec<Row> = images
-            .flat_map(|image| describe::image(image, now, self.no_trunc))
-            .filter(|row| {
-                self.name
-                    .as_deref()
-                    .is_none_or(|name| row_is_named(row, name))
-            })
-            .collect();
         format.print(
             if self.digests {
                 describe::DIGESTS
@@ -133,20 +143,6 @@ fn matches(wanted: &ListFilter, image: &Image) -> bool {
         && wanted
             .dangling
             .is_none_or(|dangling| dangling == image.tags.is_empty())
-        && wanted.field_matches("reference", |pattern| {
-            image.tags.iter().any(|tag| {
-                glob::matches(pattern, tag) || glob::matches(pattern, describe::split_tag(tag).0)
-            })
-        })
-}
-
-fn is_named(image: &Image, name: Option<&str>) -> bool {
-    name.is_none_or(|name| {
-        image
-            .tags
-            .iter()
-            .any(|tag| tag == name || describe::split_tag(tag).0 == name)
-    })
 }
 
 fn row_is_named(row: &Row, name: &str) -> bool {
@@ -157,7 +153,12 @@ fn row_is_named(row: &Row, name: &str) -> bool {
             .unwrap_or_default()
     };
     let repository = field("Repository");
-    repository == name || format!("{repository}:{}", field("Tag")) == name
+    let names = [
+        repository.to_owned(),
+        format!("{repository}:{}", field("Tag")),
+        format!("{repository}@{}", field("Digest")),
+    ];
+    repository != "<none>" && names.iter().any(|known| glob::matches(name, known))
 }
 
 /// Show the history of an image

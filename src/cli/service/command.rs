@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use orc_base::Result;
 use orc_client::cluster;
 use orc_client::exit::{OK, Outcome};
-use orc_host::swarm::{Services, Source, SourceFile, SourceKind};
+use orc_host::swarm::Services;
 use orc_project::stack::converge;
 use orc_spec::flags::filter;
 use orc_ui::out;
@@ -12,8 +12,8 @@ use orc_ui::views::describe::short_id;
 use orc_ui::views::{pretty, service};
 
 use crate::cli::batch::for_each;
-use crate::cli::format_flags::FormatFlags;
-use crate::cli::inspect::{InspectFlags, One};
+use crate::cli::format_flags::{FormatFlags, Listing};
+use crate::cli::inspect::{self, InspectFlags};
 use crate::cli::service::create::{Create, Update, WaitFlags};
 use crate::cli::service::logs::Logs;
 use crate::cli::service::tasks::Ps;
@@ -81,7 +81,7 @@ impl List {
     /// Shows those of `found` that are wanted.
     pub(crate) fn show(&self, mut found: Vec<orc_host::swarm::Service>) -> Outcome {
         let wanted = filter::named(&self.filter, &["name", "id", "mode"])?;
-        let format = self.format.read()?;
+        let format = self.format.read_for(Listing::Services)?;
         found.retain(|service| {
             wanted.labels_match(&service.spec.labels)
                 && wanted.field_matches("name", |name| service.spec.name.starts_with(name))
@@ -112,40 +112,29 @@ pub(crate) struct Inspect {
 
 impl Inspect {
     async fn run(self, session: &Session) -> Outcome {
+        let flags = self.flags.or_configured("serviceInspectFormat");
+        if !flags.is_pretty() {
+            return flags
+                .show(session, inspect::Kind::Service, &self.names)
+                .await;
+        }
         let services = session.membership().await?.services().await?;
         let mut found = Vec::new();
         for name in &self.names {
             found.push(look_up(&*services, name).await);
         }
-        self.flags.show(found)
+        inspect::show_pages(found)
     }
 }
 
-async fn look_up(services: &dyn Services, name: &str) -> Result<One> {
+async fn look_up(services: &dyn Services, name: &str) -> Result<String> {
     let found = services.inspect_service(name).await?;
     let task = &found.spec.task;
-    let secrets = sources(services, SourceKind::Secret, &task.secrets).await?;
-    let configs = sources(services, SourceKind::Config, &task.configs).await?;
     let networks = match task.container.networks.is_empty() {
         true => Vec::new(),
         false => services.list_networks().await?,
     };
-    Ok(One {
-        json: orc_docker::inspect::service(&found, &secrets, &configs)?,
-        pretty: pretty::service(&found, &networks),
-    })
-}
-
-/// The secrets or configs that there are, when any is used.
-async fn sources(
-    services: &dyn Services,
-    kind: SourceKind,
-    used: &[SourceFile],
-) -> Result<Vec<Source>> {
-    match used.is_empty() {
-        true => Ok(Vec::new()),
-        false => services.list_sources(kind).await,
-    }
+    Ok(pretty::service(&found, &networks))
 }
 
 /// Scale services

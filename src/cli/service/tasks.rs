@@ -8,7 +8,7 @@ use orc_spec::flags::filter;
 use orc_ui::out;
 use orc_ui::views::service::{self, Names};
 
-use crate::cli::format_flags::FormatFlags;
+use crate::cli::format_flags::{FormatFlags, Listing};
 use crate::cli::session::Session;
 
 /// Filter and output flags.
@@ -72,7 +72,7 @@ impl TaskFlags {
         session: &Session,
         is_wanted: impl Fn(&Task) -> bool,
     ) -> Outcome {
-        let format = self.format.read()?;
+        let format = self.format.read_for(Listing::Tasks)?;
         let all = membership.services().await?;
         let (services, nodes) = (all.list_services().await?, membership.nodes().await?);
         let mut tasks = all.list_tasks().await?;

@@ -10,8 +10,8 @@ use orc_ui::format::Format;
 use orc_ui::{out, views};
 
 use crate::cli::batch::for_each;
-use crate::cli::format_flags::FormatFlags;
-use crate::cli::inspect::{InspectFlags, One};
+use crate::cli::format_flags::{FormatFlags, Listing};
+use crate::cli::inspect::{self, InspectFlags};
 use crate::cli::service::tasks::TaskFlags;
 use crate::cli::session::Session;
 use crate::cli::swarm::{NodeAvailability, Role};
@@ -75,7 +75,7 @@ fn role(node: &Node) -> &'static str {
 impl List {
     async fn run(self, session: &Session) -> Outcome {
         let wanted = filter::named(&self.filter, &["name", "id", "role", "node.label"])?;
-        let format = self.format.read()?;
+        let format = self.format.read_for(Listing::Nodes)?;
         let membership = session.membership().await?;
         let mut nodes = membership.nodes().await?;
         let has_label = |node: &Node, wanted: &str| {
@@ -123,16 +123,17 @@ pub(crate) struct Inspect {
 impl Inspect {
     async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
+        if !self.flags.is_pretty() {
+            let mut names = self.names;
+            for name in names.iter_mut().filter(|name| *name == SELF) {
+                *name = local_node(&*membership).await?;
+            }
+            return self.flags.show(session, inspect::Kind::Node, &names).await;
+        }
         let cluster = membership.cluster().await?;
         let found = find_nodes(&*membership, &self.names).await?;
-        let one = |node: Result<Node>| -> Result<One> {
-            let node = node?;
-            Ok(One {
-                json: orc_docker::inspect::node(&node, &cluster)?,
-                pretty: views::node::pretty(&node, &cluster),
-            })
-        };
-        self.flags.show(found.into_iter().map(one).collect())
+        let page = |node: Result<Node>| Ok(views::node::pretty(&node?, &cluster));
+        inspect::show_pages(found.into_iter().map(page))
     }
 }
 

@@ -10,8 +10,8 @@ use orc_spec::flags::{env, filter};
 use orc_ui::{out, views};
 
 use crate::cli::batch::for_each;
-use crate::cli::format_flags::FormatFlags;
-use crate::cli::inspect::{InspectFlags, One};
+use crate::cli::format_flags::{FormatFlags, Listing};
+use crate::cli::inspect::{self, InspectFlags};
 use crate::cli::session::Session;
 
 /// More than any cluster takes of one.
@@ -84,7 +84,11 @@ pub(crate) struct List {
 impl List {
     async fn run(self, session: &Session, kind: SourceKind) -> Outcome {
         let wanted = filter::named(&self.filter, &["name", "id"])?;
-        let format = self.format.read()?;
+        let (listing, columns) = match kind {
+            SourceKind::Secret => (Listing::Secrets, views::source::SECRETS),
+            SourceKind::Config => (Listing::Configs, views::source::CONFIGS),
+        };
+        let format = self.format.read_for(listing)?;
         let services = session.membership().await?.services().await?;
         let mut found = services.list_sources(kind).await?;
         found.retain(|source| {
@@ -99,10 +103,6 @@ impl List {
         let now = session.now();
         let row = |source| views::source::row(source, now);
         let rows: Vec<_> = found.iter().map(row).collect();
-        let columns = match kind {
-            SourceKind::Secret => views::source::SECRETS,
-            SourceKind::Config => views::source::CONFIGS,
-        };
         format.print(columns, &rows)?;
         Ok(OK)
     }
@@ -119,17 +119,21 @@ pub(crate) struct Inspect {
 
 impl Inspect {
     async fn run(self, session: &Session, kind: SourceKind) -> Outcome {
+        if !self.flags.is_pretty() {
+            let kind = match kind {
+                SourceKind::Secret => inspect::Kind::Secret,
+                SourceKind::Config => inspect::Kind::Config,
+            };
+            return self.flags.show(session, kind, &self.names).await;
+        }
         let services = session.membership().await?.services().await?;
         let all = services.list_sources(kind).await?;
         let one = |name: &String| {
             let found = find(&all, name, |one| (&one.id, &one.spec.name));
             let found = found.ok_or_else(|| missing(kind, name))?;
-            Ok(One {
-                json: orc_docker::inspect::source(found)?,
-                pretty: views::source::pretty(found),
-            })
+            Ok(views::source::pretty(found))
         };
-        self.flags.show(self.names.iter().map(one).collect())
+        inspect::show_pages(self.names.iter().map(one))
     }
 }
 

@@ -5,8 +5,8 @@ use orc_client::exit::{Failure, OK, Outcome};
 use orc_host::container::ContainerFilter;
 use orc_host::storage::{CheckFinding, CheckOptions, CheckOutcome, UsageOf};
 use orc_ui::format::Format;
-use orc_ui::out;
 use orc_ui::views::{self, disk_usage};
+use orc_ui::{escape, out};
 
 use crate::cli::session::Session;
 
@@ -30,12 +30,18 @@ impl Df {
             usage: host.disk_usage(&UsageOf::everything()).await?,
             images: host.list_images().await?,
             containers: host.list_containers(&ContainerFilter::everything()).await?,
+            volumes: host.list_volumes().await?,
             now: session.now(),
         };
-        match (self.verbose, format == Format::Table) {
-            (true, true) => report.print()?,
-            (true, false) => out::line(&report.json()?),
-            (false, _) => format.print(disk_usage::COLUMNS, &report.summary())?,
+        match format {
+            _ if !self.verbose => format.print(disk_usage::COLUMNS, &report.summary())?,
+            Format::Table => report.print()?,
+            Format::Json => format.print(&[], &[report.details()])?,
+            Format::Template(template) | Format::TableOf(template) => {
+                let details = report.details();
+                let text = template.render_row(&details.fields, &details.labels)?;
+                out::bytes(escape::text(&text).as_bytes());
+            }
         }
         Ok(OK)
     }

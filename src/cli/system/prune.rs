@@ -6,7 +6,7 @@
 use clap::Args;
 use orc_base::{Error, Result, units};
 use orc_client::exit::{OK, Outcome};
-use orc_client::prune;
+use orc_client::{prune, settings};
 use orc_host::storage::CachePrune;
 use orc_host::unused::{Prunable, Prune};
 use orc_spec::flags::filter;
@@ -27,7 +27,7 @@ pub(crate) struct Flags {
 
 impl Flags {
     fn request(&self, what: Prunable, session: &Session) -> Result<Prune> {
-        filter::prune(&self.filter, what, session.now())
+        filter::prune(&settings::prune_filters(&self.filter), what, session.now())
     }
 
     /// Asks whether to remove all `objects`, unless `--force` is set, and prunes them.
@@ -205,8 +205,9 @@ impl Everything {
             false => "unused build cache",
         });
         let mut text = format!("This will remove:\n  - {}\n", lines.join("\n  - "));
-        if !self.flags.filter.is_empty() {
-            let filters = self.flags.filter.join("\n  - ");
+        let filters = settings::prune_filters(&self.flags.filter);
+        if !filters.is_empty() {
+            let filters = filters.join("\n  - ");
             text += &format!("\n  Items to be pruned will be filtered with:\n  - {filters}\n");
         }
         text

@@ -119,6 +119,19 @@ async fn remove_with(
     Ok(known)
 }
 
+/// Sets one member of the file, or removes it.
+pub fn set(file: &Path, key: &str, value: Option<&str>) -> Result<()> {
+    let mut whole: Map<String, Value> = parse(file.display(), &read(file)?.unwrap_or_default())?;
+    let before = whole.clone();
+    whole.retain(|name, _| !name.eq_ignore_ascii_case(key));
+    whole.extend(value.map(|value| (key.to_owned(), Value::from(value))));
+    if whole == before {
+        Ok(())
+    } else {
+        write(file, &whole)
+    }
+}
+
 fn read(file: &Path) -> Result<Option<Vec<u8>>> {
     match fs::read_limited(file, MAX_FILE_BYTES) {
         Ok(bytes) => Ok(Some(bytes)),
@@ -204,6 +217,8 @@ pub struct ClientConfig {
     /// By daemon address, or `default`.
     #[serde(default)]
     proxies: Option<BTreeMap<String, Value>>,
+    #[serde(flatten)]
+    other: Map<String, Value>,
 }
 
 #[derive(Deserialize, Default)]
@@ -230,6 +245,15 @@ impl ClientConfig {
     pub fn from_env() -> Result<Self> {
         let text = std::env::var_os("DOCKER_AUTH_CONFIG").unwrap_or_default();
         parse("DOCKER_AUTH_CONFIG", text.as_encoded_bytes())
+    }
+
+    /// A member such as `psFormat`. As in Docker, the case of its name does not matter.
+    pub fn get(&self, key: &str) -> Option<&Value> {
+        let found = self
+            .other
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(key));
+        found.map(|(_, value)| value)
     }
 
     /// The credentials for a registry, from its helper if it has one.

@@ -3,15 +3,18 @@
 //! Pure: things and the time in, rows out.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 
 use orc_base::{Time, units};
 use orc_host::container::{Container, Health, HealthStatus, MountKind, State};
 use orc_host::image::Image;
-use orc_host::network::{Network, PublishedPort};
+use orc_host::network::{Network, Port, PublishedPort};
 use orc_host::volume::Volume;
+use orc_spec::reference::{self, Reference};
 
 use crate::format::{Column, Row};
 use crate::table::{Table, ellipsis};
+use crate::template::go_time;
 
 /// The usual columns of `ps`.
 pub const CONTAINERS: &[Column] = &[
@@ -52,9 +55,39 @@ pub fn ago(then: Time, now: Time) -> String {
     format!("{} ago", units::human_duration(now.since(then)))
 }
 
+/// A time without its fraction, as Go prints it.
+fn created_at(time: Time) -> String {
+    go_time(&Time::from_secs(time.secs()).to_string())
+}
+
+/// The image of a container by its short ID, or by its familiar name without a digest.
+fn short_image(container: &Container) -> String {
+    let image = container.spec.image.as_str();
+    if short_id(image) == short_id(&container.image_id) {
+        return short_id(image).to_owned();
+    }
+    match (Reference::parse(image), reference::split(image).1) {
+        (Ok(parsed), Some(tag)) => format!("{}:{tag}", parsed.familiar_name()),
+        (Ok(parsed), None) => parsed.familiar_name(),
+        (Err(_), _) => image.to_owned(),
+    }
+}
+
 /// One line of `ps`.
 pub fn container(container: &Container, now: Time, whole: bool) -> Row {
-    let command = container.args.join(" ");
+    let quoted = |(index, argument): (usize, &String)| {
+        if index > 0 && argument.contains(' ') {
+            format!("'{argument}'")
+        } else {
+            argument.clone()
+        }
+    };
+    let command = Vec::from_iter(container.args.iter().enumerate().map(quoted)).join(" ");
+    let image = if whole {
+        container.spec.image.clone()
+    } else {
+        short_image(container)
+    };
     let command = if whole {
         command
     } else {
@@ -82,10 +115,10 @@ pub fn container(container: &Container, now: Time, whole: bool) -> Row {
         .collect();
     let labels = pairs(&container.labels);
     Row::labelled(&container.labels)
-        .with("Command", format!("\"{command}\""))
-        .with("CreatedAt", container.created.to_string())
+        .with("Command", format!("{command:?}"))
+        .with("CreatedAt", created_at(container.created))
         .with("ID", id(&container.id, whole))
-        .with("Image", container.spec.image.clone())
+        .with("Image", image)
         .with("Labels", labels.join(","))
         .with("LocalVolumes", volumes.to_string())
         .with("Mounts", mounts.join(","))
@@ -126,54 +159,60 @@ fn health(health: Option<&Health>) -> &'static str {
     }
 }
 
-/// Published ports, runs of them as ranges, and then the ones that are only exposed.
 fn ports(container: &Container) -> String {
-    let mut published = container.published.clone();
-    published.sort_by_key(|port| {
-        (
-            port.port.protocol,
-            port.host_ip,
-            port.port.number,
-            port.host_port,
+    let bound = container.published.iter().map(|port| port.port).collect();
+    let exposed = container.spec.exposed_ports.difference(&bound).copied();
+    port_list(
+        &container.published,
+        exposed.filter(|_| container.state.is_running()),
+    )
+}
+
+/// Docker's order: ranges of ports that are only exposed or keep their number on the host, then
+/// each remaining port.
+fn port_list(published: &[PublishedPort], exposed: impl Iterator<Item = Port>) -> String {
+    let (same, mut others): (Vec<&PublishedPort>, Vec<&PublishedPort>) = published
+        .iter()
+        .partition(|port| port.host_port == port.port.number);
+    let mut ports: Vec<(Option<IpAddr>, Port)> = exposed.map(|port| (None, port)).collect();
+    ports.extend(same.iter().map(|port| (Some(port.host_ip), port.port)));
+    ports.sort_by_key(|(ip, port)| (port.number, *ip, port.protocol));
+    let text = |(ip, first, last): (Option<IpAddr>, Port, u16)| {
+        let end = if last == first.number {
+            String::new()
+        } else {
+            format!("-{last}")
+        };
+        let host = ip.map(|ip| format!("{}{end}->", SocketAddr::new(ip, first.number)));
+        format!(
+            "{}{}{end}/{}",
+            host.unwrap_or_default(),
+            first.number,
+            first.protocol
         )
-    });
-    let mut runs: Vec<(PublishedPort, u16)> = Vec::new();
-    for port in published {
-        match runs.last_mut() {
-            Some((first, length)) if continues(first, *length, &port) => *length += 1,
-            _ => runs.push((port, 1)),
+    };
+    let mut texts = Vec::new();
+    // The open range of each address and protocol.
+    let mut ranges: Vec<(Option<IpAddr>, Port, u16)> = Vec::new();
+    for (ip, port) in ports {
+        let new = (ip, port, port.number);
+        let mut open = ranges.iter_mut();
+        match open.find(|(at, first, _)| (*at, first.protocol) == (ip, port.protocol)) {
+            Some((_, _, last)) if last.checked_add(1) == Some(port.number) => *last = port.number,
+            Some(range) => texts.push(text(std::mem::replace(range, new))),
+            None => ranges.push(new),
         }
     }
-    let mut texts: Vec<String> = runs
-        .iter()
-        .map(|(first, length)| run(first, *length))
-        .collect();
-    if container.state.is_running() {
-        let bound = container.published.iter().map(|port| port.port).collect();
-        let hidden = container.spec.exposed_ports.difference(&bound);
-        texts.extend(hidden.map(ToString::to_string));
-    }
+    texts.extend(ranges.into_iter().map(text));
+    others.sort_by_key(|port| (port.port.number, port.host_ip, port.host_port));
+    texts.extend(others.iter().map(|port| {
+        format!(
+            "{}->{}",
+            SocketAddr::new(port.host_ip, port.host_port),
+            port.port
+        )
+    }));
     texts.join(", ")
-}
-
-fn continues(first: &PublishedPort, length: u16, port: &PublishedPort) -> bool {
-    port.host_ip == first.host_ip
-        && port.port.protocol == first.port.protocol
-        && first.port.number.checked_add(length) == Some(port.port.number)
-        && first.host_port.checked_add(length) == Some(port.host_port)
-}
-
-fn run(first: &PublishedPort, length: u16) -> String {
-    let range = |from: u16| match length {
-        1 => from.to_string(),
-        _ => format!("{from}-{}", from + (length - 1)),
-    };
-    let ip = match first.host_ip {
-        std::net::IpAddr::V4(ip) => ip.to_string(),
-        std::net::IpAddr::V6(ip) => format!("[{ip}]"),
-    };
-    let (outside, inside) = (range(first.host_port), range(first.port.number));
-    format!("{ip}:{outside}->{inside}/{}", first.port.protocol)
 }
 
 /// The usual columns of `images`.
@@ -204,12 +243,10 @@ pub fn image(image: &Image, now: Time, whole: bool) -> Vec<Row> {
             .find(|(name, _)| *name == repository)
             .map_or(NONE, |(_, digest)| digest);
         Row::labelled(&image.config.labels)
+            .with("Containers", "N/A")
             .with(
                 "CreatedAt",
-                image
-                    .created
-                    .map(|time| time.to_string())
-                    .unwrap_or_default(),
+                image.created.map(created_at).unwrap_or_default(),
             )
             .with(
                 "CreatedSince",
@@ -218,15 +255,18 @@ pub fn image(image: &Image, now: Time, whole: bool) -> Vec<Row> {
             .with("Digest", digest)
             .with("ID", id(&image.id, whole))
             .with("Repository", repository)
+            .with("SharedSize", "N/A")
             .with("Size", units::format_bytes(image.size_bytes))
             .with("Tag", tag)
+            .with("UniqueSize", "N/A")
+            .with("VirtualSize", units::format_bytes_finely(image.size_bytes))
     };
     names.into_iter().map(row).collect()
 }
 
 /// The name and the tag of a reference.
 pub fn split_tag(reference: &str) -> (&str, &str) {
-    let (name, tag, _) = orc_spec::reference::split(reference);
+    let (name, tag, _) = reference::split(reference);
     (name, tag.unwrap_or("<none>"))
 }
 
@@ -238,22 +278,27 @@ pub const NETWORKS: &[Column] = &[
     ("SCOPE", "Scope"),
 ];
 
-/// One line of `network ls`.
-pub fn network(network: &Network, whole: bool) -> Row {
-    let scope = match network.spec.driver.as_str() {
+/// `swarm` for a network of the cluster, `local` for one of a host.
+pub fn scope(network: &Network) -> &'static str {
+    match network.spec.driver.as_str() {
         "overlay" => "swarm",
         _ => "local",
-    };
+    }
+}
+
+/// One line of `network ls`.
+pub fn network(network: &Network, whole: bool) -> Row {
     let labels = pairs(&network.spec.labels);
     Row::labelled(&network.spec.labels)
-        .with("CreatedAt", network.created.to_string())
+        .with("CreatedAt", go_time(&network.created.to_string()))
         .with("Driver", network.spec.driver.clone())
         .with("ID", id(&network.id, whole))
+        .with("IPv4", "true")
         .with("IPv6", network.spec.ipv6.to_string())
         .with("Internal", network.spec.internal.to_string())
         .with("Labels", labels.join(","))
         .with("Name", network.spec.name.clone())
-        .with("Scope", scope)
+        .with("Scope", scope(network))
 }
 
 /// The usual columns of `volume ls`.
@@ -263,12 +308,17 @@ pub const VOLUMES: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
 pub fn volume(volume: &Volume) -> Row {
     let labels = pairs(&volume.labels);
     Row::labelled(&volume.labels)
+        .with("Availability", "N/A")
         .with("CreatedAt", volume.created.to_string())
         .with("Driver", volume.driver.clone())
+        .with("Group", "N/A")
         .with("Labels", labels.join(","))
+        .with("Links", "N/A")
         .with("Mountpoint", volume.mountpoint.clone())
         .with("Name", volume.name.clone())
         .with("Scope", "local")
+        .with("Size", "N/A")
+        .with("Status", "N/A")
 }
 
 /// Processes as a table.
@@ -293,32 +343,7 @@ pub const DIGESTS: &[Column] = &[
 
 #[cfg(test)]
 mod tests {
-    use orc_host::network::{Port, Protocol};
-
     use super::*;
-
-    fn published(ip: &str, outside: u16, inside: u16) -> PublishedPort {
-        PublishedPort {
-            port: Port {
-                number: inside,
-                protocol: Protocol::Tcp,
-            },
-            host_ip: ip.parse().unwrap(),
-            host_port: outside,
-        }
-    }
-
-    #[test]
-    fn runs_of_ports_are_ranges() {
-        let first = published("0.0.0.0", 8000, 80);
-        assert_eq!(run(&first, 1), "0.0.0.0:8000->80/tcp");
-        assert_eq!(run(&first, 3), "0.0.0.0:8000-8002->80-82/tcp");
-        assert_eq!(run(&published("::", 1, 2), 1), "[::]:1->2/tcp");
-        assert!(continues(&first, 1, &published("0.0.0.0", 8001, 81)));
-        assert!(!continues(&first, 1, &published("0.0.0.0", 8002, 81)));
-        assert!(!continues(&first, 1, &published("127.0.0.1", 8001, 81)));
-        assert!(!continues(&published("0.0.0.0", 65535, 65535), 1, &first));
-    }
 
     #[test]
     fn ids_and_references() {

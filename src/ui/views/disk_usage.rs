@@ -6,7 +6,8 @@ use orc_base::{Result, Time, units};
 use orc_host::container::Container;
 use orc_host::image::Image;
 use orc_host::storage::DiskUsage;
-use serde_json::{Value, json};
+use orc_host::volume::Volume;
+use serde_json::Value;
 
 use crate::format::{Column, Format, Row};
 use crate::out;
@@ -67,6 +68,8 @@ pub struct Report {
     pub images: Vec<Image>,
     /// All containers.
     pub containers: Vec<Container>,
+    /// All volumes.
+    pub volumes: Vec<Volume>,
     /// The time that ages are relative to.
     pub now: Time,
 }
@@ -162,17 +165,15 @@ impl Report {
         Ok(())
     }
 
-    /// The same tables as one JSON object.
-    pub fn json(&self) -> Result<String> {
+    /// The same tables as the fields of one row.
+    pub fn details(&self) -> Row {
         let rows = |rows: Vec<Row>| -> Vec<Value> { rows.iter().map(Row::object).collect() };
-        let value = json!({
-            "Images": rows(self.image_rows()),
-            "Containers": rows(self.container_rows()),
-            "Volumes": rows(self.volume_rows()),
-            "BuildCache": rows(self.cache_rows()),
-            "Other": units::format_bytes(self.usage.other_bytes),
-        });
-        Ok(serde_json::to_string(&value)?)
+        Row::default()
+            .with("Images", rows(self.image_rows()))
+            .with("Containers", rows(self.container_rows()))
+            .with("Volumes", rows(self.volume_rows()))
+            .with("BuildCache", rows(self.cache_rows()))
+            .with("Other", units::format_bytes(self.usage.other_bytes))
     }
 
     fn image_rows(&self) -> Vec<Row> {
@@ -210,8 +211,9 @@ impl Report {
         let rows = self.usage.volumes.iter().map(|volume| {
             let users = links.get(volume.name.as_str()).copied().unwrap_or(0);
             let size = volume.bytes.map_or("N/A".into(), units::format_bytes);
-            Row::default()
-                .with("Name", volume.name.clone())
+            let found = self.volumes.iter().find(|one| one.name == volume.name);
+            let row = found.map(describe::volume).unwrap_or_default();
+            row.with("Name", volume.name.clone())
                 .with("Links", users.to_string())
                 .with("Size", size)
         });

@@ -25,7 +25,9 @@ pub fn rows(image: &Image, now: Time, no_trunc: bool, human: bool) -> Vec<Row> {
             0 => describe::short_id(&image.id),
             _ => "<missing>",
         };
-        let created = step.created.map(|time| time.to_string());
+        let created = step
+            .created
+            .map(|time| Time::from_secs(time.secs()).to_string());
         let size = match human {
             true => units::format_bytes(bytes),
             false => bytes.to_string(),

@@ -3,9 +3,7 @@
 use orc_base::units;
 use orc_host::swarm::{LocalNode, LocalState};
 use orc_host::system::Info;
-use serde_json::Value;
 
-use crate::format::Row;
 use crate::{escape, out};
 
 /// The machine's part in a cluster.
@@ -30,30 +28,6 @@ fn cluster(part: &LocalState) -> Vec<(&'static str, String)> {
     std::iter::once(("Swarm", word.to_owned()))
         .chain(more)
         .collect()
-}
-
-/// The fields for `--format`. `swarm` is Docker's JSON of the node's membership.
-pub fn row(info: Info, swarm: Value) -> Row {
-    Row::default()
-        .with("Architecture", info.architecture)
-        .with("CgroupVersion", info.cgroup_version.to_string())
-        .with("Containers", info.running + info.paused + info.stopped)
-        .with("ContainersPaused", info.paused)
-        .with("ContainersRunning", info.running)
-        .with("ContainersStopped", info.stopped)
-        .with("DockerRootDir", info.data_root)
-        .with("HTTPProxy", info.proxies.http_proxy)
-        .with("HTTPSProxy", info.proxies.https_proxy)
-        .with("NoProxy", info.proxies.no_proxy)
-        .with("Images", info.images)
-        .with("KernelVersion", info.kernel)
-        .with("MemTotal", info.memory_bytes)
-        .with("NCPU", info.cpus)
-        .with("Name", info.name)
-        .with("OperatingSystem", info.operating_system)
-        .with("ServerVersion", info.version)
-        .with("Swarm", swarm)
-        .with("Warnings", info.warnings)
 }
 
 /// Prints the default view; warnings go to standard error.

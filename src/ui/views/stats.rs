@@ -28,7 +28,15 @@ pub fn row(container: &Container, now: Option<&Stats>, before: Option<&Stats>, w
         true => container.id.as_str(),
         false => describe::short_id(&container.id),
     };
-    let unknown = || UNKNOWN.to_owned();
+    // A container that is not running uses nothing.
+    let unknown = |zero: &str| {
+        let shown = if container.state.is_running() {
+            UNKNOWN
+        } else {
+            zero
+        };
+        shown.to_owned()
+    };
     let pair = |one: u64, other: u64| {
         let bytes = units::format_bytes;
         format!("{} / {}", bytes(one), bytes(other))
@@ -37,18 +45,19 @@ pub fn row(container: &Container, now: Option<&Stats>, before: Option<&Stats>, w
     let cpu = now
         .zip(before)
         .map(|(now, before)| format!("{:.2}%", now.cpu_percent_since(before)));
-    let none = || format!("{UNKNOWN} / {UNKNOWN}");
+    let none = || format!("{0} / {0}", unknown("0B"));
+    let no_share = || unknown("0.00%");
     Row::labelled(&container.labels)
         .with(
             "BlockIO",
             blocks.map_or_else(none, |(read, written)| pair(read, written)),
         )
-        .with("CPUPerc", cpu.unwrap_or_else(unknown))
+        .with("CPUPerc", cpu.unwrap_or_else(no_share))
         .with("Container", id)
         .with("ID", id)
         .with(
             "MemPerc",
-            now.map_or_else(unknown, |now| {
+            now.map_or_else(no_share, |now| {
                 let share = match now.memory_limit_bytes {
                     0 => 0.0,
                     limit => now.memory_used_bytes() as f64 / limit as f64 * 100.0,
@@ -77,7 +86,7 @@ pub fn row(container: &Container, now: Option<&Stats>, before: Option<&Stats>, w
         .with(
             "PIDs",
             now.and_then(|now| now.pids)
-                .map_or_else(unknown, |pids| pids.to_string()),
+                .map_or_else(|| unknown("0"), |pids| pids.to_string()),
         )
 }
 
@@ -117,7 +126,9 @@ mod tests {
         };
         assert_eq!(
             cells(row(&container, None, None, false)),
-            ["web", "--", "-- / --", "--", "-- / --", "-- / --", "--"]
+            [
+                "web", "0.00%", "0B / 0B", "0.00%", "0B / 0B", "0B / 0B", "0"
+            ]
         );
         host.start_container("web").await.unwrap();
         let before = Stats {
