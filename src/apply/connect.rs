@@ -80,6 +80,24 @@ pub async fn own(membership: &dyn Membership) -> Result<Found> {
     })
 }
 
+/// Points the result of [`own`] at an address that this process reaches, which for a remote daemon
+/// is a forwarded port. It is valid until the process ends.
+pub async fn forwarded(mut found: Found, membership: &dyn Membership) -> Result<Found> {
+    let access = kubeconfig::access(&found.config, None)?;
+    let Ok(ip) = access.host.parse() else {
+        return Ok(found);
+    };
+    let remote = SocketAddr::new(ip, access.port);
+    let local = membership.forward(remote).await?;
+    if local != remote
+        && let Some(Value::Object(cluster)) = found.config.pointer_mut("/clusters/0/cluster")
+    {
+        cluster.insert("server".into(), format!("https://{local}").into());
+        cluster.insert("tls-server-name".into(), access.name.into());
+    }
+    Ok(found)
+}
+
 /// Begins a cluster on this machine when it is in none.
 pub async fn ensure(membership: &dyn Membership) -> Result<()> {
     match membership.state().await? {
@@ -103,8 +121,12 @@ pub async fn begin(membership: &dyn Membership) -> Result<()> {
     out::note(
         "No cluster found; initialized a single-node swarm on this host (undo with `orc swarm leave --force`)",
     );
-    let access = kubeconfig::access(&own(membership).await?.config, None)?;
-    ready(&objects(&access).await?).await
+    match forwarded(own(membership).await?, membership).await {
+        Ok(found) => ready(&objects(&kubeconfig::access(&found.config, None)?).await?).await,
+        // Swarm commands do not need the Kubernetes API.
+        Err(error) if error.kind() == Kind::Unsupported => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Waits until objects can be made: the first namespace is there.

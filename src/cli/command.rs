@@ -1,6 +1,7 @@
 //! All commands, and the way from what was typed to one of them.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use clap::{ArgAction, CommandFactory, Parser, Subcommand};
 use orc_base::Context;
@@ -11,11 +12,13 @@ use orc_ui::{error, out};
 use crate::cli::apply::command::Apply;
 use crate::cli::apply::delete::Delete;
 use crate::cli::build::options;
+use crate::cli::client_flags::ClientFlags;
 use crate::cli::completion::{Completion, Man};
 use crate::cli::compose::command::{Compose, ShortDown, ShortPlan, ShortUp};
 use crate::cli::container::{
     commit, cp, exec, lifecycle, logs, ps, run, start, stats, status, update,
 };
+use crate::cli::context::Contexts;
 use crate::cli::endpoint::DaemonEndpoint;
 use crate::cli::image::{images, login, registry, transfer};
 use crate::cli::kube::command::Kube;
@@ -35,6 +38,7 @@ use crate::cli::{groups, help, inspect, lab, networks, usage, volumes};
     version,
     max_term_width = 100,
     disable_version_flag = true,
+    args_override_self = true,
     subcommand_required = true,
     arg_required_else_help = true
 )]
@@ -44,6 +48,8 @@ pub(crate) struct Cli {
     version: Option<bool>,
     #[command(flatten)]
     place: DaemonEndpoint,
+    #[command(flatten)]
+    client: ClientFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -167,8 +173,14 @@ enum Command {
     #[command(subcommand)]
     Config(Sources),
     /// Manage stacks (Compose projects deployed to the cluster)
-    #[command(subcommand)]
-    Stack(Stack),
+    #[command(arg_required_else_help = true)]
+    Stack {
+        // Docker ignores it too.
+        #[arg(long, hide = true, global = true)]
+        orchestrator: Option<String>,
+        #[command(subcommand)]
+        verb: Stack,
+    },
     /// Create or update cluster resources from files
     Apply(Box<Apply>),
     /// Delete the cluster resources defined in files
@@ -193,6 +205,9 @@ enum Command {
     /// Manage disk usage, storage checks and the systemd service
     #[command(subcommand)]
     System(system::System),
+    /// Manage contexts (named daemon addresses)
+    #[command(subcommand)]
+    Context(Contexts),
     /// Run, stop, restart or query the daemon
     Daemon(Box<Daemon>),
     /// Generate a shell completion script
@@ -204,10 +219,17 @@ enum Command {
 
 /// Runs what was typed and ends the process.
 pub(crate) fn main(words: &[OsString]) -> ! {
-    let cli = match usage::parse(help::command::<Cli>, words) {
+    let mut cli: Cli = match usage::parse(help::command::<Cli>, words) {
         Ok(cli) => cli,
         Err(code) => out::exit(code.into()),
     };
+    if let Some(directory) = &cli.client.config {
+        // SAFETY: no other thread has been started. Credential helpers read the variable too.
+        unsafe { std::env::set_var("DOCKER_CONFIG", directory) };
+    }
+    cli.place.client = std::mem::take(&mut cli.client);
+    let program = words.first().and_then(|word| Path::new(word).file_name());
+    cli.place.client.as_docker = program.is_some_and(|name| name == "docker");
     let outcome = match foreground(&cli) {
         Some(outcome) => outcome,
         None => in_runtime(cli),
@@ -297,7 +319,10 @@ impl Command {
             Self::Service(verb) => verb.run(session).await,
             Self::Secret(verb) => verb.run(session, SourceKind::Secret).await,
             Self::Config(verb) => verb.run(session, SourceKind::Config).await,
-            Self::Stack(verb) => verb.run(session).await,
+            Self::Stack {
+                verb,
+                orchestrator: _,
+            } => verb.run(session).await,
             Self::Apply(verb) => verb.run(session).await,
             Self::Delete(verb) => verb.run(session).await,
             Self::Kube(verb) => verb.run(session).await,
@@ -309,6 +334,7 @@ impl Command {
             Self::Doctor(verb) => verb.run(session).await,
             Self::Version(verb) => verb.run(session).await,
             Self::System(verb) => verb.run(session).await,
+            Self::Context(verb) => verb.run(&place).await,
             Self::Daemon(verb) => verb.run(place).await,
             Self::Completion(verb) => verb.run(Cli::command()),
             Self::Man(verb) => verb.run(Cli::command()),

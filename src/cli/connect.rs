@@ -1,4 +1,4 @@
-//! Connects to the daemon, and starts one if none is running.
+//! Connects to the daemon, and starts the local one if it is not running.
 
 use std::path::Path;
 
@@ -18,7 +18,8 @@ impl Endpoint for DaemonEndpoint {
     }
 
     fn cache(&self) -> Result<Cache> {
-        Cache::of(&self.dirs()?, &self.socket()?)
+        // A remote daemon has no socket here.
+        Cache::of(&self.dirs()?, &self.socket().unwrap_or_default())
     }
 }
 
@@ -33,8 +34,13 @@ pub(crate) async fn connect(place: &DaemonEndpoint) -> Result<Client> {
     }
 }
 
-/// The daemon of `place` if one answers.
+/// The daemon of `place` if one answers. It is an error if a remote one does not.
 pub(crate) async fn running(place: &DaemonEndpoint) -> Result<Option<Client>> {
+    let remote = place.remote()?;
+    place.warn_of_docker_host(remote.as_ref());
+    if let Some(endpoint) = remote {
+        return endpoint.connect().await.map(Some);
+    }
     let socket = place.socket()?;
     autostart::try_connect(&socket)
         .await

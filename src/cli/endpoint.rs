@@ -7,6 +7,7 @@ use clap::Args;
 use orc_base::dirs::{DATA_ROOT, Dirs, RUN_ROOT};
 use orc_base::{Context, Error, Result};
 
+use crate::cli::client_flags::ClientFlags;
 use crate::daemon::config::{self, Config};
 
 /// What says which daemon is meant. Several can live side by side under different roots.
@@ -31,15 +32,19 @@ pub(crate) struct DaemonEndpoint {
     /// Directory for runtime state (sockets, namespaces)
     #[arg(long, env = "ORC_RUN_ROOT", value_name = "DIR", hide_env_values = true)]
     pub(crate) run_root: Option<PathBuf>,
-    /// Daemon socket, unix://PATH [default: orc.sock in the run root]
+    /// Daemon address: unix://PATH, ssh://USER@HOST or tcp://HOST:PORT [default: orc.sock in the run
+    /// root]
     #[arg(
         short = 'H',
         long,
         env = "ORC_HOST",
-        value_name = "SOCKET",
+        value_name = "ADDRESS",
         hide_env_values = true
     )]
     pub(crate) host: Option<String>,
+    /// Not flattened, because `orc daemon` does not take these flags.
+    #[arg(skip)]
+    pub(crate) client: ClientFlags,
     /// Parent cgroup for containers
     #[arg(
         long,
@@ -97,6 +102,7 @@ impl DaemonEndpoint {
             data_root: self.data_root.or(other.data_root),
             run_root: self.run_root.or(other.run_root),
             host: self.host.or(other.host),
+            client: other.client,
             cgroup_parent: self.cgroup_parent.or(other.cgroup_parent),
             insecure_registry: match self.insecure_registry.is_empty() {
                 true => other.insecure_registry,
@@ -130,7 +136,7 @@ impl DaemonEndpoint {
         match host.strip_prefix("unix://") {
             Some(path) if path.starts_with('/') => Ok(path.into()),
             _ => Err(Error::unsupported(format!(
-                "`--host {host}` is not supported: use unix:// and an absolute path"
+                "the daemon cannot listen on {host}: use unix:// and an absolute path"
             ))),
         }
     }
@@ -153,6 +159,12 @@ impl DaemonEndpoint {
     /// The log level that the flags ask for.
     pub(crate) fn log_level(&self) -> Result<Option<&'static str>> {
         let level = self.log_level.as_deref().or(self.debug.then_some("debug"));
+        // The levels of Docker's CLI that the daemon does not have.
+        let level = level.map(|level| match level {
+            "fatal" | "panic" => "error",
+            "warning" => "warn",
+            level => level,
+        });
         level
             .map(|level| config::log_level(level).context(|| format!("`--log-level {level}`")))
             .transpose()

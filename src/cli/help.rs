@@ -59,6 +59,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "doctor",
             "version",
             "system",
+            "context",
             "daemon",
             "completion",
         ],

@@ -7,11 +7,13 @@
 pub(crate) mod apply;
 pub(crate) mod batch;
 pub(crate) mod build;
+mod client_flags;
 pub(crate) mod command;
 mod completion;
 pub(crate) mod compose;
 pub(crate) mod connect;
 pub(crate) mod container;
+mod context;
 pub(crate) mod endpoint;
 pub(crate) mod format_flags;
 pub(crate) mod groups;
@@ -27,6 +29,7 @@ pub(crate) mod session;
 pub(crate) mod stacks;
 pub(crate) mod swarm;
 pub(crate) mod system;
+mod target;
 #[cfg(test)]
 mod tests;
 mod unsupported;

@@ -61,7 +61,8 @@ impl Session {
     pub(crate) async fn client(&self) -> Result<Arc<Client>> {
         let client = self.client.get_or_try_init(|| async {
             let client = connect::connect(&self.place).await?;
-            let settings = UserSettings::new(&self.place.socket()?);
+            let host = self.place.endpoint_of(&self.place.context_name())?.host;
+            let settings = UserSettings::new(host, client.is_remote());
             let client = client.with_settings(Arc::new(settings));
             Ok(Arc::new(client.with_build_hook(upload::build)))
         });

@@ -1,6 +1,7 @@
 //! `version`, `info` and `system prune`.
 
 pub(crate) mod daemon;
+mod dial_stdio;
 pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod install;
@@ -23,6 +24,9 @@ pub(crate) enum System {
     Check(disk::Check),
     /// Show disk usage of images, containers, volumes and the build cache
     Df(disk::Df),
+    /// Connect the standard streams to the daemon; used by ssh:// addresses
+    #[command(hide = true)]
+    DialStdio(dial_stdio::DialStdio),
     /// Show system-wide information
     Info(Info),
     /// Run the daemon as a systemd service that starts at boot, and create the group `orc`
@@ -41,6 +45,7 @@ impl System {
         match self {
             Self::Check(verb) => verb.run(session).await,
             Self::Df(verb) => verb.run(session).await,
+            Self::DialStdio(verb) => verb.run(session).await,
             Self::Info(verb) => verb.run(session).await,
             Self::Install => install::install(&session.place).await,
             Self::Uninstall => install::uninstall(&session.place),
@@ -70,7 +75,7 @@ impl Version {
                 Some(client) => client.version_json().await?,
                 None => Value::Null,
             };
-            let json = json!({"Client": client_version(), "Server": server});
+            let json = json!({"Client": client_version(session), "Server": server});
             inspect::show(&template.render_object("cli.Version", &json)?);
             return Ok(OK);
         }
@@ -80,12 +85,14 @@ impl Version {
         };
         out::line(&format!(
             "Client:\n Version:    {version}\n OS/Arch:    linux/{}",
-            std::env::consts::ARCH
+            Platform::host().architecture
         ));
         match server {
             Some(info) => out::line(&format!(
                 "\nServer:\n Version:    {}\n OS/Arch:    linux/{}\n Kernel:     {}",
-                info.version, info.architecture, info.kernel
+                info.version,
+                Platform::new("linux", &info.architecture, "").architecture,
+                info.kernel
             )),
             None => out::line("\nServer: not running"),
         }
@@ -94,14 +101,14 @@ impl Version {
 }
 
 /// The client's part of `version` and `info`.
-fn client_version() -> Value {
+fn client_version(session: &Session) -> Value {
     json!({
         "Version": env!("CARGO_PKG_VERSION"),
         "ApiVersion": Client::api_version(),
         "DefaultAPIVersion": Client::api_version(),
         "Os": "linux",
         "Arch": Platform::host().architecture,
-        "Context": "default",
+        "Context": session.place.context_name(),
     })
 }
 
@@ -119,7 +126,7 @@ impl Info {
         if let Some(template) = inspect::template(self.format.as_deref())? {
             let mut json = session.client().await?.info_json().await?;
             if let Some(members) = json.as_object_mut() {
-                let mut client = client_version();
+                let mut client = client_version(session);
                 client["Plugins"] = json!([]);
                 members.insert("ClientInfo".into(), client);
             }

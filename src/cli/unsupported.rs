@@ -6,10 +6,8 @@
 /// Commands, and groups of them.
 const COMMANDS: &[(&str, &str)] = &[
     ("checkpoint", "checkpoint and restore is not implemented"),
-    (
-        "context",
-        "select the daemon with `-H unix://…` or ORC_HOST, or with `--data-root` and `--run-root`",
-    ),
+    ("context export", CONTEXT_ARCHIVES),
+    ("context import", CONTEXT_ARCHIVES),
     (
         "manifest",
         "local images are single-platform; use `orc registry tags` and `orc pull` to query a registry",
@@ -49,23 +47,6 @@ const BUILDX: &[&str] = &[
 
 /// Flags: the commands that have them, what they are called, and why they are refused.
 const FLAGS: &[(&[&str], &[&str], &str)] = &[
-    (&[""], &["--config"], "set DOCKER_CONFIG to the directory"),
-    (
-        &[""],
-        &["--context", "-c"],
-        "select the daemon with `-H unix://…` or ORC_HOST",
-    ),
-    (
-        &[""],
-        &[
-            "--tls",
-            "--tlscacert",
-            "--tlscert",
-            "--tlskey",
-            "--tlsverify",
-        ],
-        "the daemon only listens on a Unix socket",
-    ),
     (
         CREATE,
         &[
@@ -80,11 +61,6 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
         CREATE,
         &["--gpus"],
         "pass the GPU's device nodes with `--device` instead",
-    ),
-    (
-        CREATE,
-        &["--kernel-memory"],
-        "the kernel has removed this limit; `--memory` includes kernel memory",
     ),
     (
         CREATE,
@@ -121,16 +97,6 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
         &["images"],
         &["--tree"],
         "local images are single-platform, so there is no tree to show",
-    ),
-    (
-        &["import"],
-        &["--platform"],
-        "imported images always use the host's platform",
-    ),
-    (
-        &["load"],
-        &["--platform"],
-        "each image in the archive is loaded with its own platform",
     ),
     (
         &["network create"],
@@ -224,6 +190,7 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
 ];
 
 const CREATE: &[&str] = &["run", "create"];
+const CONTEXT_ARCHIVES: &str = "use `orc context create` on the other machine";
 const CLUSTER_NETWORK: &str = "the cluster automatically creates a single network for all tasks";
 const UNLOCK: &str = "managers restart without an unlock key";
 const ROOT: &str =
@@ -236,8 +203,6 @@ const CLUSTER_VOLUMES: &str =
 const OTHER_NAMES: &[(&str, &str)] = &[
     ("builder build", "build"),
     ("image build", "build"),
-    ("image import", "import"),
-    ("image load", "load"),
     ("image ls", "images"),
     ("image list", "images"),
     ("container create", "create"),
@@ -261,20 +226,16 @@ pub(crate) fn command(words: &str) -> Option<&'static str> {
         .map(|(_, why)| *why)
 }
 
-/// Why `command` (its words, without `orc`) does not take `flag`, `--name` or `-n`. A row and its reason
-/// of the flags before the command serve wherever they were typed.
+/// Why `command` (its words, without `orc`) does not take `flag`, `--name` or `-n`.
 pub(crate) fn flag(command: &str, flag: &str) -> Option<&'static str> {
     let first = OTHER_NAMES
         .iter()
         .find(|(other, _)| *other == command)
         .map_or(command, |(_, first)| first);
-    let of = |command: &str| {
-        FLAGS
-            .iter()
-            .find(|(commands, flags, _)| commands.contains(&command) && flags.contains(&flag))
-            .map(|(_, _, why)| *why)
-    };
-    of(first).or_else(|| of(""))
+    FLAGS
+        .iter()
+        .find(|(commands, flags, _)| commands.contains(&first) && flags.contains(&flag))
+        .map(|(_, _, why)| *why)
 }
 
 /// Every row of flags as a pair of command and flag.
@@ -302,7 +263,6 @@ mod tests {
         assert!(flag("run", "--gpus").is_some_and(|why| why.contains("--device")));
         assert_eq!(flag("container run", "--gpus"), flag("run", "--gpus"));
         assert_eq!(flag("ps", "--gpus"), None);
-        assert!(flag("ps", "--tlsverify").is_some());
         assert!(command("search").is_some() && command("run").is_none());
     }
 }

@@ -20,6 +20,7 @@ pub mod image;
 pub mod input;
 pub mod login;
 pub mod prune;
+pub mod remote;
 pub mod settings;
 pub mod stats;
 pub mod stdio;

@@ -4,7 +4,6 @@
 //! anonymously: the image may be public.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use async_trait::async_trait;
@@ -28,14 +27,13 @@ const MAX_LOOKUPS: usize = 8;
 pub struct UserSettings {
     /// The daemon's address as a key of `proxies`.
     host: String,
+    is_remote: bool,
 }
 
 impl UserSettings {
-    /// The settings for the daemon at `socket`.
-    pub fn new(socket: &Path) -> Self {
-        Self {
-            host: format!("unix://{}", socket.display()),
-        }
+    /// The settings for the daemon at the address `host`.
+    pub fn new(host: String, is_remote: bool) -> Self {
+        Self { host, is_remote }
     }
 }
 
@@ -74,7 +72,12 @@ impl Settings for UserSettings {
     }
 
     fn proxies(&self) -> Proxies {
-        Proxies::from_env()
+        // This host's proxies need not be reachable from another.
+        if self.is_remote {
+            Proxies::default()
+        } else {
+            Proxies::from_env()
+        }
     }
 
     fn proxy_variables(&self) -> Vec<(String, String)> {
@@ -152,18 +155,18 @@ fn config_file() -> ClientConfig {
     .unwrap_or_default()
 }
 
-/// Prints each distinct warning once.
 fn or_warn<T: Default>(result: Result<T>, consequence: &str) -> T {
-    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     result.unwrap_or_else(|error| {
-        let warning = format!("{consequence}: {error}");
-        if PRINTED
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(warning.clone())
-        {
-            out::warning(&warning);
-        }
+        warn_once(&format!("{consequence}: {error}"));
         T::default()
     })
+}
+
+/// Prints each distinct warning once.
+pub fn warn_once(warning: &str) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
+    if printed.insert(warning.to_owned()) {
+        out::warning(warning);
+    }
 }

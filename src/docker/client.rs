@@ -5,7 +5,7 @@
 
 mod address;
 mod attach;
-mod connection;
+pub(crate) mod connection;
 pub mod inspect;
 mod membership;
 mod request;
@@ -32,6 +32,7 @@ use orc_host::image::{Credentials, Image, ImportSource, ImportTar, Progress, Rem
 use orc_host::image_build::{BuildEvent, BuildRequest};
 use orc_host::network::{EndpointSpec, Network, NetworkSpec};
 use orc_host::registry::{Artifact, Found, Login, PulledArtifact, ServeEvent, ServeSpec};
+use orc_host::sandbox::Connection;
 use orc_host::stats::Stats;
 use orc_host::stop::StopOptions;
 use orc_host::storage::{CachePrune, CheckOptions, CheckReport, DiskUsage, UsageOf};
@@ -99,8 +100,23 @@ impl Client {
         self
     }
 
+    /// A new connection to the daemon, on which nothing has been sent.
+    pub async fn dial(&self) -> Result<Box<dyn Connection>> {
+        self.connections.daemon.dial().await
+    }
+
+    /// Whether the daemon may be on another host, where this one's paths mean nothing.
+    pub fn is_remote(&self) -> bool {
+        self.connections.daemon.is_remote()
+    }
+
     /// Starts a build exactly as it is given.
     pub async fn send_build(&self, request: BuildRequest) -> Result<Stream<BuildEvent>> {
+        if self.is_remote() && !request.spec.ssh.is_empty() {
+            return Err(Error::unsupported(
+                "an SSH agent cannot be forwarded to a build on a remote daemon: pass a key with `--secret`, or build here and push the image",
+            ));
+        }
         let ask = Ask::post(Address::new("/orc/build")).build(&request.spec, request.archive)?;
         let ask = self.settings.outbound(ask)?;
         let lines = ask.lines::<wire::build::Line>(&self.connections).await?;
@@ -124,6 +140,33 @@ impl Client {
                 server.unwrap_or("an unknown server")
             ))),
         }
+    }
+
+    /// Lists containers with further filters of the API, as keys and values, such as `before`.
+    pub async fn find_containers(
+        &self,
+        wanted: &ContainerFilter,
+        further: &[(&str, &str)],
+    ) -> Result<Vec<Container>> {
+        let mut filters = filter::of_containers(wanted);
+        for (key, value) in further {
+            filters.put(key, [(*value).to_owned()]);
+        }
+        let address = Address::new("/containers/json")
+            .flag("all", wanted.all)
+            .maybe(
+                "limit",
+                wanted.limit.map(|limit| limit.to_string()).as_deref(),
+            )
+            .filtered(&filters)
+            .extended();
+        let rows: Vec<wire::container::Summary> = Ask::get(address).read(&self.connections).await?;
+        rows.iter()
+            .map(|row| match &row.orc_inspect {
+                Some(inspect) => container::from_wire(inspect),
+                None => Err(Error::internal("incomplete response from the daemon")),
+            })
+            .collect()
     }
 
     async fn post(&self, pattern: &str, name: &str) -> Result<()> {
@@ -394,21 +437,7 @@ impl orc_host::Containers for Client {
     }
 
     async fn list_containers(&self, wanted: &ContainerFilter) -> Result<Vec<Container>> {
-        let address = Address::new("/containers/json")
-            .flag("all", wanted.all)
-            .maybe(
-                "limit",
-                wanted.limit.map(|limit| limit.to_string()).as_deref(),
-            )
-            .filtered(&filter::of_containers(wanted))
-            .extended();
-        let rows: Vec<wire::container::Summary> = Ask::get(address).read(&self.connections).await?;
-        rows.iter()
-            .map(|row| match &row.orc_inspect {
-                Some(inspect) => container::from_wire(inspect),
-                None => Err(Error::internal("incomplete response from the daemon")),
-            })
-            .collect()
+        self.find_containers(wanted, &[]).await
     }
 
     async fn wait_container(&self, name: &str, until: WaitFor) -> Result<Exit> {

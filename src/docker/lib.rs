@@ -14,6 +14,7 @@ pub mod storage;
 mod stream;
 #[cfg(test)]
 mod tests;
+pub mod tunnel;
 mod wire;
 
 pub use crate::client::Client;

@@ -5,7 +5,7 @@
 //! service is a Deployment, a DaemonSet or a Job with its Services; nothing here knows that.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,6 +77,12 @@ pub trait Membership: Send + Sync {
 
     /// The file by which kubectl reaches the cluster as its administrator: JSON, which is YAML.
     async fn kubeconfig(&self) -> Result<String>;
+
+    /// An address at which this process reaches what the machine reaches at `address`, such as the
+    /// server in its kubeconfig. `Unsupported` if there is none.
+    async fn forward(&self, address: SocketAddr) -> Result<SocketAddr> {
+        Ok(address)
+    }
 
     /// What the cluster runs.
     async fn services(&self) -> Result<Arc<dyn Services>>;

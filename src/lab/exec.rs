@@ -19,9 +19,10 @@ use crate::record::{Record, Shelf};
 use crate::target::{self, Target};
 
 /// Variables of this machine's user that would lead programs away from the machine of the lab.
-const FOREIGN: [&str; 9] = [
+const FOREIGN: [&str; 10] = [
     "KUBECONFIG",
     "ORC_HOST",
+    "ORC_CONTEXT",
     "ORC_CONFIG_FILE",
     "ORC_REGISTRIES",
     "ORC_INSECURE_REGISTRIES",

@@ -48,7 +48,7 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     ),
     (
         "orc run -it example/busybox:1 sh",
-        125,
+        1,
         "orc: the input device is not a TTY: omit `-t`, or run the command in a terminal",
     ),
     // Things that are not there
@@ -152,9 +152,9 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     ),
     // The daemon
     (
-        "orc -H tcp://localhost:2375 ps",
+        "orc -H orc.sock ps",
         1,
-        "orc: `--host tcp://localhost:2375` is not supported: use unix:// and an absolute path",
+        "orc: invalid daemon address `orc.sock`: use unix:///PATH, ssh://[USER@]HOST[:PORT] or tcp://HOST:PORT",
     ),
     (
         "orc -H unix:///nowhere/x.sock ps",

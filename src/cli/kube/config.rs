@@ -1,6 +1,7 @@
 //! `orc kube config`: the administrator's kubeconfig, printed or merged into the user's own.
 
 use std::ffi::OsString;
+use std::net::IpAddr;
 
 use clap::Args;
 use orc_apply::connect::nowhere;
@@ -51,7 +52,16 @@ impl Config {
             own["current-context"] = context.as_str().into();
         }
         // What cannot be used is told now, not when kubectl needs it.
-        kubeconfig::access(&own, None)?;
+        let access = kubeconfig::access(&own, None)?;
+        if found.is_own
+            && access.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+            && session.client().await?.is_remote()
+        {
+            out::warning(&format!(
+                "{} is the remote host's loopback address: use `orc kube COMMAND`, which forwards it, or run `orc swarm update --advertise-addr ADDRESS`",
+                access.server
+            ));
+        }
         if !self.merge {
             let named = kubeconfig::merge(kubeconfig::empty(), &own, &self.name);
             out::bytes(document(&named)?.as_bytes());

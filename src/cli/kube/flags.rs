@@ -8,7 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-use orc_apply::connect::{Cluster, Found, begin, from_environment, nowhere, objects, own};
+use orc_apply::connect::{
+    Cluster, Found, begin, forwarded, from_environment, nowhere, objects, own,
+};
 use orc_apply::kubeconfig;
 use orc_base::Result;
 use orc_host::swarm::LocalState;
@@ -30,7 +32,7 @@ pub(crate) struct ClusterFlags {
 impl ClusterFlags {
     /// The cluster that is meant, if there is one.
     pub(crate) async fn connect(&self, session: &Session) -> Result<Option<Cluster>> {
-        match self.find(session).await? {
+        match self.reach(session).await? {
             Some(found) => self.open(&found).await.map(Some),
             None => Ok(None),
         }
@@ -45,7 +47,18 @@ impl ClusterFlags {
     pub(crate) async fn begin(&self, session: &Session) -> Result<Cluster> {
         let membership = session.membership().await?;
         begin(&*membership).await?;
-        self.open(&own(&*membership).await?).await
+        self.open(&forwarded(own(&*membership).await?, &*membership).await?)
+            .await
+    }
+
+    /// Like [`Self::find`], with an address that this process can connect to.
+    pub(crate) async fn reach(&self, session: &Session) -> Result<Option<Found>> {
+        match self.find(session).await? {
+            Some(found) if found.is_own => forwarded(found, &*session.membership().await?)
+                .await
+                .map(Some),
+            other => Ok(other),
+        }
     }
 
     /// The kubeconfig that is meant, if there is one.
@@ -56,7 +69,11 @@ impl ClusterFlags {
                 is_own: false,
             }));
         }
-        let elsewhere = from_environment()?;
+        // A command for a remote daemon must not fall back to another cluster.
+        let elsewhere = match session.place.remote()? {
+            Some(_) => None,
+            None => from_environment()?,
+        };
         let membership = match (session.membership().await, &elsewhere) {
             (Ok(membership), _) => membership,
             // Who may not ask this machine may still have a cluster elsewhere.

@@ -10,25 +10,31 @@ use std::process::Command;
 
 use orc_apply::connect::nowhere;
 use orc_base::{Context, Error, Result};
-use orc_client::exit::{NO_PROGRAM, OrExit, Outcome};
+use orc_client::exit::{NO_PROGRAM, OrExit, Outcome, exit_code};
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::Value;
 
 use crate::cli::kube::flags::ClusterFlags;
 use crate::cli::session::Session;
 
-/// Does not come back when there is a kubectl.
+/// Replaces this process, unless it has to forward the API's port from a remote host.
 pub(super) async fn run(session: &Session, flags: &ClusterFlags, words: &[OsString]) -> Outcome {
-    let mut config = flags.find(session).await?.ok_or_else(nowhere)?.config;
+    let mut config = flags.reach(session).await?.ok_or_else(nowhere)?.config;
     if let Some(context) = &flags.context {
         config["current-context"] = context.as_str().into();
     }
     let file = in_memory(&config)?;
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let error = Command::new("kubectl")
-        .args(words)
-        .env("KUBECONFIG", path)
-        .exec();
+    let mut command = Command::new("kubectl");
+    command.args(words).env("KUBECONFIG", path);
+    let error = if flags.kubeconfig.is_some() || session.place.remote()?.is_none() {
+        command.exec()
+    } else {
+        match tokio::process::Command::from(command).status().await {
+            Ok(status) => return Ok(status.code().map_or(1, exit_code)),
+            Err(error) => error,
+        }
+    };
     let verb = words.first().map(|word| word.to_string_lossy());
     Err(match error.kind() {
         ErrorKind::NotFound => Error::not_found(format!(

@@ -85,6 +85,7 @@ impl Lab {
             )
             .into());
         }
+        session.place.require_local("lab")?;
         let shelf = &Shelf::new(&session.place.dirs()?);
         match command {
             Command::Create(verb) => verb.run(session, shelf).await,

@@ -50,6 +50,10 @@ struct Run {
 
 impl Run {
     fn run(&self, place: &DaemonEndpoint) -> Outcome {
+        // A stored context must not keep the service from starting.
+        if place.client.context.is_some() {
+            place.require_local("daemon")?;
+        }
         if self.validate {
             validate(place)?;
             out::line("configuration OK");
@@ -96,6 +100,7 @@ impl Daemon {
     /// Everything but running it here.
     pub(crate) async fn run(self, place: DaemonEndpoint) -> Outcome {
         let place = self.place.or(place);
+        place.require_local("daemon")?;
         match self.command {
             Some(Command::Stop) => {
                 if lock::stop_daemon(&place.dirs()?)? {

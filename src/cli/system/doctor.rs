@@ -69,7 +69,7 @@ async fn ask_daemon(session: &Session) -> Result<Vec<Check>> {
         status: Status::Warning,
         detail,
     }));
-    if state == LocalState::Inactive {
+    if state == LocalState::Inactive && session.place.remote()?.is_none() {
         checks.extend(cluster_ports());
     }
     Ok(checks)
@@ -78,7 +78,7 @@ async fn ask_daemon(session: &Session) -> Result<Vec<Check>> {
 /// The machine's checks may show why the daemon does not start.
 fn without_daemon(session: &Session, error: Error) -> Result<Vec<Check>> {
     let mut checks = vec![Check::new("daemon", Status::Failed, Err(error))];
-    if rustix::process::geteuid().is_root() {
+    if rustix::process::geteuid().is_root() && matches!(session.place.remote(), Ok(None)) {
         checks.extend(orc_engine::check_machine(
             session.place.dirs()?.data(),
             session.now(),

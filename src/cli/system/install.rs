@@ -10,6 +10,7 @@ use crate::cli::endpoint::DaemonEndpoint;
 use crate::daemon::{self, config};
 
 pub(crate) async fn install(place: &DaemonEndpoint) -> Outcome {
+    place.require_local("system install")?;
     refuse_flags(place)?;
     let dirs = place.config()?.engine.dirs;
     if let Ok(Some(client)) = connect::running(place).await {
@@ -33,6 +34,7 @@ pub(crate) async fn install(place: &DaemonEndpoint) -> Outcome {
 }
 
 pub(crate) fn uninstall(place: &DaemonEndpoint) -> Outcome {
+    place.require_local("system uninstall")?;
     refuse_flags(place)?;
     daemon::install::uninstall()?;
     out::line("orc.service is disabled and all containers are stopped. Their data is kept.");

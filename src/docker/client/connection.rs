@@ -4,6 +4,7 @@
 //! that was not sent, and it is sent again on a new one; a request that was sent never is.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
@@ -30,6 +31,16 @@ const MAX_ANSWER: usize = 64 << 20;
 pub trait Dial: fmt::Display + Send + Sync {
     /// A new connection. `Unavailable` when no daemon answers, `Denied` without the right to speak to it.
     async fn dial(&self) -> Result<Box<dyn Connection>>;
+
+    /// Whether the daemon may be on another host than the user.
+    fn is_remote(&self) -> bool {
+        false
+    }
+
+    /// See [`orc_host::swarm::Membership::forward`].
+    async fn forward(&self, address: SocketAddr) -> Result<SocketAddr> {
+        Ok(address)
+    }
 }
 
 /// The unix socket of a daemon of this machine.

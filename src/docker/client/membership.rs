@@ -1,5 +1,6 @@
 //! The machine's part in a cluster, as the daemon has it.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -128,6 +129,10 @@ impl Membership for Client {
         Ask::delete(Address::of("/nodes/{}", node).flag("force", force))
             .done(&self.connections)
             .await
+    }
+
+    async fn forward(&self, address: SocketAddr) -> Result<SocketAddr> {
+        self.connections.daemon.forward(address).await
     }
 
     async fn kubeconfig(&self) -> Result<String> {

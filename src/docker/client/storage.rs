@@ -42,7 +42,9 @@ impl Storage for Client {
 
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
         let ask = Ask::post(Address::new("/orc/v1/staging/probe")).json(&path)?;
-        ask.read(&self.connections).await.map_err(outdated)
+        let identity: Option<_> = ask.read(&self.connections).await.map_err(outdated)?;
+        // Hosts made from one disk image have the same device and inode numbers.
+        Ok(identity.filter(|_| !self.is_remote()))
     }
 
     async fn upload(&self, tar: Stream<Bytes>) -> Result<Stream<StagingDirectory>> {

@@ -1,0 +1,77 @@
+//! The global flags that concern only the client: its configuration directory, context and TLS.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use orc_client::remote::tcp::Tls;
+use orc_image::credentials::config_file;
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct ClientFlags {
+    /// Context to use; see `orc context` [ORC_CONTEXT]
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) context: Option<String>,
+    /// Directory of Docker's config.json [DOCKER_CONFIG]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) config: Option<PathBuf>,
+    /// Use TLS for a tcp:// address and verify the server
+    #[arg(long)]
+    tlsverify: bool,
+    /// Same as --tlsverify, with a warning
+    #[arg(long)]
+    tls: bool,
+    /// Trust only this certificate authority
+    #[arg(long, value_name = "FILE")]
+    tlscacert: Option<PathBuf>,
+    /// TLS client certificate
+    #[arg(long, value_name = "FILE")]
+    tlscert: Option<PathBuf>,
+    /// TLS client key
+    #[arg(long, value_name = "FILE")]
+    tlskey: Option<PathBuf>,
+    /// The program was called as `docker`, so Docker's variables and contexts select the daemon.
+    #[arg(skip)]
+    pub(crate) as_docker: bool,
+}
+
+impl ClientFlags {
+    /// Where contexts are stored. `None` if the environment names no home directory.
+    pub(crate) fn directory(&self) -> Option<PathBuf> {
+        if self.as_docker {
+            return Some(config_file::default_file()?.parent()?.to_owned());
+        }
+        let home = || Some(PathBuf::from(variable("HOME")?).join(".config"));
+        let base = variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
+        Some(base?.join("orc"))
+    }
+
+    /// One of Docker's variables, if they apply.
+    pub(crate) fn docker_variable(&self, name: &str) -> Option<String> {
+        variable(name).filter(|_| self.as_docker)
+    }
+
+    /// The TLS settings of the default context; `None` for no TLS.
+    pub(crate) fn tls_settings(&self) -> Option<Tls> {
+        let verify = self.tlsverify || self.docker_variable("DOCKER_TLS_VERIFY").is_some();
+        if !verify && !self.tls && self.docker_variable("DOCKER_TLS").is_none() {
+            return None;
+        }
+        let directory = self.docker_variable("DOCKER_CERT_PATH").map(PathBuf::from);
+        let directory = directory.or_else(|| self.directory());
+        let found = directory
+            .as_deref()
+            .map(Tls::in_directory)
+            .unwrap_or_default();
+        Some(Tls {
+            ca: self.tlscacert.clone().or(found.ca),
+            cert: self.tlscert.clone().or(found.cert),
+            key: self.tlskey.clone().or(found.key),
+            skip_verify: !verify,
+        })
+    }
+}
+
+/// An environment variable, unless it is unset or empty.
+pub(crate) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}

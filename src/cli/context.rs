@@ -1,0 +1,248 @@
+//! `orc context`: named daemon addresses.
+
+use clap::{Args, Subcommand};
+use orc_base::{Error, Kind, Result};
+use orc_client::exit::{OK, Outcome};
+use orc_client::remote::address::Address;
+use orc_client::remote::context::{Context, DEFAULT};
+use orc_client::remote::endpoint::Endpoint;
+use orc_client::remote::tcp::Tls;
+use orc_ui::format::{Column, Format, Row};
+use orc_ui::out;
+
+use crate::cli::batch::for_each;
+use crate::cli::endpoint::DaemonEndpoint;
+use crate::cli::format_flags::FormatFlags;
+use crate::cli::inspect::{Object, Output};
+
+const COLUMNS: &[Column] = &[
+    ("NAME", "Name"),
+    ("DESCRIPTION", "Description"),
+    ("DOCKER ENDPOINT", "DockerEndpoint"),
+    ("ERROR", "Error"),
+];
+
+/// Manage contexts (named daemon addresses)
+#[derive(Debug, Subcommand)]
+pub(crate) enum Contexts {
+    /// Create a context
+    #[command(after_help = "Examples:\n  \
+        orc context create prod --docker host=ssh://deploy@prod.example\n  \
+        orc --context prod up -d --cluster")]
+    Create {
+        /// Copy this context [default: the current one, unless --docker is given]
+        #[arg(long, value_name = "CONTEXT", conflicts_with = "docker")]
+        from: Option<String>,
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Show details of contexts
+    Inspect {
+        /// Output format: json, or a Go template such as '{{.Endpoints.docker.Host}}'
+        #[arg(short, long, value_name = "FORMAT")]
+        format: Option<String>,
+        /// Context names [default: the current context]
+        #[arg(value_name = "CONTEXT")]
+        names: Vec<String>,
+    },
+    /// List contexts
+    #[command(visible_alias = "list")]
+    Ls {
+        #[command(flatten)]
+        format: FormatFlags,
+        /// Print only names
+        #[arg(short, long)]
+        quiet: bool,
+    },
+    /// Remove contexts
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Remove a context that is in use, and ignore missing ones
+        #[arg(short, long)]
+        force: bool,
+        /// Context names
+        #[arg(required = true, value_name = "CONTEXT")]
+        names: Vec<String>,
+    },
+    /// Print the name of the current context
+    Show,
+    /// Change the address or the description of a context
+    Update(Settings),
+    /// Select the context for later commands
+    Use {
+        /// Context name; `default` is the local daemon
+        #[arg(value_name = "CONTEXT")]
+        name: String,
+    },
+}
+
+/// What `create` and `update` set.
+#[derive(Debug, Args)]
+pub(crate) struct Settings {
+    /// Description of the context
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    /// Daemon endpoint: host=ADDRESS[,ca=FILE,cert=FILE,key=FILE], or from=CONTEXT
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
+    docker: Vec<String>,
+    /// Context name
+    #[arg(value_name = "CONTEXT")]
+    name: String,
+}
+
+impl Contexts {
+    /// Connects to no daemon.
+    pub(crate) async fn run(self, place: &DaemonEndpoint) -> Outcome {
+        let current = place.context_name();
+        match self {
+            Self::Show => out::line(&current),
+            Self::Create { from, settings } => {
+                if place.contexts()?.get(&settings.name).is_ok() {
+                    let text = format!("context `{}` already exists", settings.name);
+                    return Err(Error::conflict(text).into());
+                }
+                let source = settings.docker.is_empty().then(|| from.unwrap_or(current));
+                settings.save(place, source.as_deref())?;
+            }
+            Self::Update(settings) => settings.save(place, Some(settings.name.as_str()))?,
+            Self::Use { name } => {
+                place.contexts()?.set_current(&name)?;
+                out::line(&name);
+                if place.context_name() != name {
+                    out::warning(
+                        "a flag or environment variable that selects a daemon overrides this context",
+                    );
+                }
+            }
+            Self::Ls { quiet: true, .. } => list(place, &current, &Format::of_text("{{.Name}}")?)?,
+            Self::Ls { format, .. } => list(place, &current, &format.read()?)?,
+            Self::Inspect { format, mut names } => {
+                if names.is_empty() {
+                    names.push(current);
+                }
+                let object = |name: &String| -> Result<Object> {
+                    let json = place.contexts()?.inspect(&load(place, name)?)?;
+                    Ok(Object {
+                        go_type: "any",
+                        json,
+                    })
+                };
+                return Output::parse(format.as_deref())?.print(names.iter().map(object));
+            }
+            Self::Rm { force, names } => {
+                let remove = |name: String| {
+                    std::future::ready(remove(place, &name, &current, force).map(|()| name))
+                };
+                return for_each(&names, remove).await;
+            }
+        }
+        Ok(OK)
+    }
+}
+
+impl Settings {
+    /// Stores the context `source`, or an empty one, under the given name and with these changes.
+    fn save(&self, place: &DaemonEndpoint, source: Option<&str>) -> Result<()> {
+        let mut context = match source {
+            Some(source) => load(place, source)?,
+            None => Context::new(&self.name),
+        };
+        let endpoint = match source {
+            Some(source) if self.docker.is_empty() => place.endpoint_of(source)?,
+            _ => self.endpoint(place)?,
+        };
+        context.name.clone_from(&self.name);
+        context.set_endpoint(&endpoint);
+        if let Some(text) = self.description.as_deref().filter(|text| !text.is_empty()) {
+            context.set_description(text);
+        }
+        place.contexts()?.save(&context, endpoint.tls.as_ref())?;
+        out::line(&self.name);
+        Ok(())
+    }
+
+    fn endpoint(&self, place: &DaemonEndpoint) -> Result<Endpoint> {
+        let (mut host, mut tls) = (String::new(), Tls::default());
+        for setting in &self.docker {
+            match setting.split_once('=') {
+                Some(("from", context)) => return place.endpoint_of(context),
+                Some(("host", address)) => host = address.into(),
+                Some(("ca", file)) => tls.ca = Some(file.into()),
+                Some(("cert", file)) => tls.cert = Some(file.into()),
+                Some(("key", file)) => tls.key = Some(file.into()),
+                Some(("skip-tls-verify", "true" | "1")) => tls.skip_verify = true,
+                Some(("skip-tls-verify", "false" | "0")) => {}
+                _ => {
+                    return Err(Error::invalid(format!(
+                        "invalid `--docker {setting}`: use host=ADDRESS, ca=FILE, cert=FILE, key=FILE or from=CONTEXT"
+                    )));
+                }
+            }
+        }
+        host.parse::<Address>()?;
+        Ok(Endpoint {
+            host,
+            tls: Some(tls),
+        })
+    }
+}
+
+/// A stored context, or the default one.
+fn load(place: &DaemonEndpoint, name: &str) -> Result<Context> {
+    if name != DEFAULT {
+        return place.contexts()?.get(name);
+    }
+    let mut context = Context::new(DEFAULT);
+    context.set_endpoint(&place.endpoint_of(DEFAULT)?);
+    Ok(context)
+}
+
+fn list(place: &DaemonEndpoint, current: &str, format: &Format) -> Result<()> {
+    let mut default = load(place, DEFAULT)?;
+    let variable = if place.client.as_docker {
+        "DOCKER_HOST"
+    } else {
+        "ORC_HOST"
+    };
+    default.set_description(&format!("Current {variable} based configuration"));
+    let mut contexts = place.contexts()?.list()?;
+    contexts.push(default);
+    if !contexts.iter().any(|context| context.name == current) {
+        contexts.push(Context::new(current));
+    }
+    contexts.sort_by(|one, other| one.name.cmp(&other.name));
+    let row = |context: &Context| {
+        let is_current = context.name == current;
+        let mark = if is_current && *format == Format::Table {
+            " *"
+        } else {
+            ""
+        };
+        Row::default()
+            .with("Current", is_current)
+            .with("Description", context.description())
+            .with("DockerEndpoint", context.host())
+            .with(
+                "Error",
+                if context.host().is_empty() {
+                    "not found"
+                } else {
+                    ""
+                },
+            )
+            .with("Name", format!("{}{mark}", context.name))
+    };
+    format.print(COLUMNS, &Vec::from_iter(contexts.iter().map(row)))
+}
+
+fn remove(place: &DaemonEndpoint, name: &str, current: &str, force: bool) -> Result<()> {
+    let store = place.contexts()?;
+    match store.get(name) {
+        _ if force || name == DEFAULT => store.remove(name),
+        Err(error) if error.kind() == Kind::NotFound => Err(error),
+        _ if name == current => Err(Error::conflict(format!(
+            "context `{name}` is in use: select another one first, or use --force"
+        ))),
+        _ => store.remove(name),
+    }
+}

@@ -1,0 +1,128 @@
+//! Selects the daemon that a command talks to.
+//!
+//! The first that is set wins: `--context`; `--host` or `ORC_HOST`; `DOCKER_HOST` and `DOCKER_CONTEXT`
+//! when called as `docker`, and otherwise `ORC_CONTEXT`; `--data-root` or `--run-root`; the context of
+//! `context use`; the local daemon.
+
+use std::path::Path;
+
+use orc_base::{Error, Result};
+use orc_client::remote::address::{Address, DOCKER_SOCKET};
+use orc_client::remote::context::{DEFAULT, Store};
+use orc_client::remote::endpoint::Endpoint;
+use orc_client::settings::warn_once;
+
+use crate::cli::client_flags::variable;
+use crate::cli::endpoint::DaemonEndpoint;
+
+impl DaemonEndpoint {
+    pub(crate) fn contexts(&self) -> Result<Store> {
+        let directory = self.client.directory();
+        directory
+            .map(Store::new)
+            .ok_or_else(|| Error::invalid("cannot locate the contexts: set HOME"))
+    }
+
+    /// The context in use, which need not exist.
+    pub(crate) fn context_name(&self) -> String {
+        let stored = || {
+            // Like Docker, go on without a configuration file that cannot be read.
+            let current = self.contexts().ok()?.current();
+            let warn = |error: &Error| warn_once(&format!("using the default context: {error}"));
+            current.inspect_err(warn).ok()?
+        };
+        let has_roots = self.data_root.is_some() || self.run_root.is_some();
+        let name = self.explicit_context();
+        name.or_else(|| if has_roots { None } else { stored() })
+            .unwrap_or_else(|| DEFAULT.into())
+    }
+
+    /// The context that a flag or a variable selects.
+    fn explicit_context(&self) -> Option<String> {
+        let flag = self.client.context.clone().filter(|name| !name.is_empty());
+        let name = if self.client.as_docker {
+            "DOCKER_CONTEXT"
+        } else {
+            "ORC_CONTEXT"
+        };
+        flag.or_else(|| self.given_host().map(|_| DEFAULT.into()))
+            .or_else(|| variable(name))
+    }
+
+    fn given_host(&self) -> Option<String> {
+        let own = self.host.clone().filter(|host| !host.is_empty());
+        own.or_else(|| self.client.docker_variable("DOCKER_HOST"))
+    }
+
+    /// The address of a context.
+    pub(crate) fn endpoint_of(&self, context: &str) -> Result<Endpoint> {
+        if context != DEFAULT {
+            let store = self.contexts()?;
+            return Ok(store.endpoint(&store.get(context)?));
+        }
+        let host = match self.given_host() {
+            Some(host) => host,
+            None => format!("unix://{}", self.socket()?.display()),
+        };
+        Ok(Endpoint {
+            host,
+            tls: self.client.tls_settings(),
+        })
+    }
+
+    /// The selected daemon, unless it is the local one, which a command may start.
+    pub(crate) fn remote(&self) -> Result<Option<Endpoint>> {
+        if self.client.context.is_some()
+            && self.host.is_some()
+            && self.host.as_deref() != std::env::var("ORC_HOST").ok().as_deref()
+        {
+            return Err(Error::invalid(
+                "`--context` conflicts with `--host`: remove one of them",
+            ));
+        }
+        let endpoint = self.endpoint_of(&self.context_name())?;
+        let is_local = match (endpoint.host.parse::<Address>()?, self.socket()) {
+            (Address::Unix(socket), Ok(own)) => leads_to(&socket, &own),
+            _ => false,
+        };
+        Ok((!is_local).then_some(endpoint))
+    }
+
+    /// Refuses a command that would act on this host while another daemon is selected.
+    pub(crate) fn require_local(&self, command: &str) -> Result<()> {
+        match self.remote()? {
+            None => Ok(()),
+            Some(endpoint) => Err(Error::invalid(format!(
+                "`orc {command}` acts on this host, but the selected daemon is {}: run it on that host, or select the local daemon",
+                endpoint.host
+            ))),
+        }
+    }
+
+    /// `alias docker=orc` must not silently send a command for another host to this one.
+    pub(crate) fn warn_of_docker_host(&self, remote: Option<&Endpoint>) {
+        if let Some(host) = variable("DOCKER_HOST")
+            && matches!(
+                host.parse::<Address>(),
+                Ok(Address::Ssh(_) | Address::Tcp { .. })
+            )
+            && self.explicit_context().is_none()
+            && remote.is_none_or(|endpoint| endpoint.host != host)
+        {
+            let used = remote.map_or("the local daemon", |endpoint| endpoint.host.as_str());
+            warn_once(&format!(
+                "DOCKER_HOST={host} is ignored, and this command uses {used}: set ORC_HOST to use that address, or ORC_CONTEXT to silence this warning"
+            ));
+        }
+    }
+}
+
+/// Docker's default socket stands for orc's while no other engine has created it.
+fn leads_to(socket: &Path, own: &Path) -> bool {
+    let is_default = socket == Path::new(DOCKER_SOCKET) || socket == Path::new("/run/docker.sock");
+    socket == own
+        || match socket.canonicalize() {
+            Ok(real) => own.canonicalize().is_ok_and(|own| own == real),
+            Err(_) => is_default,
+        }
+}

@@ -1,0 +1,32 @@
+//! Connects to a daemon by its address.
+
+use orc_base::Result;
+use orc_docker::Client;
+
+use crate::remote::address::Address;
+use crate::remote::ssh::Ssh;
+use crate::remote::tcp::{Tcp, Tls};
+
+/// An address with its TLS settings.
+#[derive(Debug, Clone)]
+pub struct Endpoint {
+    /// The address as it was written.
+    pub host: String,
+    /// Applies only to `tcp://`.
+    pub tls: Option<Tls>,
+}
+
+impl Endpoint {
+    /// Connects, and checks that orc answers. Never starts a daemon on this host.
+    pub async fn connect(&self) -> Result<Client> {
+        let client = match self.host.parse::<Address>()? {
+            Address::Unix(socket) => return Client::connect(&socket).await,
+            Address::Ssh(address) => Client::through(Ssh::new(&self.host, address)),
+            Address::Tcp { host, port } => {
+                Client::through(Tcp::new(host, port, self.tls.as_ref())?)
+            }
+        };
+        client.ping().await?;
+        Ok(client)
+    }
+}

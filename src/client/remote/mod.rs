@@ -1,0 +1,7 @@
+//! Daemons other than the local one: their addresses, the connections to them, and contexts.
+
+pub mod address;
+pub mod context;
+pub mod endpoint;
+mod ssh;
+pub mod tcp;

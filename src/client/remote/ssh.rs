@@ -1,0 +1,165 @@
+//! Reaches a daemon through the system's `ssh`, which runs `orc system dial-stdio` on its host.
+//!
+//! One `ssh` process carries all connections of a command in a [`Tunnel`]. So the user authenticates
+//! once, and sshd's `MaxSessions` and `MaxStartups` do not limit how many logs can be followed.
+
+use std::fmt;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::process::Stdio;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use orc_base::{Context, Error, Result};
+use orc_docker::client::Dial;
+use orc_docker::tunnel::{Tunnel, relay};
+use orc_host::sandbox::Connection;
+use orc_ui::out;
+use rustix::process::{Signal, set_parent_process_death_signal};
+use tokio::net::TcpListener;
+use tokio::process::{Child, Command};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use crate::remote::address::SshAddress;
+
+/// Includes the time that the user takes to answer ssh's prompts.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long ssh may take to exit after it has closed its output.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) struct Ssh {
+    url: String,
+    address: SshAddress,
+    session: Mutex<Option<(Tunnel, Child)>>,
+}
+
+impl Ssh {
+    pub(crate) fn new(url: &str, address: SshAddress) -> Self {
+        Self {
+            url: url.to_owned(),
+            address,
+            session: Mutex::default(),
+        }
+    }
+
+    /// The open tunnel, or a new one.
+    async fn tunnel(&self) -> Result<Tunnel> {
+        let mut session = self.session.lock().await;
+        if let Some((tunnel, _)) = session.as_ref().filter(|(tunnel, _)| !tunnel.is_closed()) {
+            return Ok(tunnel.clone());
+        }
+        let started = self
+            .start()
+            .await
+            .context(|| format!("connect to {self}"))?;
+        Ok(session.insert(started).0.clone())
+    }
+
+    async fn start(&self) -> Result<(Tunnel, Child)> {
+        let mut child = self.command().spawn().map_err(|error| match error.kind() {
+            std::io::ErrorKind::NotFound => {
+                Error::unavailable("ssh is not installed: install the OpenSSH client")
+            }
+            _ => Error::from(error).within("run ssh"),
+        })?;
+        let pipes = child.stdout.take().zip(child.stdin.take());
+        let (output, input) = pipes.ok_or_else(|| Error::internal("ssh has no pipes"))?;
+        match timeout(LOGIN_TIMEOUT, Tunnel::open(tokio::io::join(output, input))).await {
+            Ok(Ok(tunnel)) => return Ok((tunnel, child)),
+            Ok(Err(_)) => {}
+            Err(_) => {
+                let seconds = LOGIN_TIMEOUT.as_secs();
+                return Err(Error::timeout(format!("no response within {seconds}s")));
+            }
+        }
+        // ssh has written its own reason to standard error.
+        let status = timeout(EXIT_TIMEOUT, child.wait()).await;
+        Err(Error::unavailable(match status.ok().and_then(|status| status.ok()?.code()) {
+            Some(255) => "ssh could not connect or log in".to_owned(),
+            Some(127) => "`orc` is not in the PATH of the remote user: install it there".to_owned(),
+            Some(code @ 1..) => format!("`orc system dial-stdio` exited with status {code} on the remote host"),
+            _ => "unexpected output from the remote host: its login scripts must not print anything".to_owned(),
+        }))
+    }
+
+    fn command(&self) -> Command {
+        let SshAddress {
+            user,
+            host,
+            port,
+            socket,
+        } = &self.address;
+        let mut command = Command::new("ssh");
+        command.args([
+            "-T",
+            "-o",
+            "ConnectTimeout=30",
+            "-o",
+            "ServerAliveInterval=30",
+        ]);
+        if let Some(user) = user {
+            command.args(["-l", user.as_str()]);
+        }
+        if let Some(port) = port {
+            command.arg("-p").arg(port.to_string());
+        }
+        // The remote user's current context must not lead on to a third host.
+        let daemon = match socket {
+            Some(socket) => format!("--host 'unix://{}'", socket.replace('\'', r"'\''")),
+            None => "--context default".to_owned(),
+        };
+        command.args(["--", host.as_str()]);
+        command.arg(format!("orc {daemon} system dial-stdio --multiplex"));
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true);
+        // ssh stays in our process group, so that it can prompt on the terminal. It has to survive
+        // Ctrl-C, after which a command may still stop containers, and has to end when we do.
+        let prepare = || -> std::io::Result<()> {
+            // SAFETY: ignoring a signal installs no handler.
+            unsafe { libc::signal(libc::SIGINT, libc::SIG_IGN) };
+            Ok(set_parent_process_death_signal(Some(Signal::TERM))?)
+        };
+        // SAFETY: `prepare` makes only async-signal-safe system calls.
+        unsafe { command.pre_exec(prepare) };
+        command
+    }
+}
+
+#[async_trait]
+impl Dial for Ssh {
+    async fn dial(&self) -> Result<Box<dyn Connection>> {
+        let connection = self.tunnel().await?.connect(None).await;
+        connection.context(|| format!("connect to {self}"))
+    }
+
+    fn is_remote(&self) -> bool {
+        true
+    }
+
+    async fn forward(&self, address: SocketAddr) -> Result<SocketAddr> {
+        let tunnel = self.tunnel().await?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
+        let listener = listener.context(|| format!("listen on loopback to forward {address}"))?;
+        let local = listener.local_addr()?;
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                match tunnel.connect(Some(address)).await {
+                    Ok(server) => {
+                        let _ = client.set_nodelay(true);
+                        tokio::spawn(relay(client, server));
+                    }
+                    Err(error) => out::warning(&format!("forward a connection over SSH: {error}")),
+                }
+            }
+        });
+        Ok(local)
+    }
+}
+
+impl fmt::Display for Ssh {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.url)
+    }
+}

@@ -1,0 +1,159 @@
+//! Many connections over one byte stream, such as the standard streams of `ssh`.
+//!
+//! The stream carries HTTP/2, and each connection is a `CONNECT` request: to `orc:0` for the
+//! daemon's socket, or to an `IP:PORT` that the other end can reach. `OPTIONS` is answered at once.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::client::conn::http2::SendRequest;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use orc_base::{Context, Error, Result};
+use orc_host::sandbox::Connection;
+use tokio::io::{AsyncWriteExt, copy, split};
+use tokio::net::TcpStream;
+
+use crate::client::Client;
+use crate::client::connection::whole;
+
+const DAEMON: &str = "orc:0";
+const MAX_STREAMS: u32 = 1000;
+/// How much may be in flight on one connection.
+const STREAM_WINDOW: u32 = 1 << 20;
+/// Enough for all streams, so that one which nobody reads does not stall the others.
+const TOTAL_WINDOW: u32 = MAX_STREAMS * STREAM_WINDOW;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The client's end. Clones share the stream.
+#[derive(Clone)]
+pub struct Tunnel(SendRequest<Full<Bytes>>);
+
+impl Tunnel {
+    /// Returns once [`serve`] has answered at the other end of `stream`.
+    pub async fn open(stream: impl Connection + 'static) -> Result<Self> {
+        let (sender, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(TOTAL_WINDOW)
+            .handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error| broken(&error))?;
+        tokio::spawn(async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(%error, "tunnel closed");
+            }
+        });
+        let tunnel = Self(sender);
+        tunnel.request(Method::OPTIONS, "http://orc/").await?;
+        Ok(tunnel)
+    }
+
+    /// Whether the stream has ended.
+    pub fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    /// Connects to `address` from the other end, or without one to the daemon there.
+    pub async fn connect(&self, address: Option<SocketAddr>) -> Result<Box<dyn Connection>> {
+        let target = address.map_or(DAEMON.to_owned(), |address| address.to_string());
+        let response = self.request(Method::CONNECT, &target).await?;
+        let upgraded = hyper::upgrade::on(response).await;
+        Ok(Box::new(TokioIo::new(
+            upgraded.map_err(|error| broken(&error))?,
+        )))
+    }
+
+    async fn request(&self, method: Method, target: &str) -> Result<Response<Incoming>> {
+        let request = Request::builder()
+            .method(method)
+            .uri(target)
+            .body(Full::default());
+        let request = request.map_err(|error| Error::invalid(error.to_string()))?;
+        let response = self.0.clone().send_request(request).await;
+        let response = response.map_err(|error| broken(&error))?;
+        if response.status() == StatusCode::OK {
+            return Ok(response);
+        }
+        let reason = whole(response.into_body()).await?;
+        Err(Error::unavailable(String::from_utf8_lossy(&reason)))
+    }
+}
+
+fn broken(error: &hyper::Error) -> Error {
+    Error::unavailable(error.to_string())
+}
+
+/// Serves a [`Tunnel`] on `stream` until the client leaves.
+pub async fn serve(stream: impl Connection + 'static, daemon: Client) {
+    let service = service_fn(move |request| {
+        let daemon = daemon.clone();
+        async move {
+            let mut response = Response::new(Full::<Bytes>::default());
+            if let Err(error) = accept(request, &daemon).await {
+                *response.status_mut() = StatusCode::BAD_GATEWAY;
+                *response.body_mut() = error.to_string().into();
+            }
+            Ok::<_, Infallible>(response)
+        }
+    });
+    let connection = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
+        .max_concurrent_streams(MAX_STREAMS)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(TOTAL_WINDOW)
+        .serve_connection(TokioIo::new(stream), service);
+    // A client ends the tunnel by exiting, which hyper may report as an error.
+    if let Err(error) = connection.await {
+        tracing::debug!(%error, "tunnel closed");
+    }
+}
+
+async fn accept(request: Request<Incoming>, daemon: &Client) -> Result<()> {
+    if request.method() != Method::CONNECT {
+        return Ok(());
+    }
+    let target = request.uri().to_string();
+    let server: Box<dyn Connection> = if target == DAEMON {
+        daemon.dial().await?
+    } else {
+        let address = target.parse::<SocketAddr>();
+        let address = address.map_err(|_| Error::invalid(format!("invalid address `{target}`")))?;
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+        let stream = stream.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+        let stream = stream.context(|| format!("connect to {address}"))?;
+        stream.set_nodelay(true)?;
+        Box::new(stream)
+    };
+    tokio::spawn(async move {
+        if let Ok(client) = hyper::upgrade::on(request).await
+            && let Err(error) = relay(TokioIo::new(client), server).await
+        {
+            tracing::debug!(%error, "tunneled connection failed");
+        }
+    });
+    Ok(())
+}
+
+/// Copies both directions until the server has finished. The client's end of file is passed on.
+pub async fn relay(client: impl Connection, server: impl Connection) -> Result<()> {
+    let (mut from_client, mut to_client) = split(client);
+    let (mut from_server, mut to_server) = split(server);
+    let send = async {
+        // A server may answer and close before it has read everything.
+        let _ = copy(&mut from_client, &mut to_server).await;
+        let _ = to_server.shutdown().await;
+        std::future::pending::<Result<()>>().await
+    };
+    let receive = async {
+        copy(&mut from_server, &mut to_client).await?;
+        to_client.shutdown().await.map_err(Error::from)
+    };
+    tokio::select! {
+        result = send => result,
+        result = receive => result,
+    }
+}
