@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 
+use clap::builder::{BoolishValueParser, ValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, Command, Error, FromArgMatches};
 use orc_base::{Result, spelling};
@@ -32,37 +33,58 @@ pub(crate) fn parse<T: FromArgMatches>(
             let compose = path
                 .iter()
                 .any(|word| matches!(word.as_str(), "compose" | "up" | "down"));
-            match kind == ErrorKind::InvalidSubcommand || compose {
-                true => 1,
-                false => WRONG_FLAGS,
+            let is_flag = matches!(
+                error.get(ContextKind::InvalidArg),
+                Some(ContextValue::String(argument)) if argument.starts_with('-')
+            );
+            // Docker's commands check their arguments and conflicts themselves.
+            if is_flag && !compose && kind != ErrorKind::ArgumentConflict {
+                WRONG_FLAGS
+            } else {
+                1
             }
         }
     })
 }
 
 fn read<T: FromArgMatches>(command: fn() -> Command, words: &[OsString]) -> Result<T, Error> {
+    use ErrorKind::{InvalidValue, TooManyValues, UnknownArgument};
+    // Help and most errors are better with the plain definitions, so those are tried first.
     let matches = match command().try_get_matches_from(words) {
-        // `--rm=false`, which Docker's flags take; help shows the plain ones.
-        Err(error) if matches!(error.kind(), ErrorKind::TooManyValues) => {
-            with_values(command()).try_get_matches_from(words)
+        Err(error) if matches!(error.kind(), InvalidValue | TooManyValues | UnknownArgument) => {
+            let lenient = go_syntax(command()).try_get_matches_from(words);
+            lenient.map_err(|second| {
+                if error.kind() == TooManyValues {
+                    second
+                } else {
+                    error
+                }
+            })
         }
         other => other,
     };
     T::from_arg_matches(&matches?)
 }
 
-/// Lets every switch take `=true` and `=false`.
-fn with_values(command: Command) -> Command {
-    let switch = |arg: clap::Arg| match arg.get_action() {
+/// The syntax of Go's flags: a switch takes `=false` or `=0`, and a value may start with a hyphen.
+fn go_syntax(command: Command) -> Command {
+    let boolean = BoolishValueParser::new();
+    let relax = |arg: clap::Arg| match arg.get_action() {
         ArgAction::SetTrue => arg
             .action(ArgAction::Set)
+            .value_parser(boolean)
             .num_args(0..=1)
             .require_equals(true)
             .default_missing_value("true")
             .default_value("false"),
+        action if arg.is_positional() || !action.takes_values() => arg,
+        _ if arg.get_value_parser().type_id() == ValueParser::bool().type_id() => {
+            arg.value_parser(boolean)
+        }
+        _ if arg.get_num_args().is_none() => arg.allow_hyphen_values(true),
         _ => arg,
     };
-    command.mut_args(switch).mut_subcommands(with_values)
+    command.mut_args(relax).mut_subcommands(go_syntax)
 }
 
 /// Rust's words for what is no number, and ours.
@@ -252,10 +274,6 @@ mod tests {
             "`-l` is not supported: links cannot be removed individually: use `orc network disconnect`",
         );
         check(
-            "--tlsverify ps",
-            "`--tlsverify` is not supported: the daemon only listens on a Unix socket",
-        );
-        check(
             "volume update --availability drain x",
             "`orc volume update` is not supported: CSI volumes are not supported: see `orc volume ls --cluster` and `orc volume move`",
         );
@@ -300,6 +318,9 @@ mod tests {
             "inspect -f {{.Id}} x",
             "system prune -af",
             "compose rm -fsv web",
+            "--config /x -c prod --tlsverify -D ps -l",
+            "run --rm=0 --sig-proxy=F -e -x --name a --name b --net host busybox",
+            "stack ls --orchestrator swarm",
         ] {
             check(line, "fine");
         }

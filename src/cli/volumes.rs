@@ -220,7 +220,7 @@ impl Remove {
                 None => host.remove_volume(&name, force).await,
             };
             match removed {
-                Err(error) if force && error.kind() == Kind::NotFound => Ok(String::new()),
+                Err(error) if force && error.kind() == Kind::NotFound => Ok(name),
                 other => other.map(|()| name),
             }
         })

@@ -134,10 +134,12 @@ pub async fn exec(
         false => stdio::prepare(&options)?,
     };
     let exec = host.create_exec(name, &spec).await.map_err(exec_failure)?;
-    let streams = host.start_exec(&exec, detach).await.map_err(exec_failure)?;
+    let streams = host.start_exec(&exec, detach).await;
     if detach {
+        streams?;
         return Ok(OK);
     }
+    let streams = streams.map_err(exec_failure)?;
     let signals = stdio::signals(host, name, raw.is_some(), false);
     let ended = stdio::relay(streams, options, signals, |size| {
         host.resize_exec(&exec, size)

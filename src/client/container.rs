@@ -82,19 +82,14 @@ pub async fn start(host: &dyn Host, id: &str, remove: bool) -> std::result::Resu
 /// Docker's exit codes for a program that could not be started.
 pub(crate) fn start_code(error: &Error) -> u8 {
     let text = error.to_string();
-    match error.kind() {
-        Kind::NotFound => NO_PROGRAM,
-        Kind::Denied => NOT_EXECUTABLE,
-        // A daemon that speaks Docker's API says both with one status.
-        _ if text.contains("no such file or directory")
-            || text.contains("executable file not found") =>
-        {
-            NO_PROGRAM
-        }
-        _ if text.contains("permission denied") || text.contains("is a directory") => {
-            NOT_EXECUTABLE
-        }
-        _ => DAEMON,
+    let says = |causes: [&str; 2]| causes.iter().any(|cause| text.contains(cause));
+    // The API has one status for all of these, so Docker's CLI goes by the text too.
+    if says(["no such file or directory", "executable file not found"]) {
+        NO_PROGRAM
+    } else if error.kind() == Kind::Denied || says(["permission denied", "is a directory"]) {
+        NOT_EXECUTABLE
+    } else {
+        DAEMON
     }
 }
 
@@ -136,7 +131,7 @@ mod tests {
 
     #[test]
     fn codes_of_programs_that_do_not_start() {
-        assert_eq!(start_code(&Error::not_found("x")), NO_PROGRAM);
+        assert_eq!(start_code(&Error::not_found("user `x` not found")), DAEMON);
         assert_eq!(start_code(&Error::denied("x")), NOT_EXECUTABLE);
         assert_eq!(
             start_code(&Error::invalid("exec `/x`: no such file or directory")),

@@ -77,7 +77,13 @@ pub(crate) struct CreateFlags {
     #[arg(long, value_enum, default_value_t, help_heading = "Container")]
     pub(crate) pull: Pull,
     /// Require the image to match this platform
-    #[arg(long, value_name = "OS/ARCH", help_heading = "Container")]
+    #[arg(
+        long,
+        env = "DOCKER_DEFAULT_PLATFORM",
+        hide_env = true,
+        value_name = "OS/ARCH",
+        help_heading = "Container"
+    )]
     pub(crate) platform: Option<String>,
     /// Write the container ID to a file, which must not exist
     #[arg(long, value_name = "FILE", help_heading = "Container")]

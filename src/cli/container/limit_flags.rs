@@ -5,6 +5,7 @@ use orc_base::{Error, Result};
 use orc_host::block_io::BlockIo;
 use orc_host::container::Resources;
 use orc_spec::flags::limits;
+use orc_ui::out;
 
 /// Limits that can be set for a new container and changed later.
 #[derive(Debug, Default, Clone, Args)]
@@ -23,6 +24,8 @@ pub(crate) struct LimitFlags {
     /// Memory soft limit, applied when the host is low on memory
     #[arg(long, value_name = "BYTES", help_heading = "Limits")]
     memory_reservation: Option<String>,
+    #[arg(long, hide = true)]
+    kernel_memory: Option<String>,
     /// Number of CPUs, such as 1.5
     #[arg(long, value_name = "NUMBER", help_heading = "Limits")]
     cpus: Option<String>,
@@ -77,6 +80,11 @@ impl LimitFlags {
             return Err(Error::invalid(
                 "`--cpus` conflicts with `--cpu-quota` and `--cpu-period`",
             ));
+        }
+        if self.kernel_memory.is_some() {
+            out::warning(
+                "`--kernel-memory` is ignored: the kernel has removed this limit, and `--memory` includes kernel memory",
+            );
         }
         Ok(Resources {
             memory_bytes: limits::size("memory", self.memory.as_deref())?,

@@ -13,13 +13,22 @@ use serde_json::Value;
 use crate::cli::format_flags::{FormatFlags, Listing};
 use crate::cli::session::Session;
 
+/// The filters that only the API server applies.
+const SERVER_FILTERS: [&str; 5] = ["before", "since", "publish", "expose", "is-task"];
+
+fn server_filter(text: &str) -> Option<(&str, &str)> {
+    text.split_once('=')
+        .filter(|(key, _)| SERVER_FILTERS.contains(key))
+}
+
 /// List containers
 #[derive(Debug, Args)]
 pub(crate) struct Ps {
     /// Include stopped containers
     #[arg(short, long)]
     all: bool,
-    /// Filter by name=…, status=…, label=… or health=…
+    /// Filter by name, id, label, status, exited, ancestor, network, volume, health, before, since, publish,
+    /// expose or is-task
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
@@ -48,7 +57,9 @@ pub(crate) struct Ps {
 
 impl Ps {
     fn wanted(&self) -> Result<ContainerFilter> {
-        let mut wanted = filter::containers(&self.filter)?;
+        let mut filters = self.filter.clone();
+        filters.retain(|text| server_filter(text).is_none());
+        let mut wanted = filter::containers(&filters)?;
         wanted.all = self.all;
         let last = self.last.and_then(|last| usize::try_from(last).ok());
         wanted.limit = last.or(self.latest.then_some(1)).filter(|limit| *limit > 0);
@@ -59,7 +70,12 @@ impl Ps {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let wanted = self.wanted()?;
         let format = self.format.read_for(Listing::Containers)?;
-        let containers = session.host().await?.list_containers(&wanted).await?;
+        let further = Vec::from_iter(self.filter.iter().filter_map(|text| server_filter(text)));
+        let containers = session
+            .client()
+            .await?
+            .find_containers(&wanted, &further)
+            .await?;
         if self.quiet {
             for container in &containers {
                 out::line(if self.no_trunc {

@@ -57,7 +57,7 @@ impl Create {
             .attach
             .iter()
             .any(|name| name.eq_ignore_ascii_case("stdin"));
-        let spec = self.flags.spec(stdin)?;
+        let spec = self.flags.spec(stdin).or_exit(DAEMON)?;
         out::line(&self.flags.create(session, &spec).await?);
         Ok(OK)
     }
@@ -68,7 +68,7 @@ impl Run {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let spec = self.flags.spec(!self.detach).or_exit(DAEMON)?;
         if self.detach && !self.attach.is_empty() {
-            return Err(Error::invalid("`-d` conflicts with `-a`")).or_exit(DAEMON);
+            return Err(Error::invalid("`-d` conflicts with `-a`").into());
         }
         let keys = settings::detach_keys(self.detach_keys.as_deref()).or_exit(DAEMON)?;
         let only = |stream: &str| {
@@ -87,19 +87,20 @@ impl Run {
             sig_proxy: self.sig_proxy,
         };
         if !self.detach {
-            stdio::check(&options).or_exit(DAEMON)?;
+            stdio::check(&options)?;
         }
         let id = self.flags.create(session, &spec).await.or_exit(DAEMON)?;
         let host = session.host().await?;
         if !self.detach {
             return attach::start_attached(host, &id, &spec, options).await;
         }
-        container::start(&*host, &id, spec.auto_remove).await?;
-        if spec.publishes_ports() {
+        let started = container::start(&*host, &id, spec.auto_remove).await;
+        if started.is_ok() && spec.publishes_ports() {
             ufw::warn(&*host, Some(&id)).await;
         }
+        // Docker prints the ID even if the container does not start.
         out::line(&id);
-        Ok(OK)
+        started.map(|()| OK)
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) fn spec(
     }
     let mut spec = ContainerSpec {
         image: image.clone(),
-        platform: flags.platform.clone(),
+        platform: flags.platform.clone().filter(|text| !text.is_empty()),
         entrypoint: flags
             .entrypoint
             .as_ref()

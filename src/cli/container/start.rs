@@ -3,7 +3,7 @@
 use clap::{ArgAction, Args};
 use orc_base::Error;
 use orc_client::attach::{self, AttachOptions};
-use orc_client::exit::{OK, Outcome};
+use orc_client::exit::{Failure, OK, Outcome};
 use orc_client::settings;
 use orc_client::stdio::StdioOptions;
 use orc_host::stream::Begin;
@@ -47,7 +47,9 @@ impl Start {
             detach: settings::detach_keys(self.detach_keys.as_deref())?,
             ..StdioOptions::new(&container.spec)
         };
-        attach::start_attached(host, &container.id, &container.spec, options).await
+        let outcome = attach::start_attached(host, &container.id, &container.spec, options).await;
+        // 125, 126 and 127 are statuses of `run`.
+        outcome.map_err(|failure| Failure { code: 1, ..failure })
     }
 }
 

@@ -10,6 +10,7 @@ use orc_client::exit::{OK, Outcome};
 use orc_client::image::{self, follow};
 use orc_host::Host;
 use orc_host::image::{ImportSource, ImportTar};
+use orc_image::oci::platform::Platform;
 use orc_spec::reference::Reference;
 use orc_ui::progress::Mode;
 use orc_ui::{escape, out, terminal};
@@ -27,7 +28,12 @@ fn mode(quiet: bool) -> Mode {
 #[derive(Debug, Args)]
 pub(crate) struct Pull {
     /// Require the image to match this platform
-    #[arg(long, value_name = "OS/ARCH")]
+    #[arg(
+        long,
+        env = "DOCKER_DEFAULT_PLATFORM",
+        hide_env = true,
+        value_name = "OS/ARCH"
+    )]
     platform: Option<String>,
     /// Pull policy: always, missing or never
     #[arg(
@@ -78,7 +84,7 @@ impl Pull {
             )));
         }
         if !here {
-            let platform = self.platform.as_deref();
+            let platform = self.platform.as_deref().filter(|text| !text.is_empty());
             let summary = image::pull(host, &name, platform, mode(self.quiet)).await?;
             if let Some(status) = summary.status.filter(|_| !self.quiet) {
                 out::line(&escape::line(&status));
@@ -157,6 +163,9 @@ pub(crate) struct Import {
     /// Commit message for the image history
     #[arg(short, long)]
     message: Option<String>,
+    /// Platform of the image; must be that of the host
+    #[arg(long, value_name = "OS/ARCH")]
+    platform: Option<String>,
     /// Archive path or URL (http:// or https://), or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -168,6 +177,20 @@ pub(crate) struct Import {
 impl Import {
     /// Prints the image's id.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
+        if let Some(wanted) = &self.platform {
+            let own = Platform::new(
+                "linux",
+                &session.host().await?.info().await?.architecture,
+                "",
+            );
+            let parsed: Platform = wanted.parse()?;
+            if (parsed.os, parsed.architecture) != (own.os, own.architecture) {
+                return Err(Error::unsupported(format!(
+                    "`--platform {wanted}` is not supported: an imported image has the host's platform"
+                ))
+                .into());
+            }
+        }
         let source = ImportSource {
             tar: match self.file.to_str().filter(|name| is_address(name)) {
                 Some(address) => ImportTar::Remote(address.to_owned()),
@@ -222,6 +245,8 @@ pub(crate) struct Load {
     /// Read from this file instead of standard input
     #[arg(short, long, value_name = "FILE")]
     input: Option<PathBuf>,
+    #[command(flatten)]
+    platform: PlatformFlag,
     /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
@@ -237,14 +262,18 @@ impl Load {
             .into());
         }
         let tar = archive::read(self.input.as_deref().unwrap_or(Path::new("-"))).await?;
-        let mut steps = session.host().await?.load_images(tar).await?;
+        let host = session.host().await?;
+        let mut steps = host.load_images(tar).await?;
+        let mut loaded = Vec::new();
         while let Some(step) = steps.next().await {
             let step = step?;
             let is_status = step.layer.is_none() && !step.status.is_empty();
             if is_status && (!self.quiet || step.image.is_some()) {
                 out::line(&escape::line(&step.status));
             }
+            loaded.extend(step.image);
         }
+        self.platform.check(&*host, &loaded).await?;
         Ok(OK)
     }
 }

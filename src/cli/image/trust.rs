@@ -3,6 +3,9 @@
 
 use clap::Args;
 use orc_base::{Error, Result};
+use orc_ui::out;
+
+use crate::cli::client_flags::variable;
 
 /// True, as for Docker, when it is not given.
 #[derive(Debug, Clone, Copy, Default, Args)]
@@ -18,6 +21,14 @@ impl TrustFlag {
             Some(false) => Err(Error::unsupported(
                 "`--disable-content-trust=false` is not supported: Notary signatures are not verified; pin the image by digest",
             )),
+            None if variable("DOCKER_CONTENT_TRUST")
+                .is_some_and(|value| value != "0" && value != "false") =>
+            {
+                out::warning(
+                    "DOCKER_CONTENT_TRUST is ignored: Notary signatures are not verified; pin the image by digest",
+                );
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
