@@ -1,6 +1,7 @@
 //! `version`, `info` and `system prune`.
 
 pub(crate) mod daemon;
+mod dial_stdio;
 pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod install;
@@ -8,12 +9,13 @@ pub(crate) mod prune;
 
 use clap::{Args, Subcommand};
 use orc_client::exit::{OK, Outcome};
-use orc_ui::format::{Format, Row};
+use orc_docker::Client;
+use orc_image::oci::platform::Platform;
 use orc_ui::{out, views};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::cli::connect;
 use crate::cli::session::Session;
+use crate::cli::{connect, inspect};
 
 /// Manage disk usage, storage checks and the systemd service
 #[derive(Debug, Subcommand)]
@@ -22,6 +24,9 @@ pub(crate) enum System {
     Check(disk::Check),
     /// Show disk usage of images, containers, volumes and the build cache
     Df(disk::Df),
+    /// Connect the standard streams to the daemon; used by ssh:// addresses
+    #[command(hide = true)]
+    DialStdio(dial_stdio::DialStdio),
     /// Show system-wide information
     Info(Info),
     /// Run the daemon as a systemd service that starts at boot, and create the group `orc`
@@ -40,6 +45,7 @@ impl System {
         match self {
             Self::Check(verb) => verb.run(session).await,
             Self::Df(verb) => verb.run(session).await,
+            Self::DialStdio(verb) => verb.run(session).await,
             Self::Info(verb) => verb.run(session).await,
             Self::Install => install::install(&session.place).await,
             Self::Uninstall => install::uninstall(&session.place),
@@ -62,36 +68,48 @@ impl Version {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         use orc_host::System as _;
         let version = env!("CARGO_PKG_VERSION");
-        let server = match connect::running(&session.place).await? {
+        let template = inspect::template(self.format.as_deref())?;
+        let client = connect::running(&session.place).await?;
+        if let Some(template) = template {
+            let server = match client {
+                Some(client) => client.version_json().await?,
+                None => Value::Null,
+            };
+            let json = json!({"Client": client_version(session), "Server": server});
+            inspect::show(&template.render_object("cli.Version", &json)?);
+            return Ok(OK);
+        }
+        let server = match client {
             Some(client) => Some(client.info().await?),
             None => None,
         };
-        if let Some(format) = &self.format {
-            let server = server.map(|info| json!({
-                "Version": info.version, "Os": "linux", "Arch": info.architecture, "KernelVersion": info.kernel,
-            }));
-            let row = Row::default()
-                .with(
-                    "Client",
-                    json!({"Version": version, "Os": "linux", "Arch": std::env::consts::ARCH}),
-                )
-                .with("Server", server.unwrap_or_default());
-            Format::parse(Some(format), false)?.print(&[], &[row])?;
-            return Ok(OK);
-        }
         out::line(&format!(
             "Client:\n Version:    {version}\n OS/Arch:    linux/{}",
-            std::env::consts::ARCH
+            Platform::host().architecture
         ));
         match server {
             Some(info) => out::line(&format!(
                 "\nServer:\n Version:    {}\n OS/Arch:    linux/{}\n Kernel:     {}",
-                info.version, info.architecture, info.kernel
+                info.version,
+                Platform::new("linux", &info.architecture, "").architecture,
+                info.kernel
             )),
             None => out::line("\nServer: not running"),
         }
         Ok(OK)
     }
+}
+
+/// The client's part of `version` and `info`.
+fn client_version(session: &Session) -> Value {
+    json!({
+        "Version": env!("CARGO_PKG_VERSION"),
+        "ApiVersion": Client::api_version(),
+        "DefaultAPIVersion": Client::api_version(),
+        "Os": "linux",
+        "Arch": Platform::host().architecture,
+        "Context": session.place.context_name(),
+    })
 }
 
 /// Show system-wide information
@@ -105,13 +123,18 @@ pub(crate) struct Info {
 impl Info {
     /// Warnings go to standard error.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let info = session.host().await?.info().await?;
-        let part = session.membership().await?.state().await?;
-        if let Some(format) = &self.format {
-            let row = views::info::row(info, orc_docker::inspect::local(&part)?);
-            Format::parse(Some(format), false)?.print(&[], &[row])?;
+        if let Some(template) = inspect::template(self.format.as_deref())? {
+            let mut json = session.client().await?.info_json().await?;
+            if let Some(members) = json.as_object_mut() {
+                let mut client = client_version(session);
+                client["Plugins"] = json!([]);
+                members.insert("ClientInfo".into(), client);
+            }
+            inspect::show(&template.render_object("cli.Info", &json)?);
             return Ok(OK);
         }
+        let info = session.host().await?.info().await?;
+        let part = session.membership().await?.state().await?;
         views::info::print(info, &part);
         Ok(OK)
     }

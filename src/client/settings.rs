@@ -4,7 +4,6 @@
 //! anonymously: the image may be public.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use async_trait::async_trait;
@@ -15,6 +14,7 @@ use orc_host::image::Credentials;
 use orc_host::image_build::BuildSpec;
 use orc_host::proxy::Proxies;
 use orc_image::credentials::config_file::{ClientConfig, default_file};
+use orc_spec::flags::detach::DetachKeys;
 use orc_spec::reference::Reference;
 use orc_ui::out;
 
@@ -27,14 +27,13 @@ const MAX_LOOKUPS: usize = 8;
 pub struct UserSettings {
     /// The daemon's address as a key of `proxies`.
     host: String,
+    is_remote: bool,
 }
 
 impl UserSettings {
-    /// The settings for the daemon at `socket`.
-    pub fn new(socket: &Path) -> Self {
-        Self {
-            host: format!("unix://{}", socket.display()),
-        }
+    /// The settings for the daemon at the address `host`.
+    pub fn new(host: String, is_remote: bool) -> Self {
+        Self { host, is_remote }
     }
 }
 
@@ -73,7 +72,12 @@ impl Settings for UserSettings {
     }
 
     fn proxies(&self) -> Proxies {
-        Proxies::from_env()
+        // This host's proxies need not be reachable from another.
+        if self.is_remote {
+            Proxies::default()
+        } else {
+            Proxies::from_env()
+        }
     }
 
     fn proxy_variables(&self) -> Vec<(String, String)> {
@@ -84,6 +88,39 @@ impl Settings for UserSettings {
 /// The stored credentials for the registry of `image`.
 pub async fn credentials(image: &str) -> Option<Credentials> {
     find(&sources(), &registry_of(image)?).await
+}
+
+/// The value of a flag, or else of `key` in `config.json`. An empty value counts as none.
+pub fn or_configured(flag: Option<&str>, key: &str) -> Option<String> {
+    let given = |text: Option<&str>| text.filter(|text| !text.is_empty()).map(str::to_owned);
+    given(flag).or_else(|| given(config_file().get(key)?.as_str()))
+}
+
+/// The keys of `--detach-keys`, or else of `detachKeys` in `config.json`.
+pub fn detach_keys(flag: Option<&str>) -> Result<DetachKeys> {
+    DetachKeys::or_default(or_configured(flag, "detachKeys").as_deref())
+}
+
+/// The `--filter` flags of a `prune` command, and the `pruneFilters` of `config.json`. A flag
+/// overrides a configured label filter that says the opposite.
+pub fn prune_filters(flags: &[String]) -> Vec<String> {
+    let config = config_file();
+    let configured = config.get("pruneFilters").and_then(|all| all.as_array());
+    let configured = configured
+        .into_iter()
+        .flatten()
+        .filter_map(|one| one.as_str());
+    let is_overridden = |filter: &str| match filter.split_once('=') {
+        Some(("label", label)) => flags.contains(&format!("label!={label}")),
+        Some(("label!", label)) => flags.contains(&format!("label={label}")),
+        Some(_) => false,
+        None => true,
+    };
+    let configured = configured.filter(|filter| !is_overridden(filter));
+    configured
+        .map(str::to_owned)
+        .chain(flags.iter().cloned())
+        .collect()
 }
 
 /// `None` for an invalid name, which the daemon reports.
@@ -118,18 +155,18 @@ fn config_file() -> ClientConfig {
     .unwrap_or_default()
 }
 
-/// Prints each distinct warning once.
 fn or_warn<T: Default>(result: Result<T>, consequence: &str) -> T {
-    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     result.unwrap_or_else(|error| {
-        let warning = format!("{consequence}: {error}");
-        if PRINTED
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(warning.clone())
-        {
-            out::warning(&warning);
-        }
+        warn_once(&format!("{consequence}: {error}"));
         T::default()
     })
+}
+
+/// Prints each distinct warning once.
+pub fn warn_once(warning: &str) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
+    if printed.insert(warning.to_owned()) {
+        out::warning(warning);
+    }
 }

@@ -9,12 +9,12 @@
 mod body;
 pub mod client;
 mod convert;
-pub mod inspect;
 pub mod server;
 pub mod storage;
 mod stream;
 #[cfg(test)]
 mod tests;
+pub mod tunnel;
 mod wire;
 
 pub use crate::client::Client;

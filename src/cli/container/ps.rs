@@ -8,9 +8,18 @@ use orc_host::container::ContainerFilter;
 use orc_spec::flags::filter;
 use orc_ui::out;
 use orc_ui::views::describe;
+use serde_json::Value;
 
-use crate::cli::format_flags::FormatFlags;
+use crate::cli::format_flags::{FormatFlags, Listing};
 use crate::cli::session::Session;
+
+/// The filters that only the API server applies.
+const SERVER_FILTERS: [&str; 5] = ["before", "since", "publish", "expose", "is-task"];
+
+fn server_filter(text: &str) -> Option<(&str, &str)> {
+    text.split_once('=')
+        .filter(|(key, _)| SERVER_FILTERS.contains(key))
+}
 
 /// List containers
 #[derive(Debug, Args)]
@@ -18,7 +27,8 @@ pub(crate) struct Ps {
     /// Include stopped containers
     #[arg(short, long)]
     all: bool,
-    /// Filter by name=…, status=…, label=… or health=…
+    /// Filter by name, id, label, status, exited, ancestor, network, volume, health, before, since, publish,
+    /// expose or is-task
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
@@ -47,21 +57,25 @@ pub(crate) struct Ps {
 
 impl Ps {
     fn wanted(&self) -> Result<ContainerFilter> {
-        let mut wanted = filter::containers(&self.filter)?;
+        let mut filters = self.filter.clone();
+        filters.retain(|text| server_filter(text).is_none());
+        let mut wanted = filter::containers(&filters)?;
         wanted.all = self.all;
-        wanted.limit = match (self.latest, self.last) {
-            (true, _) => Some(1),
-            (false, Some(last)) => usize::try_from(last).ok(),
-            (false, None) => None,
-        };
+        let last = self.last.and_then(|last| usize::try_from(last).ok());
+        wanted.limit = last.or(self.latest.then_some(1)).filter(|limit| *limit > 0);
         Ok(wanted)
     }
 
     /// See the flags.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let wanted = self.wanted()?;
-        let format = self.format.read()?;
-        let containers = session.host().await?.list_containers(&wanted).await?;
+        let format = self.format.read_for(Listing::Containers)?;
+        let further = Vec::from_iter(self.filter.iter().filter_map(|text| server_filter(text)));
+        let containers = session
+            .client()
+            .await?
+            .find_containers(&wanted, &further)
+            .await?;
         if self.quiet {
             for container in &containers {
                 out::line(if self.no_trunc {
@@ -73,12 +87,16 @@ impl Ps {
             return Ok(OK);
         }
         let now = session.now();
-        let mut rows: Vec<_> = containers
-            .iter()
-            .map(|container| describe::container(container, now, self.no_trunc))
-            .collect();
+        let row = |container| {
+            let row = describe::container(container, now, self.no_trunc);
+            // Docker knows the platform only with its containerd image store.
+            let mut row = row.with("Platform", Value::Null);
+            row.fields.sort_by_key(|(name, _)| *name);
+            row
+        };
+        let mut rows: Vec<_> = containers.iter().map(row).collect();
         let mut columns = describe::CONTAINERS.to_vec();
-        if self.size {
+        if self.size || format.uses("Size") {
             columns.push(("SIZE", "Size"));
             let sizes = container::sizes(&*session.host().await?, &containers).await?;
             for (row, (own, all)) in rows.iter_mut().zip(sizes) {
