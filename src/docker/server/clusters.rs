@@ -23,7 +23,8 @@ pub(crate) async fn inspect(call: Call) -> Result<Reply> {
 
 /// `POST /swarm/init`
 pub(crate) async fn init(mut call: Call) -> Result<Reply> {
-    let body: wire::InitBody = call.json().await?;
+    let mut body: wire::InitBody = call.json().await?;
+    body.spec = wire::canonical_spec(body.spec);
     let node = call.membership.init(&cluster::init_spec(&body)?).await?;
     reply::ok(&node)
 }
@@ -43,7 +44,7 @@ pub(crate) async fn leave(call: Call) -> Result<Reply> {
 
 /// `POST /swarm/update`
 pub(crate) async fn update(mut call: Call) -> Result<Reply> {
-    let settings: Value = call.json().await?;
+    let settings = wire::canonical_spec(call.json().await?);
     let found = call.membership.cluster().await?;
     call.check_version(found.version)?;
     if call.query.flag("rotateManagerUnlockKey") {

@@ -195,3 +195,41 @@ wire! {
         addr: String,
     }
 }
+
+/// The members of a cluster's `Spec`, at any depth.
+const SPEC_MEMBERS: &str = "Name Labels Orchestration TaskHistoryRetentionLimit Raft SnapshotInterval \
+    KeepOldSnapshots LogEntriesForSlowFollowers ElectionTick HeartbeatTick Dispatcher HeartbeatPeriod CAConfig \
+    NodeCertExpiry ExternalCAs SigningCACert SigningCAKey ForceRotate TaskDefaults LogDriver Options \
+    EncryptionConfig AutoLockManagers";
+
+/// Respells the members of a cluster's `Spec`, which is untyped JSON, as Docker writes them.
+pub(crate) fn canonical_spec(spec: Value) -> Value {
+    let Value::Object(members) = spec else {
+        return spec;
+    };
+    let respell = |(name, value): (String, Value)| {
+        let mut known = SPEC_MEMBERS.split_whitespace();
+        match known.find(|known| known.eq_ignore_ascii_case(&name)) {
+            Some(map @ ("Labels" | "Options")) => (map.to_owned(), value),
+            Some(known) => (known.to_owned(), canonical_spec(value)),
+            None => (name, value),
+        }
+    };
+    Value::Object(members.into_iter().map(respell).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn spec_members_match_in_any_case() {
+        let spec = json!({"caconfig": {"FORCEROTATE": 1}, "labels": {"name": "a"}});
+        assert_eq!(
+            canonical_spec(spec),
+            json!({"CAConfig": {"ForceRotate": 1}, "Labels": {"name": "a"}})
+        );
+    }
+}

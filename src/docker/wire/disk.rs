@@ -20,12 +20,12 @@ wire! {
     }
 }
 
-wire! {
-    VolumeUsage {
-        #[serde(flatten)]
-        volume: Volume,
-        usage_data: UsageData,
-    }
+#[derive(Debug, Clone, PartialEq, Default, serde::Serialize, serde::Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct VolumeUsage {
+    #[serde(flatten)]
+    pub(crate) volume: Volume,
+    pub(crate) usage_data: UsageData,
 }
 
 wire! {

@@ -110,17 +110,17 @@ wire! {
 }
 
 // The header `X-Registry-Auth`; these members are written in small letters.
-#[derive(Debug, Clone, PartialEq, Default, serde::Serialize, serde::Deserialize)]
-#[serde(default)]
-pub(crate) struct Auth {
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) username: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) password: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) identitytoken: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) registrytoken: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) auth: String,
+wire! {
+    Auth {
+        #[serde(rename = "username", skip_serializing_if = "is_zero")]
+        username: String,
+        #[serde(rename = "password", skip_serializing_if = "is_zero")]
+        password: String,
+        #[serde(rename = "identitytoken", skip_serializing_if = "is_zero")]
+        identitytoken: String,
+        #[serde(rename = "registrytoken", skip_serializing_if = "is_zero")]
+        registrytoken: String,
+        #[serde(rename = "auth", skip_serializing_if = "is_zero")]
+        auth: String,
+    }
 }

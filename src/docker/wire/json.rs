@@ -1,5 +1,6 @@
 //! How Go reads and writes JSON, where that differs from serde's way.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -7,49 +8,141 @@ use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Declares a struct of the wire: `PascalCase` members, each of which may be absent or `null`.
+/// Declares a struct of the wire with `PascalCase` members, which is decoded as Go decodes a struct:
+/// names match in any case, the last of a repeated name wins, and absent or `null` is the zero value.
+///
+/// With `..other` at the end, unknown members are kept in the field `other`. Of the `serde` attributes
+/// only `rename` affects decoding, and it must come first in its attribute.
 macro_rules! wire {
     ($(#[$meta:meta])* $name:ident {
-        $($(#[$member_meta:meta])* $member:ident: $type:ty,)*
+        $($(#[$($attribute:tt)*])* $member:ident: $type:ty,)*
+        $(..$other:ident)?
     }) => {
         $(#[$meta])*
-        #[derive(Debug, Clone, PartialEq, Default, serde::Serialize, serde::Deserialize)]
+        #[derive(Debug, Clone, PartialEq, Default, serde::Serialize)]
         #[serde(rename_all = "PascalCase")]
         pub(crate) struct $name {
+            $($(#[$($attribute)*])* pub(crate) $member: $type,)*
             $(
-                $(#[$member_meta])*
-                #[serde(default, deserialize_with = "crate::wire::json::or_default")]
-                pub(crate) $member: $type,
-            )*
+                #[serde(flatten)]
+                pub(crate) $other: std::collections::BTreeMap<String, serde_json::Value>,
+            )?
         }
-    };
-    // As above, and what else the object has is kept in `other`.
-    ($(#[$meta:meta])* $name:ident {
-        $($(#[$member_meta:meta])* $member:ident: $type:ty,)*
-        ..other
-    }) => {
-        $(#[$meta])*
-        #[derive(Debug, Clone, PartialEq, Default, serde::Serialize, serde::Deserialize)]
-        #[serde(rename_all = "PascalCase")]
-        pub(crate) struct $name {
-            $(
-                $(#[$member_meta])*
-                #[serde(default, deserialize_with = "crate::wire::json::or_default")]
-                pub(crate) $member: $type,
-            )*
-            #[serde(flatten)]
-            pub(crate) other: std::collections::BTreeMap<String, serde_json::Value>,
+
+        impl crate::wire::json::Object for $name {
+            fn read_member<'de, A: serde::de::MapAccess<'de>>(
+                &mut self,
+                name: String,
+                map: &mut A,
+            ) -> std::result::Result<(), A::Error> {
+                #[allow(unused_imports, reason = "a struct of string maps alone does not need it")]
+                use crate::wire::json::ReadMember as _;
+                $(if is_member!(name, $member $([$($attribute)*])*) {
+                    self.$member = crate::wire::json::Member::<$type>::read(map)?;
+                    return Ok(());
+                })*
+                unknown_member!(name, map $(, self.$other)?);
+                Ok(())
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(json: D) -> std::result::Result<Self, D::Error> {
+                json.deserialize_any(crate::wire::json::ObjectVisitor(Self::default()))
+            }
         }
     };
 }
 
-/// `null` is the zero value.
-pub(crate) fn or_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Deserialize<'de> + Default,
-{
-    Ok(Option::<T>::deserialize(deserializer)?.unwrap_or_default())
+/// Whether `$name` is the JSON name of a field with these attributes.
+macro_rules! is_member {
+    ($name:ident, $field:ident) => {
+        crate::wire::json::is_field(stringify!($field), &$name)
+    };
+    ($name:ident, $field:ident [serde(rename = $renamed:literal $($options:tt)*)] $($rest:tt)*) => {
+        $name.eq_ignore_ascii_case($renamed)
+    };
+    ($name:ident, $field:ident [serde(flatten)] $($rest:tt)*) => {
+        compile_error!("`wire!` cannot decode a flattened member: derive `Deserialize` instead")
+    };
+    ($name:ident, $field:ident [$($attribute:tt)*] $($rest:tt)*) => {
+        is_member!($name, $field $($rest)*)
+    };
+}
+
+macro_rules! unknown_member {
+    ($name:ident, $map:ident) => {
+        $map.next_value::<serde::de::IgnoredAny>()?
+    };
+    ($name:ident, $map:ident, $other:expr) => {
+        $other.insert($name, $map.next_value()?)
+    };
+}
+
+/// Whether `name` is the `snake_case` identifier `field` without its underscores, in any case.
+pub(crate) fn is_field(field: &str, name: &str) -> bool {
+    let (mut field, mut name) = (field.as_bytes(), name.as_bytes());
+    loop {
+        (field, name) = match (field, name) {
+            ([b'r', b'#', rest @ ..] | [b'_', rest @ ..], _) => (rest, name),
+            ([a, field @ ..], [b, name @ ..]) if a.eq_ignore_ascii_case(b) => (field, name),
+            _ => return field.is_empty() && name.is_empty(),
+        };
+    }
+}
+
+/// A struct declared with `wire!`.
+pub(crate) trait Object {
+    /// Reads the next value of `map` into the member `name`.
+    fn read_member<'de, A: MapAccess<'de>>(
+        &mut self,
+        name: String,
+        map: &mut A,
+    ) -> Result<(), A::Error>;
+}
+
+/// Fills an [`Object`] from a JSON object or `null`.
+pub(crate) struct ObjectVisitor<T>(pub(crate) T);
+
+impl<'de, T: Object> Visitor<'de> for ObjectVisitor<T> {
+    type Value = T;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_unit<E: serde::de::Error>(self) -> Result<T, E> {
+        Ok(self.0)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<T, A::Error> {
+        while let Some(name) = map.next_key()? {
+            self.0.read_member(name, &mut map)?;
+        }
+        Ok(self.0)
+    }
+}
+
+/// Reads a member of type `T`. An inherent `read` takes precedence over that of [`ReadMember`].
+pub(crate) struct Member<T>(PhantomData<T>);
+
+/// Reads a value for which `null` is the zero value.
+pub(crate) trait ReadMember<T: serde::de::DeserializeOwned + Default> {
+    fn read<'de, A: MapAccess<'de>>(map: &mut A) -> Result<T, A::Error> {
+        Ok(map.next_value::<Option<T>>()?.unwrap_or_default())
+    }
+}
+
+impl<T: serde::de::DeserializeOwned + Default> ReadMember<T> for Member<T> {}
+
+impl Member<BTreeMap<String, String>> {
+    /// In labels and options, a value of `null` is the empty string.
+    pub(crate) fn read<'de, A: MapAccess<'de>>(
+        map: &mut A,
+    ) -> Result<BTreeMap<String, String>, A::Error> {
+        let entries = Member::<Ordered<String>>::read(map)?;
+        Ok(entries.0.into_iter().collect())
+    }
 }
 
 /// Whether a member is left out because it is its zero value (Go's `omitempty`).
@@ -139,11 +232,11 @@ impl<T: Serialize> Serialize for Ordered<T> {
     }
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Ordered<T> {
+impl<'de, T: Deserialize<'de> + Default> Deserialize<'de> for Ordered<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Members<T>(PhantomData<T>);
 
-        impl<'de, T: Deserialize<'de>> Visitor<'de> for Members<T> {
+        impl<'de, T: Deserialize<'de> + Default> Visitor<'de> for Members<T> {
             type Value = Ordered<T>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -153,7 +246,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Ordered<T> {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
                 let mut index = std::collections::HashMap::new();
                 let mut members: Vec<(String, T)> = Vec::new();
-                while let Some((name, value)) = map.next_entry::<String, T>()? {
+                while let Some((name, value)) = map.next_entry::<String, Option<T>>()? {
+                    let value = value.unwrap_or_default();
                     match index.get(&name) {
                         Some(&at) => {
                             let (_, old): &mut (String, T) = &mut members[at];
@@ -200,6 +294,26 @@ mod tests {
         assert_eq!(
             serde_json::from_str::<Sample>("{}").unwrap(),
             Sample::default()
+        );
+    }
+
+    wire! {
+        Named {
+            r#type: String,
+            #[serde(rename = "Other", skip_serializing_if = "is_zero")]
+            renamed: i64,
+            string_map: BTreeMap<String, String>,
+            ..other
+        }
+    }
+
+    #[test]
+    fn names_match_in_any_case_and_the_last_wins() {
+        let text = r#"{"Type":"a","tYPE":"b","OTHER":1,"Renamed":2,"stringmap":{"K":"v","k":null},"string_map":3}"#;
+        let named: Named = serde_json::from_str(text).unwrap();
+        assert_eq!(
+            serde_json::to_string(&named).unwrap(),
+            r#"{"Type":"b","Other":1,"StringMap":{"K":"v","k":""},"Renamed":2,"string_map":3}"#
         );
     }
 

@@ -5,20 +5,23 @@ use serde::{Deserialize, Serialize};
 use crate::wire::json::is_zero;
 
 // The body of `POST /auth`; these members are written in small letters.
-#[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct LoginRequest {
-    pub(crate) username: String,
-    pub(crate) password: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) email: String,
-    pub(crate) serveraddress: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) identitytoken: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) registrytoken: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) auth: String,
+wire! {
+    LoginRequest {
+        #[serde(rename = "username")]
+        username: String,
+        #[serde(rename = "password")]
+        password: String,
+        #[serde(rename = "email", skip_serializing_if = "is_zero")]
+        email: String,
+        #[serde(rename = "serveraddress")]
+        serveraddress: String,
+        #[serde(rename = "identitytoken", skip_serializing_if = "is_zero")]
+        identitytoken: String,
+        #[serde(rename = "registrytoken", skip_serializing_if = "is_zero")]
+        registrytoken: String,
+        #[serde(rename = "auth", skip_serializing_if = "is_zero")]
+        auth: String,
+    }
 }
 
 wire! {
