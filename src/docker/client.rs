@@ -322,7 +322,8 @@ impl orc_host::Containers for Client {
     async fn create_container(&self, name: Option<&str>, spec: &ContainerSpec) -> Result<Created> {
         let address = Address::new("/containers/create")
             .maybe("name", name)
-            .maybe("platform", spec.platform.as_deref());
+            .maybe("platform", spec.platform.as_deref())
+            .extended();
         let reply: wire::container::CreateReply = Ask::post(address)
             .json(&create::body(&self.settings.container(spec.clone()))?)?
             .read(&self.connections)
@@ -449,7 +450,11 @@ impl orc_host::Containers for Client {
     }
 
     async fn top(&self, name: &str) -> Result<Top> {
-        let address = Address::of("/containers/{}/top", name);
+        self.top_with(name, "-ef").await
+    }
+
+    async fn top_with(&self, name: &str, arguments: &str) -> Result<Top> {
+        let address = Address::of("/containers/{}/top", name).with("ps_args", arguments);
         let top: wire::container::Top = Ask::get(address).read(&self.connections).await?;
         Ok(Top {
             titles: top.titles,
@@ -533,7 +538,12 @@ impl orc_host::Files for Client {
             .changes
             .iter()
             .fold(address, |address, change| address.with("changes", change));
-        let reply: wire::archive::CommitReply = Ask::post(address).read(&self.connections).await?;
+        let mut ask = Ask::post(address);
+        // The previous release rejects a body.
+        if spec.config != Default::default() {
+            ask = ask.json(&image::config_to_wire(&spec.config))?;
+        }
+        let reply: wire::archive::CommitReply = ask.read(&self.connections).await?;
         Ok(reply.id)
     }
 }

@@ -10,6 +10,7 @@ mod body;
 pub mod client;
 mod convert;
 pub mod inspect;
+pub mod run_flags;
 pub mod server;
 pub mod storage;
 mod stream;

@@ -174,7 +174,9 @@ impl orc_host::Containers for Engine {
 
     async fn inspect_container(&self, name: &str) -> Result<Container> {
         let cell = self.core.find(name)?;
-        Ok(inspect::container(&self.core, &cell))
+        let mut found = inspect::container(&self.core, &cell);
+        found.details.exec_ids = self.core.execs.unfinished(cell.id());
+        Ok(found)
     }
 
     async fn list_containers(&self, filter: &ContainerFilter) -> Result<Vec<Container>> {
@@ -187,7 +189,7 @@ impl orc_host::Containers for Engine {
         let seen = cell
             .until(|pulse| match until {
                 _ if pulse.removed => true,
-                WaitFor::NotRunning => pulse.at_rest,
+                WaitFor::NotRunning => pulse.at_rest || pulse.ends > ends,
                 WaitFor::NextExit => pulse.ends > ends,
                 WaitFor::Removed => false,
             })
@@ -229,6 +231,14 @@ impl orc_host::Containers for Engine {
         let group = self.core.runtime.cgroup(&self.core.cgroup_of(cell.id()))?;
         let now = self.core.now();
         blocking(move || top::top(&group.processes()?, now)).await
+    }
+
+    async fn top_with(&self, name: &str, arguments: &str) -> Result<Top> {
+        let cell = self.core.find(name)?;
+        cell.running()?;
+        let group = self.core.runtime.cgroup(&self.core.cgroup_of(cell.id()))?;
+        let pids = blocking(move || group.processes()).await?;
+        crate::container::ps::list(&pids, arguments).await
     }
 
     async fn stats(&self, name: &str) -> Result<Stats> {

@@ -7,6 +7,7 @@
 use orc_base::Time;
 use serde::{Deserialize, Serialize};
 
+use crate::image::ImageConfig;
 use crate::stream::{Bytes, Stream};
 
 /// What is at a path.
@@ -70,6 +71,9 @@ pub struct CommitSpec {
     pub author: String,
     /// A word about it for its history.
     pub message: String,
+    /// Settings that take precedence over the container's; `changes` apply after them.
+    #[serde(default)]
+    pub config: ImageConfig,
     /// Instructions of a Dockerfile for its config: `CMD ["sh"]`, `ENV A=b`.
     pub changes: Vec<String>,
     /// Freeze a running container meanwhile, so that what is taken fits together.

@@ -11,6 +11,8 @@ use crate::block_io::BlockIo;
 use crate::image::Healthcheck;
 use crate::label::has_labels;
 use crate::network::{Endpoint, EndpointSpec, Port, PortBinding, PublishedPort};
+use crate::stream::TerminalSize;
+use crate::system_mounts::SystemMounts;
 
 /// A container to make. `None` and empty values mean the image's or the machine's default.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -20,7 +22,7 @@ pub struct ContainerSpec {
     pub image: String,
     /// Refuse an image for another platform, `linux/amd64`.
     pub platform: Option<String>,
-    /// The program; an empty list clears the image's. Setting it drops the image's command.
+    /// The program; an empty list or `[""]` clears the image's. Any but the empty list drops the image's command.
     pub entrypoint: Option<Vec<String>>,
     /// Its arguments.
     pub command: Option<Vec<String>>,
@@ -40,8 +42,15 @@ pub struct ContainerSpec {
     pub labels: BTreeMap<String, String>,
     /// OCI annotations; kept and shown, never acted upon.
     pub annotations: BTreeMap<String, String>,
+    /// How the client wrote the options that the other fields normalize. Only the Docker API reads it,
+    /// to answer `inspect`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verbatim: Option<String>,
     /// Give the program a terminal.
     pub tty: bool,
+    /// The initial size of the terminal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub console_size: Option<TerminalSize>,
     /// Keep standard input open.
     pub open_stdin: bool,
     /// Close standard input when the first one attached leaves.
@@ -106,6 +115,9 @@ pub struct ContainerSpec {
     pub seccomp_unconfined: bool,
     /// A seccomp filter of one's own instead of the default one: the JSON of Docker's profiles.
     pub seccomp_profile: Option<String>,
+    /// Changes to the default mounts below `/proc`, `/sys` and `/dev`.
+    #[serde(skip_serializing_if = "SystemMounts::is_default")]
+    pub system_mounts: SystemMounts,
     /// How much of the machine it may use.
     pub resources: Resources,
     /// Limits of setrlimit(2).
@@ -455,6 +467,9 @@ pub struct Container {
     pub stop_signal: String,
     /// Its host name.
     pub hostname: String,
+    /// Further settings and paths, for `inspect`.
+    #[serde(default)]
+    pub details: Details,
     /// Where it is in its life.
     pub state: State,
     /// What the health checks found; `None` without one, or when it does not run.
@@ -471,6 +486,35 @@ pub struct Container {
     pub log_path: String,
     /// Its cgroup, below each hierarchy.
     pub cgroup: String,
+}
+
+/// What the host resolved for a container, beyond the fields of [`Container`]. An older daemon reports none of it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Details {
+    /// How many of [`Container::args`] are the entrypoint; 0 also if that is unknown.
+    pub entrypoint_len: usize,
+    /// The spec's user, or else the image's.
+    pub user: String,
+    /// The exposed ports of the spec and the image.
+    pub exposed_ports: BTreeSet<Port>,
+    /// The anonymous volume paths of the spec and the image.
+    pub volumes: BTreeSet<String>,
+    /// The host directory with its `hosts`, `hostname` and `resolv.conf`, once it has been started.
+    pub etc_directory: Option<PathBuf>,
+    /// The file of its own network namespace, while it runs.
+    pub network_namespace: Option<PathBuf>,
+    /// The IDs of the containers whose namespaces it shares, by the names in its spec.
+    pub peer_ids: BTreeMap<String, String>,
+    /// Its execs that have not ended. Lists leave them out.
+    pub exec_ids: Vec<String>,
+}
+
+impl Container {
+    /// The exposed ports of the spec and the image.
+    pub fn exposed_ports(&self) -> BTreeSet<Port> {
+        &self.spec.exposed_ports | &self.details.exposed_ports
+    }
 }
 
 /// Where a container is in its life. Only the engine moves it:
@@ -535,6 +579,11 @@ impl State {
     /// Whether it has a process.
     pub fn is_running(&self) -> bool {
         self.pid().is_some()
+    }
+
+    /// Whether it is running, paused or restarting, which Docker reports as `Running`.
+    pub fn is_active(&self) -> bool {
+        self.is_running() || matches!(self, Self::Restarting { .. })
     }
 
     /// Its first process, on the machine.
@@ -655,7 +704,7 @@ pub enum MountKind {
 pub struct ContainerFilter {
     /// Also those that do not run.
     pub all: bool,
-    /// Only with one of these names (substrings) or ids (prefixes).
+    /// Only with one of these names (substrings).
     pub names: Vec<String>,
     /// Only these ids (prefixes).
     pub ids: Vec<String>,
@@ -669,7 +718,7 @@ pub struct ContainerFilter {
     pub images: Vec<String>,
     /// Only on one of these networks (name or id).
     pub networks: Vec<String>,
-    /// Only with one of these volumes (name or target).
+    /// Only with one of these volumes (name, bind source or target).
     pub volumes: Vec<String>,
     /// Only with one of these health states (`none` too).
     pub health: Vec<String>,
@@ -708,10 +757,9 @@ impl ContainerFilter {
             .health
             .as_ref()
             .map_or("none", |health| health.status.as_str());
-        (all || container.state.is_running())
+        (all || container.state.is_active())
             && any(&self.names, &|name| {
                 container.name.contains(name.trim_start_matches('/'))
-                    || container.id.starts_with(name)
             })
             && any(&self.ids, &|id| container.id.starts_with(id))
             && has_labels(&container.labels, &self.labels)
@@ -735,10 +783,9 @@ impl ContainerFilter {
                 })
             })
             && any(&self.volumes, &|volume| {
-                container
-                    .mounts
-                    .iter()
-                    .any(|mount| mount.name.as_deref() == Some(volume) || mount.target == volume)
+                container.mounts.iter().any(|mount| {
+                    mount.name.as_ref().unwrap_or(&mount.source) == volume || mount.target == volume
+                })
             })
             && any(&self.health, &|wanted| wanted == health)
     }
@@ -756,7 +803,7 @@ pub struct RemoveOptions {
 /// What [`crate::Containers::wait_container`] waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum WaitFor {
-    /// That it does not run; at once when it does not.
+    /// The next exit, even if a restart follows; at once if it is neither running nor restarting.
     #[default]
     NotRunning,
     /// The next end of its program, even when it does not run yet.

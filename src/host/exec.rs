@@ -17,6 +17,9 @@ pub struct ExecSpec {
     pub user: Option<String>,
     /// Give it a terminal.
     pub tty: bool,
+    /// The key sequence that detaches a Docker API client from the terminal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detach_keys: Option<String>,
     /// Connect standard input.
     pub stdin: bool,
     /// Connect standard output.

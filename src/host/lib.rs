@@ -31,6 +31,7 @@ pub mod storage;
 pub mod stream;
 pub mod swarm;
 pub mod system;
+pub mod system_mounts;
 pub mod unused;
 pub mod update;
 pub mod volume;

@@ -15,6 +15,10 @@ pub struct Stats {
     pub cpu_user_ns: Option<u64>,
     /// Of that, in the kernel.
     pub cpu_system_ns: Option<u64>,
+    /// CPU time on each CPU; cgroup v1 only.
+    pub per_cpu_ns: Vec<u64>,
+    /// How the CPU quota has limited it.
+    pub throttling: Throttling,
     /// Processor time of the whole machine since it booted, idle time included.
     pub machine_cpu_ns: u64,
     /// Processors of the machine.
@@ -23,6 +27,10 @@ pub struct Stats {
     pub memory_bytes: Option<u64>,
     /// Of that, page cache that is not in use and can be dropped.
     pub memory_inactive_file_bytes: Option<u64>,
+    /// Peak memory use; cgroup v1 only.
+    pub memory_peak_bytes: Option<u64>,
+    /// The counters of the cgroup's `memory.stat`.
+    pub memory_counters: BTreeMap<String, u64>,
     /// The limit; the machine's memory when there is none.
     pub memory_limit_bytes: u64,
     /// Processes and threads.
@@ -35,6 +43,17 @@ pub struct Stats {
     pub written_bytes: Option<u64>,
     /// By the name of the interface in the container; none with the machine's own network.
     pub networks: BTreeMap<String, NetworkUse>,
+}
+
+/// The counters of the CPU bandwidth controller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Throttling {
+    /// Enforcement periods that have elapsed.
+    pub periods: u64,
+    /// Periods in which the quota was used up.
+    pub throttled_periods: u64,
+    /// Total time for which it was throttled.
+    pub throttled_ns: u64,
 }
 
 /// What went through one interface since it was made.
@@ -96,7 +115,7 @@ mod tests {
             pids_max: None,
             read_bytes: None,
             written_bytes: None,
-            networks: BTreeMap::new(),
+            ..Stats::default()
         }
     }
 

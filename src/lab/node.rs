@@ -363,6 +363,7 @@ fn mounts(blueprint: &Blueprint<'_>, home: &Path) -> Vec<Mount> {
         gid: None,
         readonly: false,
         exec: true,
+        options: Vec::new(),
     });
     mounts.extend(blueprint.etc.keys().map(|name| Mount::Copy {
         source: home.join(name),

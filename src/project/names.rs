@@ -52,6 +52,7 @@ mod tests {
             healthcheck: None,
             stop_signal: String::new(),
             hostname: String::new(),
+            details: Default::default(),
             state: State::Removing,
             health: None,
             restart_count: 0,

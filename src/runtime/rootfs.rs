@@ -20,6 +20,7 @@ pub(crate) mod mount;
 pub(crate) mod overlay;
 mod source;
 pub(crate) mod target;
+mod tmpfs;
 
 /// One thing to do.
 #[derive(Debug, Clone, PartialEq)]
@@ -97,6 +98,7 @@ pub(crate) enum Step {
         options: Vec<(&'static str, String)>,
         readonly: bool,
         exec: bool,
+        extra: Vec<String>,
     },
     /// Make the working directory when the image has none.
     Directory(PathBuf),
@@ -156,7 +158,7 @@ pub(crate) fn plan(spec: &ContainerSpec) -> Result<Vec<Step>> {
     steps.push(Step::EnterCgroups);
     steps.push(Step::Cgroups {
         own: spec.namespaces.cgroup != Namespace::Host,
-        readonly: !spec.privileged,
+        readonly: !spec.privileged && !spec.writable_cgroups,
     });
     mounts(&spec.mounts, &mut steps);
     if !matches!(spec.process.cwd.as_str(), "" | "/") {
@@ -296,9 +298,11 @@ fn devices(spec: &ContainerSpec, steps: &mut Vec<Step>) {
         steps.push(Step::Link { name, target });
     }
     steps.push(Step::Terminals);
-    steps.push(Step::Shm {
-        bytes: spec.shm_bytes,
-    });
+    if spec.shm_bytes > 0 {
+        steps.push(Step::Shm {
+            bytes: spec.shm_bytes,
+        });
+    }
     steps.push(Step::Queues);
     if spec.stdio.terminal {
         steps.push(Step::Console {
@@ -329,6 +333,7 @@ fn mounts(mounts: &[Mount], steps: &mut Vec<Step>) {
                 gid,
                 readonly,
                 exec,
+                options: extra,
                 ..
             } => {
                 let mut options = Vec::from_iter(mode.map(|mode| ("mode", format!("{mode:o}"))));
@@ -340,6 +345,7 @@ fn mounts(mounts: &[Mount], steps: &mut Vec<Step>) {
                     options,
                     readonly: *readonly,
                     exec: *exec,
+                    extra: extra.clone(),
                 }
             }
         });
@@ -464,6 +470,7 @@ impl fmt::Display for Step {
                 options,
                 readonly,
                 exec,
+                extra,
             } => {
                 write!(
                     f,
@@ -474,6 +481,9 @@ impl fmt::Display for Step {
                 f.write_str(if *exec { ", exec" } else { ", noexec" })?;
                 for (name, value) in options {
                     write!(f, ", {name}={value}")?;
+                }
+                for option in extra {
+                    write!(f, ", {option}")?;
                 }
                 f.write_str(")")
             }
@@ -531,6 +541,7 @@ mod tests {
                     gid: None,
                     readonly: false,
                     exec: false,
+                    options: Vec::new(),
                 },
             ],
             sysctls: [("net.core.somaxconn".into(), "9".into())].into(),

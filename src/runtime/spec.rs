@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use orc_base::{Id, Time};
 pub use orc_host::container::{Resources, Submounts, Ulimit};
+use orc_host::system_mounts::{MASKED_PATHS, READONLY_PATHS};
 use serde::{Deserialize, Serialize};
 
 use crate::capability::Set;
@@ -54,13 +55,15 @@ pub struct ContainerSpec {
     pub masked_paths: Vec<String>,
     /// What is remounted read-only.
     pub readonly_paths: Vec<String>,
+    /// Whether `/sys/fs/cgroup` is writable without `privileged`.
+    pub writable_cgroups: bool,
     /// All devices, `/sys` and cgroups writable. The caller also chooses capabilities, seccomp
     /// and empty mask lists.
     pub privileged: bool,
     /// Whether a small first process forwards signals and reaps. Without `args` it is all that runs: it keeps a PID
     /// namespace for others until it is killed.
     pub init: bool,
-    /// The size of `/dev/shm`.
+    /// The size of `/dev/shm`; with 0 it is not mounted.
     pub shm_bytes: u64,
     /// Terminal and standard input.
     pub stdio: Stdio,
@@ -95,6 +98,7 @@ impl ContainerSpec {
             sysctls: BTreeMap::new(),
             masked_paths: MASKED_PATHS.map(String::from).into(),
             readonly_paths: READONLY_PATHS.map(String::from).into(),
+            writable_cgroups: false,
             privileged: false,
             init: false,
             shm_bytes: SHM_BYTES,
@@ -204,6 +208,8 @@ pub enum Mount {
         readonly: bool,
         /// Whether programs in it may run.
         exec: bool,
+        /// Further mount(8) options, such as `suid`, `noatime` and `nr_inodes=1k`, in order.
+        options: Vec<String>,
     },
 }
 
@@ -427,31 +433,3 @@ pub struct Exit {
     /// When.
     pub at: Time,
 }
-
-/// What Docker and Podman hide, together. A `*` stands for the rest of a name.
-const MASKED_PATHS: [&str; 15] = [
-    "/proc/acpi",
-    "/proc/asound",
-    "/proc/interrupts",
-    "/proc/kcore",
-    "/proc/keys",
-    "/proc/latency_stats",
-    "/proc/sched_debug",
-    "/proc/scsi",
-    "/proc/timer_list",
-    "/proc/timer_stats",
-    "/sys/dev/block",
-    "/sys/devices/system/cpu/cpu*/thermal_throttle",
-    "/sys/devices/virtual/powercap",
-    "/sys/firmware",
-    "/sys/fs/selinux",
-];
-
-/// What Docker and Podman make read-only besides `/sys`.
-const READONLY_PATHS: [&str; 5] = [
-    "/proc/bus",
-    "/proc/fs",
-    "/proc/irq",
-    "/proc/sys",
-    "/proc/sysrq-trigger",
-];

@@ -100,7 +100,7 @@ impl FromStr for VolumeSpec {
 /// The options of a tmpfs, such as `size=64m,mode=1777,noexec`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TmpfsOptions {
-    /// `size=`.
+    /// `size=`, unless it is a percentage.
     pub size_bytes: Option<u64>,
     /// `mode=`.
     pub mode: Option<u32>,
@@ -115,7 +115,9 @@ impl FromStr for TmpfsOptions {
         let mut parsed = Self::default();
         for option in text.split(',').filter(|option| !option.is_empty()) {
             match option.split_once('=') {
-                Some(("size", size)) => parsed.size_bytes = Some(units::parse_bytes(size)?),
+                Some(("size", size)) if !size.ends_with('%') => {
+                    parsed.size_bytes = Some(units::parse_bytes(size)?);
+                }
                 Some(("mode", digits)) => parsed.mode = Some(file_mode(digits)?),
                 None if option == "rw" => parsed.others.retain(|other| other != "ro"),
                 _ => parsed.others.push(option.to_owned()),

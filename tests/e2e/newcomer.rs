@@ -124,11 +124,6 @@ const MISTAKES: &[(&str, i32, &str)] = &[
         1,
         "orc: no configuration file provided: not found: create a compose.yaml or specify a file with `-f`",
     ),
-    (
-        "orc top web aux",
-        1,
-        "orc: `aux` is not supported: the output is always that of `ps -ef`; if the image has ps, run `orc exec web ps aux`",
-    ),
     // Things that are in use
     (
         "orc run --name web example/busybox:1 true",
@@ -138,12 +133,12 @@ const MISTAKES: &[(&str, i32, &str)] = &[
     (
         "orc run --rm --name x -p 8080:80 example/busybox:1 true",
         125,
-        "orc: start x: port 8080/tcp on 0.0.0.0 is already published by container `web`",
+        "orc: start x: publish 8080/tcp on 0.0.0.0: port is already allocated by container `web`",
     ),
     (
         "orc rm web",
         1,
-        "orc: cannot remove container web: container is running: stop it first, or use --force",
+        "orc: cannot remove container web: container is running: stop the container before removing or force remove",
     ),
     (
         "orc network rm bridge",

@@ -82,7 +82,7 @@ impl Exec {
             stdout: true,
             stderr: true,
             privileged: self.privileged,
-            size: None,
+            ..ExecSpec::default()
         };
         attach::exec(&*host, &id, spec, self.detach, DetachKeys::default()).await
     }

@@ -67,6 +67,7 @@ impl CommitFlags {
             message: self.message.unwrap_or_default(),
             changes: self.change,
             pause: self.pause && !self.no_pause,
+            ..CommitSpec::default()
         };
         out::line(&host.commit_container(container, &spec).await?);
         Ok(OK)

@@ -88,7 +88,7 @@ impl Exec {
             stdout: true,
             stderr: true,
             privileged: self.privileged,
-            size: None,
+            ..ExecSpec::default()
         };
         if is_service {
             // As `orc compose exec` does for a service.

@@ -6,6 +6,7 @@ use orc_client::cidfile::CidFile;
 use orc_client::exit::{DAEMON, OK, OrExit, Outcome};
 use orc_client::stdio::{self, StdioOptions};
 use orc_client::{attach, container, input, ufw};
+use orc_docker::run_flags::RunFlags;
 use orc_host::container::ContainerSpec;
 use orc_spec::flags::detach::DetachKeys;
 use orc_ui::out;
@@ -57,7 +58,7 @@ impl Create {
             .attach
             .iter()
             .any(|name| name.eq_ignore_ascii_case("stdin"));
-        let spec = self.flags.spec(stdin)?;
+        let spec = self.flags.spec(stdin, Some(&self.attach))?;
         out::line(&self.flags.create(session, &spec).await?);
         Ok(OK)
     }
@@ -66,7 +67,8 @@ impl Create {
 impl Run {
     /// Ends with the container's exit code.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let spec = self.flags.spec(!self.detach).or_exit(DAEMON)?;
+        let streams = (!self.detach).then_some(&self.attach[..]);
+        let spec = self.flags.spec(!self.detach, streams).or_exit(DAEMON)?;
         if self.detach && !self.attach.is_empty() {
             return Err(Error::invalid("`-d` conflicts with `-a`")).or_exit(DAEMON);
         }
@@ -104,8 +106,30 @@ impl Run {
 }
 
 impl CreateFlags {
-    fn spec(&self, attached: bool) -> Result<ContainerSpec> {
-        spec::spec(self, attached, &input::environment()?)
+    /// `streams` are the values of `--attach`, or `None` with `--detach`.
+    fn spec(&self, attached: bool, streams: Option<&[String]>) -> Result<ContainerSpec> {
+        let mut spec = spec::spec(self, attached, &input::environment()?)?;
+        let attaches = |name: &str, by_default: bool| {
+            streams.is_some_and(|streams| {
+                (by_default && streams.is_empty())
+                    || streams
+                        .iter()
+                        .any(|stream| stream.eq_ignore_ascii_case(name))
+            })
+        };
+        let flags = RunFlags {
+            attach: [
+                attaches("stdin", self.interactive),
+                attaches("stdout", true),
+                attaches("stderr", true),
+            ],
+            volumes: &self.volume,
+            tmpfs: &self.tmpfs,
+            security_opt: &self.security_opt,
+            ipc: self.ipc.as_deref().unwrap_or_default(),
+        };
+        flags.record(&mut spec)?;
+        Ok(spec)
     }
 
     /// Creates the container and writes `--cidfile`. Returns the ID.

@@ -7,6 +7,7 @@ use orc_base::{Error, Result};
 use orc_host::block_io::BlockIo;
 use orc_host::container::{ContainerSpec, LogConfig, NetworkMode, Resources, RestartPolicy};
 use orc_host::network::EndpointSpec;
+use orc_host::system_mounts::SystemMounts;
 use orc_spec::flags::env::{self, Environment};
 use orc_spec::flags::{limits, mount, network, port, time};
 
@@ -82,6 +83,10 @@ pub(crate) fn spec(
         no_new_privileges: security.no_new_privileges,
         seccomp_unconfined: security.seccomp_unconfined,
         seccomp_profile: security.seccomp_profile,
+        system_mounts: SystemMounts {
+            no_shm: flags.ipc.as_deref() == Some("none"),
+            ..security.system_mounts
+        },
         resources: resources(flags)?,
         ulimits: flags
             .ulimit

@@ -18,7 +18,7 @@ pub(crate) struct Top {
     /// Container name or ID
     #[arg(value_name = "CONTAINER")]
     name: String,
-    /// Options for ps; only `-ef` is supported
+    /// Options for the host's ps; the default is `-ef`
     #[arg(
         value_name = "PS_OPTIONS",
         trailing_var_arg = true,
@@ -28,17 +28,15 @@ pub(crate) struct Top {
 }
 
 impl Top {
-    /// The columns of `ps -ef`.
+    /// Prints the table.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let options = self.options.join(" ");
-        if !matches!(options.as_str(), "" | "-ef") {
-            return Err(Error::unsupported(format!(
-                "`{options}` is not supported: the output is always that of `ps -ef`; if the image has ps, run `orc exec {} ps {options}`",
-                self.name
-            ))
-            .into());
-        }
-        let top = session.host().await?.top(&self.name).await?;
+        let host = session.host().await?;
+        let top = if options.is_empty() {
+            host.top(&self.name).await?
+        } else {
+            host.top_with(&self.name, &options).await?
+        };
         out::bytes(describe::top(&top).as_bytes());
         Ok(OK)
     }

@@ -8,7 +8,7 @@ use orc_host::container::{Container, ContainerSpec, Exit, State};
 
 use crate::convert::mapping::{decode, encode};
 use crate::convert::namespace::DEFAULT_NETWORK;
-use crate::convert::{create, endpoint, health, mount, port, time, unsupported};
+use crate::convert::{create, endpoint, health, mount, port, readback, time, unsupported};
 use crate::wire::container as wire;
 use crate::wire::host_config::HostConfig;
 use crate::wire::json::{Ordered, Words};
@@ -20,7 +20,7 @@ pub(crate) fn to_wire(container: &Container, extended: bool) -> Result<wire::Ins
         Some((path, args)) => (path.clone(), args.to_vec()),
         None => (String::new(), Vec::new()),
     };
-    Ok(wire::Inspect {
+    let mut inspect = wire::Inspect {
         id: container.id.clone(),
         created: container.created.to_string(),
         path,
@@ -42,8 +42,14 @@ pub(crate) fn to_wire(container: &Container, extended: bool) -> Result<wire::Ins
         network_settings: network_settings(container, extended),
         orc_spec: extended.then(|| Box::new(container.spec.clone())),
         orc_cgroup: extended.then(|| container.cgroup.clone()),
+        orc_details: extended.then(|| Box::new(container.details.clone())),
         ..Default::default()
-    })
+    };
+    // orc's client rebuilds the container from these members, and needs them as the host has them.
+    if !extended {
+        readback::complete(&mut inspect, container)?;
+    }
+    Ok(inspect)
 }
 
 /// The inverse of [`to_wire`] with `extended`.
@@ -70,6 +76,7 @@ pub(crate) fn from_wire(inspect: &wire::Inspect) -> Result<Container> {
             healthcheck: decode(&config.healthcheck)?,
             stop_signal: config.stop_signal.clone(),
             hostname: config.hostname.clone(),
+            details: inspect.orc_details.as_deref().cloned().unwrap_or_default(),
             state: state_from_wire(&inspect.state)?,
             health: inspect
                 .state
@@ -128,13 +135,25 @@ fn config(container: &Container) -> wire::Config {
 /// Which part of the arguments is the entry point and which the command.
 fn command_line(container: &Container) -> (Option<Vec<String>>, Option<Vec<String>>) {
     let spec = &container.spec;
-    if let Some(entrypoint) = &spec.entrypoint {
-        return (Some(entrypoint.clone()), spec.command.clone());
-    }
     let args = &container.args[..];
+    match spec.entrypoint.as_deref() {
+        Some([]) => return (Some(Vec::new()), Some(args.to_vec())),
+        Some([word]) if word.is_empty() => return (None, Some(args.to_vec())),
+        Some(entrypoint) => return (Some(entrypoint.to_vec()), spec.command.clone()),
+        None => {}
+    }
+    if let Some((entrypoint @ [_, ..], command)) =
+        args.split_at_checked(container.details.entrypoint_len)
+    {
+        return (
+            Some(entrypoint.to_vec()),
+            (!command.is_empty()).then(|| command.to_vec()),
+        );
+    }
     match spec
         .command
         .as_ref()
+        .filter(|command| !command.is_empty())
         .and_then(|command| args.strip_suffix(&command[..]))
     {
         Some([]) | None => (None, Some(args.to_vec())),
@@ -171,10 +190,7 @@ fn network_settings(container: &Container, extended: bool) -> wire::NetworkSetti
             .pid()
             .map(|_| container.id.clone())
             .unwrap_or_default(),
-        ports: port::published_to_wire(
-            &container.published,
-            container.spec.exposed_ports.iter().copied(),
-        ),
+        ports: port::published_to_wire(&container.published, container.exposed_ports()),
         ..Default::default()
     };
     // Clients from before there were networks look for the default one's here.
@@ -210,7 +226,7 @@ fn state_to_wire(container: &Container) -> wire::State {
     };
     wire::State {
         status: state.as_str().into(),
-        running: state.is_running() || matches!(state, State::Restarting { .. }),
+        running: state.is_active(),
         paused: matches!(state, State::Paused { .. }),
         restarting: matches!(state, State::Restarting { .. }),
         oom_killed: exit.is_some_and(|exit| exit.oom_killed),
@@ -301,6 +317,10 @@ mod tests {
             healthcheck: None,
             stop_signal: "SIGTERM".into(),
             hostname: "abababababab".into(),
+            details: orc_host::container::Details {
+                user: "nobody".into(),
+                ..Default::default()
+            },
             state,
             health: Some(Health {
                 status: HealthStatus::Unhealthy,

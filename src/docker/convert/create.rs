@@ -10,13 +10,15 @@ use std::time::Duration;
 use orc_base::{Context, Error, Result};
 use orc_host::container::{ContainerSpec, Device, LogConfig, NetworkMode, RestartPolicy};
 use orc_host::network::{EndpointSpec, Port};
+use orc_host::system_mounts::SystemMounts;
+use orc_spec::flags::limits::{self, Security};
 use serde_json::Value;
 
 use crate::convert::mapping::{Field, decode, encode, field, mapping};
 use crate::convert::mount::Bind;
 use crate::convert::namespace::{self, Network};
 use crate::convert::unsupported::{self, Section};
-use crate::convert::{endpoint, given_file, mount, port, resources, time};
+use crate::convert::{endpoint, exec, given_file, mount, port, resources, time};
 use crate::wire::container::{Config, NetworkingConfig};
 use crate::wire::host_config::{self as wire, HostConfig};
 use crate::wire::json::{Empty, Ordered};
@@ -66,6 +68,7 @@ mapping! {
         // Converted by the functions below.
         platform, stop_timeout, mounts, volumes_from, files, ports, network_mode, networks, extra_hosts,
         init, no_new_privileges, seccomp_unconfined, seccomp_profile, resources, ipc, pid, uts, cgroup,
+        verbatim, console_size, system_mounts,
         // Only the node agent sets these, in process.
         sandbox, last_words,
     }
@@ -122,6 +125,11 @@ pub(crate) fn body(spec: &ContainerSpec) -> Result<Config> {
             .iter()
             .map(given_file::to_wire)
             .collect::<Result<_>>()?,
+        orc_verbatim: spec
+            .verbatim
+            .as_deref()
+            .map(serde_json::from_str)
+            .transpose()?,
         ..encode(spec)
     })
 }
@@ -137,7 +145,19 @@ pub(crate) fn host_config(spec: &ContainerSpec) -> HostConfig {
             .iter()
             .map(|(name, address)| format!("{name}:{address}"))
             .collect(),
-        ipc_mode: namespace::to_wire(&spec.ipc, "private"),
+        console_size: spec
+            .console_size
+            .map_or([0, 0], |size| [size.rows, size.columns]),
+        masked_paths: spec.system_mounts.masked_paths.clone(),
+        readonly_paths: spec.system_mounts.readonly_paths.clone(),
+        ipc_mode: namespace::to_wire(
+            &spec.ipc,
+            if spec.system_mounts.no_shm {
+                "none"
+            } else {
+                "private"
+            },
+        ),
         pid_mode: namespace::to_wire(&spec.pid, ""),
         uts_mode: namespace::to_wire(&spec.uts, ""),
         cgroupns_mode: namespace::to_wire(&spec.cgroup, "private"),
@@ -171,6 +191,12 @@ pub(crate) fn spec(
             .iter()
             .map(|line| extra_host(line))
             .collect::<Result<_>>()?,
+        verbatim: body
+            .orc_verbatim
+            .as_ref()
+            .map(serde_json::to_string)
+            .transpose()?,
+        console_size: exec::size(host.console_size),
         init: host.init.unwrap_or(false),
         resources: resources::from_wire(host)?,
         ipc: namespace::from_wire("IpcMode", &host.ipc_mode)?,
@@ -180,7 +206,6 @@ pub(crate) fn spec(
         ..decode(body)?
     };
     spec.read(host)?;
-    spec.entrypoint = spec.entrypoint.map(entrypoint);
     for device in &mut spec.devices {
         if device.target.is_empty() {
             device.target.clone_from(&device.source);
@@ -189,7 +214,17 @@ pub(crate) fn spec(
             device.permissions = "rwm".into();
         }
     }
-    security_from_wire(&host.security_opt, &mut spec)?;
+    security_from_wire(host, &mut spec)?;
+    let written = body
+        .orc_verbatim
+        .as_ref()
+        .map_or(&host.security_opt, |verbatim| &verbatim.security_opt);
+    for option in security(written)?.ignored {
+        warnings.push(format!(
+            "security option `{}` was ignored: orc applies no AppArmor profiles or SELinux labels",
+            unsupported::printable(&option)
+        ));
+    }
     mounts(host, &mut spec, &mut warnings)?;
     spec.files = body
         .orc_files
@@ -346,6 +381,9 @@ fn security_to_wire(spec: &ContainerSpec) -> Vec<String> {
     if spec.no_new_privileges {
         options.push("no-new-privileges:true".into());
     }
+    if spec.system_mounts.writable_cgroups {
+        options.push("writable-cgroups=true".into());
+    }
     if spec.seccomp_unconfined {
         options.push("seccomp=unconfined".into());
     }
@@ -355,28 +393,34 @@ fn security_to_wire(spec: &ContainerSpec) -> Vec<String> {
     options
 }
 
-fn security_from_wire(options: &[String], spec: &mut ContainerSpec) -> Result<()> {
-    for option in options {
-        let (name, value) = option.split_once(['=', ':']).unwrap_or((option, "true"));
-        match (name, value) {
-            ("no-new-privileges", "true") => spec.no_new_privileges = true,
-            ("no-new-privileges", "false") => spec.no_new_privileges = false,
-            ("seccomp", "unconfined") => spec.seccomp_unconfined = true,
-            ("seccomp", "builtin") => spec.seccomp_unconfined = false,
-            // Docker's command line sends what is in the file.
-            ("seccomp", profile) if profile.trim_start().starts_with('{') => {
-                spec.seccomp_profile = Some(profile.into());
-            }
-            // No such profile is ever loaded, so this asks for what is.
-            ("apparmor", "unconfined") | ("label", "disable") => {}
-            _ => {
-                let shown: String = option.chars().take(80).collect();
-                return Err(Error::unsupported(format!(
-                    "`HostConfig.SecurityOpt`: `{shown}` is not supported: use no-new-privileges or seccomp=unconfined"
-                )));
-            }
+fn security(options: &[String]) -> Result<Security> {
+    // Clients send the content of a seccomp profile, not its path.
+    let inline = |profile: &str| {
+        if profile.trim_start().starts_with('{') {
+            Ok(profile.to_owned())
+        } else {
+            Err(Error::invalid(
+                "`seccomp=` needs a JSON profile, `unconfined` or `builtin`",
+            ))
         }
-    }
+    };
+    limits::security_options(options, &inline).context(|| "`HostConfig.SecurityOpt`")
+}
+
+fn security_from_wire(host: &HostConfig, spec: &mut ContainerSpec) -> Result<()> {
+    let security = security(&host.security_opt)?;
+    spec.no_new_privileges = security.no_new_privileges;
+    spec.seccomp_unconfined = security.seccomp_unconfined;
+    spec.seccomp_profile = security.seccomp_profile;
+    let mounts = security.system_mounts;
+    spec.system_mounts = SystemMounts {
+        masked_paths: mounts.masked_paths.or_else(|| host.masked_paths.clone()),
+        readonly_paths: mounts
+            .readonly_paths
+            .or_else(|| host.readonly_paths.clone()),
+        writable_cgroups: mounts.writable_cgroups,
+        no_shm: host.ipc_mode == "none",
+    };
     Ok(())
 }
 

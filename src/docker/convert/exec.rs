@@ -1,11 +1,13 @@
 //! Further processes in containers: Docker's JSON of them, and back.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use orc_base::{Error, Result};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::stream::TerminalSize;
+use orc_spec::flags::detach::DetachKeys;
 
 use crate::convert::mapping::{decode, encode, mapping};
-use crate::convert::unsupported::{self, Section};
 use crate::wire::exec as wire;
 use crate::wire::json::Words;
 
@@ -15,6 +17,7 @@ mapping! {
         working_dir => working_dir,
         user => user,
         tty => tty,
+        detach_keys => detach_keys,
         stdin => attach_stdin,
         stdout => attach_stdout,
         stderr => attach_stderr,
@@ -35,7 +38,7 @@ pub(crate) fn body(spec: &ExecSpec) -> wire::CreateBody {
 
 /// The inverse of [`body`].
 pub(crate) fn spec(body: &wire::CreateBody) -> Result<ExecSpec> {
-    unsupported::refuse_all(Section::Exec, &body.other)?;
+    DetachKeys::or_default(Some(&body.detach_keys))?;
     Ok(ExecSpec {
         command: body.cmd.0.clone().unwrap_or_default(),
         size: body.console_size.and_then(size),
@@ -51,6 +54,10 @@ pub(crate) fn size([rows, columns]: [u16; 2]) -> Option<TerminalSize> {
 /// What an inspect answers.
 pub(crate) fn to_wire(exec: &Exec, extended: bool) -> wire::Inspect {
     let spec = &exec.spec;
+    let keys = spec
+        .detach_keys
+        .as_deref()
+        .and_then(|text| DetachKeys::parse(text).ok());
     wire::Inspect {
         id: exec.id.clone(),
         running: exec.running,
@@ -66,6 +73,9 @@ pub(crate) fn to_wire(exec: &Exec, extended: bool) -> wire::Inspect {
         open_stderr: spec.stderr,
         open_stdout: spec.stdout,
         container_id: exec.container.clone(),
+        detach_keys: keys
+            .map(|keys| STANDARD.encode(keys.sequence()))
+            .unwrap_or_default(),
         pid: exec.pid.unwrap_or(0),
         orc_spec: extended.then(|| spec.clone()),
         ..Default::default()
@@ -98,6 +108,7 @@ mod tests {
             working_dir: Some("/".into()),
             user: Some("nobody".into()),
             tty: true,
+            detach_keys: Some("ctrl-a".into()),
             stdin: true,
             stdout: true,
             stderr: false,

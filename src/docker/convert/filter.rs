@@ -3,7 +3,7 @@
 //! `{"label": ["a=b"]}`, or as clients before 1.22 wrote it, `{"label": {"a=b": true}}`. Every name
 //! that a reader does not take is refused, so no filter is ever ignored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result, Time};
 use orc_host::container::{Container, ContainerFilter};
@@ -156,10 +156,12 @@ pub(crate) struct Further {
     pub(crate) before: Option<String>,
     /// Made after this container.
     pub(crate) since: Option<String>,
-    /// One of these must be published.
-    pub(crate) published: Vec<Port>,
-    /// One of these must be exposed.
-    pub(crate) exposed: Vec<Port>,
+    /// One of these host ports must be published, or one of `exposed` be exposed.
+    pub(crate) published: BTreeSet<Port>,
+    /// Container ports.
+    pub(crate) exposed: BTreeSet<Port>,
+    /// Whether it must, or must not, belong to a Swarm task.
+    pub(crate) is_task: Option<bool>,
     /// The newest so many of what is left.
     pub(crate) limit: Option<usize>,
 }
@@ -172,16 +174,26 @@ impl Further {
 
     /// Whether `container` fits, but for `before` and `since`, which need the host.
     pub(crate) fn matches(&self, container: &Container) -> bool {
-        let any = |wanted: &[Port], have: &dyn Fn(&Port) -> bool| {
-            wanted.is_empty() || wanted.iter().any(have)
-        };
+        let is_task = container.labels.contains_key("com.docker.swarm.task.id");
         self.names.matches_container(&container.name)
-            && any(&self.published, &|port| {
-                container.published.iter().any(|found| found.port == *port)
-            })
-            && any(&self.exposed, &|port| {
-                container.spec.exposed_ports.contains(port)
-            })
+            && self.is_task.is_none_or(|wanted| wanted == is_task)
+            && self.matches_ports(container)
+    }
+
+    fn matches_ports(&self, container: &Container) -> bool {
+        if self.published.is_empty() && self.exposed.is_empty() {
+            return true;
+        }
+        let is_published = container.published.iter().any(|found| {
+            let host_port = Port {
+                number: found.host_port,
+                ..found.port
+            };
+            self.published.contains(&host_port) || self.exposed.contains(&found.port)
+        });
+        is_published
+            || (container.state.is_running()
+                && !self.exposed.is_disjoint(&container.exposed_ports()))
     }
 }
 
@@ -217,14 +229,19 @@ pub(crate) fn containers(
         since: filters.take("since").into_iter().next(),
         published: ports(&filters.take("publish"))?,
         exposed: ports(&filters.take("expose"))?,
+        is_task: filters.take_flag("is-task")?,
         limit: None,
     };
-    // No container here is a task of a cluster.
-    if filters.take_flag("is-task")? == Some(true) {
-        further.names = NameFilter::new(&["^$"])?;
-    }
+    // Docker ignores this filter on Linux.
+    filters.take("isolation");
+    let health = filters.take("health");
+    known(
+        "health",
+        &health,
+        &["starting", "healthy", "unhealthy", "none"],
+    )?;
     let filter = ContainerFilter {
-        all: all || further.before.is_some() || further.since.is_some(),
+        all,
         names: host_names,
         ids: filters.take("id"),
         labels: filters.take_labels("label"),
@@ -233,7 +250,7 @@ pub(crate) fn containers(
         images: filters.take("ancestor"),
         networks: filters.take("network"),
         volumes: filters.take("volume"),
-        health: filters.take("health"),
+        health,
         limit,
     };
     filters.finish()?;
@@ -262,8 +279,12 @@ fn known_status(status: &str) -> Result<()> {
     }
 }
 
-fn ports(texts: &[String]) -> Result<Vec<Port>> {
-    texts.iter().map(|text| text.parse()).collect()
+fn ports(texts: &[String]) -> Result<BTreeSet<Port>> {
+    let mut ports = BTreeSet::new();
+    for text in texts {
+        ports.extend(orc_spec::port::exposed(text)?);
+    }
+    Ok(ports)
 }
 
 /// The filters that ask for `filter`, without `all` and `limit`.

@@ -78,7 +78,7 @@ pub(crate) fn from_wire(inspect: &wire::Inspect) -> Result<Image> {
         .context(|| format!("read image {}", inspect.id))
 }
 
-fn config_to_wire(config: &ImageConfig) -> wire::Config {
+pub(crate) fn config_to_wire(config: &ImageConfig) -> wire::Config {
     let keys = |keys: &[String]| keys.iter().map(|key| (key.clone(), Empty)).collect();
     wire::Config {
         user: config.user.clone(),
@@ -94,7 +94,7 @@ fn config_to_wire(config: &ImageConfig) -> wire::Config {
     }
 }
 
-fn config_from_wire(config: &wire::Config) -> Result<ImageConfig> {
+pub(crate) fn config_from_wire(config: &wire::Config) -> Result<ImageConfig> {
     let keys = |keys: &[(String, Empty)]| keys.iter().map(|(key, _)| key.clone()).collect();
     Ok(ImageConfig {
         env: config.env.clone(),

@@ -24,6 +24,7 @@ pub(crate) mod network;
 pub(crate) mod path;
 pub(crate) mod port;
 pub(crate) mod progress;
+pub(crate) mod readback;
 pub(crate) mod reference;
 pub(crate) mod registry;
 pub(crate) mod resources;

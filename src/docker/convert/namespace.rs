@@ -20,12 +20,12 @@ pub(crate) fn from_wire(member: &str, text: &str) -> Result<NamespaceMode> {
     match text {
         "" | "private" => Ok(NamespaceMode::Private),
         // An IPC namespace of one's own that others may join; orc lets them always.
-        "shareable" if member == "IpcMode" => Ok(NamespaceMode::Private),
+        "shareable" | "none" if member == "IpcMode" => Ok(NamespaceMode::Private),
         "host" => Ok(NamespaceMode::Host),
         _ => match text.strip_prefix("container:") {
             Some(name) if !name.is_empty() => Ok(NamespaceMode::Container(name.into())),
-            _ => Err(Error::unsupported(format!(
-                "`HostConfig.{member}`: `{text}` is not supported: use private, host or container:NAME"
+            _ => Err(Error::invalid(format!(
+                "`HostConfig.{member}`: invalid mode `{text}`: use private, host or container:NAME"
             ))),
         },
     }
@@ -88,7 +88,7 @@ mod tests {
             );
         }
         for (member, bad) in [
-            ("IpcMode", "none"),
+            ("IpcMode", "other"),
             ("PidMode", "shareable"),
             ("PidMode", "container:"),
         ] {

@@ -2,13 +2,13 @@
 
 use orc_base::{Error, Result};
 use orc_host::container::Container;
-use orc_host::stats::{NetworkUse, Stats};
+use orc_host::stats::{NetworkUse, Stats, Throttling};
 
 use crate::convert::mapping::{decode, encode, mapping};
 use crate::convert::time;
 use crate::wire::stats as wire;
 
-/// The name of the one number below `memory_stats.stats`: Docker's clients subtract it.
+/// The counter of `memory_stats.stats` that clients subtract from the usage.
 const INACTIVE_FILE: &str = "inactive_file";
 
 /// What is told of a container: `now` is none when it does not run, `before` when nobody looked
@@ -40,7 +40,11 @@ pub(crate) fn to_wire(
         part("write", now.written_bytes),
     ];
     let blocks: Vec<_> = blocks.into_iter().flatten().collect();
-    let inactive = now.memory_inactive_file_bytes;
+    let mut counters = now.memory_counters.clone();
+    counters.extend(
+        now.memory_inactive_file_bytes
+            .map(|bytes| (INACTIVE_FILE.to_owned(), bytes)),
+    );
     wire::Stats {
         read: time::stamp(now.read),
         pids_stats: wire::Pids {
@@ -54,10 +58,8 @@ pub(crate) fn to_wire(
         precpu_stats: before.map(cpu).unwrap_or_default(),
         memory_stats: wire::Memory {
             usage: now.memory_bytes,
-            stats: inactive
-                .map(|bytes| (INACTIVE_FILE.into(), bytes))
-                .into_iter()
-                .collect(),
+            max_usage: now.memory_peak_bytes,
+            stats: counters,
             limit: Some(now.memory_limit_bytes),
         },
         networks: now
@@ -75,9 +77,19 @@ fn cpu(stats: &Stats) -> wire::Cpu {
             total_usage: stats.cpu_ns.unwrap_or(0),
             usage_in_kernelmode: stats.cpu_system_ns.unwrap_or(0),
             usage_in_usermode: stats.cpu_user_ns.unwrap_or(0),
+            percpu_usage: stats.per_cpu_ns.clone(),
         },
+        throttling_data: encode(&stats.throttling),
         system_cpu_usage: Some(stats.machine_cpu_ns),
         online_cpus: Some(stats.cpus),
+    }
+}
+
+mapping! {
+    Throttling => wire::Throttling {
+        periods => periods,
+        throttled_periods => throttled_periods,
+        throttled_ns => throttled_time,
     }
 }
 
@@ -116,10 +128,14 @@ pub(crate) fn from_wire(stats: wire::Stats) -> Result<Stats> {
         cpu_ns: Some(cpu.cpu_usage.total_usage),
         cpu_user_ns: Some(cpu.cpu_usage.usage_in_usermode),
         cpu_system_ns: Some(cpu.cpu_usage.usage_in_kernelmode),
+        per_cpu_ns: cpu.cpu_usage.percpu_usage.clone(),
+        throttling: decode(&cpu.throttling_data)?,
         machine_cpu_ns: cpu.system_cpu_usage.unwrap_or(0),
         cpus: cpu.online_cpus.unwrap_or(1),
         memory_bytes: stats.memory_stats.usage,
         memory_inactive_file_bytes: stats.memory_stats.stats.get(INACTIVE_FILE).copied(),
+        memory_peak_bytes: stats.memory_stats.max_usage,
+        memory_counters: stats.memory_stats.stats,
         memory_limit_bytes: stats.memory_stats.limit.unwrap_or(0),
         pids: stats.pids_stats.current,
         pids_max: stats.pids_stats.limit,

@@ -5,7 +5,7 @@ use orc_base::{Result, Time};
 use orc_host::container::{Container, HealthStatus, State};
 
 use crate::convert::namespace::{self, DEFAULT_NETWORK};
-use crate::convert::{container, mount};
+use crate::convert::{container, readback};
 use crate::wire::container as wire;
 
 /// The row; with `extended` also the whole container, which spares orc's client a call for each.
@@ -14,12 +14,14 @@ pub(crate) fn to_wire(found: &Container, now: Time, extended: bool) -> Result<wi
         true => Some(Box::new(container::to_wire(found, true)?)),
         false => None,
     };
+    let mut networks = container::networks(found, false);
+    readback::endpoints(&mut networks.0, found);
     Ok(wire::Summary {
         id: found.id.clone(),
         names: vec![format!("/{}", found.name)],
         image: found.spec.image.clone(),
         image_id: found.image_id.clone(),
-        command: found.args.join(" "),
+        command: command(&found.args),
         created: found.created.secs(),
         ports: ports(found),
         labels: found.labels.clone(),
@@ -29,10 +31,8 @@ pub(crate) fn to_wire(found: &Container, now: Time, extended: bool) -> Result<wi
             network_mode: network_mode(found),
             annotations: found.spec.annotations.clone(),
         },
-        network_settings: wire::SummaryNetworks {
-            networks: container::networks(found, false),
-        },
-        mounts: found.mounts.iter().map(mount::point_to_wire).collect(),
+        network_settings: wire::SummaryNetworks { networks },
+        mounts: readback::mount_points(found)?,
         orc_inspect: inspect,
         ..Default::default()
     })
@@ -44,10 +44,28 @@ fn network_mode(found: &Container) -> String {
         .networks
         .first()
         .map(|wish| wish.network.as_str());
-    namespace::network_to_wire(&found.spec.network_mode, first.or(Some(DEFAULT_NETWORK)))
+    let mut mode =
+        namespace::network_to_wire(&found.spec.network_mode, first.or(Some(DEFAULT_NETWORK)));
+    readback::resolve_peer(&mut mode, found);
+    mode
+}
+
+/// The command line, with quotes around arguments that contain a space.
+fn command(args: &[String]) -> String {
+    let quoted = args.iter().enumerate().map(|(index, arg)| {
+        if index > 0 && arg.contains(' ') {
+            format!("'{arg}'")
+        } else {
+            arg.clone()
+        }
+    });
+    quoted.collect::<Vec<_>>().join(" ")
 }
 
 fn ports(found: &Container) -> Vec<wire::SummaryPort> {
+    if !found.state.is_running() {
+        return Vec::new();
+    }
     let published = found.published.iter().map(|port| wire::SummaryPort {
         ip: port.host_ip.to_string(),
         private_port: port.port.number,
@@ -55,15 +73,12 @@ fn ports(found: &Container) -> Vec<wire::SummaryPort> {
         r#type: port.port.protocol.to_string(),
     });
     let bound = found.published.iter().map(|port| port.port).collect();
-    let exposed = found
-        .spec
-        .exposed_ports
-        .difference(&bound)
-        .map(|port| wire::SummaryPort {
-            private_port: port.number,
-            r#type: port.protocol.to_string(),
-            ..Default::default()
-        });
+    let exposed = found.exposed_ports();
+    let exposed = exposed.difference(&bound).map(|port| wire::SummaryPort {
+        private_port: port.number,
+        r#type: port.protocol.to_string(),
+        ..Default::default()
+    });
     published.chain(exposed).collect()
 }
 

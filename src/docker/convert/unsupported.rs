@@ -17,6 +17,8 @@ enum Then {
     Warn,
     /// Someone relies on it.
     Refuse,
+    /// Docker on Linux rejects other values too.
+    Invalid,
 }
 
 /// A member: its name, what follows when it is set, further values that change nothing (as JSON),
@@ -25,24 +27,21 @@ struct Row(&'static str, Then, &'static [&'static str], &'static str);
 
 /// Members of `HostConfig`.
 const HOST_CONFIG: &[Row] = &[
-    Row("Capabilities", Then::Refuse, &[], ""),
-    Row("Cgroup", Then::Refuse, &[], r#""""#),
-    Row("ConsoleSize", Then::Nothing, &[], "[0,0]"),
+    Row("Capabilities", Then::Warn, &[], ""),
+    Row("Cgroup", Then::Nothing, &[], r#""""#),
     Row("ContainerIDFile", Then::Nothing, &[], r#""""#),
     Row("CpuCount", Then::Warn, &[], "0"),
     Row("CpuPercent", Then::Warn, &[], "0"),
     Row("DeviceRequests", Then::Refuse, &[], "null"),
     Row("IOMaximumBandwidth", Then::Warn, &[], "0"),
     Row("IOMaximumIOps", Then::Warn, &[], "0"),
-    Row("Isolation", Then::Refuse, &[r#""default""#], r#""""#),
+    Row("Isolation", Then::Invalid, &[r#""default""#], r#""""#),
     Row("KernelMemory", Then::Warn, &[], ""),
     Row("KernelMemoryTCP", Then::Warn, &[], ""),
-    Row("LxcConf", Then::Refuse, &[], ""),
-    Row("MaskedPaths", Then::Refuse, &[], ""),
-    Row("ReadonlyPaths", Then::Refuse, &[], ""),
+    Row("LxcConf", Then::Warn, &[], ""),
     Row(
         "Runtime",
-        Then::Refuse,
+        Then::Invalid,
         &[r#""runc""#, r#""io.containerd.runc.v2""#, r#""orc""#],
         r#""orc""#,
     ),
@@ -61,12 +60,6 @@ const CONFIG: &[Row] = &[
 
 /// Members of `HostConfig.Mounts[]` beside those that are read.
 const MOUNT: &[Row] = &[Row("ClusterOptions", Then::Refuse, &[], "")];
-
-/// Members of the body of an exec's create.
-const EXEC: &[Row] = &[
-    // The Python client repeats the address here.
-    Row("Container", Then::Nothing, &[], ""),
-];
 
 /// Members of `TaskTemplate`.
 const TASK: &[Row] = &[
@@ -103,8 +96,6 @@ pub(crate) enum Section {
     Bind,
     /// The body of a network's create.
     Network,
-    /// The body of an exec's create.
-    Exec,
     /// `TaskTemplate` of a service.
     Task,
     /// `ContainerSpec` of a service's tasks.
@@ -124,7 +115,6 @@ impl Section {
             Self::Mount => (MOUNT, "HostConfig.Mounts"),
             Self::Bind => (&[], "HostConfig.Mounts.BindOptions"),
             Self::Network => (&[], ""),
-            Self::Exec => (EXEC, ""),
             Self::Task => (TASK, "TaskTemplate"),
             Self::TaskContainer => (TASK_CONTAINER, "ContainerSpec"),
             Self::Privileges => (PRIVILEGES, "ContainerSpec.Privileges"),
@@ -143,9 +133,7 @@ pub(crate) fn check(
     let dot = if prefix.is_empty() { "" } else { "." };
     for (member, value) in members {
         let row = rows.iter().find(|row| row.0.eq_ignore_ascii_case(member));
-        // An empty list of masked paths unmasks everything: only its absence is neutral.
-        let empty_means_much = matches!(member.as_str(), "MaskedPaths" | "ReadonlyPaths");
-        if value.is_null() || (is_neutral(value) && !empty_means_much) {
+        if is_neutral(value) {
             continue;
         }
         let shown = format!("{prefix}{dot}{}", printable(member));
@@ -158,6 +146,13 @@ pub(crate) fn check(
             Some(Row(_, Then::Refuse, ..)) => {
                 return Err(Error::unsupported(format!(
                     "`{shown}` is not supported: omit it"
+                )));
+            }
+            Some(Row(_, Then::Invalid, neutral, _)) => {
+                return Err(Error::invalid(format!(
+                    "invalid `{shown}` {}: use {}",
+                    printable(value.as_str().unwrap_or_default()),
+                    neutral.join(" or ")
                 )));
             }
             None => warnings.push(format!("unknown field `{shown}` was ignored")),
@@ -236,8 +231,6 @@ mod tests {
         for (member, value) in [
             ("Runtime", json!("")),
             ("Runtime", json!("runc")),
-            ("ConsoleSize", json!([24, 80])),
-            ("MaskedPaths", json!(null)),
             ("Isolation", json!("default")),
             ("SomethingNew", json!({"A": [], "B": null})),
         ] {
@@ -253,8 +246,7 @@ mod tests {
     fn what_is_set_is_refused_or_named() {
         for (member, value) in [
             ("DeviceRequests", json!([{"Count": -1}])),
-            ("MaskedPaths", json!([])),
-            ("Runtime", json!("kata")),
+            ("StorageOpt", json!({"size": "1G"})),
             ("UsernsMode", json!("auto")),
         ] {
             let error = check_host_config(member, value).unwrap_err();

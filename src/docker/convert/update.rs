@@ -1,6 +1,6 @@
 //! `docker update`: limits and the restart policy, in a body that is a part of `HostConfig`.
 
-use orc_base::{Error, Result};
+use orc_base::Result;
 use orc_host::container::Resources;
 use orc_host::update::ContainerUpdate;
 
@@ -26,9 +26,7 @@ pub(crate) fn from_wire(body: &HostConfig) -> Result<(ContainerUpdate, Vec<Strin
     let mut warnings = Vec::new();
     unsupported::check(Section::HostConfig, &body.other, &mut warnings)?;
     if !says_no_more(body) {
-        return Err(Error::invalid(
-            "only resource limits and `RestartPolicy` can be updated on an existing container: omit the other fields",
-        ));
+        warnings.push("only resource limits and `RestartPolicy` can be updated: the other fields were ignored".into());
     }
     let policy = &body.restart_policy;
     let restart = match policy.name.is_empty() {
@@ -36,7 +34,11 @@ pub(crate) fn from_wire(body: &HostConfig) -> Result<(ContainerUpdate, Vec<Strin
         false => Some(create::restart_from_wire(policy)?),
     };
     let update = ContainerUpdate {
-        resources: resources::from_wire(body)?,
+        resources: Resources {
+            // Unlike the other limits, 0 removes it.
+            pids: body.pids_limit.map(|pids| if pids > 0 { pids } else { -1 }),
+            ..resources::from_wire(body)?
+        },
         restart,
     };
     Ok((update, warnings))
@@ -105,11 +107,8 @@ mod tests {
 
     #[test]
     fn nothing_else_is_changed_in_silence() {
-        let error = read(json!({"Memory": 1, "Privileged": true})).unwrap_err();
-        assert!(
-            error.to_string().contains("only resource limits"),
-            "{error}"
-        );
+        let (_, warnings) = read(json!({"Memory": 1, "Privileged": true})).unwrap();
+        assert!(warnings[0].contains("only resource limits"), "{warnings:?}");
         let (_, warnings) = read(json!({"CpuPercent": 5})).unwrap();
         assert!(warnings[0].contains("CpuPercent"), "{warnings:?}");
         assert!(read(json!({"RestartPolicy": {"Name": "often"}})).is_err());

@@ -69,17 +69,7 @@ pub(crate) async fn changes(call: Call) -> Result<Reply> {
 
 /// `POST /commit`
 pub(crate) async fn commit(mut call: Call) -> Result<Reply> {
-    let config: serde_json::Value = call.json_or_default().await?;
-    let is_empty = match &config {
-        serde_json::Value::Null => true,
-        serde_json::Value::Object(members) => members.values().all(serde_json::Value::is_null),
-        _ => false,
-    };
-    if !is_empty {
-        return Err(Error::unsupported(
-            "a container config in the commit request body is not supported: use the `changes` parameter",
-        ));
-    }
+    let config: crate::wire::image::Config = call.json_or_default().await?;
     let query = &call.query;
     let tag = query.get("tag");
     let reference = query.get("repo").map(|repo| match tag {
@@ -89,6 +79,7 @@ pub(crate) async fn commit(mut call: Call) -> Result<Reply> {
     let changes = query.all("changes").flat_map(str::lines);
     let spec = CommitSpec {
         reference,
+        config: crate::convert::image::config_from_wire(&config)?,
         author: query.get("author").unwrap_or_default().into(),
         message: query.get("comment").unwrap_or_default().into(),
         changes: changes

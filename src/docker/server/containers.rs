@@ -1,5 +1,6 @@
 //! Containers: made, looked at, moved through their lives and removed.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use orc_host::stop::StopOptions;
 use orc_host::stream::TerminalSize;
 
 use crate::convert::{
-    container, create as create_body, filter, kind, summary, time, update as convert_update,
+    container, create as create_body, filter, kind, readback, summary, time,
+    update as convert_update,
 };
 use crate::server::call::Call;
 use crate::server::disk;
@@ -35,6 +37,10 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
         resolve_images(&call, &mut wanted).await;
     }
     let mut found = call.host.list_containers(&wanted).await?;
+    // For Docker's clients, `exited` does not imply `all`.
+    if !call.extended() && !wanted.all && limit.is_none() && wanted.statuses.is_empty() {
+        found.retain(|container| container.state.is_active());
+    }
     if !further.is_empty() {
         let before = created(&call, further.before.as_deref()).await?;
         let since = created(&call, further.since.as_deref()).await?;
@@ -50,6 +56,9 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
         .iter()
         .map(|container| summary::to_wire(container, now, call.extended()))
         .collect::<Result<Vec<_>>>()?;
+    if !call.extended() {
+        replace_moved_tags(&call, &mut rows).await;
+    }
     if call.query.flag("size") && !rows.is_empty() {
         let ids = rows.iter().map(|row| row.id.clone()).collect();
         let sizes = disk::container_sizes(&call, ids).await?;
@@ -73,6 +82,20 @@ async fn resolve_images(call: &Call, wanted: &mut ContainerFilter) {
     wanted.images.extend(ids);
 }
 
+/// Shows the image's ID where its name now refers to another image, or to none.
+async fn replace_moved_tags(call: &Call, rows: &mut [wire::Summary]) {
+    let mut ids = BTreeMap::new();
+    for row in rows {
+        if !ids.contains_key(&row.image) {
+            let image = call.host.inspect_image(&row.image).await;
+            ids.insert(row.image.clone(), image.map(|image| image.id).ok());
+        }
+        if ids[&row.image].as_ref() != Some(&row.image_id) {
+            row.image.clone_from(&row.image_id);
+        }
+    }
+}
+
 async fn created(call: &Call, name: Option<&str>) -> Result<Option<Time>> {
     match name {
         Some(name) => Ok(Some(call.host.inspect_container(name).await?.created)),
@@ -82,7 +105,13 @@ async fn created(call: &Call, name: Option<&str>) -> Result<Option<Time>> {
 
 /// `POST /containers/create`
 pub(crate) async fn create(mut call: Call) -> Result<Reply> {
-    let body: wire::Config = call.json().await?;
+    let mut body: wire::Config = call.json().await?;
+    if body.image.is_empty() {
+        return Err(Error::invalid("`Image` is required to create a container"));
+    }
+    if !call.extended() {
+        body.orc_verbatim = Some(Box::new(readback::capture(&body)));
+    }
     let platform = call.query.get("platform").map(String::from);
     let (spec, mut warnings) = create_body::spec(&body, platform)?;
     let name = call
@@ -176,8 +205,14 @@ pub(crate) async fn pause(call: Call) -> Result<Reply> {
 
 /// `POST /containers/{}/unpause`
 pub(crate) async fn unpause(call: Call) -> Result<Reply> {
-    call.host.unpause_container(&call.name).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    match call.host.unpause_container(&call.name).await {
+        Ok(()) => Ok(reply::empty(StatusCode::NO_CONTENT)),
+        // Docker answers 500 for a container that is not paused.
+        Err(error) if error.kind() == Kind::Conflict => {
+            Ok(reply::refusal_as(StatusCode::INTERNAL_SERVER_ERROR, &error))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// `POST /containers/{}/rename`
@@ -232,12 +267,10 @@ pub(crate) fn size(call: &Call) -> Result<TerminalSize> {
 
 /// `GET /containers/{}/top`
 pub(crate) async fn top(call: Call) -> Result<Reply> {
-    if let Some(args) = call.query.get("ps_args").filter(|args| *args != "-ef") {
-        return Err(Error::unsupported(format!(
-            "`ps_args`: `{args}` is not supported: use -ef"
-        )));
-    }
-    let top = call.host.top(&call.name).await?;
+    let top = match call.query.get("ps_args") {
+        None | Some("-ef") => call.host.top(&call.name).await?,
+        Some(arguments) => call.host.top_with(&call.name, arguments).await?,
+    };
     reply::ok(&wire::Top {
         titles: top.titles,
         processes: top.processes,

@@ -80,6 +80,7 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
         .headers()
         .get(UPGRADE)
         .is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"tcp"));
+    let wants_connection = wants_connection || route.pattern.ends_with("/attach/ws");
     let upgrade = wants_connection.then(|| hyper::upgrade::on(&mut request));
     let (parts, body) = request.into_parts();
     let call = Call {

@@ -2,6 +2,7 @@
 
 use hyper::StatusCode;
 use orc_base::Result;
+use orc_spec::flags::detach::DetachKeys;
 
 use crate::convert::exec;
 use crate::server::call::Call;
@@ -23,15 +24,20 @@ pub(crate) async fn create(mut call: Call) -> Result<Reply> {
 /// `POST /exec/{}/start`
 pub(crate) async fn start(mut call: Call) -> Result<Reply> {
     let body: wire::StartBody = call.json_or_default().await?;
-    let attached = call.host.start_exec(&call.name, body.detach).await?;
     if let Some(size) = body.console_size.and_then(exec::size) {
-        // It may have ended already.
+        // If this fails, the start fails too, with the better error.
         let _ = call.host.resize_exec(&call.name, size).await;
     }
+    let attached = call.host.start_exec(&call.name, body.detach).await?;
     if body.detach {
         return Ok(reply::empty(StatusCode::OK));
     }
-    let stdio = output::of_exec(attached, call.extended());
+    let mut stdio = output::of_exec(attached, call.extended());
+    if !call.extended() {
+        let found = call.host.inspect_exec(&call.name).await.ok();
+        let keys = found.and_then(|exec| exec.spec.detach_keys);
+        stdio = stdio.for_docker_client(DetachKeys::or_default(keys.as_deref())?);
+    }
     Ok(hijack::reply(call.upgrade, call.body, stdio))
 }
 

@@ -7,6 +7,7 @@
 //! the program was to end with it. A client that leaves is noticed even while there is nothing to
 //! send: epoll reports the hang-up on a second descriptor of the connection.
 
+use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::time::Duration;
@@ -20,14 +21,20 @@ use hyper::{StatusCode, body::Body as _};
 use hyper_util::rt::TokioIo;
 use orc_base::{Error, Result};
 use orc_host::stream::Stream;
+use orc_spec::flags::detach::{DetachKeys, Typed};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
 use crate::body;
 use crate::server::reply::{self, Reply};
+use crate::stream::RAW;
 
 /// How long a client that still sends is listened to after the program has ended.
-const LINGER: Duration = Duration::from_secs(5);
+pub(crate) const LINGER: Duration = Duration::from_secs(5);
+/// How long output is held back from a client that has not read the response head.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest pause between two checks for that.
+const HEAD_POLL: Duration = Duration::from_millis(16);
 /// How much input is taken at once.
 const BUFFER: usize = 16 * 1024;
 
@@ -54,6 +61,21 @@ pub(crate) struct Stdio {
     pub(crate) output: Stream<Bytes>,
     /// Whether there is input at all, for orc's own client.
     pub(crate) has_input: bool,
+    /// The key sequence that closes the connection and leaves the program running.
+    pub(crate) detach_keys: Option<DetachKeys>,
+    /// Whether output waits until the client has read the response head.
+    pub(crate) awaits_head: bool,
+}
+
+impl Stdio {
+    /// Adds what clients other than orc's rely on. `keys` apply only to a terminal.
+    pub(crate) fn for_docker_client(self, keys: DetachKeys) -> Self {
+        Self {
+            detach_keys: (self.media_type == RAW).then_some(keys),
+            awaits_head: true,
+            ..self
+        }
+    }
 }
 
 /// Answers and connects the two.
@@ -129,6 +151,9 @@ async fn connect(stream: UnixStream, early: Bytes, stdio: Stdio) -> Result<()> {
     let (reader, mut writer) = stream.into_split();
     let mut output = stdio.output;
     let send = async {
+        if stdio.awaits_head {
+            let _ = tokio::time::timeout(HEAD_TIMEOUT, client.has_read_all()).await;
+        }
         while let Some(bytes) = output.next().await {
             writer.write_all(&bytes?).await?;
         }
@@ -141,7 +166,7 @@ async fn connect(stream: UnixStream, early: Bytes, stdio: Stdio) -> Result<()> {
     tokio::select! {
         result = send => result,
         () = client.left() => Ok(()),
-        () = receive(early, reader, stdio.input, stdio.input_ends, &client) => Ok(()),
+        () = receive(early, reader, stdio.input, stdio.input_ends, stdio.detach_keys, &client) => Ok(()),
     }
 }
 
@@ -168,6 +193,26 @@ impl Client {
         }
     }
 
+    /// Waits until it has read everything that was sent to it.
+    ///
+    /// The Python SDK parses the response head through a buffered reader and then reads the bare socket,
+    /// so it loses output that arrives in the same read as the head.
+    async fn has_read_all(&self) {
+        let mut pause = Duration::from_millis(1);
+        while self.unread_bytes().is_ok_and(|bytes| bytes > 0) {
+            tokio::time::sleep(pause).await;
+            pause = HEAD_POLL.min(pause * 2);
+        }
+    }
+
+    /// `SIOCOUTQ`, which on a Unix socket counts the buffers that the peer has not read (unix(7)).
+    fn unread_bytes(&self) -> rustix::io::Result<libc::c_int> {
+        use rustix::ioctl::{Getter, Opcode, ioctl};
+        const SIOCOUTQ: Opcode = libc::TIOCOUTQ as Opcode;
+        // SAFETY: SIOCOUTQ writes one `int` through its argument.
+        unsafe { ioctl(&self.second, Getter::<SIOCOUTQ, libc::c_int>::new()) }
+    }
+
     /// Whether both its directions are closed now.
     fn has_left(&self) -> bool {
         use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -181,25 +226,45 @@ impl Client {
     }
 }
 
-/// Passes the client's bytes on, and never ends before the client has left.
+/// Writes a client's bytes to the program. Breaks if they complete the detach sequence.
+pub(crate) async fn forward(
+    bytes: &[u8],
+    input: &mut Option<Pin<Box<dyn AsyncWrite + Send>>>,
+    keys: Option<&mut DetachKeys>,
+) -> ControlFlow<()> {
+    let Some(open) = input else {
+        return ControlFlow::Continue(());
+    };
+    let typed = keys.map(|keys| keys.scan(bytes));
+    let (bytes, flow) = match &typed {
+        None => (bytes, ControlFlow::Continue(())),
+        Some(Typed::Pass(bytes)) => (&bytes[..], ControlFlow::Continue(())),
+        Some(Typed::Detach(bytes)) => (&bytes[..], ControlFlow::Break(())),
+    };
+    // A program that has closed its input takes no more; the client may go on.
+    if open.write_all(bytes).await.is_err() || open.flush().await.is_err() {
+        *input = None;
+    }
+    flow
+}
+
+/// Passes the client's bytes on. Ends only if the client detaches.
 async fn receive(
     early: Bytes,
     reader: impl AsyncRead + Unpin,
     mut input: Option<Pin<Box<dyn AsyncWrite + Send>>>,
     ends: InputEnds,
+    mut keys: Option<DetachKeys>,
     client: &Client,
 ) {
     let mut reader = std::io::Cursor::new(early).chain(reader);
     let mut buffer = vec![0; BUFFER];
     while let Ok(count @ 1..) = reader.read(&mut buffer).await {
-        let Some(open) = &mut input else { continue };
-        let written = async {
-            open.write_all(&buffer[..count]).await?;
-            open.flush().await
-        };
-        // A program that has closed its input takes no more; the client may go on.
-        if written.await.is_err() {
-            input = None;
+        if forward(&buffer[..count], &mut input, keys.as_mut())
+            .await
+            .is_break()
+        {
+            return;
         }
     }
     let ended = match ends {
@@ -223,7 +288,6 @@ mod tests {
     use tokio::io::duplex;
 
     use super::*;
-    use crate::stream::RAW;
 
     fn stdio(output: Stream<Bytes>) -> Stdio {
         Stdio {
@@ -232,6 +296,8 @@ mod tests {
             input_ends: InputEnds::WithClient,
             output,
             has_input: false,
+            detach_keys: None,
+            awaits_head: false,
         }
     }
 
@@ -254,6 +320,22 @@ mod tests {
         assert!(!carried.is_finished());
         drop(reader);
         carried.await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn output_never_arrives_with_the_head() {
+        let (mut ours, mut theirs) = UnixStream::pair().unwrap();
+        ours.write_all(b"head").await.unwrap();
+        let output = stream::iter([Ok(Bytes::from_static(b"output"))]);
+        let stdio = stdio(Box::pin(output)).for_docker_client(DetachKeys::default());
+        tokio::spawn(connect(ours, Bytes::new(), stdio));
+        // A slow client.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        let mut buffer = [0; 64];
+        for expected in ["head", "output"] {
+            let count = theirs.read(&mut buffer).await.unwrap();
+            assert_eq!(&buffer[..count], expected.as_bytes());
+        }
     }
 
     #[tokio::test]
@@ -313,7 +395,7 @@ mod tests {
                     .unwrap(),
             };
             drop(theirs);
-            let received = receive(Bytes::new(), ours, kept.input, ends, &client);
+            let received = receive(Bytes::new(), ours, kept.input, ends, None, &client);
             // It never ends by itself: whether the input was shut down is all there is to see.
             let mut byte = [0];
             let ended = tokio::select! {

@@ -35,3 +35,4 @@ pub(crate) mod tasks;
 pub(crate) mod transfers;
 pub(crate) mod volume_data;
 pub(crate) mod volumes;
+pub(crate) mod websocket;

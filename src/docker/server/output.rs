@@ -3,13 +3,15 @@
 use bytes::Bytes;
 use futures_util::{StreamExt, stream as streams};
 use orc_base::{Error, Result};
-use orc_host::container::Container;
+use orc_host::container::{Container, State};
 use orc_host::stream::{Attached, Begin, Chunk, LogLine, LogOptions, Output, Stream};
+use orc_spec::flags::detach::DetachKeys;
 
 use crate::convert::time;
 use crate::server::call::Call;
 use crate::server::hijack::{self, InputEnds, Stdio};
 use crate::server::reply::{self, Reply};
+use crate::server::websocket;
 use crate::stream::{self, FRAMES, RAW};
 
 /// `GET /containers/{}/logs`
@@ -28,7 +30,8 @@ pub(crate) async fn logs(call: Call) -> Result<Reply> {
 pub(crate) fn log_options(call: &Call) -> Result<LogOptions> {
     Ok(LogOptions {
         follow: call.query.flag("follow"),
-        tail: tail(call.query.get("tail"))?,
+        // As in Docker, anything but a count means all lines.
+        tail: call.query.get("tail").and_then(|text| text.parse().ok()),
         since: moment(call, "since")?,
         until: moment(call, "until")?,
         only: Wanted::of(call)?.only(),
@@ -42,19 +45,6 @@ fn encoded(lines: Stream<LogLine>, framed: bool, stamped: bool) -> Stream<Bytes>
         (Err(error), true) => Ok(stream::failure(&error)),
         (Err(error), false) => Err(error),
     }))
-}
-
-/// `all`, a negative number, or how many lines.
-fn tail(text: Option<&str>) -> Result<Option<usize>> {
-    let Some(text) = text.filter(|text| *text != "all") else {
-        return Ok(None);
-    };
-    match text.parse::<i64>() {
-        Ok(count) => Ok(usize::try_from(count).ok()),
-        Err(_) => Err(Error::invalid(format!(
-            "`tail`: invalid value `{text}`: expected a number of lines or `all`"
-        ))),
-    }
 }
 
 fn moment(call: &Call, name: &str) -> Result<Option<orc_base::Time>> {
@@ -100,7 +90,32 @@ impl Wanted {
 
 /// `POST /containers/{}/attach`
 pub(crate) async fn attach(call: Call) -> Result<Reply> {
+    let stdio = attached(&call, true).await?;
+    Ok(hijack::reply(call.upgrade, call.body, stdio))
+}
+
+/// `GET /containers/{}/attach/ws`
+pub(crate) async fn attach_websocket(mut call: Call) -> Result<Reply> {
+    let handshake = websocket::Handshake::of(&mut call)?;
+    Ok(handshake.reply(attached(&call, false).await?))
+}
+
+/// The stdio that an attach request asks for. Without `multiplexed`, the output is never framed.
+async fn attached(call: &Call, multiplexed: bool) -> Result<Stdio> {
+    let keys = DetachKeys::or_default(call.query.get("detachKeys"))?;
     let container = call.host.inspect_container(&call.name).await?;
+    let obstacle = match container.state {
+        State::Paused { .. } => Some("paused, unpause the container before attach"),
+        State::Restarting { .. } => Some("restarting, wait until the container is running"),
+        _ => None,
+    };
+    if let Some(obstacle) = obstacle.filter(|_| !call.extended()) {
+        return Err(Error::conflict(format!(
+            "container {} is {obstacle}",
+            container.name
+        )));
+    }
+    let framed = multiplexed && !container.spec.tty;
     let wanted = Wanted {
         stdout: call.query.flag("stdout"),
         stderr: call.query.flag("stderr"),
@@ -112,20 +127,24 @@ pub(crate) async fn attach(call: Call) -> Result<Reply> {
         false => nothing(&container),
     };
     let past = match past && !stream {
-        true => replay(&call, &container, wanted).await?,
+        true => replay(call, &container, wanted, framed).await?,
         false => Box::pin(streams::empty()),
     };
     let with_input = call.query.flag("stdin");
     let stdio = Stdio {
         input_ends: input_ends(&container, call.extended()),
         has_input: attached.input.is_some(),
-        ..stdio(attached, wanted, with_input)
+        ..stdio(attached, wanted, with_input, framed)
     };
     let stdio = Stdio {
         output: Box::pin(past.chain(stdio.output)),
         ..stdio
     };
-    Ok(hijack::reply(call.upgrade, call.body, stdio))
+    Ok(if call.extended() {
+        stdio
+    } else {
+        stdio.for_docker_client(keys)
+    })
 }
 
 fn nothing(container: &Container) -> Attached {
@@ -136,13 +155,18 @@ fn nothing(container: &Container) -> Attached {
     }
 }
 
-async fn replay(call: &Call, container: &Container, wanted: Wanted) -> Result<Stream<Bytes>> {
+async fn replay(
+    call: &Call,
+    container: &Container,
+    wanted: Wanted,
+    framed: bool,
+) -> Result<Stream<Bytes>> {
     let options = LogOptions {
         only: wanted.only(),
         ..LogOptions::default()
     };
     let lines = call.host.logs(&container.id, &options).await?;
-    Ok(encoded(lines, !container.spec.tty, false))
+    Ok(encoded(lines, framed, false))
 }
 
 /// Docker closes a container's input only when the container was made so; orc's client says what
@@ -155,10 +179,11 @@ fn input_ends(container: &Container, extended: bool) -> InputEnds {
     }
 }
 
-fn stdio(attached: Attached, wanted: Wanted, with_input: bool) -> Stdio {
-    let framed = !attached.terminal;
+fn stdio(attached: Attached, wanted: Wanted, with_input: bool, framed: bool) -> Stdio {
     Stdio {
-        media_type: if framed { FRAMES } else { RAW },
+        media_type: if attached.terminal { RAW } else { FRAMES },
+        detach_keys: None,
+        awaits_head: false,
         has_input: attached.input.is_some(),
         input: attached.input.filter(|_| with_input),
         input_ends: InputEnds::Never,
@@ -189,22 +214,9 @@ pub(crate) fn of_exec(attached: Attached, terminal_input_ends: bool) -> Stdio {
         (true, true) => InputEnds::WithEndOfFile,
         (true, false) => InputEnds::Never,
     };
+    let framed = !attached.terminal;
     Stdio {
         input_ends,
-        ..stdio(attached, all, true)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tails() {
-        assert_eq!(tail(None).unwrap(), None);
-        assert_eq!(tail(Some("all")).unwrap(), None);
-        assert_eq!(tail(Some("-1")).unwrap(), None);
-        assert_eq!(tail(Some("0")).unwrap(), Some(0));
-        assert!(tail(Some("few")).is_err());
+        ..stdio(attached, all, true, framed)
     }
 }

@@ -59,7 +59,7 @@ pub(crate) static ROUTES: [Route; 133] = table! {
     GET "/containers/{}/top" containers::top;
     GET "/containers/{}/logs" output::logs;
     POST "/containers/{}/attach" output::attach;
-    GET "/containers/{}/attach/ws" system::unsupported;
+    GET "/containers/{}/attach/ws" output::attach_websocket;
     GET "/containers/{}/stats" stats::stats;
     POST "/containers/{}/update" containers::update;
     GET "/containers/{}/changes" archive::changes;

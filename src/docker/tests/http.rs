@@ -188,8 +188,8 @@ async fn files_of_containers_are_found_and_refused() {
         let answer = server.ask(method, path, "").await;
         assert!(answer.starts_with("HTTP/1.1 400"), "{path}: {answer}");
     }
-    let config = server.ask("POST", "/commit?container=a", r#"{"Cmd":["x"]}"#);
-    assert!(config.await.starts_with("HTTP/1.1 501"));
+    let config = server.ask("POST", "/commit?container=a", r#"{"Cmd":[1]}"#);
+    assert!(config.await.starts_with("HTTP/1.1 400"));
 }
 
 #[tokio::test]

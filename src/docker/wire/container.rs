@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use orc_host::container::ContainerSpec;
+use orc_host::container::{ContainerSpec, Details};
 use serde_json::Value;
 
 use crate::wire::host_config::HostConfig;
 use crate::wire::json::{Empty, Ordered, Words, is_zero};
 use crate::wire::network::EndpointSettings;
+use crate::wire::verbatim::Verbatim;
 
 wire! {
     /// The body of a create, and `Config` of an inspected container (without the last two).
@@ -49,6 +50,9 @@ wire! {
         /// What orc's own client gives the container beside what Docker knows; never answered.
         #[serde(skip_serializing_if = "is_zero")]
         orc_files: Vec<GivenFile>,
+        /// How the flags of orc's own client were written; never answered.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        orc_verbatim: Option<Box<Verbatim>>,
         ..other
     }
 }
@@ -135,6 +139,8 @@ wire! {
         orc_spec: Option<Box<ContainerSpec>>,
         #[serde(skip_serializing_if = "Option::is_none")]
         orc_cgroup: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        orc_details: Option<Box<Details>>,
     }
 }
 

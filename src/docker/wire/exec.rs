@@ -14,14 +14,12 @@ wire! {
         attach_stdin: bool,
         attach_stderr: bool,
         attach_stdout: bool,
-        /// The client's business.
         detach_keys: String,
         env: Vec<String>,
         working_dir: String,
         cmd: Words,
         /// Said again at the start.
         detach: bool,
-        ..other
     }
 }
 

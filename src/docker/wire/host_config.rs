@@ -13,6 +13,8 @@ wire! {
         port_bindings: Ordered<Vec<PortBinding>>,
         restart_policy: RestartPolicy,
         auto_remove: bool,
+        /// Rows and columns.
+        console_size: [u16; 2],
         cap_add: Vec<String>,
         cap_drop: Vec<String>,
         cgroupns_mode: String,
@@ -29,6 +31,9 @@ wire! {
         publish_all_ports: bool,
         readonly_rootfs: bool,
         security_opt: Vec<String>,
+        /// An empty list masks nothing; only `null` means the default.
+        masked_paths: Option<Vec<String>>,
+        readonly_paths: Option<Vec<String>>,
         #[serde(rename = "UTSMode")]
         uts_mode: String,
         shm_size: i64,
@@ -47,9 +52,7 @@ wire! {
         memory_swappiness: Option<i64>,
         #[serde(skip_serializing_if = "Option::is_none")]
         oom_kill_disable: Option<bool>,
-        #[serde(skip_serializing_if = "is_zero")]
         cpu_realtime_period: i64,
-        #[serde(skip_serializing_if = "is_zero")]
         cpu_realtime_runtime: i64,
         blkio_weight: u16,
         blkio_weight_device: Vec<WeightDevice>,

@@ -22,4 +22,5 @@ pub(crate) mod service;
 pub(crate) mod source;
 pub(crate) mod stats;
 pub(crate) mod system;
+pub(crate) mod verbatim;
 pub(crate) mod volume;

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::wire::json::Empty;
+
 // Members that only Windows or the first version's retired counters have are left out.
 macro_rules! small {
     ($name:ident { $($(#[$meta:meta])* $member:ident: $type:ty,)* }) => {
@@ -24,6 +26,7 @@ small! {
         pids_stats: Pids,
         blkio_stats: BlockIo,
         num_procs: u32,
+        storage_stats: Empty,
         cpu_stats: Cpu,
         precpu_stats: Cpu,
         memory_stats: Memory,
@@ -59,6 +62,7 @@ small! {
 small! {
     Cpu {
         cpu_usage: CpuUse,
+        throttling_data: Throttling,
         #[serde(skip_serializing_if = "Option::is_none")]
         system_cpu_usage: Option<u64>,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -71,6 +75,16 @@ small! {
         total_usage: u64,
         usage_in_kernelmode: u64,
         usage_in_usermode: u64,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        percpu_usage: Vec<u64>,
+    }
+}
+
+small! {
+    Throttling {
+        periods: u64,
+        throttled_periods: u64,
+        throttled_time: u64,
     }
 }
 
@@ -78,6 +92,8 @@ small! {
     Memory {
         #[serde(skip_serializing_if = "Option::is_none")]
         usage: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        max_usage: Option<u64>,
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         stats: BTreeMap<String, u64>,
         #[serde(skip_serializing_if = "Option::is_none")]

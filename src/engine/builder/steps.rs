@@ -410,6 +410,7 @@ impl Run {
                     gid: None,
                     readonly: false,
                     exec: true,
+                    options: Vec::new(),
                 },
                 StepMount::Agent {
                     socket,

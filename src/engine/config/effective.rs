@@ -21,6 +21,9 @@ const MAX_ARGUMENT_BYTES: usize = 2 << 20;
 pub(crate) struct Effective {
     /// The program and its arguments; never empty.
     pub args: Vec<String>,
+    /// How many of `args` are the entrypoint. The previous release did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entrypoint_len: Option<usize>,
     /// `NAME=value`, each name once.
     pub env: Vec<String>,
     /// Absolute.
@@ -45,6 +48,7 @@ pub(crate) struct Effective {
 pub(crate) fn effective(id: &Id, spec: &ContainerSpec, image: &ImageConfig) -> Result<Effective> {
     let effective = Effective {
         args: args(spec, image)?,
+        entrypoint_len: Some(command_line(spec, image).0.len()).filter(|len| *len > 0),
         env: merge_env(&image.env, &spec.env)?,
         working_dir: working_dir(spec, image)?,
         user: text(
@@ -79,20 +83,23 @@ pub(crate) fn effective(id: &Id, spec: &ContainerSpec, image: &ImageConfig) -> R
     Ok(effective)
 }
 
-/// Entry point and command, as Docker puts them together.
-fn args(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>> {
-    let entrypoint = spec.entrypoint.as_ref().or(image.entrypoint.as_ref());
+/// The entrypoint and the command, as Docker takes them from the spec and the image.
+pub(crate) fn command_line<'a>(
+    spec: &'a ContainerSpec,
+    image: &'a ImageConfig,
+) -> (&'a [String], &'a [String]) {
+    let entrypoint = spec.entrypoint.as_deref().or(image.entrypoint.as_deref());
     // `--entrypoint ""` and `ENTRYPOINT [""]` clear it.
-    let entrypoint = entrypoint
-        .filter(|words| !words.iter().all(String::is_empty))
-        .cloned()
-        .unwrap_or_default();
-    let command = match (&spec.command, &spec.entrypoint) {
-        (Some(command), _) => command.clone(),
-        (None, Some(_)) => Vec::new(),
-        (None, None) => image.command.clone().unwrap_or_default(),
-    };
-    let args: Vec<String> = entrypoint.into_iter().chain(command).collect();
+    let entrypoint = entrypoint.filter(|words| !words.iter().all(String::is_empty));
+    let given = |words: &'a Option<Vec<String>>| words.as_deref().filter(|words| !words.is_empty());
+    let inherited = given(&image.command).filter(|_| given(&spec.entrypoint).is_none());
+    let command = given(&spec.command).or(inherited);
+    (entrypoint.unwrap_or_default(), command.unwrap_or_default())
+}
+
+fn args(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>> {
+    let (entrypoint, command) = command_line(spec, image);
+    let args = [entrypoint, command].concat();
     if args.first().is_none_or(String::is_empty) {
         return Err(Error::invalid(format!(
             "no command specified, and image `{}` has no default command",
@@ -355,7 +362,9 @@ mod tests {
         assert_eq!(put(&with(Some(&["e"]), None)).args, ["e"]);
         assert_eq!(put(&with(Some(&[]), Some(&["x"]))).args, ["x"]);
         assert_eq!(put(&with(Some(&[""]), Some(&["x"]))).args, ["x"]);
-        let nothing = effective(&Id::random(), &with(Some(&[]), None), &image()).unwrap_err();
+        assert_eq!(put(&with(Some(&[]), None)).args, ["serve"]);
+        assert_eq!(put(&with(None, Some(&[]))).args, ["/entry", "serve"]);
+        let nothing = effective(&Id::random(), &with(Some(&[""]), None), &image()).unwrap_err();
         assert_eq!(nothing.kind(), Kind::Invalid);
         assert!(nothing.to_string().contains("no command specified"));
     }

@@ -60,6 +60,8 @@ pub(crate) struct Subject<'a> {
     domain: Option<&'a str>,
     host_network: bool,
     extra_hosts: &'a [(String, String)],
+    /// Lines of `/etc/hosts` for linked containers.
+    link_hosts: &'a str,
     dns: &'a [String],
     dns_search: &'a [String],
     dns_options: &'a [String],
@@ -85,6 +87,7 @@ impl<'a> Subject<'a> {
             domain: spec.domainname.as_deref(),
             host_network: spec.network_mode == NetworkMode::Host,
             extra_hosts: &spec.extra_hosts,
+            link_hosts: "",
             dns: &spec.dns,
             dns_search: &spec.dns_search,
             dns_options: &spec.dns_options,
@@ -93,6 +96,11 @@ impl<'a> Subject<'a> {
             user_network: places.iter().any(|place| place.network_name != DEFAULT),
             config,
         }
+    }
+
+    /// Adds lines for linked containers to `/etc/hosts`.
+    pub(crate) fn with_links(self, link_hosts: &'a str) -> Self {
+        Self { link_hosts, ..self }
     }
 
     /// A sandbox.
@@ -107,6 +115,7 @@ impl<'a> Subject<'a> {
             domain: Some(spec.domain.as_str()).filter(|domain| !domain.is_empty()),
             host_network: spec.host_network,
             extra_hosts: &spec.extra_hosts,
+            link_hosts: "",
             dns: &spec.dns,
             dns_search: &spec.dns_search,
             dns_options: &spec.dns_options,
@@ -173,7 +182,7 @@ fn hosts(subject: &Subject<'_>) -> Result<String> {
         Some(domain) => format!("{}.{domain}", subject.hostname),
         None => subject.hostname.to_owned(),
     };
-    hosts_file(&name, &addresses, &extra, has_ipv6(subject.sysctls))
+    Ok(hosts_file(&name, &addresses, &extra, has_ipv6(subject.sysctls))? + subject.link_hosts)
 }
 
 /// Whether the container's loopback will have `::1`. The sysctl of `lo` is applied after `all`.

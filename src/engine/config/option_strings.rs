@@ -5,7 +5,7 @@
 use orc_base::{Error, Result};
 use orc_host::container::LogConfig;
 use orc_runtime::spec::{Mount, Propagation};
-use orc_spec::mount::TmpfsOptions;
+use orc_spec::mount::{PROPAGATIONS, TmpfsOptions};
 
 /// The size at which a log file is rotated, and how many there are.
 pub(crate) fn log_size(log: &LogConfig) -> Result<(u64, u32)> {
@@ -62,22 +62,28 @@ pub(crate) fn tmpfs(
 ) -> Result<Mount> {
     let options: TmpfsOptions = options.join(",").parse()?;
     let (mut uid, mut gid, mut readonly, mut exec) = (None, None, false, false);
+    let mut extra = Vec::new();
     for option in &options.others {
-        let unsupported = || {
-            Error::unsupported(format!(
-                "tmpfs option `{}` is not supported: use size, mode, uid, gid, ro, rw, exec and noexec",
+        let invalid = || {
+            Error::invalid(format!(
+                "invalid tmpfs option `{}`: see tmpfs(5) and mount(8)",
                 option.escape_default()
             ))
         };
         let (key, value) = option.split_once('=').unwrap_or((option, ""));
         match key {
-            "uid" => uid = Some(value.parse().map_err(|_| unsupported())?),
-            "gid" => gid = Some(value.parse().map_err(|_| unsupported())?),
+            "uid" => uid = Some(value.parse().map_err(|_| invalid())?),
+            "gid" => gid = Some(value.parse().map_err(|_| invalid())?),
             "ro" | "rw" => readonly = key == "ro",
             "exec" | "noexec" => exec = key == "exec",
-            // They are always so.
-            "" | "nosuid" | "nodev" => {}
-            _ => return Err(unsupported()),
+            "suid" | "nosuid" | "dev" | "nodev" | "atime" | "noatime" | "diratime"
+            | "nodiratime" | "strictatime" | "nostrictatime" | "sync" | "async" | "dirsync"
+            | "noswap" | "size" | "nr_inodes" | "nr_blocks" | "mpol" => extra.push(option.clone()),
+            // The kernel's defaults, and mandatory locks, which Linux 5.15 removed.
+            "" | "defaults" | "relatime" | "norelatime" | "mand" | "nomand" => {}
+            // A new tmpfs has no peer mounts to propagate to.
+            _ if PROPAGATIONS.contains(&key) => {}
+            _ => return Err(invalid()),
         }
     }
     Ok(Mount::Tmpfs {
@@ -88,6 +94,7 @@ pub(crate) fn tmpfs(
         gid,
         readonly,
         exec,
+        options: extra,
     })
 }
 
@@ -99,7 +106,10 @@ mod tests {
 
     #[test]
     fn reads_options() {
-        let options = ["size=64m,mode=0755,noexec".into(), "ro,uid=5".into()];
+        let options = [
+            "size=64m,mode=0755,noexec".into(),
+            "ro,uid=5,defaults,noatime".into(),
+        ];
         let read = tmpfs("/t", None, None, &options);
         assert_eq!(
             read.unwrap(),
@@ -110,7 +120,8 @@ mod tests {
                 uid: Some(5),
                 gid: None,
                 readonly: true,
-                exec: false
+                exec: false,
+                options: vec!["noatime".into()],
             }
         );
         let mut log = LogConfig::default();

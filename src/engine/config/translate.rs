@@ -83,13 +83,20 @@ pub(crate) fn container(record: &ContainerRecord, facts: Facts) -> Result<Contai
         stdio: Stdio {
             terminal: spec.tty,
             stdin: spec.open_stdin,
-            size: None,
+            size: spec.console_size.map(|size| (size.rows, size.columns)),
         },
         log: Some(log_spec(record, facts.log, facts.json_log)?),
         ..ContainerSpec::new(id, facts.rootfs, process, facts.cgroup, facts.state_dir)
     };
     if spec.privileged {
         container.make_privileged();
+    }
+    let system = spec.system_mounts.clone();
+    container.masked_paths = system.masked_paths.unwrap_or(container.masked_paths);
+    container.readonly_paths = system.readonly_paths.unwrap_or(container.readonly_paths);
+    container.writable_cgroups = system.writable_cgroups;
+    if system.no_shm {
+        container.shm_bytes = 0;
     }
     Ok(container)
 }

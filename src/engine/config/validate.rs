@@ -6,11 +6,13 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
-use orc_base::{Error, Result};
+use orc_base::{Context, Error, Result};
 use orc_host::container::{
     ContainerSpec, Mount, NamespaceMode, NetworkMode, Resources, RestartPolicy,
 };
+use orc_host::image::Healthcheck;
 use orc_host::network::{EndpointSpec, PortBinding};
 use orc_host::sandbox::{SandboxSpec, check_member};
 
@@ -27,6 +29,7 @@ const MIN_MEMORY: u64 = 6 << 20;
 pub(crate) fn validate(spec: &ContainerSpec) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
     lifetime(spec)?;
+    spec.healthcheck.iter().try_for_each(healthcheck)?;
     if spec.sandbox.is_some() {
         check_member(spec)?;
     }
@@ -112,6 +115,20 @@ fn lifetime(spec: &ContainerSpec) -> Result<()> {
     Ok(())
 }
 
+/// API clients often send seconds where nanoseconds are expected, which would probe without a pause.
+fn healthcheck(check: &Healthcheck) -> Result<()> {
+    for (what, duration) in [("interval", check.interval), ("timeout", check.timeout)] {
+        if duration
+            .is_some_and(|duration| !duration.is_zero() && duration < Duration::from_millis(1))
+        {
+            return Err(Error::invalid(format!(
+                "healthcheck {what} cannot be less than 1ms"
+            )));
+        }
+    }
+    Ok(())
+}
+
 fn network(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
     let own = matches!(spec.network_mode, NetworkMode::Networks);
     if !own && !spec.networks.is_empty() {
@@ -170,6 +187,9 @@ fn places(wanted: &[EndpointSpec]) -> Result<()> {
         for alias in &endpoint.aliases {
             one_word("network alias", alias)?;
         }
+        for link in &endpoint.links {
+            one_word("link alias", &link.alias)?;
+        }
         if let Some(mac) = &endpoint.mac {
             mac.parse::<orc_net::addressing::address::Mac>()?;
         }
@@ -195,8 +215,8 @@ fn confinement(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
     capabilities(spec)?;
     process_limits(spec, &Machine::default()).check()?;
     if let NamespaceMode::Container(_) = spec.cgroup {
-        return Err(Error::unsupported(
-            "joining another container's cgroup namespace is not supported",
+        return Err(Error::invalid(
+            "invalid cgroup namespace mode: use private or host",
         ));
     }
     if spec.uts != NamespaceMode::Private && (spec.hostname.is_some() || spec.domainname.is_some())
@@ -223,6 +243,15 @@ fn confinement(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
         orc_runtime::seccomp::check_profile(profile)?;
     }
     devices::rules(&spec.device_rules)?;
+    let system = &spec.system_mounts;
+    for path in system
+        .masked_paths
+        .iter()
+        .chain(&system.readonly_paths)
+        .flatten()
+    {
+        mount_target(path).context(|| "masked or read-only path")?;
+    }
     if spec.api_socket {
         warnings.push(
             "The engine's API socket is mounted in the container: its processes have full control of this host"
@@ -584,14 +613,14 @@ mod tests {
                 }),
             ),
             (
-                Kind::Unsupported,
-                "tmpfs option `suid`",
+                Kind::Invalid,
+                "tmpfs option `fast`",
                 refused(|spec| {
                     spec.mounts = vec![Mount::Tmpfs {
                         target: "/t".into(),
                         size_bytes: None,
                         mode: None,
-                        options: vec!["rw,suid".into()],
+                        options: vec!["rw,fast".into()],
                     }];
                 }),
             ),

@@ -1,8 +1,9 @@
 //! A container becomes an image, and is compared with its own.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orc_base::{Context, Result};
+use orc_base::{Context, Kind, Result};
 use orc_build::dockerfile::apply::apply_changes;
 use orc_host::archive::{CommitSpec, PathChange};
 use orc_host::container::Mount;
@@ -14,6 +15,7 @@ use orc_image::store::snapshot::Snapshot;
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
+use crate::config::effective::command_line;
 use crate::config::etc_files::FILES;
 use crate::container::cell::Cell;
 use crate::container::lifecycle::Phase;
@@ -46,7 +48,7 @@ pub(crate) async fn commit(
     let image = core.images.find(&record.image_id)?;
     let reference = spec.reference.as_deref().filter(|name| !name.is_empty());
     let reference = reference.map(Reference::parse).transpose()?;
-    let mut config = config_of(&record, &image.config);
+    let mut config = merge(spec.config.clone(), config_of(&record, &image.config));
     apply_changes(&mut config, &spec.changes)?;
     let options = CommitOptions {
         reference,
@@ -56,12 +58,10 @@ pub(crate) async fn commit(
         config,
     };
     let freeze = spec.pause && matches!(cell.phase(), Phase::Running { paused: false, .. });
-    if freeze {
-        stop::pause(core, cell).await?;
-    }
+    let frozen = freeze && unless_exited(stop::pause(core, cell).await)?;
     let made = take(core, cell, &record, options).await;
-    if freeze {
-        stop::unpause(core, cell).await?;
+    if frozen {
+        unless_exited(stop::unpause(core, cell).await)?;
     }
     let (id, name) = made?;
     let more = [
@@ -71,6 +71,51 @@ pub(crate) async fn commit(
     ];
     core.say(cell, "commit", &more);
     Ok(id)
+}
+
+/// Whether a pause or unpause took place. A container may exit, or be paused by someone else, at any moment.
+fn unless_exited(result: Result<()>) -> Result<bool> {
+    match result {
+        Err(error) if error.kind() == Kind::Conflict => Ok(false),
+        other => other.map(|()| true),
+    }
+}
+
+/// Fills what the client's config leaves empty from the container's, by Docker's rules.
+fn merge(mut config: ImageConfig, container: ImageConfig) -> ImageConfig {
+    let name = |entry: &String| entry.split('=').next().map(str::to_owned);
+    let given: BTreeSet<_> = config.env.iter().map(name).collect();
+    let env = container.env.into_iter();
+    config
+        .env
+        .extend(env.filter(|entry| !given.contains(&name(entry))));
+    let is_unset = |words: &Option<Vec<String>>| words.as_ref().is_none_or(Vec::is_empty);
+    if is_unset(&config.entrypoint) && is_unset(&config.command) {
+        config.command = container.command;
+    }
+    let either = |own: String, other| if own.is_empty() { other } else { own };
+    let union = |own: Vec<String>, other: Vec<String>| -> Vec<String> {
+        own.into_iter()
+            .chain(other)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect()
+    };
+    ImageConfig {
+        entrypoint: config.entrypoint.or(container.entrypoint),
+        user: either(config.user, container.user),
+        working_dir: either(config.working_dir, container.working_dir),
+        exposed_ports: union(config.exposed_ports, container.exposed_ports),
+        volumes: union(config.volumes, container.volumes),
+        labels: container.labels.into_iter().chain(config.labels).collect(),
+        stop_signal: config.stop_signal.or(container.stop_signal),
+        healthcheck: match (config.healthcheck, container.healthcheck) {
+            (Some(own), Some(other)) => Some(own.over(&other)),
+            (own, other) => own.or(other),
+        },
+        shell: config.shell.or(container.shell),
+        ..config
+    }
 }
 
 async fn take(
@@ -115,17 +160,8 @@ fn leftovers(snapshot: &Snapshot) -> Result<Leftovers> {
 /// How a container was started, as the defaults of an image.
 fn config_of(record: &ContainerRecord, image: &ImageConfig) -> ImageConfig {
     let (spec, effective) = (&record.spec, &record.effective);
-    let entrypoint = match &spec.entrypoint {
-        // `--entrypoint ""` clears the image's.
-        Some(given) if given.iter().all(String::is_empty) => None,
-        Some(given) => Some(given.clone()),
-        None => image.entrypoint.clone(),
-    };
-    let cmd = match (&spec.command, &spec.entrypoint) {
-        (Some(command), _) => Some(command.clone()),
-        (None, Some(_)) => None,
-        (None, None) => image.command.clone(),
-    };
+    let (entrypoint, command) = command_line(spec, image);
+    let words = |words: &[String]| (!words.is_empty()).then(|| words.to_vec());
     let stated = |dir: &String| !(dir == "/" && image.working_dir.is_empty());
     let mut volumes: Vec<String> = effective.volumes.iter().cloned().collect();
     volumes.extend(spec.mounts.iter().filter_map(|mount| match mount {
@@ -136,8 +172,8 @@ fn config_of(record: &ContainerRecord, image: &ImageConfig) -> ImageConfig {
     volumes.dedup();
     ImageConfig {
         env: effective.env.clone(),
-        entrypoint,
-        command: cmd.filter(|words| !words.is_empty()),
+        entrypoint: words(entrypoint),
+        command: words(command),
         user: effective.user.clone(),
         working_dir: Some(effective.working_dir.clone())
             .filter(stated)

@@ -19,7 +19,7 @@ use crate::config::{limits, mounts, secret_files};
 use crate::container::cell::Cell;
 use crate::container::start::fill_volumes;
 use crate::core::{Core, blocking};
-use crate::network::endpoints;
+use crate::network::{endpoints, links};
 use crate::state::records::{ContainerRecord, FORMAT, StateRecord};
 use crate::stdio::log_config;
 
@@ -48,6 +48,9 @@ pub(crate) async fn create(
     if let Some(seat) = &seat {
         effective.hostname.clone_from(&seat.record.hostname);
     }
+    if let NetworkMode::Container(other) = &spec.network_mode {
+        effective.hostname = crate::system::info::hostname(&core.find(other)?.record());
+    }
     let (given_records, given_files) = secret_files::take(&mut spec)?;
     let inherited = mounts::inherited(core, &spec)?;
     let image_id = |name: &str| Ok(core.images.find(name)?.id.to_string());
@@ -71,6 +74,7 @@ pub(crate) async fn create(
         spec,
         id: id.clone(),
     };
+    links::check_exist(core, &record)?;
     if let Err(error) = make(core, &record, &image, &given_files).await {
         undo(core, &record).await;
         return Err(error.within(format!("create container {}", record.name)));

@@ -3,12 +3,14 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use orc_host::container::{Container, ContainerFilter};
+use orc_host::container::{Container, ContainerFilter, Details, NamespaceMode, NetworkMode};
 
 use crate::config::mounts;
 use crate::container::cell::Cell;
+use crate::container::start::owner_of_files;
 use crate::core::Core;
 use crate::network::endpoints;
+use crate::state::records::ContainerRecord;
 use crate::system::info;
 
 /// All that is known of one container.
@@ -18,6 +20,12 @@ pub(crate) fn container(core: &Core, cell: &Cell) -> Container {
     let sandbox = state.sandbox.as_ref().filter(|_| runs);
     // Missing before the first start, and under a shim of the previous release.
     let json_log = core.store.json_log(&record).filter(|path| path.exists());
+    let has_run = runs
+        || state
+            .life
+            .phase
+            .exit()
+            .is_some_and(|exit| exit.started_at.is_some());
     Container {
         id: record.id.to_string(),
         name: record.name.to_string(),
@@ -31,6 +39,7 @@ pub(crate) fn container(core: &Core, cell: &Cell) -> Container {
         healthcheck: record.effective.healthcheck.clone(),
         stop_signal: record.effective.stop_signal.clone(),
         hostname: info::hostname(&record),
+        details: details(core, &record, runs, has_run),
         state: state.life.phase.state(),
         health: state.health.filter(|_| runs),
         restart_count: state.life.restarts,
@@ -43,6 +52,32 @@ pub(crate) fn container(core: &Core, cell: &Cell) -> Container {
         published: endpoints::published(sandbox),
         log_path: json_log.unwrap_or_default().display().to_string(),
         cgroup: core.cgroup_of(&record.id),
+    }
+}
+
+fn details(core: &Core, record: &ContainerRecord, runs: bool, has_run: bool) -> Details {
+    let (spec, effective) = (&record.spec, &record.effective);
+    let mut peers = Vec::new();
+    if let NetworkMode::Container(name) = &spec.network_mode {
+        peers.push(name);
+    }
+    for mode in [&spec.ipc, &spec.pid] {
+        if let NamespaceMode::Container(name) = mode {
+            peers.push(name);
+        }
+    }
+    let peer_id = |name: &String| Some((name.clone(), core.find(name).ok()?.id().to_string()));
+    let has_namespace = matches!(spec.network_mode, NetworkMode::Networks | NetworkMode::None);
+    let owner = record.sandbox.as_ref().unwrap_or(&record.id);
+    Details {
+        entrypoint_len: effective.entrypoint_len.unwrap_or(0),
+        user: effective.user.clone(),
+        exposed_ports: effective.exposed_ports.clone(),
+        volumes: effective.volumes.clone(),
+        etc_directory: has_run.then(|| owner_of_files(core, record).ok()).flatten(),
+        network_namespace: (runs && has_namespace).then(|| core.net.namespace_path(owner)),
+        peer_ids: peers.into_iter().filter_map(peer_id).collect(),
+        exec_ids: Vec::new(),
     }
 }
 

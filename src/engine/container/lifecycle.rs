@@ -342,14 +342,17 @@ pub(crate) fn step(
             };
             vec![Action::Say("unpause", Vec::new())]
         }
-        (Phase::Running { .. }, Event::Unpause) => {
-            return Err(Error::conflict("not paused"));
-        }
-        (_, Event::Pause | Event::Unpause) => return Err(Error::conflict("not running")),
+        (_, Event::Unpause) => return Err(Error::conflict("not paused")),
+        (_, Event::Pause) => return Err(Error::conflict("not running")),
 
+        (Phase::Running { paused: true, .. }, Event::Remove { .. }) => {
+            return Err(Error::conflict(
+                "container is paused and must be unpaused first",
+            ));
+        }
         (Phase::Running { .. }, Event::Remove { .. }) => {
             return Err(Error::conflict(
-                "container is running: stop it first, or use --force",
+                "container is running: stop the container before removing or force remove",
             ));
         }
         (Phase::Starting { .. }, Event::Remove { .. }) => {
@@ -575,7 +578,7 @@ mod tests {
                 "Conflict(cannot start a paused container: unpause it instead)",
                 "running +unpause",
                 "Conflict(not paused)",
-                "Conflict(container is running: stop it first, or use --force)",
+                "Conflict(container is running: stop the container before removing or force remove)",
                 "running",
                 "exited +die=143 +teardown",
                 "Unchanged(not running)",

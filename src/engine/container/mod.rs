@@ -10,6 +10,7 @@ pub(crate) mod inspect;
 pub(crate) mod lifecycle;
 pub(crate) mod names;
 pub(crate) mod probe;
+pub(crate) mod ps;
 pub(crate) mod registry;
 pub(crate) mod remove;
 pub(crate) mod restart;

@@ -88,7 +88,7 @@ async fn execute(
         stderr: true,
         ..ExecSpec::default()
     };
-    let record = cell.record();
+    let record = crate::network::links::with_variables(core, cell.record())?;
     let spec = translate::exec(
         &record,
         &wanted,

@@ -27,13 +27,15 @@ use crate::container::lifecycle::Event;
 use crate::container::restart_marker;
 use crate::container::supervise::supervise;
 use crate::core::{Core, blocking};
-use crate::network::endpoints;
+use crate::network::{endpoints, links};
 use crate::sandbox::namespaces;
 use crate::state::records::{ContainerRecord, StateRecord};
 use crate::system::info::hostname;
 
 /// Where programs find POSIX shared memory (shm_overview(7)).
 const SHM: &str = "/dev/shm";
+/// How many `container:NAME` network modes are followed. A rename can make them circular.
+const MAX_NETWORK_CHAIN: usize = 64;
 
 /// Starts a container for someone.
 pub(crate) async fn start(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
@@ -81,6 +83,7 @@ pub(crate) async fn launch(core: &Arc<Core>, cell: &Arc<Cell>, why: Event) -> Re
             let actions = cell.step(started, core.now())?;
             // A state that could not be written says `Starting`, which is adopted just as well.
             cell.save_or_warn(&core.store, Durability::Process);
+            update_dependents(core, cell);
             // Told before anyone looks for the end: `start` comes before `die`.
             perform(core, cell, actions).await;
             supervise(core, cell, run);
@@ -89,6 +92,16 @@ pub(crate) async fn launch(core: &Arc<Core>, cell: &Arc<Cell>, why: Event) -> Re
         Err(failure) => Err(give_up(core, cell, failure)
             .await
             .within(format!("start {name}"))),
+    }
+}
+
+/// Writes the container's new address into the `/etc/hosts` of the containers that link to it.
+fn update_dependents(core: &Core, cell: &Cell) {
+    for dependent in links::dependents(core, cell) {
+        let (record, sandbox) = (dependent.record(), dependent.state().sandbox);
+        if let Err(error) = write_files(core, &record, sandbox.as_ref(), &hostname(&record)) {
+            tracing::warn!(%error, container = %record.name, "cannot update /etc/hosts for a link");
+        }
     }
 }
 
@@ -140,6 +153,8 @@ pub(crate) async fn give_up(core: &Arc<Core>, cell: &Arc<Cell>, failure: Failure
 
 async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
     let record = refresh_places(core, cell)?;
+    links::check_running(core, &record).map_err(Failure::before)?;
+    let record = links::with_variables(core, record).map_err(Failure::before)?;
     let hostname = hostname(&record);
     let prepared = prepare(core, &record).map_err(Failure::before)?;
     failpoint("start", "prepared");
@@ -350,12 +365,21 @@ fn generate(
 }
 
 /// Where the files are that name a container's network.
-fn owner_of_files(core: &Core, record: &ContainerRecord) -> Result<PathBuf> {
-    match (&record.sandbox, &record.spec.network_mode) {
-        (Some(sandbox), _) => Ok(core.store.sandbox_dir(sandbox)),
-        (None, NetworkMode::Container(other)) => owner_of_files(core, &core.find(other)?.record()),
-        (None, _) => Ok(core.store.dirs().container(&record.id)),
+pub(crate) fn owner_of_files(core: &Core, record: &ContainerRecord) -> Result<PathBuf> {
+    let mut other: Option<Arc<ContainerRecord>> = None;
+    for _ in 0..MAX_NETWORK_CHAIN {
+        let owner = other.as_deref().unwrap_or(record);
+        let next = match (&owner.sandbox, &owner.spec.network_mode) {
+            (Some(sandbox), _) => return Ok(core.store.sandbox_dir(sandbox)),
+            (None, NetworkMode::Container(name)) => core.find(name)?.record(),
+            (None, _) => return Ok(core.store.dirs().container(&owner.id)),
+        };
+        other = Some(next);
     }
+    Err(Error::invalid(format!(
+        "the `container:` network modes of {} form a cycle",
+        record.name
+    )))
 }
 
 /// POSIX shared memory goes with the IPC namespace; a container with one of its own has its own.
@@ -390,7 +414,11 @@ pub(crate) fn write_files(
         sandbox,
         core.net.config(),
     );
-    etc_files::write(&core.store.dirs().container(&record.id), &subject)
+    let link_hosts = links::hosts(core, record);
+    etc_files::write(
+        &core.store.dirs().container(&record.id),
+        &subject.with_links(&link_hosts),
+    )
 }
 
 /// The container's own mounts over the generated ones, parents first.

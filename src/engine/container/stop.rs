@@ -12,7 +12,7 @@ use orc_host::stream::STOP_TIMEOUT;
 use orc_runtime::signal;
 
 use crate::container::cell::{Cell, Run};
-use crate::container::lifecycle::{Event, Phase};
+use crate::container::lifecycle::{Action, Event, Phase};
 use crate::container::restart_marker;
 use crate::container::start::launch;
 use crate::core::{Core, blocking};
@@ -154,9 +154,16 @@ async fn send(core: &Arc<Core>, cell: &Arc<Cell>, run: &Run, number: i32) -> Res
 /// killable.
 pub(crate) async fn signal(core: &Arc<Core>, cell: &Arc<Cell>, text: Option<&str>) -> Result<()> {
     let number = signal::parse(text.filter(|text| !text.is_empty()).unwrap_or("KILL"))?;
-    let run = cell.running()?;
     let stop = signal::parse(&cell.record().effective.stop_signal)?;
-    if number == signal::KILL || number == stop {
+    let is_final = number == signal::KILL || number == stop;
+    if is_final && matches!(cell.phase(), Phase::Restarting { .. }) {
+        // The pending restart may begin at any moment, and is then killed too.
+        kill_now(core, cell).await?;
+        let _turn = cell.turn.lock().await;
+        return kill_now(core, cell).await;
+    }
+    let run = cell.running()?;
+    if is_final {
         match by_hand(core, cell).await {
             Err(error) if error.kind() == Kind::Unchanged => {}
             other => other?,
@@ -172,9 +179,7 @@ fn send_plain(core: &Core, cell: &Cell, run: &Run, number: i32) -> Result<()> {
     run.monitor
         .signal(number)
         .map_err(|error| match error.kind() {
-            Kind::NotFound => {
-                Error::conflict(format!("container {} is not running", cell.record().name))
-            }
+            Kind::NotFound => not_running(cell),
             _ => error,
         })?;
     core.say(cell, "kill", &[("signal", number.to_string())]);
@@ -196,14 +201,12 @@ pub(crate) async fn kill_now(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
 /// Freezes all processes of a container.
 pub(crate) async fn pause(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
     let _turn = cell.turn.lock().await;
-    let name = cell.record().name.clone();
-    let within = || format!("container {name}");
     // Decided first, so that a container that is paused is not touched.
-    let actions = cell.step(Event::Pause, core.now()).context(within)?;
+    let actions = step_freezer(core, cell, Event::Pause)?;
     let group = core.runtime.cgroup(&core.cgroup_of(cell.id()))?;
     if let Err(error) = blocking(move || group.freeze()).await {
         let _ = cell.step(Event::Unpause, core.now());
-        return Err(error.within(within()));
+        return Err(freezer_error(cell, error));
     }
     cell.save_or_warn(&core.store, Durability::Process);
     crate::container::actions::perform(core, cell, actions).await;
@@ -217,15 +220,37 @@ pub(crate) async fn unpause(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
 }
 
 async fn thaw(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
-    let name = cell.record().name.clone();
-    let actions = cell
-        .step(Event::Unpause, core.now())
-        .context(|| format!("container {name}"))?;
+    let actions = step_freezer(core, cell, Event::Unpause)?;
     let group = core.runtime.cgroup(&core.cgroup_of(cell.id()))?;
-    blocking(move || group.thaw())
-        .await
-        .context(|| format!("container {name}"))?;
+    let thawed = blocking(move || group.thaw()).await;
+    thawed.map_err(|error| freezer_error(cell, error))?;
     cell.save_or_warn(&core.store, Durability::Process);
     crate::container::actions::perform(core, cell, actions).await;
     Ok(())
+}
+
+/// Makes a pause or unpause step. Clients search the refusal for `is not paused` and the like.
+fn step_freezer(core: &Core, cell: &Cell, event: Event) -> Result<Vec<Action>> {
+    if matches!(cell.phase(), Phase::Removing { .. }) {
+        return Err(not_running(cell));
+    }
+    cell.step(event, core.now()).map_err(|error| {
+        Error::new(
+            error.kind(),
+            format!("container {} is {error}", cell.record().name),
+        )
+    })
+}
+
+/// The cgroup disappears if the container exits while it is being frozen or thawed.
+fn freezer_error(cell: &Cell, error: Error) -> Error {
+    if cell.phase().is_running() {
+        error.within(format!("container {}", cell.record().name))
+    } else {
+        not_running(cell)
+    }
+}
+
+fn not_running(cell: &Cell) -> Error {
+    Error::conflict(format!("container {} is not running", cell.record().name))
 }

@@ -4,4 +4,5 @@ pub(crate) mod cluster;
 pub(crate) mod connect;
 pub(crate) mod default_bridge;
 pub(crate) mod endpoints;
+pub(crate) mod links;
 pub(crate) mod networks;

@@ -113,6 +113,18 @@ impl Execs {
         })
     }
 
+    /// The IDs of a container's execs that have not ended.
+    pub(crate) fn unfinished(&self, container: &Id) -> Vec<String> {
+        let entries = self.lock();
+        let execs = entries.execs.iter();
+        execs
+            .filter(|(_, entry)| {
+                entry.container == *container && !matches!(entry.state, State::Ended(_))
+            })
+            .map(|(id, _)| id.clone())
+            .collect()
+    }
+
     /// Sets the size of its terminal, now or when it starts.
     pub(crate) fn resize(&self, id: &str, size: TerminalSize) -> Result<()> {
         let exec = {

@@ -16,6 +16,7 @@ use crate::config::translate;
 use crate::container::cell::Cell;
 use crate::container::lifecycle::Phase;
 use crate::core::Core;
+use crate::network::links;
 use crate::stdio::pipes::{Reader, Writer};
 use crate::system::info::hostname;
 
@@ -42,6 +43,9 @@ fn may_exec(cell: &Cell) -> Result<()> {
         Phase::Running { .. } => Err(Error::conflict(format!(
             "Container {name} is paused, unpause the container before exec"
         ))),
+        Phase::Restarting { .. } | Phase::Starting { retry: true, .. } => Err(Error::conflict(
+            format!("Container {name} is restarting, wait until the container is running"),
+        )),
         _ => Err(Error::conflict(format!("container {name} is not running"))),
     }
 }
@@ -76,7 +80,7 @@ pub(crate) async fn start(core: &Arc<Core>, id: &str, detach: bool) -> Result<At
 async fn run(core: &Arc<Core>, cell: &Cell, spec: &ExecSpec) -> Result<Exec> {
     may_exec(cell)?;
     let run = cell.running()?;
-    let record = cell.record();
+    let record = links::with_variables(core, cell.record())?;
     let cgroup = core.cgroup_of(cell.id());
     let order = translate::exec(&record, spec, &hostname(&record), &cgroup, &core.machine)?;
     core.runtime.exec(&run.monitor, &order).await

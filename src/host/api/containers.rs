@@ -1,7 +1,7 @@
 //! [`Containers`], a part of [`crate::Host`].
 
 use async_trait::async_trait;
-use orc_base::Result;
+use orc_base::{Error, Result};
 
 use crate::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
@@ -76,6 +76,12 @@ pub trait Containers: Send + Sync {
 
     /// The processes of a running container.
     async fn top(&self, name: &str) -> Result<Top>;
+
+    /// The processes of a running container as the host's `ps` lists them with `arguments`.
+    async fn top_with(&self, name: &str, arguments: &str) -> Result<Top> {
+        let _ = (name, arguments);
+        Err(Error::unsupported("this host cannot run ps"))
+    }
 
     /// What a running container uses at this moment. `Conflict` when it does not run.
     async fn stats(&self, name: &str) -> Result<Stats>;

@@ -187,6 +187,7 @@ pub(crate) async fn a_container_becomes_an_image(bench: Bench) {
         message: "why".into(),
         changes: vec!["ENV A=b".into(), "CMD [\"echo\", \"changed\"]".into()],
         pause: true,
+        ..CommitSpec::default()
     };
     let id = bench.host.commit_container(&name, &spec).await;
     let id = id.expect("commit");

@@ -105,6 +105,7 @@ fn hook(g: &mut Generator) -> ExecSpec {
         privileged: g.flag(),
         // Hooks have no client terminal.
         size: None,
+        detach_keys: None,
     }
 }
 
@@ -198,6 +199,10 @@ fn container(g: &mut Generator) -> ContainerSpec {
         no_new_privileges: g.flag(),
         seccomp_unconfined: g.flag(),
         seccomp_profile: g.option(|_| "{}".into()),
+        // Tasks have none of these.
+        verbatim: None,
+        console_size: None,
+        system_mounts: Default::default(),
         resources: resources(g),
         ulimits: g.list(|g| Ulimit {
             name: g.word(),

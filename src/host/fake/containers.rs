@@ -80,6 +80,7 @@ pub(crate) fn create(host: &FakeHost, name: Option<&str>, spec: &ContainerSpec) 
             (None, Some(given)) => given.clone(),
             (None, None) => id[..Id::SHORT].into(),
         },
+        details: Default::default(),
         state: State::Created { exit: None },
         health: None,
         restart_count: 0,
@@ -259,9 +260,7 @@ pub(crate) async fn wait(host: &FakeHost, name: &str, until: WaitFor) -> Result<
         let before = *exits.get_or_insert(entry.exits);
         let state = &entry.container.state;
         let ended = match until {
-            WaitFor::NotRunning => {
-                !state.is_running() && !matches!(state, State::Restarting { .. })
-            }
+            WaitFor::NotRunning => !state.is_active() || entry.exits > before,
             WaitFor::NextExit => entry.exits > before,
             WaitFor::Removed => false,
         };
@@ -301,6 +300,7 @@ pub(crate) fn stats(host: &FakeHost, name: &str) -> Result<Stats> {
         read_bytes: Some(4096),
         written_bytes: Some(8192),
         networks: [("eth0".to_owned(), NetworkUse::default())].into(),
+        ..Stats::default()
     })
 }
 

@@ -39,7 +39,7 @@ impl<'a> Taken<'a> {
         match same_number.find(|(_, other)| other.overlaps(&port)) {
             None => Ok(()),
             Some((Some(name), _)) => Err(Error::conflict(format!(
-                "port {port} is already published by container `{name}`"
+                "publish {port}: port is already allocated by container `{name}`"
             ))),
             Some((None, _)) => Err(Error::conflict(format!(
                 "port {port} is published twice by this container"
@@ -355,7 +355,7 @@ mod tests {
             let error = reserve_all(std::slice::from_ref(&wanted), &[(&name, port)]).unwrap_err();
             assert_eq!(error.kind(), Kind::Conflict);
             let expected = format!(
-                "port {}/tcp on 0.0.0.0 is already published by container `web-1`",
+                "publish {}/tcp on 0.0.0.0: port is already allocated by container `web-1`",
                 port.host_port
             );
             assert_eq!(error.to_string(), expected);

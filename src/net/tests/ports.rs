@@ -191,7 +191,7 @@ fn conflicts_name_the_owner_and_leave_nothing() {
         assert_eq!(error.kind(), Kind::Conflict);
         assert_eq!(
             error.to_string(),
-            "port 5000/tcp on 127.0.0.1 is already published by container `web-1`"
+            "publish 5000/tcp on 127.0.0.1: port is already allocated by container `web-1`"
         );
         assert_eq!(lab.net.sandboxes().len(), 1);
 

@@ -1,7 +1,7 @@
 //! What a group uses, in one shape for both versions.
 
 use orc_base::{Kind, Result};
-use orc_host::stats::Stats;
+use orc_host::stats::{Stats, Throttling};
 
 use crate::cgroup::layout::{Layout, Tree};
 
@@ -20,7 +20,20 @@ pub(crate) fn read(layout: &Layout, read: impl Fn(&Tree, &str) -> Result<String>
     };
     let number = |text: Option<String>| text.and_then(|text| text.trim().parse::<u64>().ok());
     let memory_stat = file("memory", "memory.stat", "memory.stat")?.unwrap_or_default();
+    let cpu_stat = file("cpu", "cpu.stat", "cpu.stat")?.unwrap_or_default();
+    let counter = |line: &str| {
+        let (name, value) = line.split_once(' ')?;
+        Some((name.to_owned(), value.parse::<u64>().ok()?))
+    };
     let mut stats = Stats {
+        throttling: Throttling {
+            periods: field(&cpu_stat, "nr_periods").unwrap_or(0),
+            throttled_periods: field(&cpu_stat, "nr_throttled").unwrap_or(0),
+            throttled_ns: field(&cpu_stat, "throttled_time")
+                .or_else(|| Some(field(&cpu_stat, "throttled_usec")?.saturating_mul(1000)))
+                .unwrap_or(0),
+        },
+        memory_counters: memory_stat.lines().filter_map(counter).collect(),
         memory_bytes: number(file("memory", "memory.usage_in_bytes", "memory.current")?),
         memory_inactive_file_bytes: field(&memory_stat, "total_inactive_file")
             .or_else(|| field(&memory_stat, "inactive_file")),
@@ -31,7 +44,15 @@ pub(crate) fn read(layout: &Layout, read: impl Fn(&Tree, &str) -> Result<String>
         pids_max: number(file("pids", "pids.max", "pids.max")?),
         ..Stats::default()
     };
+    if layout.v1_tree_of("memory").is_some() {
+        let name = "memory.max_usage_in_bytes";
+        stats.memory_peak_bytes = number(file("memory", name, name)?);
+    }
     if layout.v1_tree_of("cpuacct").is_some() {
+        let name = "cpuacct.usage_percpu";
+        let per_cpu = file("cpuacct", name, name)?.unwrap_or_default();
+        let per_cpu = per_cpu.split_whitespace();
+        stats.per_cpu_ns = per_cpu.filter_map(|ns| ns.parse().ok()).collect();
         let part = |name: &str| file("cpuacct", name, name).map(number);
         stats.cpu_ns = part("cpuacct.usage")?;
         stats.cpu_user_ns = part("cpuacct.usage_user")?;

@@ -22,7 +22,7 @@ use crate::rootfs::mount::{
     NODEV, NOEXEC, NOSUID, RDONLY, attach, clone_of, filesystem, mounted, set_attributes,
 };
 use crate::rootfs::target::{self, Shape};
-use crate::rootfs::{Step, overlay, source};
+use crate::rootfs::{Step, overlay, source, tmpfs};
 use crate::spec::{Device, DeviceKind, Propagation, Submounts};
 use crate::sys::linux::{Alone, MountAttributes, mount_setattr};
 use crate::terminal::Terminal;
@@ -201,6 +201,7 @@ impl Work {
                 options,
                 readonly,
                 exec,
+                extra,
             } => {
                 let mut attributes = NOSUID | NODEV;
                 if *readonly {
@@ -215,7 +216,7 @@ impl Work {
                     let mode = rustix::fs::fstat(&place)?.st_mode & 0o7777;
                     options.push(("mode", format!("{mode:o}")));
                 }
-                attach(&filesystem("tmpfs", &options, attributes)?, &place)
+                attach(&tmpfs::create(options, extra, attributes)?, &place)
             }
             Step::ReadonlyRoot => Ok(set_attributes(self.root()?.as_fd(), RDONLY, false)?),
             _ => Err(Error::internal(

@@ -80,6 +80,7 @@ async fn binds_files_and_directories(bed: Bed) {
             gid: None,
             readonly: false,
             exec: false,
+            options: Vec::new(),
         },
     ];
     let outcome = bed.run(&spec).await;
@@ -100,6 +101,7 @@ async fn tmpfs_has_its_options(bed: Bed) {
         gid: Some(5),
         readonly: false,
         exec: false,
+        options: Vec::new(),
     }];
     let text = bed.run(&spec).await.stdout;
     assert!(text.starts_with("750 33 5\nfull\n"), "{text}");

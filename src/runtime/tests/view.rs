@@ -56,6 +56,7 @@ fn tmpfs(target: &str) -> Mount {
         gid: None,
         readonly: false,
         exec: false,
+        options: Vec::new(),
     }
 }
 

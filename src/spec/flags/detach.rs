@@ -49,6 +49,11 @@ impl DetachKeys {
             .map_or_else(|| Ok(Self::default()), Self::parse)
     }
 
+    /// The bytes of the sequence.
+    pub fn sequence(&self) -> &[u8] {
+        &self.sequence
+    }
+
     /// Looks at what was typed.
     pub fn scan(&mut self, bytes: &[u8]) -> Typed {
         let mut pass = Vec::with_capacity(bytes.len());

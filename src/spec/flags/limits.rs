@@ -4,6 +4,7 @@
 use orc_base::{Context, Error, Result, units};
 use orc_host::block_io::{DeviceRate, DeviceWeight};
 use orc_host::container::{Device, NamespaceMode, RestartPolicy, Ulimit};
+use orc_host::system_mounts::SystemMounts;
 
 /// A flag that takes a size, such as `--memory 64m`.
 pub fn size(flag: &str, text: Option<&str>) -> Result<Option<u64>> {
@@ -93,6 +94,7 @@ pub fn restart(text: &str) -> Result<RestartPolicy> {
 pub fn namespace(flag: &str, text: &str) -> Result<NamespaceMode> {
     match text {
         "" | "private" | "shareable" => Ok(NamespaceMode::Private),
+        "none" if flag == "ipc" => Ok(NamespaceMode::Private),
         "host" => Ok(NamespaceMode::Host),
         _ => match text.strip_prefix("container:") {
             Some(name) if !name.is_empty() => Ok(NamespaceMode::Container(name.to_owned())),
@@ -166,29 +168,50 @@ pub struct Security {
     pub seccomp_unconfined: bool,
     /// What is in the file of `seccomp=FILE`: the JSON of Docker's profiles, in one line.
     pub seccomp_profile: Option<String>,
+    /// `systempaths=unconfined` and `writable-cgroups`.
+    pub system_mounts: SystemMounts,
+    /// AppArmor profiles and SELinux labels. They have no effect, as with Docker on a host without these modules.
+    pub ignored: Vec<String>,
 }
 
-/// Reads all `--security-opt`s, and with `read` the file of a profile. Those of AppArmor and SELinux
-/// are taken when they turn off what orc does not turn on.
+/// Reads all `--security-opt`s, and with `read` the file of a seccomp profile.
 pub fn security(options: &[String], read: &dyn Fn(&str) -> Result<String>) -> Result<Security> {
+    security_options(options, &|file| profile(file, &read(file)?))
+}
+
+/// Parses security options. `load` turns the value of `seccomp=` into the profile's JSON.
+pub fn security_options(
+    options: &[String],
+    load: &dyn Fn(&str) -> Result<String>,
+) -> Result<Security> {
     let mut security = Security::default();
     for option in options {
-        match option.replacen(':', "=", 1).as_str() {
-            "no-new-privileges" | "no-new-privileges=true" => security.no_new_privileges = true,
-            "no-new-privileges=false" => security.no_new_privileges = false,
-            "seccomp=unconfined" => security.seccomp_unconfined = true,
-            "seccomp=builtin" => security.seccomp_unconfined = false,
-            "apparmor=unconfined" | "label=disable" => {}
-            other => match other.strip_prefix("seccomp=") {
-                Some(file) if !file.is_empty() => {
-                    security.seccomp_profile = Some(profile(file, &read(file)?)?);
-                }
-                _ => {
-                    return Err(Error::unsupported(format!(
-                        "`--security-opt {option}` is not supported: use no-new-privileges, seccomp=unconfined or seccomp=FILE"
-                    )));
-                }
-            },
+        let invalid = || {
+            let shown: String = option.chars().take(80).collect();
+            Error::invalid(format!(
+                "invalid security option `{shown}`: use no-new-privileges, seccomp=, systempaths=unconfined, writable-cgroups, apparmor= or label="
+            ))
+        };
+        let flag = |value: Option<&str>| match value {
+            None | Some("1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(true),
+            Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(false),
+            Some(_) => Err(invalid()),
+        };
+        let pair = option.split_once(['=', ':']);
+        let mounts = &mut security.system_mounts;
+        match pair.map_or((option.as_str(), None), |(key, value)| (key, Some(value))) {
+            ("no-new-privileges", value) => security.no_new_privileges = flag(value)?,
+            ("writable-cgroups", value) => mounts.writable_cgroups = flag(value)?,
+            ("systempaths", Some("unconfined")) => {
+                mounts.masked_paths = Some(Vec::new());
+                mounts.readonly_paths = Some(Vec::new());
+            }
+            ("seccomp", Some("unconfined")) => security.seccomp_unconfined = true,
+            ("seccomp", Some("builtin" | "")) => security.seccomp_unconfined = false,
+            ("seccomp", Some(value)) => security.seccomp_profile = Some(load(value)?),
+            ("apparmor", Some("unconfined")) | ("label", Some("disable")) | ("disable", None) => {}
+            ("apparmor" | "label", Some(_)) => security.ignored.push(option.clone()),
+            _ => return Err(invalid()),
         }
     }
     Ok(security)

@@ -150,7 +150,8 @@ fn ports(container: &Container) -> String {
         .collect();
     if container.state.is_running() {
         let bound = container.published.iter().map(|port| port.port).collect();
-        let hidden = container.spec.exposed_ports.difference(&bound);
+        let exposed = container.exposed_ports();
+        let hidden = exposed.difference(&bound);
         texts.extend(hidden.map(ToString::to_string));
     }
     texts.join(", ")

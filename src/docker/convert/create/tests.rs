@@ -44,6 +44,14 @@ fn everything() -> ContainerSpec {
         stop_signal: Some("SIGINT".into()),
         stop_timeout: Some(Duration::from_millis(1500)),
         last_words: None,
+        verbatim: Some(r#"{"Attach":[false,true,true]}"#.into()),
+        console_size: exec::size([24, 80]),
+        system_mounts: SystemMounts {
+            masked_paths: Some(Vec::new()),
+            readonly_paths: Some(vec!["/proc/sys".into()]),
+            writable_cgroups: true,
+            no_shm: false,
+        },
         healthcheck: Some(Healthcheck {
             test: vec!["CMD-SHELL".into(), "true".into()],
             interval: Some(Duration::from_millis(10)),
@@ -217,7 +225,7 @@ fn what_dockers_command_line_sends_is_read() {
     }))
     .unwrap();
     assert_eq!(warnings, [""; 0]);
-    assert_eq!(spec.entrypoint, Some(vec![]));
+    assert_eq!(spec.entrypoint, Some(vec![String::new()]));
     assert_eq!(spec.mounts.len(), 3);
     assert_eq!(
         spec.anonymous_volumes,
@@ -295,7 +303,7 @@ fn a_wrong_member_is_named() {
         ),
         (
             "HostConfig.IpcMode",
-            json!({"HostConfig": {"IpcMode": "none"}}),
+            json!({"HostConfig": {"IpcMode": "other"}}),
         ),
         (
             "HostConfig.VolumesFrom",

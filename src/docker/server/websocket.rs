@@ -1,0 +1,95 @@
+//! A container's stdio over a WebSocket (RFC 6455): output as binary messages, input as any.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use futures_util::{SinkExt, StreamExt};
+use hyper::StatusCode;
+use hyper::header::{CONNECTION, HeaderValue, SEC_WEBSOCKET_ACCEPT, UPGRADE};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use orc_base::{Error, Result};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use tokio::io::AsyncWriteExt;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+
+use crate::server::call::Call;
+use crate::server::hijack::{self, InputEnds, Stdio};
+use crate::server::reply::{self, Reply};
+
+/// Appended to the client's key (RFC 6455, section 1.3).
+const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+/// The largest message that a client may send.
+const MAX_MESSAGE: usize = 1 << 20;
+
+/// A valid request to open a WebSocket.
+pub(crate) struct Handshake {
+    upgrade: OnUpgrade,
+    accept: HeaderValue,
+}
+
+impl Handshake {
+    /// Takes the upgrade out of a request.
+    pub(crate) fn of(call: &mut Call) -> Result<Self> {
+        let missing = || Error::invalid("this endpoint requires a WebSocket handshake");
+        let key = call.header("sec-websocket-key").ok_or_else(missing)?;
+        let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{GUID}").as_bytes());
+        Ok(Self {
+            accept: HeaderValue::from_str(&STANDARD.encode(hash)).map_err(|_| missing())?,
+            upgrade: call.upgrade.take().ok_or_else(missing)?,
+        })
+    }
+
+    /// Accepts the request and connects the socket to `stdio`.
+    pub(crate) fn reply(self, stdio: Stdio) -> Reply {
+        tokio::spawn(carry(self.upgrade, stdio));
+        let mut reply = reply::empty(StatusCode::SWITCHING_PROTOCOLS);
+        let headers = reply.headers_mut();
+        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+        headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+        headers.insert(SEC_WEBSOCKET_ACCEPT, self.accept);
+        reply
+    }
+}
+
+/// Runs until the program has ended, or the client has left or detached.
+async fn carry(upgrade: OnUpgrade, stdio: Stdio) {
+    let Ok(connection) = upgrade.await else {
+        return;
+    };
+    let config = WebSocketConfig::default()
+        .max_message_size(Some(MAX_MESSAGE))
+        .max_frame_size(Some(MAX_MESSAGE));
+    let socket =
+        WebSocketStream::from_raw_socket(TokioIo::new(connection), Role::Server, Some(config));
+    let (mut sender, mut messages) = socket.await.split();
+    let (mut input, mut output, mut keys) = (stdio.input, stdio.output, stdio.detach_keys);
+    let closes_input = stdio.input_ends == InputEnds::WithClient;
+    let send = async {
+        while let Some(Ok(bytes)) = output.next().await {
+            if sender.send(Message::Binary(bytes)).await.is_err() {
+                return;
+            }
+        }
+    };
+    let receive = async {
+        while let Some(Ok(message)) = messages.next().await {
+            if (message.is_binary() || message.is_text())
+                && hijack::forward(&message.into_data(), &mut input, keys.as_mut())
+                    .await
+                    .is_break()
+            {
+                return;
+            }
+        }
+        if closes_input && let Some(open) = &mut input {
+            let _ = open.shutdown().await;
+        }
+    };
+    tokio::select! {
+        () = send => {}
+        () = receive => {}
+    }
+    let _ = tokio::time::timeout(hijack::LINGER, sender.close()).await;
+}

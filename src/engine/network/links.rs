@@ -1,0 +1,164 @@
+//! Legacy links (`--link` on the default bridge): environment variables and `/etc/hosts` lines that
+//! describe the linked container. On every network, the alias also resolves through DNS.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use orc_base::{Error, Result};
+use orc_host::network::{Link, Port, Protocol};
+
+use crate::config::effective::merge_env;
+use crate::container::cell::Cell;
+use crate::core::Core;
+use crate::network::networks::DEFAULT;
+use crate::state::records::{Attachment, ContainerRecord};
+
+fn default_bridge(record: &ContainerRecord) -> Option<&Attachment> {
+    record
+        .places
+        .iter()
+        .find(|place| place.network_name == DEFAULT)
+}
+
+fn links(record: &ContainerRecord) -> &[Link] {
+    default_bridge(record).map_or(&[][..], |place| &place.spec.links[..])
+}
+
+/// The linked containers. A link to one that has been removed is skipped.
+fn peers<'a>(
+    core: &'a Core,
+    record: &'a ContainerRecord,
+) -> impl Iterator<Item = (&'a Link, Arc<Cell>)> {
+    links(record)
+        .iter()
+        .filter_map(move |link| Some((link, core.find(&link.peer).ok()?)))
+}
+
+/// The addresses of a running container on the default bridge, IPv4 first.
+fn addresses(cell: &Cell) -> Vec<IpAddr> {
+    let (record, sandbox) = (cell.record(), cell.state().sandbox);
+    let endpoint =
+        default_bridge(&record).and_then(|place| sandbox.as_ref()?.endpoint(&place.network));
+    let Some(endpoint) = endpoint else {
+        return Vec::new();
+    };
+    let ipv6 = endpoint.ipv6.map(|ipv6| IpAddr::V6(ipv6.address));
+    [IpAddr::V4(endpoint.address)]
+        .into_iter()
+        .chain(ipv6)
+        .collect()
+}
+
+/// Fails unless every linked container exists.
+pub(crate) fn check_exist(core: &Core, record: &ContainerRecord) -> Result<()> {
+    // Compose endpoints have aliases, and their links name services, which only DNS resolves.
+    if default_bridge(record).is_some_and(|place| !place.spec.aliases.is_empty()) {
+        return Ok(());
+    }
+    for link in links(record) {
+        if let Err(error) = core.find(&link.peer) {
+            return Err(Error::invalid(format!(
+                "could not get container for {}: {error}",
+                link.peer
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a linked container is not running, because its address would be unknown.
+pub(crate) fn check_running(core: &Core, record: &ContainerRecord) -> Result<()> {
+    match peers(core, record).find(|(_, peer)| !peer.phase().is_running()) {
+        Some((link, _)) => Err(Error::conflict(format!(
+            "Cannot link to a non running container: /{} AS /{}/{}",
+            link.peer, record.name, link.alias
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The running containers that link to `peer`.
+pub(crate) fn dependents(core: &Core, peer: &Cell) -> Vec<Arc<Cell>> {
+    let mut cells = core.containers.all();
+    cells.retain(|cell| {
+        let record = cell.record();
+        let is_linked = peers(core, &record).any(|(_, other)| other.id() == peer.id());
+        is_linked && cell.phase().is_running()
+    });
+    cells
+}
+
+/// The lines of `/etc/hosts` for a container's links.
+pub(crate) fn hosts(core: &Core, record: &ContainerRecord) -> String {
+    let mut lines = String::new();
+    for (link, peer) in peers(core, record) {
+        let other = peer.record();
+        let mut names = vec![link.alias.as_str(), other.effective.hostname.as_str()];
+        names.extend(Some(other.name.as_str()).filter(|name| *name != link.alias));
+        for address in addresses(&peer) {
+            let _ = writeln!(lines, "{address}\t{}", names.join(" "));
+        }
+    }
+    lines
+}
+
+/// `record` with the variables of its links below its own environment. The result is never stored.
+pub(crate) fn with_variables(
+    core: &Core,
+    record: Arc<ContainerRecord>,
+) -> Result<Arc<ContainerRecord>> {
+    let mut variables = Vec::new();
+    for (link, peer) in peers(core, &record) {
+        let Some(address) = addresses(&peer).into_iter().next() else {
+            continue;
+        };
+        let other = peer.record();
+        let mut own = port_variables(address, &other.effective.exposed_ports);
+        own.push(format!("NAME=/{}/{}", record.name, link.alias));
+        let shared = other.effective.env.iter();
+        let shared =
+            shared.filter(|entry| !entry.starts_with("HOME=") && !entry.starts_with("PATH="));
+        own.extend(shared.map(|entry| format!("ENV_{entry}")));
+        let prefix = link.alias.to_uppercase().replace('-', "_");
+        variables.extend(own.iter().map(|entry| format!("{prefix}_{entry}")));
+    }
+    if variables.is_empty() {
+        return Ok(record);
+    }
+    let mut record = Arc::unwrap_or_clone(record);
+    record.effective.env = merge_env(&variables, &record.effective.env)?;
+    Ok(Arc::new(record))
+}
+
+/// The `PORT…` variables, without the alias in front. TCP ports come first.
+fn port_variables(address: IpAddr, exposed: &BTreeSet<Port>) -> Vec<String> {
+    let mut ports: Vec<Port> = exposed.iter().copied().collect();
+    ports.sort_by_key(|port| (port.protocol != Protocol::Tcp, port.number));
+    let url = |port: &Port| format!("{}://{address}:{}", port.protocol, port.number);
+    let name = |port: &Port| format!("PORT_{}_{}", port.number, port.protocol).to_uppercase();
+    let mut variables = Vec::from_iter(ports.first().map(|port| format!("PORT={}", url(port))));
+    for port in &ports {
+        let name = name(port);
+        variables.extend([
+            format!("{name}={}", url(port)),
+            format!("{name}_ADDR={address}"),
+            format!("{name}_PORT={}", port.number),
+            format!("{name}_PROTO={}", port.protocol),
+        ]);
+    }
+    let follows = |a: &Port, b: &Port| a.protocol == b.protocol && b.number - a.number == 1;
+    for range in ports.chunk_by(follows) {
+        if let [first, .., last] = range {
+            let name = name(first);
+            variables.extend([
+                format!("{name}_START={}", url(first)),
+                format!("{name}_PORT_START={}", first.number),
+                format!("{name}_END={}", url(last)),
+                format!("{name}_PORT_END={}", last.number),
+            ]);
+        }
+    }
+    variables
+}
