@@ -9,6 +9,7 @@
 mod body;
 pub mod client;
 mod convert;
+pub mod run_flags;
 pub mod server;
 pub mod storage;
 mod stream;

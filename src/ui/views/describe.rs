@@ -161,7 +161,8 @@ fn health(health: Option<&Health>) -> &'static str {
 
 fn ports(container: &Container) -> String {
     let bound = container.published.iter().map(|port| port.port).collect();
-    let exposed = container.spec.exposed_ports.difference(&bound).copied();
+    let exposed = container.exposed_ports();
+    let exposed = exposed.difference(&bound).copied();
     port_list(
         &container.published,
         exposed.filter(|_| container.state.is_running()),
