@@ -6,6 +6,7 @@
 
 pub(crate) mod bridge;
 pub(crate) mod reaper;
+pub(crate) mod underlay;
 
 use std::net::IpAddr;
 use std::os::fd::BorrowedFd;

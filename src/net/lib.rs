@@ -27,6 +27,7 @@ pub mod firewall;
 pub mod kernel;
 pub mod model;
 mod ports;
+pub mod underlay;
 
 pub mod dns;
 mod driver;

@@ -14,6 +14,7 @@ pub use orc_host::network::{Ipv6Endpoint, Link, Protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::addressing::address::Mac;
+use crate::underlay::{Mode, Underlay};
 
 /// The MTU of a network that sets none.
 pub const DEFAULT_MTU: u32 = 1500;
@@ -47,6 +48,8 @@ pub struct NetworkSpec {
     pub mtu: Option<u32>,
     /// What the bridge is called in the kernel.
     pub bridge_name: Option<String>,
+    /// Set for a macvlan or ipvlan network.
+    pub underlay: Option<Underlay>,
     /// Whether its containers appear as the host to the outside.
     pub masquerade: bool,
     /// Its IPv6 addresses; none when `None`.
@@ -83,6 +86,7 @@ impl NetworkSpec {
             gateway: None,
             mtu: None,
             bridge_name: None,
+            underlay: None,
             masquerade: true,
             ipv6: None,
             reserved: Vec::new(),
@@ -111,6 +115,9 @@ pub struct Network {
     pub mtu: u32,
     /// What the bridge is called in the kernel.
     pub bridge: String,
+    /// Set for a macvlan or ipvlan network. Its gateway is an external router, or unspecified.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub underlay: Option<Underlay>,
     /// See [`NetworkSpec::masquerade`].
     pub masquerade: bool,
     /// Its IPv6 addresses, when it has any.
@@ -128,6 +135,15 @@ pub struct Network {
 }
 
 impl Network {
+    /// The interface that containers attach to: the parent if there is one, or else the bridge.
+    pub(crate) fn host_interface(&self) -> &str {
+        let parent = self
+            .underlay
+            .as_ref()
+            .and_then(|underlay| underlay.parent.as_deref());
+        parent.unwrap_or(&self.bridge)
+    }
+
     /// Its IPv4 addresses.
     pub fn ipv4(&self) -> Plan<Ipv4Addr> {
         Plan {
@@ -160,6 +176,8 @@ pub struct EndpointSpec {
     pub network: Id,
     /// What the interface is called inside; the first free `eth<n>` when `None`.
     pub interface: Option<String>,
+    /// Whether it takes over the default route when a running container is connected.
+    pub preferred: bool,
     /// A fixed address.
     pub address: Option<Ipv4Addr>,
     /// A fixed hardware address; follows from the address when `None`.
@@ -180,6 +198,7 @@ impl EndpointSpec {
         Self {
             network,
             interface: None,
+            preferred: false,
             address: None,
             mac: None,
             names: Vec::new(),
@@ -199,11 +218,14 @@ pub struct Endpoint {
     pub interface: String,
     /// What its other end is called on the host.
     pub veth: String,
+    /// Set for a macvlan or ipvlan interface, which has no end on the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub underlay: Option<Mode>,
     /// Its address.
     pub address: Ipv4Addr,
     /// The prefix length of the network.
     pub prefix: u8,
-    /// The way out of the network; `None` on an internal one.
+    /// The way out of the network; `None` on an internal one, unspecified for a route without a next hop.
     pub gateway: Option<Ipv4Addr>,
     /// Where the network's DNS server answers: the bridge's address, internal or not.
     pub resolver: Ipv4Addr,
@@ -393,11 +415,23 @@ impl Sandbox {
             .find(|endpoint| endpoint.ipv6.is_some_and(|place| place.gateway.is_some()))
     }
 
+    /// A copy with only its bridge endpoints. The host cannot reach the others.
+    pub fn bridged(&self) -> Self {
+        let mut sandbox = self.clone();
+        sandbox
+            .endpoints
+            .retain(|endpoint| endpoint.underlay.is_none());
+        sandbox
+    }
+
     /// Where published ports lead, IPv6 first.
     pub(crate) fn targets(&self) -> Vec<IpAddr> {
-        let ipv6 = self.primary_ipv6().and_then(|endpoint| endpoint.ipv6);
+        let bridged = self.bridged();
+        let ipv6 = bridged.primary_ipv6().and_then(|endpoint| endpoint.ipv6);
         let ipv6 = ipv6.map(|place| IpAddr::V6(place.address));
-        let ipv4 = self.primary().map(|endpoint| IpAddr::V4(endpoint.address));
+        let ipv4 = bridged
+            .primary()
+            .map(|endpoint| IpAddr::V4(endpoint.address));
         ipv6.into_iter().chain(ipv4).collect()
     }
 

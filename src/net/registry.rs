@@ -3,8 +3,9 @@
 //! Pure: plans complete records and changes nothing in the kernel. A plan holds as long as nothing
 //! else is recorded, which the one thread of [`crate::runner`] sees to.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use orc_base::error::excerpt;
 use orc_base::subnet::{Address, Subnet, Subnet6};
@@ -18,6 +19,7 @@ use crate::model::{
     AttachRequest, DEFAULT_MTU, Endpoint, EndpointSpec, Ipv6Endpoint, Ipv6Spec, Network,
     NetworkSpec, Plan, PublishedPort, Sandbox, check_mtu,
 };
+use crate::underlay::{Mode, Underlay};
 
 /// The smallest that IPv6 needs (RFC 8200, 5).
 const LEAST_MTU_OF_IPV6: u32 = 1280;
@@ -68,8 +70,45 @@ impl Registry {
     pub(crate) fn wants_link(&self, name: &str) -> bool {
         let mut networks = self.networks.values();
         let mut endpoints = self.sandboxes.values().flat_map(|one| &one.endpoints);
-        networks.any(|network| network.bridge == name)
+        networks.any(|network| network.host_interface() == name)
             || endpoints.any(|endpoint| endpoint.veth == name)
+    }
+
+    /// The bridge networks and their endpoints: all that the firewall rules cover.
+    pub(crate) fn bridged(&self) -> Cow<'_, Self> {
+        let is_bridge = |network: &Network| network.underlay.is_none();
+        if self.networks.values().all(is_bridge) {
+            return Cow::Borrowed(self);
+        }
+        let mut networks = self.networks.clone();
+        networks.retain(|_, network| is_bridge(network));
+        let sandboxes = self.sandboxes.iter();
+        Cow::Owned(Self {
+            networks,
+            sandboxes: sandboxes
+                .map(|(id, sandbox)| (id.clone(), sandbox.bridged()))
+                .collect(),
+        })
+    }
+
+    fn check_underlay(&self, underlay: &Underlay) -> Result<()> {
+        let Some(parent) = &underlay.parent else {
+            return Ok(());
+        };
+        bridge::check_interface_name(parent)?;
+        let excludes = |network: &&Network| {
+            network
+                .underlay
+                .as_ref()
+                .is_some_and(|other| other.excludes(underlay))
+        };
+        match self.networks.values().find(excludes) {
+            None => Ok(()),
+            Some(other) => Err(Error::conflict(format!(
+                "network `{}` is already using parent interface {parent} in an incompatible mode",
+                other.name
+            ))),
+        }
     }
 
     /// Completes a wish for a network.
@@ -84,6 +123,9 @@ impl Registry {
                 "network `{}` already exists",
                 spec.name
             )));
+        }
+        if let Some(underlay) = &spec.underlay {
+            self.check_underlay(underlay)?;
         }
         let ours = self.taken(|network| Some(network.subnet));
         let taken: Vec<Taken> = ours.chain(elsewhere.ipv4.iter().cloned()).collect();
@@ -107,22 +149,32 @@ impl Registry {
                 "MTU {mtu} is too small for IPv6: the minimum is {LEAST_MTU_OF_IPV6}"
             )));
         }
-        let ipv6 = spec
+        let mut ipv6 = spec
             .ipv6
             .as_ref()
             .map(|wish| self.plan_ipv6(&spec, wish, &elsewhere.ipv6))
             .transpose()?;
-        let ipv4 = ipam::plan(subnet, spec.ip_range, spec.gateway, &spec.reserved)?;
+        let mut ipv4 = ipam::plan(subnet, spec.ip_range, spec.gateway, &spec.reserved)?;
+        let underlay = spec.underlay.as_ref();
+        let internal = spec.internal || underlay.is_some_and(|underlay| underlay.parent.is_none());
+        // Nothing would have the gateway address, so containers may use it.
+        if underlay.is_some_and(|underlay| internal || underlay.mode.is_routed()) {
+            ipv4.gateway = spec.gateway.unwrap_or(Ipv4Addr::UNSPECIFIED);
+            if let Some((plan, wanted)) = ipv6.as_mut().zip(spec.ipv6.as_ref()) {
+                plan.gateway = wanted.gateway.unwrap_or(Ipv6Addr::UNSPECIFIED);
+            }
+        }
         check_reserved(&spec.reserved, &ipv4, ipv6.as_ref())?;
         Ok(Network {
             gateway: ipv4.gateway,
             id: spec.id,
             name: spec.name,
-            internal: spec.internal,
+            internal,
             subnet,
             ip_range: spec.ip_range,
             mtu,
             bridge,
+            underlay: spec.underlay,
             masquerade: spec.masquerade,
             ipv6,
             reserved: spec.reserved,
@@ -177,7 +229,7 @@ impl Registry {
             return Ok(());
         }
         Err(Error::conflict(format!(
-            "network `{}` is in use by {}; disconnect or remove them first",
+            "network `{}` has active endpoints: it is in use by {}; disconnect or remove them first",
             network.name,
             names.join(", ")
         )))
@@ -251,13 +303,21 @@ impl Registry {
         let address = ipam::choose_address(&network.ipv4(), &used, spec.address)?;
         let ipv6 = self.plan_ipv6_place(network, spec)?;
         check_link_local(spec, network)?;
+        let underlay = network.underlay.as_ref().map(|underlay| underlay.mode);
+        if spec.mac.is_some() && underlay.is_some_and(|mode| !mode.has_own_mac()) {
+            return Err(Error::invalid(format!(
+                "network `{}`: ipvlan interfaces use the MAC address of their parent; remove the MAC address",
+                network.name
+            )));
+        }
         Ok(Endpoint {
             network: network.id.clone(),
             interface: choose_interface(sandbox, spec, wanted)?,
             veth: bridge::veth_name(&sandbox.container, &network.id),
+            underlay,
             address,
             prefix: network.subnet.prefix(),
-            gateway: (!network.internal).then_some(network.gateway),
+            gateway: next_hop(network, network.gateway, Ipv4Addr::UNSPECIFIED),
             resolver: network.gateway,
             mac: spec.mac.unwrap_or_else(|| Mac::from_address(address)),
             names: spec.names.clone(),
@@ -286,7 +346,7 @@ impl Registry {
         Ok(Some(Ipv6Endpoint {
             address,
             prefix: plan.subnet.prefix(),
-            gateway: (!network.internal).then_some(plan.gateway),
+            gateway: next_hop(network, plan.gateway, Ipv6Addr::UNSPECIFIED),
         }))
     }
 
@@ -314,6 +374,13 @@ impl Registry {
             .flat_map(|sandbox| sandbox.ports.iter().map(|port| (&sandbox.name, *port)))
             .collect()
     }
+}
+
+/// The next hop of the default route through a network, if it has one.
+fn next_hop<A>(network: &Network, gateway: A, unspecified: A) -> Option<A> {
+    let mode = network.underlay.as_ref().map(|underlay| underlay.mode);
+    let routed = mode.is_some_and(Mode::is_routed);
+    (!network.internal).then_some(if routed { unspecified } else { gateway })
 }
 
 fn choose_interface(
@@ -345,7 +412,7 @@ fn choose_interface(
 
 fn check_reserved(
     reserved: &[IpAddr],
-    ipv4: &Plan<std::net::Ipv4Addr>,
+    ipv4: &Plan<Ipv4Addr>,
     ipv6: Option<&Plan<Ipv6Addr>>,
 ) -> Result<()> {
     if reserved.len() > RESERVED {

@@ -28,6 +28,7 @@ use crate::cluster::services;
 use crate::dns::cluster::{Cluster, ClusterNames};
 use crate::dns::listeners::Listeners;
 use crate::dns::zone::Zone;
+use crate::driver::underlay::UnderlayDriver;
 use crate::driver::{Driver, EndpointTarget};
 use crate::firewall::host::HostAccess;
 use crate::firewall::rules::{self, Model};
@@ -59,6 +60,7 @@ pub(crate) struct Runner {
     runtime: tokio::runtime::Handle,
     registry: Arc<RwLock<Registry>>,
     driver: Box<dyn Driver>,
+    underlays: UnderlayDriver,
     routes: Routes,
     nft: Nft,
     /// Off when the kernel cannot filter on bridges.
@@ -94,6 +96,7 @@ impl Runner {
         host: HostAccess,
     ) -> Result<Self> {
         Ok(Self {
+            underlays: UnderlayDriver::open(&settings.table)?,
             settings,
             runtime,
             registry,
@@ -159,7 +162,7 @@ impl Runner {
         self.start_network(&network)?;
         if let Err(error) = self.publish() {
             self.forget_network(&network);
-            log_undo(self.publish().and(self.driver.remove_network(&network)));
+            log_undo(self.publish().and(self.remove_host_interface(&network)));
             return Err(error);
         }
         Ok(network)
@@ -175,8 +178,13 @@ impl Runner {
 
     /// Makes a network and records it; the rules are still to be set.
     fn start_network(&mut self, network: &Network) -> Result<()> {
-        self.driver.create_network(network)?;
-        match self.dns.add_network(network) {
+        self.create_host_interface(network)?;
+        let listening = if network.underlay.is_some() {
+            Ok(())
+        } else {
+            self.dns.add_network(network)
+        };
+        match listening {
             Ok(()) => {
                 self.registry()
                     .networks
@@ -190,6 +198,28 @@ impl Runner {
         }
     }
 
+    fn create_host_interface(&mut self, network: &Network) -> Result<()> {
+        if network.underlay.is_some() {
+            self.underlays.ensure_parent(network).map(drop)
+        } else {
+            self.driver.create_network(network)
+        }
+    }
+
+    /// The network must have been removed from the registry.
+    fn remove_host_interface(&mut self, network: &Network) -> Result<()> {
+        if network.underlay.is_none() {
+            return self.driver.remove_network(network);
+        }
+        let successor = self
+            .registry()
+            .networks
+            .values()
+            .find(|other| other.host_interface() == network.host_interface())
+            .map(|other| other.id.clone());
+        self.underlays.release_parent(network, successor.as_ref())
+    }
+
     fn forget_network(&mut self, network: &Network) {
         self.registry().networks.remove(&network.id);
         self.dns.remove(&network.id);
@@ -197,6 +227,10 @@ impl Runner {
 
     /// Subnets that the host reaches some other way.
     fn elsewhere(&mut self, spec: &NetworkSpec) -> Result<Elsewhere> {
+        // The subnet of a macvlan or ipvlan network is usually the host's own LAN.
+        if spec.underlay.is_some() && spec.subnet.is_some() {
+            return Ok(Elsewhere::default());
+        }
         let bridges: Vec<String> = self
             .registry()
             .networks
@@ -224,7 +258,7 @@ impl Runner {
         self.forget_network(&network);
         // Without the bridge its rules match nothing: what failed is told, and done later.
         let published = self.publish();
-        let removed = self.driver.remove_network(&network);
+        let removed = self.remove_host_interface(&network);
         Error::all(
             [published, removed, self.reconcile_host()]
                 .into_iter()
@@ -242,7 +276,7 @@ impl Runner {
         let mut outcomes = Vec::new();
         for network in &networks {
             self.forget_network(network);
-            outcomes.push(self.driver.remove_network(network));
+            outcomes.push(self.remove_host_interface(network));
         }
         outcomes.push(self.reconcile_host());
         let own = &self.settings.table;
@@ -254,13 +288,20 @@ impl Runner {
 
     pub(crate) fn attach(&mut self, request: &AttachRequest) -> Result<Sandbox> {
         let mut sandbox = self.registry().plan_sandbox(request)?;
-        let reach = self.reach(&sandbox);
-        let mut held = port::reserve_all(&request.ports, reach, &self.registry().ports())?;
+        let bridged = sandbox.bridged();
+        let reach = self.reach(&bridged);
+        // As in Docker: a container that has only macvlan or ipvlan addresses publishes nothing.
+        let ports = if bridged.endpoints.is_empty() && !sandbox.endpoints.is_empty() {
+            &[][..]
+        } else {
+            &request.ports[..]
+        };
+        let mut held = port::reserve_all(ports, reach, &self.registry().ports())?;
         sandbox.ports = held.iter().map(|held| held.port).collect();
         let beside = port::reserve_localhost(&held);
         sandbox.relayed = beside.iter().map(|held| held.port).collect();
         held.extend(beside);
-        if sandbox.primary().is_none() && !sandbox.ports.is_empty() {
+        if bridged.primary().is_none() && !sandbox.ports.is_empty() {
             tracing::warn!(
                 container = %sandbox.name,
                 "published ports are unreachable: connect the container to a non-internal network"
@@ -269,7 +310,7 @@ impl Runner {
         self.create_interfaces(&sandbox)?;
         if let Err(error) = self.hold(&sandbox, held) {
             for made in &sandbox.endpoints {
-                log_undo(self.driver.detach(&sandbox.container, made));
+                log_undo(self.remove_interface(&sandbox, made));
             }
             return Err(error);
         }
@@ -326,7 +367,7 @@ impl Runner {
         for (index, endpoint) in sandbox.endpoints.iter().enumerate() {
             if let Err(error) = self.create_interface(sandbox, endpoint) {
                 for made in &sandbox.endpoints[..index] {
-                    log_undo(self.driver.detach(&sandbox.container, made));
+                    log_undo(self.remove_interface(sandbox, made));
                 }
                 return Err(error);
             }
@@ -343,9 +384,22 @@ impl Runner {
             primary: sandbox.primary() == Some(endpoint),
             primary_ipv6: sandbox.primary_ipv6() == Some(endpoint),
         };
-        self.driver
-            .attach(&place, &network, endpoint)
-            .context(|| format!("network `{}`", network.name))
+        match endpoint.underlay {
+            Some(mode) => self.underlays.attach(&place, &network, endpoint, mode),
+            None => self.driver.attach(&place, &network, endpoint),
+        }
+        .context(|| format!("network `{}`", network.name))
+    }
+
+    fn remove_interface(&mut self, sandbox: &Sandbox, endpoint: &Endpoint) -> Result<()> {
+        if endpoint.underlay.is_none() {
+            return self.driver.detach(&sandbox.container, endpoint);
+        }
+        match netns::open(&sandbox.namespace) {
+            Ok(namespace) => self.underlays.detach(namespace.as_fd(), endpoint),
+            Err(error) if error.kind() == Kind::NotFound => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Fine when the container is on no network.
@@ -356,7 +410,7 @@ impl Runner {
         let mut outcomes = vec![self.publish()];
         self.forget_conversations(&sandbox);
         for endpoint in &sandbox.endpoints {
-            outcomes.push(self.driver.detach(container, endpoint));
+            outcomes.push(self.remove_interface(&sandbox, endpoint));
         }
         self.ports.remove(container);
         self.dns.remove(container);
@@ -369,12 +423,26 @@ impl Runner {
             .registry()
             .plan_endpoint(&before, spec, &HashSet::new())?;
         let mut after = before.clone();
-        after.endpoints.push(endpoint.clone());
-        self.create_interface(&after, &endpoint)?;
-        self.record(after);
-        if let Err(error) = self.publish() {
+        let position = if spec.preferred {
+            0
+        } else {
+            after.endpoints.len()
+        };
+        after.endpoints.insert(position, endpoint.clone());
+        if endpoint.underlay.is_some() {
+            // A crash during an earlier attempt may have left one with another address.
+            self.remove_interface(&after, &endpoint)?;
+        }
+        let connected = self.create_interface(&after, &endpoint).and_then(|()| {
+            self.record(after);
+            self.publish()
+        });
+        if let Err(error) = connected {
+            if spec.preferred {
+                log_undo(self.route_by(&before, before.primary(), before.primary_ipv6()));
+            }
+            log_undo(self.remove_interface(&before, &endpoint));
             self.record(before);
-            log_undo(self.driver.detach(container, &endpoint));
             log_undo(self.publish());
             return Err(error);
         }
@@ -408,7 +476,7 @@ impl Runner {
         let ipv4 = (before.primary() == Some(endpoint)).then(|| after.primary());
         let ipv6 = (before.primary_ipv6() == Some(endpoint)).then(|| after.primary_ipv6());
         let routed = self.route_by(&after, ipv4.flatten(), ipv6.flatten());
-        let detached = self.driver.detach(container, endpoint);
+        let detached = self.remove_interface(&before, endpoint);
         Error::all(
             [published, routed, detached]
                 .into_iter()
@@ -472,6 +540,10 @@ impl Runner {
             });
             if let Err(error) = started {
                 tracing::error!(%error, network = %network.name, "cannot restore network");
+                // A parent may appear later during boot; attaching a container looks for it again.
+                if network.underlay.is_some() {
+                    self.registry().networks.insert(network.id.clone(), network);
+                }
             }
         }
         for sandbox in sandboxes {
@@ -541,9 +613,9 @@ impl Runner {
         let mut failures = Vec::new();
         let mut made = HashSet::new();
         for (id, network) in &recorded.networks {
-            if is_missing(&network.bridge) {
-                tracing::warn!(network = %network.name, "network bridge was deleted externally; recreating it");
-                match self.driver.create_network(network) {
+            if is_missing(network.host_interface()) {
+                tracing::warn!(network = %network.name, "the network's host interface was deleted externally; recreating it");
+                match self.create_host_interface(network) {
                     Ok(()) => drop(made.insert(id)),
                     Err(error) => {
                         failures.push(error.within(format!("network `{}`", network.name)));
@@ -553,7 +625,7 @@ impl Runner {
         }
         for sandbox in recorded.sandboxes.values() {
             for endpoint in &sandbox.endpoints {
-                let missing = is_missing(&endpoint.veth);
+                let missing = endpoint.underlay.is_none() && is_missing(&endpoint.veth);
                 if missing {
                     tracing::warn!(container = %sandbox.name, interface = endpoint.interface, "interface was deleted externally; recreating it");
                 }
@@ -631,7 +703,13 @@ impl Runner {
     }
 
     fn reconcile_host(&mut self) -> Result<()> {
-        let networks: Vec<_> = self.registry().networks.values().cloned().collect();
+        let networks: Vec<_> = self
+            .registry()
+            .bridged()
+            .networks
+            .values()
+            .cloned()
+            .collect();
         self.host.reconcile(
             &networks,
             self.overlay.as_ref(),
@@ -769,7 +847,8 @@ impl Runner {
 
     /// The rules for what is recorded.
     pub(crate) fn ruleset(&self) -> Ruleset {
-        let registry = self.registry();
+        let all = self.registry();
+        let registry = all.bridged();
         let resolvers = self.dns.gateway_ports(&registry);
         let ruleset = rules::render(&Model {
             table: &self.settings.table,

@@ -193,8 +193,11 @@ pub(crate) fn plan<A: Address>(
         }
         Some(gateway) => gateway,
         None => {
-            let first = ip_range.unwrap_or(subnet).hosts().chain(subnet.hosts());
+            // As in Docker, a range's own first address counts. A range of one address is a container's.
+            let range = ip_range.filter(|range| range.address() != range.last());
+            let first = range.unwrap_or(subnet).addresses().chain(subnet.hosts());
             first
+                .filter(|address| subnet.is_host(*address))
                 .take(SEARCH)
                 .find(|address| !reserved.contains(&(*address).into()))
                 .ok_or_else(|| {
@@ -483,7 +486,7 @@ mod tests {
             .map(|plan| plan.gateway)
         };
         assert_eq!(gateway(None, None).unwrap().octets()[3], 2);
-        assert_eq!(gateway(Some("10.0.0.64/26"), None).unwrap().octets()[3], 65);
+        assert_eq!(gateway(Some("10.0.0.64/26"), None).unwrap().octets()[3], 64);
         assert_eq!(gateway(None, Some("10.0.0.254")).unwrap().octets()[3], 254);
         assert!(gateway(None, Some("10.0.0.0")).is_err());
         assert!(gateway(None, Some("10.0.1.1")).is_err());

@@ -55,6 +55,8 @@ struct Names {
     suffix: String,
     subnet: Subnet,
     subnet6: Option<Subnet6>,
+    /// Whether other hosts share the subnets, as on a macvlan network.
+    shared: bool,
     forward: HashMap<String, Vec<IpAddr>>,
     reverse: HashMap<IpAddr, String>,
     /// Full ids, by which links may name a container.
@@ -276,6 +278,7 @@ impl Names {
             suffix: format!(".{}", network.name.to_ascii_lowercase()),
             subnet: network.subnet,
             subnet6: network.ipv6.map(|plan| plan.subnet),
+            shared: network.underlay.is_some(),
             forward: HashMap::new(),
             reverse: HashMap::new(),
             ids: HashMap::new(),
@@ -283,6 +286,9 @@ impl Names {
     }
 
     fn contains(&self, address: IpAddr) -> bool {
+        if self.shared {
+            return self.reverse.contains_key(&address);
+        }
         match address {
             IpAddr::V4(address) => self.subnet.contains(address),
             IpAddr::V6(address) => self.subnet6.is_some_and(|subnet| subnet.contains(address)),
@@ -342,6 +348,7 @@ mod tests {
                         gateway: Ipv4Addr::new(10, 0, index as u8, 1),
                         mtu: 1500,
                         bridge: format!("br{index}"),
+                        underlay: None,
                         masquerade: true,
                         ipv6: None,
                         reserved: vec![],
@@ -364,6 +371,7 @@ mod tests {
                 network: self.ids[*index].clone(),
                 interface: "eth0".into(),
                 veth: "v".into(),
+                underlay: None,
                 address: Ipv4Addr::new(10, 0, *index as u8, host),
                 prefix: 24,
                 gateway: (*index != 2).then(|| Ipv4Addr::new(10, 0, *index as u8, 1)),

@@ -299,7 +299,7 @@ fn addresses(network: &Network) -> Vec<(IpAddr, u8)> {
 }
 
 /// Keeps IPv6 off a link of an IPv4 network, router advertisements first of all.
-fn quiet_ipv6(link: &str) -> Result<()> {
+pub(super) fn quiet_ipv6(link: &str) -> Result<()> {
     netns::sysctl(&format!("net/ipv6/conf/{link}/accept_ra"), "0")?;
     netns::sysctl(&format!("net/ipv6/conf/{link}/disable_ipv6"), "1")
 }
@@ -340,10 +340,23 @@ fn default_routes(index: u32, gateways: &[IpAddr]) -> Vec<netlink::Request> {
         .collect()
 }
 
-fn set_up_inside(endpoint: &Endpoint, gateways: &[IpAddr]) -> Result<()> {
+pub(super) fn set_up_inside(endpoint: &Endpoint, gateways: &[IpAddr]) -> Result<()> {
     match endpoint.ipv6 {
         Some(_) => still_ipv6(&endpoint.interface)?,
         None => quiet_ipv6(&endpoint.interface)?,
+    }
+    if endpoint.underlay.is_some() {
+        // On a LAN, neighbours may have cached another MAC address, and routers advertise prefixes.
+        for (family, key) in [
+            ("ipv4", "arp_notify"),
+            ("ipv6", "ndisc_notify"),
+            ("ipv6", "accept_ra"),
+        ] {
+            netns::sysctl(
+                &format!("net/{family}/conf/{}/{key}", endpoint.interface),
+                "1",
+            )?;
+        }
     }
     let mut routes = Routes::open()?;
     let index = routes.existing(&endpoint.interface)?.index;

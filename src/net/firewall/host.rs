@@ -49,6 +49,9 @@ impl HostAccess {
         nft: &mut Nft,
         routes: &mut Routes,
     ) -> Result<()> {
+        if network.underlay.is_some() {
+            return Ok(());
+        }
         let switches = [IPV4].into_iter().chain(network.ipv6.map(|_| IPV6));
         for switch in switches {
             self.forwarding.enable(switch, nft, routes)?;

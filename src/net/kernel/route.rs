@@ -15,8 +15,9 @@ use netlink_packet_route::address::{
     AddressAttribute, AddressHeader, AddressHeaderFlags, AddressMessage,
 };
 use netlink_packet_route::link::{
-    InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind, InfoVeth, InfoVxlan,
-    LinkAttribute, LinkFlags, LinkHeader, LinkInfo, LinkMessage,
+    InfoBridgePort, InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoPortData, InfoPortKind,
+    InfoVeth, InfoVlan, InfoVxlan, IpVlanFlags, IpVlanMode, LinkAttribute, LinkFlags, LinkHeader,
+    LinkInfo, LinkMessage, MacVlanMode,
 };
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage,
@@ -24,7 +25,7 @@ use netlink_packet_route::neighbour::{
 };
 use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteLwEnCapType, RouteMessage,
-    RouteProtocol, RouteType,
+    RouteProtocol, RouteScope, RouteType,
 };
 use orc_base::subnet::{Address, Subnet};
 use orc_base::{Context, Error, Result};
@@ -32,6 +33,7 @@ use rustix::io::Errno;
 
 use crate::addressing::address::Mac;
 use crate::kernel::netlink::{self, CREATE_NEW, CREATE_OR_REPLACE, Message, Request, Socket};
+use crate::underlay::{IpvlanFlag, IpvlanMode, MacvlanMode, Mode};
 
 /// A link as the kernel lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -303,6 +305,88 @@ pub(crate) fn create_vxlan(name: &str, tunnel: &Tunnel) -> Request {
     Request::new(format!("create interface {name}"), message)
 }
 
+/// Creates a bridge that stands in for a `dummy` link, which needs another kernel module. It must
+/// not be given a MAC address: that would turn its carrier off until it has a port.
+pub(crate) fn create_portless_bridge(name: &str) -> Request {
+    new_link(
+        name,
+        vec![LinkAttribute::LinkInfo(vec![LinkInfo::Kind(
+            InfoKind::Bridge,
+        )])],
+    )
+}
+
+/// Creates an 802.1Q sub-interface of `trunk`, down.
+pub(crate) fn create_vlan(name: &str, trunk: u32, id: u16) -> Request {
+    let data = InfoData::Vlan(vec![InfoVlan::Id(id)]);
+    let info = vec![LinkInfo::Kind(InfoKind::Vlan), LinkInfo::Data(data)];
+    new_link(
+        name,
+        vec![LinkAttribute::Link(trunk), LinkAttribute::LinkInfo(info)],
+    )
+}
+
+/// Creates a macvlan or ipvlan link in `namespace`, down, with the MTU of its parent.
+pub(crate) fn create_child(
+    name: &str,
+    parent: &Link,
+    mode: Mode,
+    namespace: BorrowedFd<'_>,
+) -> Request {
+    let (kind, data) = match mode {
+        Mode::Macvlan(mode) => {
+            let mode = match mode {
+                MacvlanMode::Bridge => MacVlanMode::Bridge,
+                MacvlanMode::Private => MacVlanMode::Private,
+                MacvlanMode::Vepa => MacVlanMode::Vepa,
+                MacvlanMode::Passthru => MacVlanMode::Passthrough,
+            };
+            (
+                InfoKind::MacVlan,
+                InfoData::MacVlan(vec![InfoMacVlan::Mode(mode)]),
+            )
+        }
+        Mode::Ipvlan(mode, flag) => {
+            let mode = InfoIpVlan::Mode(match mode {
+                IpvlanMode::L2 => IpVlanMode::L2,
+                IpvlanMode::L3 => IpVlanMode::L3,
+                IpvlanMode::L3s => IpVlanMode::L3S,
+            });
+            let flags = InfoIpVlan::Flags(match flag {
+                IpvlanFlag::Bridge => IpVlanFlags::empty(),
+                IpvlanFlag::Private => IpVlanFlags::Private,
+                IpvlanFlag::Vepa => IpVlanFlags::Vepa,
+            });
+            (InfoKind::IpVlan, InfoData::IpVlan(vec![mode, flags]))
+        }
+    };
+    let attributes = vec![
+        LinkAttribute::Link(parent.index),
+        LinkAttribute::NetNsFd(namespace.as_raw_fd()),
+        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)]),
+    ];
+    let message = encode(libc::RTM_NEWLINK, CREATE_NEW, &named_link(name, attributes));
+    Request::new(
+        format!("create an interface on parent {}", parent.name),
+        message,
+    )
+}
+
+fn new_link(name: &str, attributes: Vec<LinkAttribute>) -> Request {
+    let message = encode(libc::RTM_NEWLINK, CREATE_NEW, &named_link(name, attributes));
+    Request::new(format!("create interface {name}"), message)
+}
+
+/// Renames a link that is down.
+pub(crate) fn rename(index: u32, name: &str) -> Request {
+    let mut link = named_link(name, []);
+    link.header.index = index;
+    Request::new(
+        format!("rename interface to {name}"),
+        encode(libc::RTM_NEWLINK, 0, &link),
+    )
+}
+
 /// Says how large a packet of a link may be.
 pub(crate) fn set_mtu(name: &str, mtu: u32) -> Request {
     let message = set_link(name, LinkAttribute::Mtu(mtu));
@@ -441,10 +525,14 @@ fn route_via(index: u32, gateway: IpAddr) -> RouteMessage {
     route.header.table = RouteHeader::RT_TABLE_MAIN;
     route.header.protocol = RouteProtocol::Boot;
     route.header.kind = RouteType::Unicast;
-    route.attributes = vec![
-        RouteAttribute::Gateway(gateway.into()),
-        RouteAttribute::Oif(index),
-    ];
+    if gateway.is_unspecified() {
+        route.header.scope = RouteScope::Link;
+    } else {
+        route
+            .attributes
+            .push(RouteAttribute::Gateway(gateway.into()));
+    }
+    route.attributes.push(RouteAttribute::Oif(index));
     route
 }
 

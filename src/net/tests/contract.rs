@@ -108,6 +108,7 @@ fn network(name: &str, third: u8, ipv6: bool) -> Network {
     let id = Id::random();
     Network {
         bridge: bridge::bridge_name(&id),
+        underlay: None,
         id,
         name: name.parse().unwrap(),
         internal: false,
@@ -134,6 +135,7 @@ fn endpoint(container: &Id, network: &Network, interface: &str) -> Endpoint {
         network: network.id.clone(),
         interface: interface.into(),
         veth: bridge::veth_name(container, &network.id),
+        underlay: None,
         address,
         prefix: 24,
         gateway: Some(network.gateway),

@@ -14,3 +14,4 @@ mod names;
 mod nft_text;
 mod nodes;
 mod ports;
+mod underlay;
