@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use clap::{Args, Subcommand};
 use orc_base::{Error, Kind, Result};
 use orc_client::exit::{OK, Outcome};
-use orc_host::network::{AddressPool, EndpointSpec, Network, NetworkSpec, OPTIONS};
+use orc_host::network::{AddressPool, EndpointSpec, Network, NetworkSpec, options_of};
 use orc_spec::flags::{env, filter, network};
 use orc_ui::out;
 use orc_ui::views::describe;
@@ -115,7 +115,7 @@ fn is_predefined(network: &Network) -> bool {
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Network driver: bridge
+    /// Network driver: bridge, macvlan or ipvlan
     #[arg(short, long, default_value = "bridge")]
     driver: String,
     /// Subnet, such as 172.20.0.0/16, or fd00:20::/64 for IPv6
@@ -124,12 +124,18 @@ pub(crate) struct Create {
     /// Allocate container addresses from this range of the subnet
     #[arg(long, value_name = "CIDR")]
     ip_range: Vec<String>,
-    /// Gateway address (the host's address on the network)
+    /// Gateway address: the host's on a bridge, the router's on macvlan and ipvlan
     #[arg(long, value_name = "ADDRESS")]
     gateway: Vec<IpAddr>,
     /// Reserve an address for another device
     #[arg(long, value_name = "NAME=ADDRESS")]
     aux_address: Vec<String>,
+    /// IPAM driver
+    #[arg(long, default_value = "default", value_parser = ["default"], value_name = "DRIVER")]
+    ipam_driver: String,
+    /// Set an IPAM driver option (stored, without effect)
+    #[arg(long, value_name = "KEY=VALUE")]
+    ipam_opt: Vec<String>,
     /// Block traffic to and from other networks
     #[arg(long)]
     internal: bool,
@@ -204,6 +210,7 @@ impl Create {
             internal: self.internal,
             attachable: self.attachable,
             ipv6: self.ipv6,
+            ipam_options: Some(env::pairs("IPAM option", &self.ipam_opt)?),
             ipam: pools,
         })
     }
@@ -213,7 +220,7 @@ impl Create {
         for option in spec
             .options
             .keys()
-            .filter(|key| !OPTIONS.contains(&key.as_str()))
+            .filter(|key| !options_of(&spec.driver).contains(&key.as_str()))
         {
             out::warning(&format!(
                 "network option `{option}` is not supported and was ignored"
@@ -286,6 +293,9 @@ pub(crate) struct Connect {
     /// Link to another container, with an alias that only this container resolves
     #[arg(long, value_name = "CONTAINER[:NAME]")]
     link: Vec<String>,
+    /// Set a driver option of the endpoint
+    #[arg(long, value_name = "KEY=VALUE")]
+    driver_opt: Vec<String>,
     /// Gateway priority; the network with the highest provides the default route
     #[arg(
         long,
@@ -302,8 +312,11 @@ pub(crate) struct Connect {
 
 impl Connect {
     async fn run(self, session: &Session) -> Outcome {
+        let mut driver_options = env::pairs("driver option", &self.driver_opt)?;
         let endpoint = EndpointSpec {
             network: self.network,
+            interface: driver_options.remove("com.docker.network.endpoint.ifname"),
+            driver_options,
             aliases: self.alias,
             ipv4: self.ip.as_deref().map(network::ipv4).transpose()?,
             ipv6: self.ip6.as_deref().map(network::ipv6).transpose()?,

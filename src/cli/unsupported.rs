@@ -16,7 +16,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ),
     (
         "plugin",
-        "orc has no plugins: networks use the `bridge` driver and volumes the `local` driver",
+        "managed plugins are not supported: run a volume plugin on the host or in a container, with its socket in /run/docker/plugins",
     ),
     (
         "search",
@@ -136,16 +136,6 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
         &["network create"],
         &["--config-only", "--config-from", "--ingress"],
         CLUSTER_NETWORK,
-    ),
-    (
-        &["network create"],
-        &["--ipam-driver", "--ipam-opt"],
-        "only the built-in IPAM driver is available: use `--subnet`, `--ip-range` and `--gateway`",
-    ),
-    (
-        &["network connect"],
-        &["--driver-opt"],
-        "bridge endpoints have no driver options",
     ),
     (
         &["volume create"],

@@ -151,7 +151,7 @@ async fn used(host: &dyn Host) -> Result<Vec<String>> {
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Volume driver: local
+    /// Volume driver: local, or the name of a plugin
     #[arg(short, long, default_value = "local")]
     driver: String,
     /// Set a label

@@ -176,6 +176,7 @@ pub(crate) fn network(project: &Project, key: &str, network: &Network) -> Result
         internal: network.internal,
         attachable: network.attachable,
         ipv6: network.enable_ipv6,
+        ipam_options: None,
         ipam,
     })
 }

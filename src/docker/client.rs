@@ -640,6 +640,7 @@ impl orc_host::Images for Client {
             .with("fromSrc", from)
             .maybe("repo", source.reference.as_deref())
             .maybe("message", source.message.as_deref())
+            .maybe("platform", source.platform.as_deref())
             .extended();
         let address = source
             .changes

@@ -169,13 +169,16 @@ impl Core {
 
     /// Emits a network event.
     pub(crate) fn say_network(&self, action: &str, record: &NetworkRecord) {
-        let more = [("name", record.network.name.as_str()), ("type", "bridge")];
+        let more = [
+            ("name", record.network.name.as_str()),
+            ("type", &record.spec.driver),
+        ];
         self.say_of(Subject::Network, action, record.network.id.as_str(), &more);
     }
 
     /// Emits a volume event.
-    pub(crate) fn say_volume(&self, action: &str, name: &str) {
-        self.say_of(Subject::Volume, action, name, &[("driver", "local")]);
+    pub(crate) fn say_volume(&self, action: &str, name: &str, driver: &str) {
+        self.say_of(Subject::Volume, action, name, &[("driver", driver)]);
     }
 
     /// A container's cgroup below each hierarchy. A parent that its spec names is below orc's own.

@@ -10,7 +10,7 @@ use orc_host::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
 };
 use orc_host::doctor::{BlockedPort, Check};
-use orc_host::event::{Event, EventFilter};
+use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::image::{Credentials, Image, ImportSource, Progress, Removal};
 use orc_host::image_build::{BuildEvent, BuildRequest};
@@ -23,7 +23,7 @@ use orc_host::stop::StopOptions;
 use orc_host::storage::{CachePrune, CheckOptions, CheckReport, DiskUsage, UsageOf};
 use orc_host::stream::{Attached, Begin, Bytes, LogLine, LogOptions, Stream, TerminalSize};
 use orc_host::system::Info;
-use orc_host::unused::{Prune, Pruned};
+use orc_host::unused::{Prunable, Prune, Pruned};
 use orc_host::update::ContainerUpdate;
 use orc_host::volume::{Volume, VolumeContent, VolumeSpec};
 
@@ -68,7 +68,17 @@ impl orc_host::System for Engine {
     }
 
     async fn prune(&self, prune: &Prune) -> Result<Pruned> {
-        orc_host::prune::prune(self, prune).await
+        let pruned = orc_host::prune::prune(self, prune).await?;
+        let subject = match prune.what {
+            Prunable::Containers => Subject::Container,
+            Prunable::Networks => Subject::Network,
+            Prunable::Volumes { .. } => Subject::Volume,
+            Prunable::Images { .. } => Subject::Image,
+        };
+        let reclaimed = pruned.bytes.to_string();
+        self.core
+            .say_of(subject, "prune", "", &[("reclaimed", &reclaimed)]);
+        Ok(pruned)
     }
 
     async fn prune_build_cache(&self, prune: &CachePrune) -> Result<Pruned> {
@@ -494,7 +504,7 @@ impl orc_host::Volumes for Engine {
         blocking(move || {
             let (volume, new) = core.volumes.create(&spec, false, core.now())?;
             if new {
-                core.say_volume("create", &volume.name);
+                core.say_volume("create", &volume.name, &volume.driver);
             }
             Ok(volume)
         })
@@ -506,7 +516,12 @@ impl orc_host::Volumes for Engine {
         blocking(move || {
             let removed = core.volumes.remove(&name, |name| core.volume_user(name));
             match removed {
-                Ok(()) => core.say_volume("destroy", &name),
+                Ok(volume) => core.say_volume("destroy", &name, &volume.driver),
+                // The only way to get rid of the record if the plugin is gone for good.
+                Err(error) if force && error.kind() == orc_base::Kind::Unavailable => {
+                    let _name = core.volumes.plugins.lock_name(&name);
+                    core.volumes.plugins.forget(&name)?;
+                }
                 Err(error) if force && error.kind() == orc_base::Kind::NotFound => {}
                 Err(error) => return Err::<(), Error>(error),
             }
@@ -516,10 +531,16 @@ impl orc_host::Volumes for Engine {
     }
 
     async fn inspect_volume(&self, name: &str) -> Result<Volume> {
-        self.core.volumes.get(name)
+        let (core, name) = (self.core.clone(), name.to_owned());
+        blocking(move || core.volumes.inspect(&name)).await
     }
 
     async fn list_volumes(&self) -> Result<Vec<Volume>> {
+        let core = self.core.clone();
+        blocking(move || Ok(core.volumes.list_with(core.volumes.plugins.list()))).await
+    }
+
+    async fn list_known_volumes(&self) -> Result<Vec<Volume>> {
         Ok(self.core.volumes.list())
     }
 

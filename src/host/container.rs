@@ -59,6 +59,9 @@ pub struct ContainerSpec {
 
     /// What is mounted.
     pub mounts: Vec<Mount>,
+    /// The driver of `anonymous_volumes` and of the image's volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_driver: Option<String>,
     /// Containers whose volumes and bind mounts are mounted too, where nothing else is.
     pub volumes_from: Vec<VolumesFrom>,
     /// Small files that are put into memory. Never shown and never in a record.
@@ -189,6 +192,9 @@ pub enum Mount {
         /// Labels of the volume, should it have to be made.
         #[serde(default)]
         labels: BTreeMap<String, String>,
+        /// The plugin that provides it; empty for an existing or local volume.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        driver: String,
         /// Options of its driver, should it have to be made: as [`crate::volume::VolumeSpec`] has
         /// them.
         #[serde(default)]
@@ -217,6 +223,14 @@ pub enum Mount {
 }
 
 impl Mount {
+    /// Sets the driver if this is a volume.
+    pub fn with_volume_driver(mut self, name: &str) -> Self {
+        if let Self::Volume { driver, .. } = &mut self {
+            *driver = crate::volume::plugin_name(name).to_owned();
+        }
+        self
+    }
+
     /// Where it is mounted in the container.
     pub fn target(&self) -> &str {
         match self {
@@ -624,6 +638,9 @@ pub struct MountPoint {
     pub kind: MountKind,
     /// The volume's name.
     pub name: Option<String>,
+    /// The volume's plugin; empty for a local volume and for other mounts.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub plugin: String,
     /// Its path on the machine; empty for tmpfs, the id of an image.
     pub source: String,
     /// Its path in the container.

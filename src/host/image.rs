@@ -98,10 +98,10 @@ pub struct ImageConfig {
     pub stop_signal: Option<String>,
     /// How to see whether it works.
     pub healthcheck: Option<Healthcheck>,
-    /// The shell of shell-form instructions. For builds; the API does not report it.
+    /// The shell of shell-form instructions.
     #[serde(skip)]
     pub shell: Option<Vec<String>>,
-    /// `ONBUILD` triggers. For builds; the API does not report them.
+    /// `ONBUILD` triggers.
     #[serde(skip)]
     pub on_build: Vec<String>,
 }
@@ -238,6 +238,8 @@ pub struct ImportSource {
     pub tar: ImportTar,
     /// What to call the image.
     pub reference: Option<String>,
+    /// Such as `linux/arm64`; the host's when absent.
+    pub platform: Option<String>,
     /// Dockerfile instructions for its configuration: `CMD ["sh"]`, `ENV A=b`.
     pub changes: Vec<String>,
     /// A word about it for its history.

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 /// The options of a network that mean something here. Others are ignored, and whoever takes a wish
 /// says so.
-pub const OPTIONS: [&str; 8] = [
+pub const OPTIONS: [&str; 9] = [
+    ENABLE_IPV6,
     "com.docker.network.driver.mtu",
     "com.docker.network.bridge.name",
     "com.docker.network.bridge.enable_icc",
@@ -19,12 +20,26 @@ pub const OPTIONS: [&str; 8] = [
     "com.docker.network.bridge.gateway_mode_ipv6",
 ];
 
+/// The network option that stands for [`NetworkSpec::ipv6`].
+pub const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
+/// The endpoint option with comma-separated sysctls of the interface.
+pub const ENDPOINT_SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
+
+/// The options that have an effect with `driver`.
+pub fn options_of(driver: &str) -> &'static [&'static str] {
+    match driver {
+        "macvlan" => &[ENABLE_IPV6, "parent", "macvlan_mode"],
+        "ipvlan" => &[ENABLE_IPV6, "parent", "ipvlan_mode", "ipvlan_flag"],
+        _ => &OPTIONS,
+    }
+}
+
 /// A network to make.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NetworkSpec {
     /// Its name.
     pub name: String,
-    /// `bridge`, or empty for it.
+    /// `bridge`, `macvlan` or `ipvlan`; empty means `bridge`.
     pub driver: String,
     /// Options of the driver, such as `com.docker.network.driver.mtu`.
     pub options: BTreeMap<String, String>,
@@ -36,6 +51,9 @@ pub struct NetworkSpec {
     pub attachable: bool,
     /// Whether its containers have IPv6 addresses too. An IPv6 pool says so as well.
     pub ipv6: bool,
+    /// Options of the IPAM driver. They are only reported back: Docker's default driver ignores them too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipam_options: Option<BTreeMap<String, String>>,
     /// The address plan, at most one pool for each family; chosen by the host when empty.
     pub ipam: Vec<AddressPool>,
 }
@@ -99,6 +117,9 @@ pub struct EndpointSpec {
     pub gateway_priority: i64,
     /// What the interface is called inside, `eth0` and so on by default.
     pub interface: Option<String>,
+    /// Driver options other than the interface name, such as [`ENDPOINT_SYSCTLS`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub driver_options: BTreeMap<String, String>,
     /// A fixed IPv6 address, on a network that has them.
     #[serde(default)]
     pub ipv6: Option<Ipv6Addr>,

@@ -89,10 +89,11 @@ async fn volumes<H: Host + ?Sized>(host: &H, named: bool, filter: &PruneFilter) 
     let used: BTreeSet<&str> = mounts.filter_map(|mount| mount.name.as_deref()).collect();
     let goes = |one: &Volume| {
         (named || one.anonymous)
+            && one.owns_data()
             && !used.contains(one.name.as_str())
             && filter.matches(Some(one.created), &one.labels)
     };
-    let all = host.list_volumes().await?;
+    let all = host.list_known_volumes().await?;
     let doomed: Vec<String> = all.into_iter().filter(goes).map(|one| one.name).collect();
     if doomed.is_empty() {
         return Ok(Pruned::default());

@@ -25,6 +25,9 @@ pub struct Info {
     pub data_root: String,
     /// The daemon's proxies, with passwords masked.
     pub proxies: crate::proxy::Proxies,
+    /// The volume plugins that have been activated.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volume_plugins: Vec<String>,
     /// Containers by state.
     pub running: usize,
     /// Frozen containers.

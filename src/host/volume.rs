@@ -14,7 +14,7 @@ use crate::stream::{Bytes, Stream};
 pub struct VolumeSpec {
     /// Its name; a random one when empty, which makes the volume anonymous.
     pub name: String,
-    /// `local`, or empty for it.
+    /// `local` or the name of a plugin. If empty, any driver that has the name, or else `local`.
     pub driver: String,
     /// Options of the driver: `type`, `o`, `device` of mount(8) for `local`.
     pub options: BTreeMap<String, String>,
@@ -27,8 +27,14 @@ pub struct VolumeSpec {
 pub struct Volume {
     /// Its name.
     pub name: String,
-    /// Always `local` today.
+    /// [`LOCAL`] or the name of a plugin.
     pub driver: String,
+    /// Whether its plugin offers the same volume on every host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub global: bool,
+    /// What its plugin reports about it when it is inspected.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub status: BTreeMap<String, serde_json::Value>,
     /// What it was made with.
     pub options: BTreeMap<String, String>,
     /// What it was made with.
@@ -39,6 +45,21 @@ pub struct Volume {
     pub created: Time,
     /// Made for one container without a name; removed with it when asked.
     pub anonymous: bool,
+}
+
+impl Volume {
+    /// Whether the data is in the data root, and not behind a plugin or mount options.
+    pub fn owns_data(&self) -> bool {
+        self.driver == LOCAL && self.options.is_empty()
+    }
+}
+
+/// The built-in volume driver.
+pub const LOCAL: &str = "local";
+
+/// The plugin that a driver name refers to; empty for the built-in driver.
+pub fn plugin_name(driver: &str) -> &str {
+    if driver == LOCAL { "" } else { driver }
 }
 
 /// An option of [`VolumeSpec`], a word of `o`: the file system of the volume stays mounted until the volume is

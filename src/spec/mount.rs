@@ -52,6 +52,7 @@ impl VolumeSpec {
             no_copy: self.no_copy,
             subpath: None,
             labels: BTreeMap::new(),
+            driver: String::new(),
             options: BTreeMap::new(),
         }
     }

@@ -121,6 +121,7 @@ impl Run {
                     no_copy: false,
                     subpath: None,
                     labels: BTreeMap::new(),
+                    driver: String::new(),
                     options: BTreeMap::new(),
                 }),
             });

@@ -101,6 +101,9 @@ pub(crate) struct CreateFlags {
     /// Mount the volumes of another container: CONTAINER[:ro]
     #[arg(long, value_name = "CONTAINER", help_heading = "Storage")]
     pub(crate) volumes_from: Vec<String>,
+    /// Driver for the volumes of `--volume` and of the image
+    #[arg(long, value_name = "DRIVER", help_heading = "Storage")]
+    pub(crate) volume_driver: Option<String>,
     /// Mount a tmpfs: TARGET[:size=64m,mode=1777]
     #[arg(long, value_name = "TARGET", help_heading = "Storage")]
     pub(crate) tmpfs: Vec<String>,
@@ -265,8 +268,6 @@ pub(crate) struct CreateFlags {
     pub(crate) isolation: Option<String>,
     #[arg(long, hide = true)]
     pub(crate) userns: Option<String>,
-    #[arg(long, hide = true)]
-    pub(crate) volume_driver: Option<String>,
     #[command(flatten)]
     pub(crate) trust: TrustFlag,
 

@@ -165,10 +165,12 @@ fn networks(flags: &CreateFlags) -> Result<(NetworkMode, Vec<EndpointSpec>)> {
 }
 
 fn add_storage(spec: &mut ContainerSpec, flags: &CreateFlags, directory: &Path) -> Result<()> {
+    let driver = flags.volume_driver.as_deref().unwrap_or_default();
+    spec.volume_driver = (!driver.is_empty()).then(|| driver.to_owned());
     for text in &flags.volume {
         match mount::volume(text, directory)? {
             mount::Volume::Anonymous(target) => drop(spec.anonymous_volumes.insert(target)),
-            mount::Volume::Mount(mount) => spec.mounts.push(mount),
+            mount::Volume::Mount(mount) => spec.mounts.push(mount.with_volume_driver(driver)),
         }
     }
     for text in &flags.mount {
@@ -237,7 +239,7 @@ fn resources(flags: &CreateFlags) -> Result<Resources> {
 /// Flags of which only one value means what orc does: the flag, what was typed, what is meant, and why
 /// there is nothing else.
 fn refuse_others(flags: &CreateFlags) -> Result<()> {
-    let rows: [(&str, &Option<String>, &[&str], &str); 4] = [
+    let rows: [(&str, &Option<String>, &[&str], &str); 3] = [
         (
             "runtime",
             &flags.runtime,
@@ -255,12 +257,6 @@ fn refuse_others(flags: &CreateFlags) -> Result<()> {
             &flags.userns,
             &["host"],
             "user namespaces are not implemented yet",
-        ),
-        (
-            "volume-driver",
-            &flags.volume_driver,
-            &["local"],
-            "the only volume driver is `local`",
         ),
     ];
     for (flag, typed, meant, why) in rows {
@@ -475,7 +471,7 @@ mod tests {
             r#"api_socket=true image="a" seccomp_profile="{\"defaultAction\":\"SCMP_ACT_ALLOW\"}""#,
         );
         check(
-            "--runtime runc --isolation default --userns host --volume-driver local --disable-content-trust a",
+            "--runtime runc --isolation default --userns host --disable-content-trust a",
             r#"image="a""#,
         );
         check(
@@ -527,7 +523,6 @@ mod tests {
             "--pid x a",
             "--userns auto a",
             "--isolation hyperv a",
-            "--volume-driver nfs a",
             "--disable-content-trust=false a",
             "--blkio-weight-device /dev/sda a",
             "--blkio-weight-device sda:10 a",

@@ -174,6 +174,7 @@ impl Import {
                 None => ImportTar::Sent(archive::read(&self.file).await?),
             },
             reference: self.name,
+            platform: None,
             changes: self.change,
             message: self.message,
         };

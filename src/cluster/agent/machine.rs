@@ -34,7 +34,7 @@ pub(crate) async fn observe(host: &dyn Host) -> Result<BTreeMap<String, Observed
             pods.entry(uid.clone()).or_default().attempts.push(attempt);
         }
     }
-    for volume in host.list_volumes().await? {
+    for volume in host.list_known_volumes().await? {
         if let Some(uid) = volume.labels.get(marks::UID) {
             pods.entry(uid.clone()).or_default().volumes = true;
         }

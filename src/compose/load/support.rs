@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use orc_host::network::OPTIONS;
+use orc_host::network::options_of;
 
 use crate::load::files::{Files, Found};
 use crate::lower::endpoints::INTERFACE;
@@ -34,7 +34,6 @@ pub(crate) fn findings(tree: &Node, files: &dyn Files) -> Vec<Finding> {
     }
     report.subject = Subject::Project;
     networks(&mut report, tree);
-    volumes(&mut report, tree);
     report.subject = Subject::Project;
     sources(&mut report, tree, files);
     report.findings
@@ -595,17 +594,21 @@ fn networks(report: &mut Report, tree: &Node) {
             external_network(report, node, &trail);
             continue;
         }
-        let driver = node
-            .get("driver")
-            .filter(|driver| !matches!(driver.text(), Some("" | "default" | "bridge")));
+        let driver = node.get("driver").filter(|driver| {
+            !matches!(
+                driver.text(),
+                Some("" | "default" | "bridge" | "macvlan" | "ipvlan")
+            )
+        });
         if let Some(driver) = driver {
             report.refuse(
                 driver,
                 &trail.key("driver"),
-                "not supported: use the `bridge` driver",
+                "not supported: use the `bridge`, `macvlan` or `ipvlan` driver",
             );
         }
-        options(report, node, &trail, &OPTIONS);
+        let driver = node.get("driver").and_then(Node::text).unwrap_or_default();
+        options(report, node, &trail, options_of(driver));
         if let Some(flag) = node
             .get("enable_ipv4")
             .filter(|flag| flag.value == Value::Bool(false))
@@ -672,29 +675,6 @@ fn external_network(report: &mut Report, node: &Node, trail: &Trail<'_>) {
                 &entry.node,
                 &trail.key(key),
                 "ignored: the network is external",
-            );
-        }
-    }
-}
-
-fn volumes(report: &mut Report, tree: &Node) {
-    let section = Trail::ROOT.key("volumes");
-    for (name, entry) in tree
-        .get("volumes")
-        .and_then(Node::map)
-        .into_iter()
-        .flat_map(Map::iter)
-    {
-        report.subject = Subject::Volume(name.clone());
-        let driver = entry
-            .node
-            .get("driver")
-            .filter(|driver| !matches!(driver.text(), Some("" | "default" | "local")));
-        if let Some(driver) = driver {
-            report.refuse(
-                driver,
-                &section.key(name).key("driver"),
-                "not supported: use the `local` driver",
             );
         }
     }

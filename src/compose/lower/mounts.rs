@@ -52,6 +52,7 @@ fn mount(project: &Project, volume: &ServiceVolume) -> Result<Mount> {
                 no_copy: options.nocopy,
                 subpath: options.subpath,
                 labels: options.labels,
+                driver: String::new(),
                 options: BTreeMap::new(),
             })
         }

@@ -42,6 +42,7 @@ pub(crate) fn carry_over(old: &Container, spec: &mut ContainerSpec, observed: &O
                 no_copy: false,
                 subpath: None,
                 labels: BTreeMap::new(),
+                driver: String::new(),
                 options: BTreeMap::new(),
             }),
         }

@@ -34,6 +34,7 @@ pub fn lower(project: &Project, given: Given<'_>) -> Result<Stack> {
         ..Stack::default()
     };
     let mut refusals = findings(project, &mut stack);
+    refusals.extend(underlay_networks(project));
     let sources = sources(project, given.contents, &mut stack);
     networks(project, &mut stack);
     let mut beside = Vec::new();
@@ -68,6 +69,22 @@ pub fn lower(project: &Project, given: Given<'_>) -> Result<Stack> {
         join(&mut main.task, spec, after.collect());
     }
     Ok(stack)
+}
+
+/// Tasks cannot join macvlan or ipvlan networks, and an overlay would not put them on the LAN.
+fn underlay_networks(project: &Project) -> impl Iterator<Item = Error> {
+    let created = project
+        .networks
+        .iter()
+        .filter(|(_, network)| !network.external);
+    created.filter_map(|(key, network)| {
+        let driver = network.driver.as_deref()?;
+        matches!(driver, "macvlan" | "ipvlan").then(|| {
+            Error::unsupported(format!(
+                "networks.{key}.driver: {driver} is not supported on a cluster: use overlay"
+            ))
+        })
+    })
 }
 
 /// What a service is called in the cluster.

@@ -88,6 +88,7 @@ mod tests {
             no_copy: false,
             subpath: None,
             labels: Default::default(),
+            driver: String::new(),
             options: Default::default(),
         });
         spec

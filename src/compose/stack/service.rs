@@ -342,6 +342,7 @@ fn mounts(
             Mount::Volume {
                 name,
                 labels,
+                driver,
                 options,
                 ..
             } if !name.is_empty() => {
@@ -349,6 +350,8 @@ fn mounts(
                     labels.extend(volume.labels.clone());
                     labels.insert(labels::PROJECT.into(), project.name.clone());
                     labels.insert(labels::VOLUME.into(), (*key).clone());
+                    let named = volume.driver.as_deref().filter(|name| *name != "default");
+                    *driver = orc_host::volume::plugin_name(named.unwrap_or_default()).to_owned();
                     options.extend(volume.driver_opts.clone());
                 }
             }

@@ -177,6 +177,7 @@ async fn mounts_of_every_kind() {
                 no_copy: false,
                 subpath: None,
                 labels: BTreeMap::new(),
+                driver: String::new(),
                 options: BTreeMap::new(),
             },
             Mount::Volume {
@@ -186,6 +187,7 @@ async fn mounts_of_every_kind() {
                 no_copy: false,
                 subpath: None,
                 labels: BTreeMap::new(),
+                driver: String::new(),
                 options: BTreeMap::new(),
             },
             Mount::Bind {
@@ -247,6 +249,7 @@ async fn mounts_with_all_their_options() {
                 no_copy: true,
                 subpath: Some("sub".into()),
                 labels: BTreeMap::from([("l".into(), "1".into())]),
+                driver: String::new(),
                 options: BTreeMap::new(),
             },
             Mount::Image {

@@ -228,7 +228,6 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "",
         "networks: {n: {ipam: {config: [{subnet: 10.1.0.0/24}, {subnet: 10.2.0.0/24}]}}}",
     ),
-    ("volumes.*.driver: nfs", "", "volumes: {v: {driver: nfs}}"),
 ];
 
 #[test]

@@ -228,10 +228,6 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
             "networks.default.ipam.config[2]: not supported",
         ),
         (
-            "services:\n  a: {image: x, volumes: ['v:/v']}\nvolumes: {v: {driver: nfs}}\n",
-            "volumes.v.driver: not supported",
-        ),
-        (
             "services:\n  a: {image: x, secrets: [s]}\nsecrets: {s: {external: true}}\n",
             "services.a.secrets[0]: unsupported external secret s: a standalone host does not store secrets: use file, environment or content",
         ),

@@ -316,6 +316,7 @@ mod tests {
             mounts: vec![MountPoint {
                 kind: MountKind::Tmpfs,
                 name: None,
+                plugin: String::new(),
                 source: String::new(),
                 target: "/run".into(),
                 read_only: true,

@@ -41,6 +41,7 @@ mapping! {
         anonymous_volumes => volumes,
     } => HostConfig {
         groups => group_add,
+        volume_driver => volume_driver,
         annotations => annotations,
         publish_all => publish_all_ports,
         dns => dns,
@@ -315,7 +316,9 @@ fn first(specs: &mut Vec<EndpointSpec>) -> &mut EndpointSpec {
 fn mounts(host: &HostConfig, spec: &mut ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
     for text in &host.binds {
         match mount::bind_from_text(text, warnings)? {
-            Bind::Mount(mount) => spec.mounts.push(mount),
+            Bind::Mount(mount) => spec
+                .mounts
+                .push(mount.with_volume_driver(&host.volume_driver)),
             Bind::Anonymous(path) => {
                 spec.anonymous_volumes.insert(path);
             }

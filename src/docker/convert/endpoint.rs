@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use orc_base::{Context, Error, Result};
-use orc_host::network::{Endpoint, EndpointSpec, Ipv6Endpoint, Link};
+use orc_host::network::{ENDPOINT_SYSCTLS, Endpoint, EndpointSpec, Ipv6Endpoint, Link};
 
 use crate::convert::namespace::DEFAULT_NETWORK;
 use crate::convert::resources;
@@ -34,6 +34,7 @@ pub(crate) fn spec_to_wire(spec: &EndpointSpec) -> EndpointSettings {
             .interface
             .iter()
             .map(|name| (INTERFACE.to_owned(), name.clone()))
+            .chain(spec.driver_options.clone())
             .collect(),
         gw_priority: spec.gateway_priority,
         ..Default::default()
@@ -49,7 +50,9 @@ pub(crate) fn spec_from_wire(
     let named = || format!("endpoint on network {network}");
     let none = EndpointIpam::default();
     let ipam = settings.ipam_config.as_ref().unwrap_or(&none);
-    for option in settings.driver_opts.keys().filter(|key| *key != INTERFACE) {
+    let mut driver_options = settings.driver_opts.clone();
+    let interface = driver_options.remove(INTERFACE);
+    for option in driver_options.keys().filter(|key| *key != ENDPOINT_SYSCTLS) {
         warnings.push(format!(
             "{}: driver option `{option}` is not supported and was ignored",
             named()
@@ -72,7 +75,8 @@ pub(crate) fn spec_from_wire(
         links: settings.links.iter().map(|text| link(text)).collect(),
         mac: resources::text(&settings.mac_address),
         gateway_priority: settings.gw_priority,
-        interface: settings.driver_opts.get(INTERFACE).cloned(),
+        interface,
+        driver_options,
     })
 }
 
@@ -205,6 +209,11 @@ mod tests {
             mac: Some("02:42:00:00:00:01".into()),
             gateway_priority: -3,
             interface: Some("lan0".into()),
+            driver_options: [(
+                ENDPOINT_SYSCTLS.into(),
+                "net.ipv4.conf.IFNAME.forwarding=1".into(),
+            )]
+            .into(),
         };
         let mut warnings = Vec::new();
         let back = spec_from_wire("front", &spec_to_wire(&spec), &mut warnings).unwrap();

@@ -355,7 +355,7 @@ pub(crate) fn events(
         names,
         labels: filters.take_labels("label"),
     };
-    filters.finish()?;
+    // Docker ignores unknown filters here, and only here.
     Ok((filter, further))
 }
 

@@ -89,6 +89,8 @@ fn config_to_wire(config: &ImageConfig) -> wire::Config {
         healthcheck: encode(&config.healthcheck),
         volumes: keys(&config.volumes),
         working_dir: config.working_dir.clone(),
+        on_build: config.on_build.clone(),
+        shell: config.shell.clone(),
         labels: config.labels.clone(),
         stop_signal: config.stop_signal.clone().unwrap_or_default(),
     }
@@ -107,8 +109,8 @@ fn config_from_wire(config: &wire::Config) -> Result<ImageConfig> {
         labels: config.labels.clone(),
         stop_signal: resources::text(&config.stop_signal),
         healthcheck: decode(&config.healthcheck)?,
-        shell: None,
-        on_build: Vec::new(),
+        shell: config.shell.clone(),
+        on_build: config.on_build.clone(),
     })
 }
 

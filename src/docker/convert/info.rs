@@ -38,12 +38,19 @@ mapping! {
         images => images,
         warnings => warnings,
     } except {
-        cgroup_version, proxies, pressure,
+        cgroup_version, proxies, volume_plugins, pressure,
     }
 }
 
 /// What `docker info` prints.
 pub(crate) fn to_wire(info: &Info, now: Time) -> wire::Info {
+    let mut other = constants();
+    let drivers = other
+        .get_mut("Plugins")
+        .and_then(|plugins| plugins["Volume"].as_array_mut());
+    if let Some(drivers) = drivers {
+        drivers.extend(info.volume_plugins.iter().map(|name| json!(name)));
+    }
     wire::Info {
         cgroup_version: info.cgroup_version.to_string(),
         http_proxy: info.proxies.http_proxy.clone(),
@@ -52,7 +59,7 @@ pub(crate) fn to_wire(info: &Info, now: Time) -> wire::Info {
         containers: info.running + info.paused + info.stopped,
         system_time: now.to_string(),
         swarm: cluster::local(&LocalState::Inactive, None),
-        other: constants(),
+        other,
         ..encode(info)
     }
 }
@@ -62,7 +69,7 @@ const CONSTANTS: &str = r#"{
     "ID": "orc",
     "Driver": "overlayfs",
     "DriverStatus": [],
-    "Plugins": {"Volume": ["local"], "Network": ["bridge", "host", "null"], "Authorization": null, "Log": ["json-file", "local", "none"]},
+    "Plugins": {"Volume": ["local"], "Network": ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"], "Authorization": null, "Log": ["json-file", "local", "none"]},
     "MemoryLimit": true,
     "SwapLimit": true,
     "CpuCfsPeriod": true,
@@ -105,7 +112,16 @@ fn constants() -> BTreeMap<String, Value> {
 /// The inverse of [`to_wire`].
 pub(crate) fn from_wire(info: wire::Info) -> Result<Info> {
     let mapped = decode(&info)?;
+    let drivers = info
+        .other
+        .get("Plugins")
+        .and_then(|plugins| plugins["Volume"].as_array());
+    let drivers = drivers.into_iter().flatten().filter_map(Value::as_str);
     Ok(Info {
+        volume_plugins: drivers
+            .filter(|name| *name != "local")
+            .map(str::to_owned)
+            .collect(),
         cgroup_version: info.cgroup_version.parse().unwrap_or(0),
         proxies: Proxies {
             http_proxy: info.http_proxy,
@@ -187,6 +203,7 @@ mod tests {
             memory_bytes: 1 << 34,
             cgroup_version: 1,
             data_root: "/var/lib/orc".into(),
+            volume_plugins: vec!["store".into()],
             proxies: Proxies {
                 http_proxy: "http://a:1".into(),
                 https_proxy: "http://b:2".into(),

@@ -22,6 +22,7 @@ pub(crate) mod mount;
 pub(crate) mod namespace;
 pub(crate) mod network;
 pub(crate) mod path;
+pub(crate) mod platform;
 pub(crate) mod port;
 pub(crate) mod progress;
 pub(crate) mod reference;

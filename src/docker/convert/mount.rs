@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Result};
 use orc_host::container::{Mount, MountKind, MountPoint, Submounts, VolumesFrom};
+use orc_host::volume::{LOCAL, plugin_name};
 use orc_spec::mount::VolumeSpec;
 
 use crate::convert::mapping::{signed, unsigned};
@@ -47,6 +48,7 @@ pub(crate) fn to_wire(mount: &Mount) -> Result<wire::Mount> {
             no_copy,
             subpath,
             labels,
+            driver,
             options,
         } => wire::Mount {
             r#type: "volume".into(),
@@ -57,9 +59,11 @@ pub(crate) fn to_wire(mount: &Mount) -> Result<wire::Mount> {
                 no_copy: *no_copy,
                 subpath: subpath.clone().unwrap_or_default(),
                 labels: labels.clone(),
-                driver_config: (!options.is_empty()).then(|| wire::DriverConfig {
-                    name: "local".into(),
-                    options: options.clone(),
+                driver_config: (!driver.is_empty() || !options.is_empty()).then(|| {
+                    wire::DriverConfig {
+                        name: driver_name(driver).into(),
+                        options: options.clone(),
+                    }
                 }),
                 ..Default::default()
             }),
@@ -97,6 +101,10 @@ pub(crate) fn to_wire(mount: &Mount) -> Result<wire::Mount> {
             ..Default::default()
         },
     })
+}
+
+fn driver_name(plugin: &str) -> &str {
+    if plugin.is_empty() { LOCAL } else { plugin }
 }
 
 /// A path as JSON can carry it.
@@ -187,12 +195,6 @@ fn volume_from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<M
     let options = mount.volume_options.clone().unwrap_or_default();
     unsupported::check(Section::Other("VolumeOptions"), &options.other, warnings)?;
     let driver = options.driver_config.unwrap_or_default();
-    if !matches!(driver.name.as_str(), "" | "local") {
-        return Err(Error::unsupported(format!(
-            "volume driver `{}` is not supported: use local",
-            driver.name
-        )));
-    }
     Ok(Mount::Volume {
         name: mount.source.clone(),
         target: mount.target.clone(),
@@ -200,6 +202,7 @@ fn volume_from_wire(mount: &wire::Mount, warnings: &mut Vec<String>) -> Result<M
         no_copy: options.no_copy,
         subpath: resources::text(&options.subpath),
         labels: options.labels,
+        driver: plugin_name(&driver.name).to_owned(),
         options: driver.options,
     })
 }
@@ -310,7 +313,11 @@ fn as_text(mount: &Mount) -> Option<String> {
 pub(crate) fn point_to_wire(point: &MountPoint) -> wire_container::MountPoint {
     let (kind, driver, mode) = match point.kind {
         MountKind::Bind => ("bind", "", if point.read_only { "ro" } else { "rw" }),
-        MountKind::Volume => ("volume", "local", if point.read_only { "ro" } else { "rw" }),
+        MountKind::Volume => (
+            "volume",
+            driver_name(&point.plugin),
+            if point.read_only { "ro" } else { "rw" },
+        ),
         MountKind::Image => ("image", "", "ro"),
         MountKind::Tmpfs => ("tmpfs", "", ""),
     };
@@ -340,6 +347,7 @@ pub(crate) fn point_from_wire(point: &wire_container::MountPoint) -> Result<Moun
     Ok(MountPoint {
         kind,
         name: resources::text(&point.name),
+        plugin: plugin_name(&point.driver).to_owned(),
         source: point.source.clone(),
         target: point.destination.clone(),
         read_only: !point.rw,
@@ -379,6 +387,7 @@ mod tests {
                 no_copy: true,
                 subpath: None,
                 labels: BTreeMap::new(),
+                driver: String::new(),
                 options: BTreeMap::new(),
             })
         );
@@ -420,6 +429,7 @@ mod tests {
                 no_copy: true,
                 subpath: Some("sub/dir".into()),
                 labels: BTreeMap::from([("a".into(), "b".into())]),
+                driver: String::new(),
                 options: BTreeMap::from([("type".into(), "tmpfs".into())]),
             },
             Mount::Tmpfs {

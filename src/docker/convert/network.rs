@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use orc_base::subnet::split_cidr;
 use orc_base::{Context, Error, Result};
-use orc_host::network::{AddressPool, Network, NetworkEndpoint, NetworkSpec, OPTIONS};
+use orc_host::network::{AddressPool, Network, NetworkEndpoint, NetworkSpec, options_of};
 
 use crate::convert::resources;
 use crate::convert::unsupported::{self, Section};
@@ -30,7 +30,7 @@ pub(crate) fn to_wire(network: &Network) -> wire::Network {
         },
         enable_ipv4: true,
         enable_ipv6: spec.ipv6,
-        ipam: ipam_to_wire(&spec.ipam),
+        ipam: ipam_to_wire(spec),
         internal: spec.internal,
         attachable: spec.attachable,
         containers: network
@@ -65,6 +65,7 @@ pub(crate) fn from_wire(network: &wire::Network) -> Result<Network> {
                 internal: network.internal,
                 attachable: network.attachable,
                 ipv6: network.enable_ipv6,
+                ipam_options: network.ipam.options.clone(),
                 ipam: ipam_from_wire(&network.ipam)?,
             },
             created: network.created.parse()?,
@@ -87,7 +88,7 @@ pub(crate) fn body(spec: &NetworkSpec) -> wire::CreateBody {
         name: spec.name.clone(),
         driver: spec.driver.clone(),
         enable_ipv6: Some(spec.ipv6),
-        ipam: Some(ipam_to_wire(&spec.ipam)),
+        ipam: Some(ipam_to_wire(spec)),
         internal: spec.internal,
         attachable: spec.attachable,
         options: spec.options.clone(),
@@ -164,16 +165,12 @@ pub(crate) fn spec(body: &wire::CreateBody) -> Result<(NetworkSpec, Vec<String>)
     refuse_members(body, !matches!(body.scope.as_str(), "" | "local"))?;
     let none = wire::Ipam::default();
     let ipam = body.ipam.as_ref().unwrap_or(&none);
-    let options = ipam
-        .options
-        .as_ref()
-        .is_some_and(|options| !options.is_empty());
-    if options || !matches!(ipam.driver.as_str(), "" | "default") {
+    if !matches!(ipam.driver.as_str(), "" | "default") {
         return Err(Error::unsupported(
-            "`IPAM`: only the default driver without options is supported",
+            "`IPAM.Driver`: only the default driver is supported",
         ));
     }
-    let unknown = |option: &&String| !OPTIONS.contains(&option.as_str());
+    let unknown = |option: &&String| !options_of(&body.driver).contains(&option.as_str());
     for option in body.options.keys().filter(unknown) {
         warnings.push(format!(
             "network option `{option}` is not supported and was ignored"
@@ -187,12 +184,13 @@ pub(crate) fn spec(body: &wire::CreateBody) -> Result<(NetworkSpec, Vec<String>)
         internal: body.internal,
         attachable: body.attachable,
         ipv6: body.enable_ipv6.unwrap_or(false),
+        ipam_options: ipam.options.clone(),
         ipam: ipam_from_wire(ipam)?,
     };
     Ok((spec, warnings))
 }
 
-fn ipam_to_wire(pools: &[AddressPool]) -> wire::Ipam {
+fn ipam_to_wire(spec: &NetworkSpec) -> wire::Ipam {
     let addresses = |addresses: &BTreeMap<String, IpAddr>| {
         addresses
             .iter()
@@ -201,8 +199,9 @@ fn ipam_to_wire(pools: &[AddressPool]) -> wire::Ipam {
     };
     wire::Ipam {
         driver: "default".into(),
-        options: None,
-        config: pools
+        options: spec.ipam_options.clone(),
+        config: spec
+            .ipam
             .iter()
             .map(|pool| wire::IpamConfig {
                 subnet: pool.subnet.clone().unwrap_or_default(),
@@ -296,6 +295,7 @@ mod tests {
             internal: true,
             attachable: true,
             ipv6: true,
+            ipam_options: Some(BTreeMap::new()),
             ipam: vec![AddressPool {
                 subnet: Some("172.20.0.0/16".into()),
                 ip_range: Some("172.20.5.0/24".into()),

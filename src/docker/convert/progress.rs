@@ -27,8 +27,10 @@ pub(crate) fn to_wire(progress: &Progress, style: Style) -> Message {
         ..Message::default()
     };
     match style {
-        Style::Status => message.status = progress.status.clone(),
-        Style::Stream => message.stream = Some(format!("{}\n", progress.status)),
+        Style::Stream if progress.layer.is_none() => {
+            message.stream = Some(format!("{}\n", progress.status));
+        }
+        _ => message.status = progress.status.clone(),
     }
     if progress.layer.is_some() || progress.bytes.is_some() {
         message.progress_detail = Some(ProgressDetail {
@@ -47,6 +49,28 @@ pub(crate) fn plain(mut message: Message) -> Message {
     message.orc_image = None;
     message.orc_kind.clear();
     message
+}
+
+/// The tag and the repository in the first line of a pull.
+pub(crate) fn pulling_from(status: &str) -> Option<(&str, &str)> {
+    status.split_once(": Pulling from ")
+}
+
+/// A line of a transfer as Docker writes it: the tag of a pull is the line's `id`.
+pub(crate) fn for_docker(mut message: Message) -> Message {
+    if let Some((tag, repository)) = pulling_from(&message.status) {
+        (message.id, message.status) = (tag.into(), format!("Pulling from {repository}"));
+    }
+    plain(message)
+}
+
+/// The `aux` line that follows the last line of a push, from which clients read the digest.
+pub(crate) fn push_summary(status: &str) -> Option<serde_json::Value> {
+    let (tag, rest) = status.split_once(": digest: ")?;
+    let (digest, size) = rest.split_once(" size: ")?;
+    let aux =
+        serde_json::json!({ "Tag": tag, "Digest": digest, "Size": size.parse::<u64>().ok()? });
+    Some(serde_json::json!({ "progressDetail": {}, "aux": aux }))
 }
 
 fn bar(current: u64, total: u64) -> String {

@@ -56,7 +56,7 @@ mapping! {
         // Not in the Docker API; `service_update` preserves them.
         domainname, annotations, stdin_once, exposed_ports, anonymous_volumes, volumes_from, files, ports,
         publish_all, sandbox, auto_remove, privileged, devices, device_rules, api_socket, shm_bytes, ipc,
-        pid, uts, cgroup, cgroup_parent, last_words,
+        pid, uts, cgroup, cgroup_parent, last_words, volume_driver,
     }
 }
 
@@ -79,7 +79,7 @@ mapping! {
         aliases => aliases,
     } except {
         // Not in the Docker API; `service_update` preserves them.
-        ipv4, ipv6, link_local, mac, gateway_priority, interface, links,
+        ipv4, ipv6, link_local, mac, gateway_priority, interface, driver_options, links,
     }
 }
 

@@ -48,7 +48,6 @@ const HOST_CONFIG: &[Row] = &[
     ),
     Row("StorageOpt", Then::Refuse, &[], ""),
     Row("UsernsMode", Then::Refuse, &[r#""host""#], r#""""#),
-    Row("VolumeDriver", Then::Refuse, &[r#""local""#], r#""""#),
 ];
 
 /// Members of the body of a create beside those that are read.

@@ -1,10 +1,10 @@
 //! Volumes: Docker's JSON of them, and back.
 
-use orc_base::{Context, Kind, Result};
+use orc_base::{Context, Error, Kind, Result};
 use orc_host::volume::{Volume, VolumeSpec};
 
 use crate::convert::mapping::{decode, encode, mapping};
-use crate::convert::unsupported::{self, Section};
+use crate::convert::unsupported::is_neutral;
 use crate::wire::volume as wire;
 
 mapping! {
@@ -16,6 +16,8 @@ mapping! {
         mountpoint => mountpoint,
         created => created_at,
         anonymous => orc_anonymous,
+    } except {
+        global, status,
     }
 }
 
@@ -31,7 +33,8 @@ mapping! {
 /// What `docker volume inspect` prints.
 pub(crate) fn to_wire(volume: &Volume, extended: bool) -> wire::Volume {
     wire::Volume {
-        scope: "local".into(),
+        scope: if volume.global { "global" } else { "local" }.into(),
+        status: volume.status.clone(),
         orc_anonymous: extended && volume.anonymous,
         ..encode(volume)
     }
@@ -40,6 +43,11 @@ pub(crate) fn to_wire(volume: &Volume, extended: bool) -> wire::Volume {
 /// The inverse of [`to_wire`] with `extended`.
 pub(crate) fn from_wire(volume: &wire::Volume) -> Result<Volume> {
     decode(volume)
+        .map(|mapped| Volume {
+            global: volume.scope == "global",
+            status: volume.status.clone(),
+            ..mapped
+        })
         .map_err(|error| error.with_kind(Kind::Internal))
         .context(|| format!("read volume {}", volume.name))
 }
@@ -51,6 +59,10 @@ pub(crate) fn body(spec: &VolumeSpec) -> wire::CreateBody {
 
 /// The inverse of [`body`].
 pub(crate) fn spec(body: &wire::CreateBody) -> Result<VolumeSpec> {
-    unsupported::refuse_all(Section::Other("Volume"), &body.other)?;
+    if !body.cluster_volume_spec.iter().all(is_neutral) {
+        return Err(Error::unsupported(
+            "`ClusterVolumeSpec` is not supported: orc has no CSI volumes; use a volume plugin",
+        ));
+    }
     decode(body)
 }

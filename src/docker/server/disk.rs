@@ -10,7 +10,7 @@ use orc_host::unused::{Prunable, Prune, Pruned};
 use crate::convert::{disk, image, summary, volume};
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
-use crate::server::volumes;
+use crate::server::{images, volumes};
 use crate::wire;
 
 /// `GET /system/df`
@@ -43,27 +43,18 @@ pub(crate) async fn usage(call: Call) -> Result<Reply> {
 }
 
 async fn images(call: &Call, usage: &DiskUsage) -> Result<Vec<wire::image::Summary>> {
-    let containers = call
-        .host
-        .list_containers(&ContainerFilter::everything())
-        .await?;
     let all = call.host.list_images().await?;
-    let row = |found| {
-        let used = containers.iter().filter(|one| one.image_id == found);
-        used.count() as i64
-    };
-    Ok(all
+    let mut rows: Vec<_> = all
         .iter()
-        .map(|found| {
-            let mut summary = image::summary(found, false);
-            summary.containers = row(found.id.as_str());
-            if let Some(space) = usage.images.iter().find(|one| one.id == found.id) {
-                summary.size = space.bytes;
-                summary.shared_size = signed(space.shared_bytes);
-            }
-            summary
-        })
-        .collect())
+        .map(|found| image::summary(found, false))
+        .collect();
+    images::add_usage(call, &mut rows, usage).await?;
+    for row in &mut rows {
+        if let Some(space) = usage.images.iter().find(|one| one.id == row.id) {
+            row.size = space.bytes;
+        }
+    }
+    Ok(rows)
 }
 
 async fn containers(call: &Call, usage: &DiskUsage) -> Result<Vec<wire::container::Summary>> {
@@ -87,7 +78,7 @@ async fn containers(call: &Call, usage: &DiskUsage) -> Result<Vec<wire::containe
 
 async fn volume_rows(call: &Call, usage: &DiskUsage) -> Result<Vec<wire::disk::VolumeUsage>> {
     let users = volumes::users(call).await?;
-    let found = call.host.list_volumes().await?;
+    let found = call.host.list_known_volumes().await?;
     let row = |found: &orc_host::volume::Volume| {
         let space = usage.volumes.iter().find(|one| one.name == found.name);
         let bytes = space.and_then(|one| one.bytes);
@@ -166,7 +157,9 @@ pub(crate) async fn prune_networks(call: Call) -> Result<Reply> {
 /// `POST /volumes/prune`
 pub(crate) async fn prune_volumes(call: Call) -> Result<Reply> {
     let pruned = prune(&call, |filters| {
-        let named = filters.take_flag("all")?.unwrap_or(false);
+        let named = filters
+            .take_flag("all")?
+            .unwrap_or(call.api_version < (1, 42));
         Ok(Prunable::Volumes { named })
     })
     .await?;

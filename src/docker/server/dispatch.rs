@@ -90,6 +90,7 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
         volume_data: shared.volume_data.clone(),
         clock: shared.clock.clone(),
         name,
+        api_version: version.unwrap_or(API_VERSION),
         query,
         headers: parts.headers,
         body,

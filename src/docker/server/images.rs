@@ -1,14 +1,17 @@
 //! Images: looked at, named and removed.
 
 use hyper::StatusCode;
-use orc_base::{Error, Result, Time};
+use orc_base::{Result, Time};
+use orc_host::container::ContainerFilter;
 use orc_host::image::Image;
+use orc_host::storage::{DiskUsage, UsageOf};
 use orc_spec::{glob, reference};
 
 use crate::convert::filter::{self, Filters, Label};
-use crate::convert::image;
+use crate::convert::{image, platform};
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
+use crate::wire::image::Summary;
 
 /// `GET /images/json`
 pub(crate) async fn list(call: Call) -> Result<Reply> {
@@ -19,7 +22,7 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
     }
     let wanted = Wanted::of(&call, filters).await?;
     let extended = call.extended();
-    let rows: Vec<_> = call
+    let mut rows: Vec<_> = call
         .host
         .list_images()
         .await?
@@ -27,7 +30,69 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
         .filter_map(|found| wanted.shown(found))
         .map(|found| image::summary(&found, extended))
         .collect();
+    if !extended {
+        let mut usage = DiskUsage::default();
+        if call.query.flag("shared-size") {
+            let of = UsageOf {
+                images: true,
+                ..UsageOf::default()
+            };
+            usage = call.host.disk_usage(&of).await?;
+        }
+        add_usage(&call, &mut rows, &usage).await?;
+    }
     reply::ok(&rows)
+}
+
+/// Fills in the number of containers and the shared size of each image.
+pub(crate) async fn add_usage(call: &Call, rows: &mut [Summary], usage: &DiskUsage) -> Result<()> {
+    let containers = call
+        .host
+        .list_containers(&ContainerFilter::everything())
+        .await?;
+    for row in rows {
+        row.containers = containers
+            .iter()
+            .filter(|one| one.image_id == row.id)
+            .count() as i64;
+        row.virtual_size = virtual_size(call, row.size);
+        if let Some(space) = usage.images.iter().find(|one| one.id == row.id) {
+            row.shared_size = i64::try_from(space.shared_bytes.min(row.size)).unwrap_or(i64::MAX);
+        }
+    }
+    Ok(())
+}
+
+/// `VirtualSize` was removed in API 1.44.
+fn virtual_size(call: &Call, size: u64) -> Option<u64> {
+    (call.api_version < (1, 44)).then_some(size)
+}
+
+/// Fails unless the image `name` is for the platform in the query, if there is one.
+pub(crate) async fn check_platform(call: &Call, name: &str) -> Result<()> {
+    let wanted = call
+        .query
+        .all("platform")
+        .chain(call.query.all("platforms"));
+    for json in wanted.filter(|json| !json.is_empty()) {
+        platform::check(
+            &platform::parse(json)?,
+            name,
+            &call.host.inspect_image(name).await?,
+        )?;
+    }
+    Ok(())
+}
+
+/// Replaces the tag or digest of `name` by `tag`, which may be a digest.
+pub(crate) fn with_tag(name: &str, tag: Option<&str>) -> String {
+    let name = reference::familiar(name.trim_end_matches(':'));
+    let (repository, ..) = reference::split(name);
+    match tag {
+        None => name.into(),
+        Some(digest) if digest.contains(':') => format!("{repository}@{digest}"),
+        Some(tag) => format!("{repository}:{tag}"),
+    }
 }
 
 /// Which images a list wants.
@@ -94,34 +159,30 @@ impl Wanted {
 
 /// `GET /images/{..}/json`
 pub(crate) async fn inspect(call: Call) -> Result<Reply> {
-    let found = call.host.inspect_image(&call.name).await?;
-    reply::ok(&image::to_wire(&found, call.extended()))
+    check_platform(&call, &call.name).await?;
+    let mut found = image::to_wire(&call.host.inspect_image(&call.name).await?, call.extended());
+    found.virtual_size = virtual_size(&call, found.size);
+    reply::ok(&found)
 }
 
 /// `GET /images/{..}/history`
 pub(crate) async fn history(call: Call) -> Result<Reply> {
+    check_platform(&call, &call.name).await?;
     let found = call.host.inspect_image(&call.name).await?;
     reply::ok(&image::history(&found))
 }
 
 /// `POST /images/{..}/tag`
 pub(crate) async fn tag(call: Call) -> Result<Reply> {
-    let repo = reference::familiar(call.query.needed("repo")?);
-    let reference = match call.query.get("tag") {
-        Some(tag) => format!("{repo}:{tag}"),
-        None => repo.into(),
-    };
+    let reference = with_tag(call.query.needed("repo")?, call.query.get("tag"));
     call.host.tag_image(&call.name, &reference).await?;
     Ok(reply::empty(StatusCode::CREATED))
 }
 
 /// `DELETE /images/{..}`
 pub(crate) async fn remove(call: Call) -> Result<Reply> {
-    if call.query.flag("noprune") {
-        return Err(Error::unsupported(
-            "`noprune` is not supported: orc does not keep parent images",
-        ));
-    }
+    // `noprune` keeps parent images, and orc has none.
+    check_platform(&call, &call.name).await?;
     let removed = call
         .host
         .remove_image(&call.name, call.query.flag("force"))

@@ -21,6 +21,7 @@ pub mod listen;
 pub(crate) mod networks;
 pub(crate) mod nodes;
 pub(crate) mod output;
+pub(crate) mod plugins;
 pub(crate) mod query;
 pub(crate) mod registries;
 pub(crate) mod reply;

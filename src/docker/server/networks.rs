@@ -7,7 +7,6 @@ use orc_host::swarm;
 use orc_spec::name_filter::NameFilter;
 
 use crate::convert::filter::{self, Filters, Label};
-use crate::convert::unsupported::{self, Section};
 use crate::convert::{endpoint, network};
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
@@ -125,6 +124,9 @@ async fn used(call: &Call, network: &Network) -> Result<bool> {
 
 /// `GET /networks/{}`
 pub(crate) async fn inspect(call: Call) -> Result<Reply> {
+    if call.name.is_empty() {
+        return list(call).await;
+    }
     let scope = call.query.get("scope");
     let of_cluster = scope.is_some_and(|scope| scope != LOCAL);
     let missing = match call.host.inspect_network(&call.name).await {
@@ -159,7 +161,14 @@ pub(crate) async fn create(mut call: Call) -> Result<Reply> {
         (services.create_network(&spec).await?, warnings)
     } else {
         let (spec, warnings) = network::spec(&body)?;
-        (call.host.create_network(&spec).await?, warnings)
+        match call.host.create_network(&spec).await {
+            Ok(id) => (id, warnings),
+            // Clients take 409 to mean that they can use the existing network of that name.
+            Err(error) => match call.host.inspect_network(&spec.name).await {
+                Ok(existing) if !is_predefined(&existing) => return Err(error),
+                _ => return conflict_as_forbidden(error),
+            },
+        }
     };
     let reply = wire::CreateReply {
         id,
@@ -168,10 +177,18 @@ pub(crate) async fn create(mut call: Call) -> Result<Reply> {
     reply::json(StatusCode::CREATED, &reply)
 }
 
+/// Docker answers most conflicts over networks with 403. The kind stays in its header, for orc's client.
+fn conflict_as_forbidden(error: Error) -> Result<Reply> {
+    if error.kind() == Kind::Conflict {
+        Ok(reply::refusal_as(StatusCode::FORBIDDEN, &error))
+    } else {
+        Err(error)
+    }
+}
+
 /// `POST /networks/{}/connect`
 pub(crate) async fn connect(mut call: Call) -> Result<Reply> {
     let body: wire::ConnectBody = call.json().await?;
-    unsupported::refuse_all(Section::Other("Connect"), &body.other)?;
     let mut warnings = Vec::new();
     let spec = match &body.endpoint_config {
         Some(settings) => endpoint::spec_from_wire(&call.name, settings, &mut warnings)?,
@@ -181,11 +198,11 @@ pub(crate) async fn connect(mut call: Call) -> Result<Reply> {
         },
     };
     // The answer has no room for warnings.
-    if !warnings.is_empty() {
-        return Err(Error::unsupported(warnings.join("; ")));
+    for warning in warnings {
+        tracing::warn!("{warning}");
     }
-    call.host.connect_network(&body.container, &spec).await?;
-    Ok(reply::empty(StatusCode::OK))
+    let connected = call.host.connect_network(&body.container, &spec).await;
+    connected.map_or_else(conflict_as_forbidden, |()| Ok(reply::empty(StatusCode::OK)))
 }
 
 /// `POST /networks/{}/disconnect`
@@ -207,7 +224,8 @@ pub(crate) async fn remove(call: Call) -> Result<Reply> {
             }
             None => return Err(error),
         },
-        removed => removed?,
+        Err(error) => return conflict_as_forbidden(error),
+        Ok(()) => {}
     }
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }

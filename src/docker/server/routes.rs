@@ -6,8 +6,8 @@ use crate::server::route::Route;
 use crate::server::sources::{Configs, Secrets};
 use crate::server::{
     archive, builds, cluster_volumes, clusters, containers, disk, execs, images, networks, nodes,
-    output, registries, services, sources, stats, storage, system, tasks, transfers, volume_data,
-    volumes,
+    output, plugins, registries, services, sources, stats, storage, system, tasks, transfers,
+    volume_data, volumes,
 };
 
 macro_rules! table {
@@ -21,14 +21,20 @@ macro_rules! table {
 }
 
 /// All rows.
-pub(crate) static ROUTES: [Route; 133] = table! {
+pub(crate) static ROUTES: [Route; 139] = table! {
     GET "/_ping" system::ping;
     GET "/version" system::version;
     GET "/info" system::info;
     GET "/events" system::events;
     GET "/system/df" disk::usage;
     POST "/auth" registries::log_in;
-    GET "/plugins" system::plugins;
+    GET "/plugins" plugins::list;
+    GET "/plugins/privileges" plugins::install;
+    POST "/plugins/pull" plugins::install;
+    POST "/plugins/create" plugins::install;
+    GET "/plugins/{..}/json" plugins::not_found;
+    POST "/plugins/{..}" plugins::act;
+    DELETE "/plugins/{..}" plugins::not_found;
     POST "/orc/system/check" disk::check;
     POST "/orc/v1/doctor" system::doctor;
     GET "/orc/v1/blocked-ports" system::blocked_ports;

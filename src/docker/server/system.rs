@@ -57,8 +57,11 @@ pub(crate) async fn events(call: Call) -> Result<Reply> {
         let text = call.query.get(name).unwrap_or_default();
         time::moment(name, text, call.now())
     };
-    let (wanted, further) =
-        filter::events(call.query.filters()?, moment("since")?, moment("until")?)?;
+    let (since, until) = (moment("since")?, moment("until")?);
+    if until.is_some() && since > until {
+        return Err(Error::invalid("`since` cannot be after `until`"));
+    }
+    let (wanted, further) = filter::events(call.query.filters()?, since, until)?;
     let events = call.host.events(wanted).await?;
     let lines = events.filter_map(move |event| {
         std::future::ready(match event {
@@ -74,11 +77,6 @@ pub(crate) async fn unsupported(_call: Call) -> Result<Reply> {
     Err(Error::unsupported(
         "this Docker API endpoint is not supported by orc",
     ))
-}
-
-/// `GET /plugins`
-pub(crate) async fn plugins(_call: Call) -> Result<Reply> {
-    reply::ok(&[(); 0])
 }
 
 /// Builds.

@@ -12,7 +12,9 @@ use orc_spec::reference::familiar;
 
 use crate::convert::image::auth_from_header;
 use crate::convert::progress::{self, Style};
+use crate::convert::{info, platform};
 use crate::server::call::Call;
+use crate::server::images::{check_platform, with_tag};
 use crate::server::reply::{self, Reply, line};
 
 /// `POST /images/create`
@@ -29,7 +31,7 @@ pub(crate) async fn create(call: Call) -> Result<Reply> {
 async fn pull(call: Call) -> Result<Reply> {
     let name = call.query.needed("fromImage")?;
     let tag = call.query.get("tag");
-    let credentials = credentials(&call)?;
+    let credentials = credentials(&call);
     let platform = call.query.get("platform");
     let all = tag.is_none() && !call.extended() && !has_version(name);
     let progress = match all {
@@ -78,11 +80,6 @@ fn has_version(name: &str) -> bool {
 }
 
 async fn import(call: Call) -> Result<Reply> {
-    if call.query.get("platform").is_some() {
-        return Err(Error::unsupported(
-            "`platform` is not supported for import: omit it",
-        ));
-    }
     let reference = call
         .query
         .get("repo")
@@ -100,6 +97,7 @@ async fn import(call: Call) -> Result<Reply> {
     };
     let source = ImportSource {
         reference,
+        platform: call.query.get("platform").map(String::from),
         changes: changes.map(String::from).collect(),
         message: call.query.get("message").map(String::from),
         tar: match remote {
@@ -111,26 +109,12 @@ async fn import(call: Call) -> Result<Reply> {
     lines_for(extended, progress, Style::Status).await
 }
 
-/// A name with a tag or digest of its own is taken as it is.
-fn with_tag(name: &str, tag: Option<&str>) -> String {
-    let name = familiar(name);
-    match tag {
-        None => name.into(),
-        Some(digest) if digest.contains(':') => format!("{name}@{digest}"),
-        Some(tag) => format!("{name}:{tag}"),
-    }
-}
-
 /// `POST /images/{..}/push`
 pub(crate) async fn push(call: Call) -> Result<Reply> {
     let tag = call.query.get("tag");
-    if call.query.get("platform").is_some() {
-        return Err(Error::unsupported(
-            "`platform` is not supported for push: omit it",
-        ));
-    }
-    let credentials = credentials(&call)?;
-    let progress = match tag.is_none() && !call.extended() {
+    check_platform(&call, &with_tag(&call.name, tag)).await?;
+    let credentials = credentials(&call);
+    let progress = match tag.is_none() && !call.extended() && !has_version(&call.name) {
         false => {
             let reference = with_tag(&call.name, tag);
             call.host.push_image(&reference, credentials).await?
@@ -164,35 +148,46 @@ async fn tags_here(call: &Call) -> Result<Vec<String>> {
     }
 }
 
-fn credentials(call: &Call) -> Result<Option<Credentials>> {
+/// Docker treats a malformed header as absent, and some clients send placeholders.
+fn credentials(call: &Call) -> Option<Credentials> {
     auth_from_header(call.header("x-registry-auth").unwrap_or_default())
+        .inspect_err(|error| tracing::warn!(%error, "continuing without credentials"))
+        .ok()?
 }
 
 /// `POST /images/load`
 pub(crate) async fn load(call: Call) -> Result<Reply> {
-    if call.query.get("platform").is_some() {
+    if let Some(wanted) = call
+        .query
+        .get("platform")
+        .map(platform::parse)
+        .transpose()?
+        && wanted.architecture != info::go_arch(&call.host.info().await?.architecture)
+    {
         return Err(Error::unsupported(
-            "`platform` is not supported for load: omit it",
+            "`platform` must be the host's for load: omit it to load single-platform images of any platform",
         ));
     }
     let (host, extended) = (call.host.clone(), call.extended());
+    let quiet = !extended && (call.query.get("quiet").is_none() || call.query.flag("quiet"));
     let progress = host.load_images(call.into_stream()).await?;
+    let progress =
+        progress.try_filter(move |line| std::future::ready(!quiet || line.layer.is_none()));
+    let progress: Stream<Progress> = Box::pin(progress);
     lines_for(extended, progress, Style::Stream).await
 }
 
 /// `GET /images/get` and `GET /images/{..}/get`
 pub(crate) async fn save(call: Call) -> Result<Reply> {
-    if call.query.get("platform").is_some() {
-        return Err(Error::unsupported(
-            "`platform` is not supported for save: omit it",
-        ));
-    }
     let names: Vec<String> = match call.name.is_empty() {
         true => call.query.all("names").map(String::from).collect(),
         false => vec![call.name.clone()],
     };
     if names.is_empty() {
         return Err(Error::invalid("missing `names` parameter"));
+    }
+    for name in &names {
+        check_platform(&call, name).await?;
     }
     let tar = call.host.save_images(&names).await?;
     Ok(reply::stream("application/x-tar", tar))
@@ -206,22 +201,32 @@ async fn lines(call: &Call, progress: Stream<Progress>, style: Style) -> Result<
 /// clients; orc's own reads the kind from the line.
 async fn lines_for(extended: bool, mut progress: Stream<Progress>, style: Style) -> Result<Reply> {
     if !extended {
-        let first = match progress.next().await {
-            Some(Err(error)) => return Err(error),
-            first => first,
-        };
-        progress = Box::pin(stream::iter(first).chain(progress));
+        progress = Box::pin(progress.fuse());
+        // A pull announces itself before it has resolved the name.
+        let mut head = Vec::new();
+        while let Some(item) = progress.next().await.transpose()? {
+            let is_announcement = head.is_empty() && progress::pulling_from(&item.status).is_some();
+            head.push(Ok(item));
+            if !is_announcement {
+                break;
+            }
+        }
+        progress = Box::pin(stream::iter(head).chain(progress));
     }
     let lines = progress.map(move |item| {
         let message = match item {
             Ok(progress) => progress::to_wire(&progress, style),
             Err(error) => progress::failure(&error),
         };
-        let message = match extended {
-            true => message,
-            false => progress::plain(message),
-        };
-        line(&message, b"\r\n")
+        if extended {
+            return line(&message, b"\r\n");
+        }
+        let summary = progress::push_summary(&message.status);
+        let mut bytes = line(&progress::for_docker(message), b"\r\n")?.to_vec();
+        if let Some(summary) = summary {
+            bytes.extend(line(&summary, b"\r\n")?);
+        }
+        Ok(bytes.into())
     });
     Ok(reply::stream("application/json", Box::pin(lines)))
 }

@@ -184,6 +184,7 @@ async fn images_travel_both_ways() {
         "Loaded image: busybox:latest"
     );
     let source = ImportSource {
+        platform: None,
         tar: ImportTar::Sent(Box::pin(stream::iter([Ok(Bytes::from(vec![0; 1 << 20]))]))),
         reference: Some("made:1".into()),
         changes: vec![r#"CMD ["a b"]"#.into()],

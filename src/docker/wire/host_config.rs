@@ -67,6 +67,7 @@ wire! {
         init: Option<bool>,
         #[serde(skip_serializing_if = "is_zero")]
         mounts: Vec<Mount>,
+        volume_driver: String,
         volumes_from: Vec<String>,
         #[serde(skip_serializing_if = "is_zero")]
         tmpfs: Ordered<String>,

@@ -17,6 +17,8 @@ wire! {
         shared_size: i64,
         size: u64,
         #[serde(skip_serializing_if = "Option::is_none")]
+        virtual_size: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
         orc_inspect: Option<Box<Inspect>>,
     }
 }
@@ -38,6 +40,8 @@ wire! {
         variant: String,
         os: String,
         size: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        virtual_size: Option<u64>,
         graph_driver: GraphDriver,
         #[serde(rename = "RootFS")]
         root_fs: RootFs,
@@ -62,6 +66,10 @@ wire! {
         #[serde(skip_serializing_if = "is_zero")]
         volumes: Ordered<Empty>,
         working_dir: String,
+        #[serde(skip_serializing_if = "is_zero")]
+        on_build: Vec<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        shell: Option<Vec<String>>,
         labels: BTreeMap<String, String>,
         #[serde(skip_serializing_if = "is_zero")]
         stop_signal: String,

@@ -148,7 +148,6 @@ wire! {
     ConnectBody {
         container: String,
         endpoint_config: Option<EndpointSettings>,
-        ..other
     }
 }
 

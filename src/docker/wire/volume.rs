@@ -14,6 +14,8 @@ wire! {
         options: BTreeMap<String, String>,
         scope: String,
         #[serde(skip_serializing_if = "is_zero")]
+        status: BTreeMap<String, serde_json::Value>,
+        #[serde(skip_serializing_if = "is_zero")]
         orc_anonymous: bool,
     }
 }
@@ -31,7 +33,8 @@ wire! {
         driver: String,
         driver_opts: BTreeMap<String, String>,
         labels: BTreeMap<String, String>,
-        ..other
+        #[serde(skip_serializing_if = "Option::is_none")]
+        cluster_volume_spec: Option<serde_json::Value>,
     }
 }
 

@@ -145,8 +145,9 @@ fn put(path: &PathBuf, bytes: &[u8]) -> Result<()> {
 }
 
 fn hosts(subject: &Subject<'_>) -> Result<String> {
-    let gateway = subject
-        .sandbox
+    let bridged = subject.sandbox.map(Sandbox::bridged);
+    let gateway = bridged
+        .as_ref()
         .and_then(|sandbox| sandbox.primary().or(sandbox.endpoints.first()))
         .map_or(Ipv4Addr::LOCALHOST, |endpoint| endpoint.resolver);
     let extra: Vec<(String, IpAddr)> = subject
@@ -256,6 +257,7 @@ mod tests {
                 network: id,
                 interface: "eth0".into(),
                 veth: "v".into(),
+                underlay: None,
                 address: "10.0.0.2".parse().unwrap(),
                 prefix: 24,
                 gateway: Some("10.0.0.1".parse().unwrap()),

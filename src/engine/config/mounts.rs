@@ -5,7 +5,7 @@ use std::path::Path;
 
 use orc_base::{Context, Error, Id, Kind, Result};
 use orc_host::container::{ContainerSpec, Mount, MountKind, MountPoint, Submounts};
-use orc_host::volume::VolumeSpec;
+use orc_host::volume::{VolumeSpec, plugin_name};
 use orc_runtime::spec::{self, Propagation};
 use orc_spec::digest::Digest;
 
@@ -75,6 +75,7 @@ pub(crate) fn plan(
                 no_copy: false,
                 subpath: None,
                 labels: BTreeMap::new(),
+                driver: plugin_name(spec.volume_driver.as_deref().unwrap_or_default()).to_owned(),
                 options: BTreeMap::new(),
             });
         }
@@ -133,12 +134,12 @@ fn exists(source: &Path) -> Result<()> {
     }
 }
 
-/// The mounts in the words of the runtime.
-pub(crate) fn found(core: &Core, record: &ContainerRecord) -> Result<Vec<spec::Mount>> {
+/// The mounts in the words of the runtime. Volumes stay mounted until `user` lets go of them.
+pub(crate) fn found(core: &Core, record: &ContainerRecord, user: &Id) -> Result<Vec<spec::Mount>> {
     let mut mounts = record
         .mounts
         .iter()
-        .map(|mount| find(mount, core, &record.id))
+        .map(|mount| find(mount, core, user))
         .collect::<Result<Vec<_>>>()?;
     mounts.extend(given(&core.store, record));
     Ok(mounts)
@@ -179,19 +180,19 @@ fn find(mount: &Mount, core: &Core, user: &Id) -> Result<spec::Mount> {
             read_only,
             subpath,
             labels,
+            driver,
             options,
             ..
         } => {
             let spec = VolumeSpec {
                 name: name.clone(),
                 labels: labels.clone(),
+                driver: driver.clone(),
                 options: options.clone(),
-                ..VolumeSpec::default()
             };
             // Only when someone removed it between the making of the container and its record.
             core.volumes.provide(&spec, false, core.now())?;
-            core.volumes.bring_up(name, user)?;
-            let source = core.volumes.source(name)?;
+            let source = core.volumes.bring_up(name, user)?;
             let readonly = *read_only || core.volumes.is_read_only(name)?;
             if let Some(subpath) = subpath.as_ref().filter(|path| !path.is_empty()) {
                 return Ok(spec::Mount::Within {
@@ -239,6 +240,7 @@ pub(crate) fn present(mount: &Mount, volumes: &Volumes) -> MountPoint {
         } => MountPoint {
             kind: MountKind::Bind,
             name: None,
+            plugin: String::new(),
             source: source.display().to_string(),
             target: target.clone(),
             read_only: *read_only,
@@ -252,19 +254,22 @@ pub(crate) fn present(mount: &Mount, volumes: &Volumes) -> MountPoint {
             target,
             read_only,
             ..
-        } => MountPoint {
-            kind: MountKind::Volume,
-            name: Some(name.clone()),
-            source: volumes
-                .get(name)
-                .map_or_else(|_| String::new(), |volume| volume.mountpoint),
-            target: target.clone(),
-            read_only: *read_only,
-            propagation: String::new(),
-        },
+        } => {
+            let volume = volumes.get(name).unwrap_or_default();
+            MountPoint {
+                kind: MountKind::Volume,
+                name: Some(name.clone()),
+                plugin: plugin_name(&volume.driver).to_owned(),
+                source: volume.mountpoint,
+                target: target.clone(),
+                read_only: *read_only,
+                propagation: String::new(),
+            }
+        }
         Mount::Image { image, target, .. } => MountPoint {
             kind: MountKind::Image,
             name: None,
+            plugin: String::new(),
             source: image.clone(),
             target: target.clone(),
             read_only: true,
@@ -275,6 +280,7 @@ pub(crate) fn present(mount: &Mount, volumes: &Volumes) -> MountPoint {
         } => MountPoint {
             kind: MountKind::Tmpfs,
             name: None,
+            plugin: String::new(),
             source: String::new(),
             target: target.clone(),
             read_only: matches!(
@@ -301,6 +307,7 @@ mod tests {
             no_copy: false,
             subpath: None,
             labels: BTreeMap::new(),
+            driver: String::new(),
             options: BTreeMap::new(),
         }
     }

@@ -7,13 +7,17 @@ use orc_base::{Context, Error, Id, Result};
 
 use crate::container::cell::Cell;
 use crate::container::lifecycle::Action;
+use crate::container::resource_events;
 use crate::core::{Core, ExitAction, blocking};
 
 /// Does what a step asks for, in order.
 pub(crate) async fn perform(core: &Arc<Core>, cell: &Arc<Cell>, actions: Vec<Action>) {
     for action in actions {
         match action {
-            Action::Say(what, attributes) => core.say(cell, what, &attributes),
+            Action::Say(what, attributes) => {
+                resource_events::before(core, &cell.record(), what);
+                core.say(cell, what, &attributes);
+            }
             Action::TearDown => settle(core, cell).await,
             Action::RetryAfter(wait) => retry_after(core, cell.id(), wait),
             // The receiver lives as long as the engine's loop: when it is gone, so are we.

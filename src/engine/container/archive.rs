@@ -31,6 +31,7 @@ use crate::container::start::order;
 use crate::core::{Core, blocking};
 use crate::state::records::ContainerRecord;
 use crate::tar_stream::tar_stream;
+use crate::volume::lease::MountLease;
 
 /// Where the kernel's own file systems are.
 const KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
@@ -38,6 +39,8 @@ const KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
 /// The files of a container, for as long as this lives.
 struct Files {
     view: View,
+    /// Keeps the volumes of a stopped container mounted.
+    _lease: Option<MountLease>,
     /// Held when the container does not run.
     _turn: Option<OwnedMutexGuard<()>>,
 }
@@ -186,9 +189,12 @@ async fn open(core: &Arc<Core>, cell: &Arc<Cell>, wanted: Mounts) -> Result<File
         cell.until_settled().await;
         let core = core.clone();
         return blocking(move || {
-            let view = stopped(&core, &record, wanted)?;
-            let _turn = Some(turn);
-            Ok(Files { view, _turn })
+            let lease = MountLease::new(&core);
+            Ok(Files {
+                view: stopped(&core, &record, wanted, &lease)?,
+                _lease: Some(lease),
+                _turn: Some(turn),
+            })
         })
         .await;
     };
@@ -199,7 +205,11 @@ async fn open(core: &Arc<Core>, cell: &Arc<Cell>, wanted: Mounts) -> Result<File
         };
         let view = View::of_running(&run.monitor, &targets)?;
         drop(turn);
-        Ok(Files { view, _turn: None })
+        Ok(Files {
+            view,
+            _lease: None,
+            _turn: None,
+        })
     })
     .await
 }
@@ -211,7 +221,12 @@ fn targets(record: &ContainerRecord) -> Vec<String> {
     own.chain(generated).collect()
 }
 
-fn stopped(core: &Core, record: &ContainerRecord, wanted: Mounts) -> Result<View> {
+fn stopped(
+    core: &Core,
+    record: &ContainerRecord,
+    wanted: Mounts,
+    lease: &MountLease,
+) -> Result<View> {
     let image = Digest::parse(&record.image_id)?;
     let snapshot = core.images.snapshot(&record.id, &image)?;
     let rootfs = Rootfs {
@@ -224,17 +239,14 @@ fn stopped(core: &Core, record: &ContainerRecord, wanted: Mounts) -> Result<View
     if wanted == Mounts::None {
         return View::of_stopped(&rootfs, &[]);
     }
-    let own = mounts::found(core, record)?;
+    let own = mounts::found(core, record, &lease.id)?;
     let generated: Vec<Mount> = FILES
         .iter()
         .map(|(name, target)| (core.store.generated(&record.id, name), target))
         .filter(|(source, _)| source.exists())
         .map(|(source, target)| translate::generated(source, target, record.spec.read_only))
         .collect();
-    let view = View::of_stopped(&rootfs, &order(generated, own));
-    // The view has its own mounts of what was mounted for it.
-    core.volumes.let_go(&record.id)?;
-    view
+    View::of_stopped(&rootfs, &order(generated, own))
 }
 
 /// Docker's words for what is not there.

@@ -155,14 +155,15 @@ async fn create_volumes(core: &Arc<Core>, record: &ContainerRecord) -> Result<()
             Mount::Volume {
                 name,
                 labels,
+                driver,
                 options,
                 ..
             } => {
                 let spec = VolumeSpec {
                     name: name.clone(),
                     labels: labels.clone(),
+                    driver: driver.clone(),
                     options: options.clone(),
-                    ..VolumeSpec::default()
                 };
                 Some((spec, record.anonymous.contains(name)))
             }
@@ -177,7 +178,7 @@ async fn create_volumes(core: &Arc<Core>, record: &ContainerRecord) -> Result<()
         for (spec, anonymous) in wanted {
             let (volume, new) = core.volumes.provide(&spec, anonymous, core.now())?;
             if new {
-                core.say_volume("create", &volume.name);
+                core.say_volume("create", &volume.name, &volume.driver);
             }
         }
         Ok(())
@@ -198,6 +199,7 @@ pub(crate) fn discard_half(core: &Core, id: &Id, volumes: &[String]) -> Result<(
     let removed = volumes.iter().map(|name| {
         core.volumes
             .remove(name, |_| None)
+            .map(drop)
             .or_else(|error| match error.kind() {
                 orc_base::Kind::NotFound => Ok(()),
                 _ => Err(error),

@@ -12,6 +12,7 @@ pub(crate) mod names;
 pub(crate) mod probe;
 pub(crate) mod registry;
 pub(crate) mod remove;
+pub(crate) mod resource_events;
 pub(crate) mod restart;
 pub(crate) mod restart_marker;
 pub(crate) mod shutdown;

@@ -87,7 +87,10 @@ fn remove_volumes(core: &Core, record: &crate::state::records::ContainerRecord) 
     for name in &record.anonymous {
         let user = |name: &str| core.volume_user_but(name, Some(&record.id));
         match core.volumes.remove(name, user) {
-            Ok(()) => core.say_volume("destroy", name),
+            Ok(volume) => core.say_volume("destroy", name, &volume.driver),
+            Err(error) if core.volumes.plugins.get(name).is_some() => {
+                tracing::warn!(%error, "keeping anonymous volume {name}");
+            }
             Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Conflict) => {}
             Err(error) => return Err(error),
         }

@@ -141,7 +141,12 @@ pub(crate) async fn give_up(core: &Arc<Core>, cell: &Arc<Cell>, failure: Failure
 async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
     let record = refresh_places(core, cell)?;
     let hostname = hostname(&record);
-    let prepared = prepare(core, &record).map_err(Failure::before)?;
+    let prepared = {
+        let (core, record) = (core.clone(), record.clone());
+        // Mounting a volume may wait for a plugin or a file server.
+        let prepared = blocking(move || prepare(&core, &record)).await;
+        prepared.map_err(Failure::before)?
+    };
     failpoint("start", "prepared");
     let namespaces = connect(core, cell, &record)
         .await
@@ -216,7 +221,7 @@ fn prepare(core: &Core, record: &ContainerRecord) -> Result<Prepared> {
         .images
         .snapshot(&record.id, &image)
         .context(|| format!("image {}", record.spec.image))?;
-    let mounts = mounts::found(core, record)?;
+    let mounts = mounts::found(core, record, &record.id)?;
     let state_dir = core.store.dirs().run_container(&record.id);
     fs::remove_dir_all(&state_dir)?;
     fs::create_dir_all(&state_dir, 0o700)?;
@@ -293,7 +298,8 @@ fn file_of_other(core: &Core, other: &str, name: &str) -> Result<PathBuf> {
     Ok(run.monitor.namespace_path(name))
 }
 
-fn request(record: &ContainerRecord, namespace: PathBuf) -> Result<AttachRequest> {
+/// The networks, ports and DNS settings of a container, for the network layer.
+pub(crate) fn request(record: &ContainerRecord, namespace: PathBuf) -> Result<AttachRequest> {
     let spec = &record.spec;
     let endpoints = endpoints::by_priority(&record.places)
         .into_iter()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::{TryStreamExt, stream};
-use orc_base::Result;
+use orc_base::{Error, Result};
 use orc_build::dockerfile::apply::apply_changes;
 use orc_host::container::Mount;
 use orc_host::event::Subject;
@@ -51,7 +51,7 @@ pub(crate) fn pull(
                 error.within(format!("record the pull time of {name}"))
             );
         }
-        say(&core, "pull", &name, &name);
+        say(&core, "pull", &name, &reference.familiar_name());
         Ok(Vec::new())
     }))
 }
@@ -68,7 +68,12 @@ pub(crate) fn push(
         let pushed = images
             .push(&reference, credentials, progress.as_ref())
             .await?;
-        say(&core, "push", &reference.familiar(), &reference.familiar());
+        say(
+            &core,
+            "push",
+            &reference.familiar(),
+            &reference.familiar_name(),
+        );
         let tag = reference.version().to_owned();
         Ok(vec![Progress::message(format!(
             "{tag}: digest: {} size: {}",
@@ -85,10 +90,12 @@ pub(crate) fn import(core: &Arc<Core>, source: ImportSource) -> Result<Stream<Pr
         .filter(|text| !text.is_empty())
         .map(Reference::parse)
         .transpose()?;
+    let platform = source.platform.as_deref().map(str::parse).transpose()?;
     let (core, images) = (core.clone(), core.request_images());
     Ok(transfer(move |progress| async move {
         let mut options = ImportOptions {
             reference,
+            platform,
             config: ImageConfig::default(),
             message: source.message,
         };
@@ -97,13 +104,11 @@ pub(crate) fn import(core: &Arc<Core>, source: ImportSource) -> Result<Stream<Pr
             ImportTar::Sent(tar) => core.images.import(reader(tar), options).await?,
             ImportTar::Remote(url) => images.import_url(&url, options, progress.as_ref()).await?,
         };
-        let name = image.references.first().map(Reference::familiar);
-        say(
-            &core,
-            "import",
-            image.id.as_str(),
-            name.as_deref().unwrap_or(""),
-        );
+        let id = image.id.as_str();
+        if let Some(reference) = image.references.first() {
+            say(&core, "tag", id, &reference.familiar());
+        }
+        say(&core, "import", id, id);
         Ok(vec![made(&image)])
     }))
 }
@@ -117,7 +122,7 @@ pub(crate) fn load(core: &Arc<Core>, tar: Stream<Bytes>) -> Stream<Progress> {
         for item in loaded {
             let id = item.image.id;
             let name = item.reference.as_ref().map(Reference::familiar);
-            say(&core, "load", id.as_str(), name.as_deref().unwrap_or(""));
+            say(&core, "load", id.as_str(), id.as_str());
             let text = match name {
                 Some(name) => format!("Loaded image: {name}"),
                 None => format!("Loaded image ID: {id}"),
@@ -135,12 +140,20 @@ pub(crate) fn load(core: &Arc<Core>, tar: Stream<Bytes>) -> Stream<Progress> {
 pub(crate) async fn save(core: &Arc<Core>, names: &[String]) -> Result<Stream<Bytes>> {
     // Before the first byte, while an error still has a status of its own.
     let saving = core.images.prepare_save(names).await?;
+    for image in names.iter().filter_map(|name| core.images.find(name).ok()) {
+        say(core, "save", image.id.as_str(), image.id.as_str());
+    }
     Ok(tar_stream(|out| saving.write(out)))
 }
 
 /// Gives an image one more name.
 pub(crate) async fn tag(core: &Arc<Core>, name: &str, reference: &str) -> Result<()> {
     let reference = Reference::parse(reference)?;
+    if reference.familiar_name() == "sha256" {
+        return Err(Error::invalid(
+            "the name `sha256` would be mistaken for an image ID: choose another",
+        ));
+    }
     let (inner, name) = (core.clone(), name.to_owned());
     let id = blocking(move || {
         inner.images.tag(&name, &reference)?;
@@ -154,18 +167,42 @@ pub(crate) async fn tag(core: &Arc<Core>, name: &str, reference: &str) -> Result
 /// Removes a name, and the image with its last one.
 pub(crate) async fn remove(core: &Arc<Core>, name: &str, force: bool) -> Result<Vec<Removal>> {
     let (inner, name) = (core.clone(), name.to_owned());
-    let removed = blocking(move || {
+    let (id, removed) = blocking(move || {
+        // An image with a damaged config cannot be found, but must be removable.
+        let id = inner.images.find(&name).map(|image| image.id).ok();
+        if let Some(id) = &id {
+            check_not_running(&inner, &name, id)?;
+        }
         let in_use = |id: &Digest| user(&inner, id.as_str());
-        inner.images.remove(&name, force, &in_use)
+        let removed = inner.images.remove(&name, force, &in_use)?;
+        Ok((id.map_or(name, |id| id.to_string()), removed))
     })
     .await?;
     for removal in &removed {
         match removal {
-            Removal::Untagged(name) => say(core, "untag", name, name),
-            Removal::Deleted(id) => say(core, "delete", id, id),
+            Removal::Untagged(_) => say(core, "untag", &id, &id),
+            Removal::Deleted(deleted) if *deleted == id => say(core, "delete", &id, &id),
+            Removal::Deleted(_) => {}
         }
     }
     Ok(removed)
+}
+
+/// Removal by ID cannot be forced while a container runs the image, so `rmi -f $(images -q)` keeps its tags.
+fn check_not_running(core: &Core, name: &str, id: &Digest) -> Result<()> {
+    if !id.hex().starts_with(name.trim_start_matches("sha256:")) {
+        return Ok(());
+    }
+    let mut containers = core.containers.all().into_iter();
+    match containers.find(|cell| cell.phase().is_running() && cell.record().image_id == id.as_str())
+    {
+        None => Ok(()),
+        Some(cell) => Err(Error::conflict(format!(
+            "conflict: unable to delete {} (cannot be forced) - image is being used by running container {}",
+            id.short(),
+            cell.record().name
+        ))),
+    }
 }
 
 /// The name of a container of an image.
@@ -233,7 +270,10 @@ fn made(image: &Image) -> Progress {
 }
 
 fn say(core: &Core, action: &str, id: &str, name: &str) {
-    core.say_of(Subject::Image, action, id, &[("name", name)]);
+    let labels = core.images.find(id).map(|image| image.config.labels);
+    let mut attributes = labels.unwrap_or_default();
+    attributes.insert("name".into(), name.into());
+    core.events.say(Subject::Image, action, id, attributes);
 }
 
 /// Passes progress on to whoever reads; what does not fit is dropped, for it is only for people.

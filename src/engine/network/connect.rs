@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use orc_base::fs::Durability;
 use orc_base::{Context, Error, Result};
-use orc_host::event::Subject;
+use orc_host::container::NetworkMode;
 use orc_host::network::{EndpointSpec, NetworkEndpoint};
 
 use crate::container::cell::Cell;
-use crate::container::start::write_files;
+use crate::container::resource_events;
+use crate::container::start::{request, write_files};
 use crate::core::{Core, blocking};
 use crate::network::endpoints;
-use crate::state::records::{Attachment, ContainerRecord};
+use crate::state::records::ContainerRecord;
 
 /// Joins a container to one more network.
 pub(crate) async fn connect(
@@ -27,21 +28,35 @@ pub(crate) async fn connect(
             record.name
         )));
     }
+    if matches!(endpoint.network.as_str(), "host" | "none") {
+        return Err(Error::invalid(format!(
+            "cannot connect container {} to network {}: create it with that network mode",
+            record.name, endpoint.network
+        )));
+    }
     let place = endpoints::place(endpoint, |network| core.networks.find(network))?;
+    let runs = cell.run().is_some();
     if record
         .places
         .iter()
         .any(|other| other.network == place.network)
     {
+        // Docker accepts this for a stopped container, and keeps the endpoint's settings.
+        if !runs {
+            return Ok(());
+        }
         return Err(Error::conflict(format!(
             "endpoint with name {} already exists in network {}",
             record.name, place.network_name
         )));
     }
-    let runs = cell.run().is_some();
     if runs {
-        let hostname = &record.effective.hostname;
-        let wish = endpoints::endpoint(&place, hostname)?;
+        let mut wish = endpoints::endpoint(&place, &record.effective.hostname)?;
+        let mut others = record
+            .places
+            .iter()
+            .map(|other| other.spec.gateway_priority);
+        wish.preferred = others.all(|other| other < endpoint.gateway_priority);
         core.net
             .connect(cell.id(), wish)
             .await
@@ -52,14 +67,33 @@ pub(crate) async fn connect(
         let _ = core.net.disconnect(cell.id(), &place.network).await;
         return Err(error);
     }
-    say(core, cell, "connect", &place);
+    if runs {
+        resource_events::endpoint(core, &cell.record(), "connect", &place);
+    }
     Ok(())
+}
+
+/// Takes a container out of network mode `none`, after which it can be connected to networks.
+async fn leave_none(core: &Arc<Core>, cell: &Arc<Cell>, mut record: ContainerRecord) -> Result<()> {
+    record.spec.network_mode = NetworkMode::Networks;
+    let runs = cell.run().is_some();
+    if runs {
+        let namespace = core.net.namespace_path(cell.id());
+        core.net.attach(request(&record, namespace)?).await?;
+    }
+    keep(core, cell, record, runs).await
 }
 
 /// Takes a container off a network.
 pub(crate) async fn disconnect(core: &Arc<Core>, cell: &Arc<Cell>, network: &str) -> Result<()> {
     let _turn = cell.turn.lock().await;
     let mut record = (*cell.record()).clone();
+    if network == "none"
+        && record.spec.network_mode == NetworkMode::None
+        && record.sandbox.is_none()
+    {
+        return leave_none(core, cell, record).await;
+    }
     let id = core.networks.find(network).map(|found| found.network.id);
     let at = record.places.iter().position(|place| match &id {
         Ok(id) => place.network == *id,
@@ -89,7 +123,9 @@ pub(crate) async fn disconnect(core: &Arc<Core>, cell: &Arc<Cell>, network: &str
             })?;
     }
     keep(core, cell, record, runs).await?;
-    say(core, cell, "disconnect", &place);
+    if runs {
+        resource_events::endpoint(core, &cell.record(), "disconnect", &place);
+    }
     Ok(())
 }
 
@@ -112,16 +148,6 @@ async fn keep(
     Ok(())
 }
 
-fn say(core: &Core, cell: &Cell, action: &str, place: &Attachment) {
-    let id = place.network.as_str();
-    let more = [
-        ("name", place.network_name.as_str()),
-        ("type", "bridge"),
-        ("container", cell.id().as_str()),
-    ];
-    core.say_of(Subject::Network, action, id, &more);
-}
-
 /// The running containers on a network.
 pub(crate) fn on_network(core: &Core, network: &orc_base::Id) -> Vec<NetworkEndpoint> {
     core.net
@@ -138,7 +164,7 @@ pub(crate) fn on_network(core: &Core, network: &orc_base::Id) -> Vec<NetworkEndp
                 address: endpoint.address,
                 prefix: endpoint.prefix,
                 ipv6: endpoint.ipv6.map(|place| (place.address, place.prefix)),
-                mac: endpoint.mac.to_string(),
+                mac: endpoints::own_mac(endpoint).unwrap_or_default(),
             })
         })
         .collect()

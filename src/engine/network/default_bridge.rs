@@ -24,6 +24,18 @@ pub(crate) fn spec(name: &str, config: &Config, current: Option<&Network>) -> Ne
     }
 }
 
+/// The options that Docker reports for its default network, from which tools read the interface's name.
+pub(crate) fn reported_options(network: &Network) -> [(String, String); 5] {
+    [
+        ("default_bridge", "true"),
+        ("enable_icc", "true"),
+        ("enable_ip_masquerade", "true"),
+        ("host_binding_ipv4", "0.0.0.0"),
+        ("name", network.bridge.as_str()),
+    ]
+    .map(|(key, value)| (format!("com.docker.network.bridge.{key}"), value.to_owned()))
+}
+
 /// A warning if `current` differs from the settings.
 pub(crate) fn outdated(config: &Config, current: &Network) -> Option<String> {
     let matches = wanted_address(config, Some(current)) == Some(address(current))

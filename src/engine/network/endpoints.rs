@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
 use orc_host::container::ContainerSpec;
-use orc_host::network::{Endpoint, EndpointSpec, Port, PortBinding, PublishedPort};
+use orc_host::network::{Endpoint, EndpointSpec, Ipv6Endpoint, Port, PortBinding, PublishedPort};
 use orc_net::model::{self, PortRange, PortSpec, Sandbox};
 
 use crate::config::effective::Effective;
@@ -115,6 +115,12 @@ pub(crate) fn known_as(place: &Attachment, names: Vec<String>) -> Result<model::
     Ok(wish)
 }
 
+/// The MAC address to report; an ipvlan interface has none of its own.
+pub(crate) fn own_mac(endpoint: &model::Endpoint) -> Option<String> {
+    let is_own = endpoint.underlay.is_none_or(|mode| mode.has_own_mac());
+    is_own.then(|| endpoint.mac.to_string())
+}
+
 /// The names of a container beside its own and its short id.
 fn extra_names(place: &Attachment, hostname: &str) -> Vec<String> {
     let mut names = place.spec.aliases.clone();
@@ -206,9 +212,16 @@ fn seen(
         network_id: place.network.to_string(),
         address: now.map(|endpoint| endpoint.address),
         prefix: now.map_or(0, |endpoint| endpoint.prefix),
-        gateway: now.and_then(|endpoint| endpoint.gateway),
-        ipv6: now.and_then(|endpoint| endpoint.ipv6),
-        mac: now.map(|endpoint| endpoint.mac.to_string()),
+        gateway: now
+            .and_then(|endpoint| endpoint.gateway)
+            .filter(|gateway| !gateway.is_unspecified()),
+        ipv6: now
+            .and_then(|endpoint| endpoint.ipv6)
+            .map(|ipv6| Ipv6Endpoint {
+                gateway: ipv6.gateway.filter(|gateway| !gateway.is_unspecified()),
+                ..ipv6
+            }),
+        mac: now.and_then(own_mac),
         dns_names,
     }
 }

@@ -12,9 +12,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use orc_base::subnet::{Address, Subnet};
 use orc_base::{Context, Error, Id, Name, Result, Time};
 use orc_host::cluster::POD_NETWORK;
-use orc_host::network::{AddressPool, Network, NetworkEndpoint, NetworkSpec};
+use orc_host::network::{AddressPool, ENABLE_IPV6, Network, NetworkEndpoint, NetworkSpec};
 use orc_net::Net;
 use orc_net::model::{self, Ipv6Spec};
+use orc_net::underlay::Underlay;
 
 use crate::container::names;
 use crate::network::default_bridge;
@@ -229,17 +230,21 @@ impl Networks {
 
 /// A spec in the words of the network layer.
 fn wish(id: Id, name: Name, spec: &NetworkSpec) -> Result<model::NetworkSpec> {
-    if !matches!(spec.driver.as_str(), "" | "bridge") {
+    let underlay = Underlay::from_options(&spec.driver, &spec.options)?;
+    if underlay.is_none() && !matches!(spec.driver.as_str(), "" | "bridge") {
         return Err(Error::unsupported(format!(
-            "network driver `{}` is not supported: use bridge",
+            "network driver `{}` is not supported: use bridge, macvlan or ipvlan",
             names::shown(&spec.driver)
         )));
     }
     let mut wish = model::NetworkSpec::new(id, name);
     wish.internal = spec.internal;
     for (key, value) in &spec.options {
-        option(&mut wish, key, value)?;
+        if underlay.is_none() || key == ENABLE_IPV6 {
+            option(&mut wish, key, value)?;
+        }
     }
+    wish.underlay = underlay;
     // A pool without a subnet is IPv4's, whose subnet is chosen.
     let (six, four): (Vec<_>, Vec<_>) = spec.ipam.iter().partition(|pool| is_ipv6(pool));
     if spec.ipv6 || !six.is_empty() {
@@ -270,8 +275,14 @@ fn option(wish: &mut model::NetworkSpec, key: &str, value: &str) -> Result<()> {
             names::shown(value)
         ))
     };
-    let truth = || value.parse::<bool>().map_err(|_| refuse());
+    // The spellings of Go's `strconv.ParseBool`.
+    let truth = || match value.to_ascii_lowercase().as_str() {
+        "1" | "t" | "true" => Ok(true),
+        "0" | "f" | "false" => Ok(false),
+        _ => Err(refuse()),
+    };
     match key {
+        ENABLE_IPV6 => wish.ipv6 = truth()?.then(Ipv6Spec::default),
         "com.docker.network.driver.mtu" => wish.mtu = Some(value.parse().map_err(|_| refuse())?),
         "com.docker.network.bridge.name" => wish.bridge_name = Some(value.into()),
         "com.docker.network.bridge.enable_ip_masquerade" => wish.masquerade = truth()?,
@@ -349,7 +360,11 @@ fn filled_in(spec: &NetworkSpec, network: &model::Network) -> NetworkSpec {
     let mut ipam = vec![pool(spec, &four, IpAddr::is_ipv4)];
     ipam.extend(network.ipv6.map(|six| pool(spec, &six, IpAddr::is_ipv6)));
     NetworkSpec {
-        driver: "bridge".into(),
+        driver: if spec.driver.is_empty() {
+            "bridge".into()
+        } else {
+            spec.driver.clone()
+        },
         ipv6: network.ipv6.is_some(),
         ipam,
         ..spec.clone()
@@ -366,7 +381,7 @@ fn pool<A: Address>(
     AddressPool {
         subnet: Some(plan.subnet.to_string()),
         ip_range: plan.ip_range.map(|range| range.to_string()),
-        gateway: Some(plan.gateway.into()),
+        gateway: Some(plan.gateway.into()).filter(|gateway: &IpAddr| !gateway.is_unspecified()),
         reserved: reserved
             .filter(|(_, address)| of_family(address))
             .map(|(name, address)| (name.clone(), *address))
@@ -374,7 +389,13 @@ fn pool<A: Address>(
     }
 }
 
-fn present(record: NetworkRecord, on: impl Fn(&Id) -> Vec<NetworkEndpoint>) -> Network {
+fn present(mut record: NetworkRecord, on: impl Fn(&Id) -> Vec<NetworkEndpoint>) -> Network {
+    if record.spec.name == DEFAULT {
+        record
+            .spec
+            .options
+            .extend(default_bridge::reported_options(&record.network));
+    }
     Network {
         endpoints: on(&record.network.id),
         id: record.network.id.to_string(),

@@ -5,6 +5,8 @@
 //! `restart_marker.rs`). Each carries a format version; a newer one is refused
 //! rather than misread. A sandbox has one record, beside what it is about in the run root.
 
+use std::collections::BTreeSet;
+
 use orc_base::{Error, Id, Name, Result, Time};
 use orc_host::container::{ContainerSpec, Health, Mount};
 use orc_host::network::{EndpointSpec, NetworkSpec};
@@ -158,6 +160,9 @@ pub(crate) struct VolumeRecord {
     pub format: u32,
     /// All that is known of it; the data are beside the record.
     pub volume: Volume,
+    /// The IDs of the mounts that its plugin may hold.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub mounts: BTreeSet<Id>,
 }
 
 /// Refuses what a newer orc wrote.

@@ -26,6 +26,7 @@ use crate::container::supervise::{SHIM_LOST, ended, supervise};
 use crate::core::{Core, ExitAction, blocking};
 use crate::sandbox::namespaces;
 use crate::state::records::{ContainerRecord, StateRecord};
+use crate::volume::lease::unmount_in_background;
 
 /// How long the start of the daemon waits for a shim. A slower one is adopted when it answers.
 const SHIM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -315,6 +316,7 @@ async fn sweep(core: &Arc<Core>, unloaded: Unloaded, sandboxes: &[Id]) {
     }
     errors.extend(sweep_runs(core, &owned).await.err());
     errors.extend(sweep_namespaces(core, &owned).await.err());
+    unmount_in_background(core, core.volumes.plugins.mounted());
     let inner = core.clone();
     let volumes = blocking(move || inner.volumes.put_away_unused());
     errors.extend(volumes.await.err());

@@ -29,6 +29,7 @@ pub(crate) fn info(core: &Core) -> Info {
         cgroup_version: cgroup_version(),
         data_root: core.store.dirs().data().display().to_string(),
         proxies: core.images.proxies().masked(),
+        volume_plugins: core.volumes.plugins.drivers(),
         images: core.images.list().map_or(0, |images| images.len()),
         warnings: warnings(&core.machine)
             .into_iter()

@@ -80,7 +80,7 @@ fn volumes(core: &Core) -> Result<Vec<VolumeUsage>> {
     volumes
         .map(|volume| {
             // One with options is a mount of something else.
-            let bytes = match volume.options.is_empty() {
+            let bytes = match volume.owns_data() {
                 true => Some(Usage::of(Path::new(&volume.mountpoint))?.disk_bytes),
                 false => None,
             };

@@ -89,6 +89,7 @@ impl Bed {
             .expect("tar");
         std::fs::remove_dir_all(&root).expect("the directory goes");
         let source = ImportSource {
+            platform: None,
             tar: ImportTar::Sent(Box::pin(futures_util::stream::iter([Ok(tar
                 .stdout
                 .into())]))),

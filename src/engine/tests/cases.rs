@@ -238,6 +238,7 @@ fn volume(name: &str, target: &str) -> Mount {
         no_copy: false,
         subpath: None,
         labels: BTreeMap::new(),
+        driver: String::new(),
         options: BTreeMap::new(),
     }
 }

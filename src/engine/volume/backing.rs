@@ -61,8 +61,8 @@ pub(crate) fn backing(options: &BTreeMap<String, String>) -> Result<Backing> {
         .keys()
         .find(|key| !matches!(key.as_str(), "type" | "o" | "device"))
     {
-        return Err(Error::unsupported(format!(
-            "volume option `{}` is not supported: use type, o and device",
+        return Err(Error::invalid(format!(
+            "invalid option `{}` for a local volume: use type, o and device",
             shown(key)
         )));
     }
@@ -81,28 +81,16 @@ pub(crate) fn backing(options: &BTreeMap<String, String>) -> Result<Backing> {
     }
     let is_bind = words.iter().any(|word| matches!(*word, "bind" | "rbind"));
     match option("type") {
-        "" | "none" | "bind" => directory(option("device"), &words, is_bind),
-        kind if is_bind => Err(Error::invalid(format!(
-            "conflicting volume options type={} and o=bind: use type=none",
-            shown(kind)
-        ))),
+        // As in mount(2), a bind mount ignores the type and the file system's options.
+        _ if is_bind => directory(option("device"), &words),
+        "" | "none" | "bind" => Err(Error::invalid(
+            "missing volume option `type`: use type=none o=bind device=<directory>, or a type such as tmpfs",
+        )),
         kind => file_system(kind, option("device"), &words).map(Backing::Mounted),
     }
 }
 
-fn directory(device: &str, words: &[&str], is_bind: bool) -> Result<Backing> {
-    if !is_bind {
-        return Err(Error::invalid(
-            "missing volume option `type`: use type=none o=bind device=<directory>, or a type such as tmpfs",
-        ));
-    }
-    let known = |word: &&&str| matches!(**word, "bind" | "rbind" | "rw" | "ro");
-    if let Some(word) = words.iter().find(|word| !known(word)) {
-        return Err(Error::unsupported(format!(
-            "volume option o={} is not supported with bind: use bind, rbind, ro and rw",
-            shown(word)
-        )));
-    }
+fn directory(device: &str, words: &[&str]) -> Result<Backing> {
     match Path::new(device) {
         path if path.is_absolute() => Ok(Backing::Directory {
             path: path.into(),
@@ -168,9 +156,9 @@ fn attribute(word: &str) -> Option<MountAttrFlags> {
 }
 
 impl FileSystem {
-    /// Refuses a kind that this kernel does not have.
-    pub(crate) fn check(&self) -> Result<()> {
-        self.open().map(drop)
+    /// Whether its files are lost when it is unmounted.
+    pub(crate) fn is_volatile(&self) -> bool {
+        self.kind == "tmpfs"
     }
 
     fn open(&self) -> Result<OwnedFd> {
@@ -311,29 +299,19 @@ mod tests {
         assert_eq!(system.attributes, MountAttrFlags::MOUNT_ATTR_NODEV);
         let word = |name: &str, value: &str| (name.to_owned(), Some(value.to_owned()));
         assert_eq!(system.words, [word("size", "1m"), word("uid", "7")]);
-        system.check().unwrap();
+        system.open().unwrap();
     }
 
     #[test]
     fn refusals_name_the_option() {
         for (options, kind, word) in [
-            (&[("size", "10g")][..], Kind::Unsupported, "`size`"),
+            (&[("size", "10g")][..], Kind::Invalid, "`size`"),
             (
                 &[("o", "bind"), ("device", "relative")],
                 Kind::Invalid,
                 "relative",
             ),
             (&[("o", "size=1m")], Kind::Invalid, "type"),
-            (
-                &[("o", "bind,fast"), ("device", "/x")],
-                Kind::Unsupported,
-                "fast",
-            ),
-            (
-                &[("type", "tmpfs"), ("o", "bind"), ("device", "/x")],
-                Kind::Invalid,
-                "tmpfs",
-            ),
             (&[("type", "a b")], Kind::Invalid, "a b"),
         ] {
             let error = read(options).unwrap_err();
@@ -343,7 +321,7 @@ mod tests {
         let Backing::Mounted(system) = read(&[("type", "nosuchfs")]).unwrap() else {
             panic!("not mounted");
         };
-        let error = system.check().unwrap_err();
+        let error = system.open().unwrap_err();
         assert_eq!(error.kind(), Kind::Unsupported);
         assert!(error.to_string().contains("nosuchfs"), "{error}");
     }

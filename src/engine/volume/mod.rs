@@ -2,6 +2,8 @@
 
 pub(crate) mod backing;
 pub(crate) mod copy;
+pub(crate) mod lease;
+pub(crate) mod plugin;
 pub(crate) mod projection;
 pub(crate) mod replica;
 pub(crate) mod volume_data;

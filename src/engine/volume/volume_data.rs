@@ -13,7 +13,7 @@ use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Id, Name, Result, fs};
 use orc_host::container::Mount;
 use orc_host::stream::{Bytes, Stream, lease};
-use orc_host::volume::{Volume, VolumeData, VolumeSpec};
+use orc_host::volume::{LOCAL, Volume, VolumeData, VolumeSpec};
 use orc_image::archive::volume::{self, Changes, Manifest};
 use tokio::io::AsyncRead;
 use tokio_util::io::StreamReader;
@@ -21,6 +21,7 @@ use tokio_util::io::StreamReader;
 use crate::core::{Core, blocking};
 use crate::engine::Engine;
 use crate::tar_stream::tar_stream;
+use crate::volume::lease::MountLease;
 use crate::volume::replica::Replica;
 
 impl Engine {
@@ -44,7 +45,7 @@ impl Engine {
                 .volumes
                 .install(&replica.directory, &spec, core.now(), replace)?
             {
-                core.say_volume("create", &spec.name);
+                core.say_volume("create", &spec.name, LOCAL);
             }
             Ok(())
         })
@@ -57,9 +58,8 @@ impl VolumeData for Engine {
     async fn export_volume(&self, name: &str) -> Result<Stream<Bytes>> {
         let (core, name) = (self.core.clone(), name.to_owned());
         let (mounted, directory) = blocking(move || {
-            let mounted = Mounted(core, Id::random());
-            mounted.0.volumes.bring_up(&name, &mounted.1)?;
-            let directory = File::open(mounted.0.volumes.source(&name)?)?;
+            let mounted = MountLease::new(&core);
+            let directory = File::open(core.volumes.bring_up(&name, &mounted.id)?)?;
             Ok((mounted, directory))
         })
         .await?;
@@ -142,15 +142,6 @@ impl VolumeData for Engine {
     }
 }
 
-/// Keeps a volume's own file system, such as NFS, mounted while it is read.
-struct Mounted(Arc<Core>, Id);
-
-impl Drop for Mounted {
-    fn drop(&mut self) {
-        let _ = logged(self.0.volumes.let_go(&self.1));
-    }
-}
-
 /// A response that has begun cannot carry an error, so the client sees only a broken connection.
 fn logged(result: Result<()>) -> Result<()> {
     result.inspect_err(|error| tracing::warn!(%error, "cannot send a volume"))
@@ -162,9 +153,9 @@ fn reader(bytes: Stream<Bytes>) -> impl AsyncRead + Unpin {
 
 fn check_import(core: &Core, volume: &Volume, replace: bool) -> Result<()> {
     let name = &volume.name;
-    if !volume.options.is_empty() {
+    if !volume.owns_data() {
         return Err(Error::unsupported(format!(
-            "volume {name} has driver options, so its data is stored outside orc: extract the archive there with tar"
+            "volume {name} has a plugin or driver options, so its data is stored outside orc: extract the archive there with tar"
         )));
     }
     let mounts = |mount: &Mount| matches!(mount, Mount::Volume { name: used, .. } if used == name);

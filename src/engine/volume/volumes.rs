@@ -15,7 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use orc_base::failpoint::failpoint;
 use orc_base::fs;
 use orc_base::{Context, Error, Id, Kind, Name, Result, Time};
-use orc_host::volume::{STAYS, Volume, VolumeContent, VolumeSpec};
+use orc_host::volume::{LOCAL, STAYS, Volume, VolumeContent, VolumeSpec};
 use orc_linux::root::Root;
 use rustix::fs::{CWD, FileType, Mode, OFlags, RenameFlags};
 
@@ -24,17 +24,23 @@ use crate::state::records::{FORMAT, VolumeRecord};
 use crate::state::store::Store;
 use crate::volume::backing::{self, Backing, backing};
 use crate::volume::copy;
+use crate::volume::plugin::volumes::PluginVolumes;
 use crate::volume::projection::furnish;
 
 /// A copy that is not whole yet.
 const FILLING: &str = "filling";
 /// A whole copy that is not moved in yet.
 const FILLED: &str = "filled";
+/// The label by which Docker's clients recognize an anonymous volume.
+const ANONYMOUS: &str = "com.docker.volume.anonymous";
 
 /// The volumes of one engine.
 pub(crate) struct Volumes {
     store: Store,
+    /// The volumes of the local driver.
     records: Mutex<BTreeMap<String, VolumeRecord>>,
+    /// The volumes of all other drivers.
+    pub(crate) plugins: PluginVolumes,
     /// Held while a volume is filled: two containers with one empty volume fill it once.
     filling: Mutex<()>,
     /// The containers that use volumes with a file system of their own, by volume.
@@ -44,7 +50,10 @@ pub(crate) struct Volumes {
 impl Volumes {
     /// Loads all volumes and finishes or removes what a crash left half done.
     pub(crate) fn open(store: &Store) -> Result<Self> {
-        let (mut records, rest) = store.volumes()?;
+        let (records, rest) = store.volumes()?;
+        let (mut records, of_plugins): (Vec<_>, Vec<_>) = records
+            .into_iter()
+            .partition(|record| record.volume.driver == LOCAL);
         for path in rest {
             let data = path.join("_data");
             if backing::is_mounted(&data)? {
@@ -53,6 +62,7 @@ impl Volumes {
             fs::remove_dir_all(&path)?;
         }
         for record in &mut records {
+            label_if_anonymous(&mut record.volume);
             // The record has an absolute path, and the data root may have been moved since.
             if let Ok(Backing::Own | Backing::Mounted(_)) = backing(&record.volume.options) {
                 let data = store.volume_data(&record.volume.name);
@@ -68,6 +78,7 @@ impl Volumes {
         Ok(Self {
             store: store.clone(),
             records: Mutex::new(records.collect()),
+            plugins: PluginVolumes::new(store, of_plugins),
             filling: Mutex::new(()),
             held: Mutex::default(),
         })
@@ -81,45 +92,65 @@ impl Volumes {
         anonymous: bool,
         now: Time,
     ) -> Result<(Volume, bool)> {
-        if !matches!(spec.driver.as_str(), "" | "local") {
-            return Err(Error::unsupported(format!(
-                "volume driver `{}` is not supported: use local",
-                shown(&spec.driver)
-            )));
-        }
-        let anonymous = anonymous || spec.name.is_empty();
         let name = match spec.name.as_str() {
             "" => Id::random().to_string(),
             name => name.parse::<Name>()?.to_string(),
         };
-        let data = match backing(&spec.options)? {
-            Backing::Own => self.store.volume_data(&name),
-            Backing::Directory { path, .. } => path,
-            Backing::Mounted(system) => {
-                system.check()?;
-                self.store.volume_data(&name)
-            }
+        let mut volume = Volume {
+            name: name.clone(),
+            driver: spec.driver.clone(),
+            options: spec.options.clone(),
+            labels: spec.labels.clone(),
+            created: now,
+            anonymous: anonymous || spec.name.is_empty(),
+            ..Volume::default()
         };
+        label_if_anonymous(&mut volume);
+        let _name = self.plugins.lock_name(&name);
+        match self.get(&name) {
+            Ok(existing) if spec.driver.is_empty() => return Ok((existing, false)),
+            Ok(existing) if existing.driver != spec.driver => {
+                return Err(Error::conflict(format!(
+                    "create {name}: volume name must be unique, and driver {} already has it",
+                    existing.driver
+                )));
+            }
+            // A plugin may have it from another host; a new local volume would hide its data.
+            Err(_) if spec.driver.is_empty() && !volume.anonymous => {
+                volume.driver = self.plugins.inspect(&name)?.unwrap_or_default().driver;
+            }
+            _ => {}
+        }
+        if matches!(volume.driver.as_str(), "" | LOCAL) {
+            self.create_local(volume)
+        } else {
+            self.plugins
+                .create(volume)
+                .context(|| format!("create volume {name}"))
+        }
+    }
+
+    fn create_local(&self, volume: Volume) -> Result<(Volume, bool)> {
+        let name = volume.name.clone();
         let mut records = self.lock();
         if let Some(record) = records.get(&name) {
-            if !spec.options.is_empty() && record.volume.options != spec.options {
-                return Err(Error::conflict(format!(
-                    "volume {name} already exists with different options: remove it first, or use another name"
-                )));
+            if !volume.options.is_empty() && record.volume.options != volume.options {
+                tracing::warn!("volume {name} already exists and keeps its options");
             }
             return Ok((record.volume.clone(), false));
         }
+        let data = match backing(&volume.options)? {
+            Backing::Own | Backing::Mounted(_) => self.store.volume_data(&name),
+            Backing::Directory { path, .. } => path,
+        };
         let record = VolumeRecord {
             format: FORMAT,
             volume: Volume {
                 mountpoint: data.display().to_string(),
-                name: name.clone(),
-                driver: "local".into(),
-                options: spec.options.clone(),
-                labels: spec.labels.clone(),
-                created: now,
-                anonymous,
+                driver: LOCAL.into(),
+                ..volume
             },
+            mounts: BTreeSet::new(),
         };
         let directory = self.store.volume_dir(&name);
         // One whose record is damaged still has its data.
@@ -142,8 +173,16 @@ impl Volumes {
         now: Time,
     ) -> Result<(Volume, bool)> {
         match self.get(&spec.name) {
-            Ok(volume) => Ok((volume, false)),
-            Err(_) => self.create(spec, anonymous, now),
+            Ok(volume) if spec.driver.is_empty() || spec.driver == volume.driver => {
+                Ok((volume, false))
+            }
+            // Clients take `NotFound` from a container's creation for a missing image, and pull it.
+            _ => self
+                .create(spec, anonymous, now)
+                .map_err(|error| match error.kind() {
+                    Kind::NotFound => error.with_kind(Kind::Invalid),
+                    _ => error,
+                }),
         }
     }
 
@@ -186,12 +225,12 @@ impl Volumes {
             volume: Volume {
                 mountpoint: data.display().to_string(),
                 name: name.clone(),
-                driver: "local".into(),
-                options: BTreeMap::new(),
+                driver: LOCAL.into(),
                 labels: spec.labels.clone(),
                 created: now,
-                anonymous: false,
+                ..Volume::default()
             },
+            mounts: BTreeSet::new(),
         };
         let saved = fs::sync_directory(&self.store.dirs().volumes())
             .and_then(|()| self.store.save_volume(&record));
@@ -203,20 +242,36 @@ impl Volumes {
         Ok(true)
     }
 
-    /// One volume.
+    /// One volume as it is recorded.
     pub(crate) fn get(&self, name: &str) -> Result<Volume> {
-        self.lock()
-            .get(name)
-            .map(|record| record.volume.clone())
-            .ok_or_else(|| missing(name))
+        let volume = self.get_local(name).or_else(|| self.plugins.get(name));
+        volume.ok_or_else(|| missing(name))
     }
 
-    /// All volumes, in order of name.
+    fn get_local(&self, name: &str) -> Option<Volume> {
+        self.lock().get(name).map(|record| record.volume.clone())
+    }
+
+    /// One volume as its driver reports it. May wait for plugins.
+    pub(crate) fn inspect(&self, name: &str) -> Result<Volume> {
+        match self.get_local(name) {
+            Some(volume) => Ok(volume),
+            None => self.plugins.inspect(name)?.ok_or_else(|| missing(name)),
+        }
+    }
+
+    /// All recorded volumes, in order of name.
     pub(crate) fn list(&self) -> Vec<Volume> {
-        self.lock()
-            .values()
-            .map(|record| record.volume.clone())
-            .collect()
+        self.list_with(self.plugins.recorded())
+    }
+
+    /// The local volumes and `others`, in order of name. A local one hides another of its name.
+    pub(crate) fn list_with(&self, others: Vec<Volume>) -> Vec<Volume> {
+        let records = self.lock();
+        let local = records.values().map(|record| record.volume.clone());
+        let all = others.into_iter().chain(local);
+        let by_name: BTreeMap<_, _> = all.map(|volume| (volume.name.clone(), volume)).collect();
+        by_name.into_values().collect()
     }
 
     /// Writes the record of a volume anew whose file is `path`. Says whether there is one.
@@ -225,7 +280,11 @@ impl Volumes {
         let mut all = records.values();
         match all.find(|record| self.store.volume_file(&record.volume.name) == path) {
             Some(record) => self.store.save_volume(record).map(|()| true),
-            None => Ok(false),
+            None => {
+                drop(records);
+                let name = path.parent().and_then(Path::file_name).unwrap_or_default();
+                self.plugins.rewrite(&name.to_string_lossy())
+            }
         }
     }
 
@@ -234,40 +293,52 @@ impl Volumes {
         &self,
         name: &str,
         user: impl FnOnce(&str) -> Option<String>,
-    ) -> Result<()> {
-        let mut records = self.lock();
-        if !records.contains_key(name) {
-            return Err(missing(name));
-        }
-        if let Some(user) = user(name) {
-            return Err(Error::conflict(format!(
+    ) -> Result<Volume> {
+        let check_unused = || match user(name) {
+            None => Ok(()),
+            Some(user) => Err(Error::conflict(format!(
                 "remove {name}: volume is in use by container {user}"
-            )));
-        }
+            ))),
+        };
+        let mut records = self.lock();
+        let Some(record) = records.get(name).cloned() else {
+            drop(records);
+            return self
+                .plugins
+                .remove(name, check_unused)?
+                .ok_or_else(|| missing(name));
+        };
+        check_unused()?;
         records.remove(name);
         drop(records);
         self.discard(name)
-            .context(|| format!("remove volume {name}"))
+            .context(|| format!("remove volume {name}"))?;
+        Ok(record.volume)
     }
 
-    /// Mounts the file system of a volume that has one of its own, for a container that is going to
-    /// use it.
-    pub(crate) fn bring_up(&self, name: &str, user: &Id) -> Result<()> {
+    /// Mounts a volume for `user`, if it has a plugin or a file system of its own, and returns the
+    /// directory with its data.
+    pub(crate) fn bring_up(&self, name: &str, user: &Id) -> Result<PathBuf> {
         let volume = self.get(name)?;
-        let Backing::Mounted(system) = backing(&volume.options)? else {
-            return Ok(());
-        };
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        let data = self.store.volume_data(name);
-        if !backing::is_mounted(&data)? {
-            system
-                .mount(&data)
-                .context(|| format!("mount volume {name}"))?;
+        if volume.driver != LOCAL {
+            return self
+                .plugins
+                .mount(name, user)
+                .context(|| format!("mount volume {name}"));
         }
-        held.entry(name.to_owned())
-            .or_default()
-            .insert(user.clone());
-        Ok(())
+        if let Backing::Mounted(system) = backing(&volume.options)? {
+            let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+            let data = self.store.volume_data(name);
+            if !backing::is_mounted(&data)? {
+                system
+                    .mount(&data)
+                    .context(|| format!("mount volume {name}"))?;
+            }
+            held.entry(name.to_owned())
+                .or_default()
+                .insert(user.clone());
+        }
+        self.source(name)
     }
 
     /// Puts directories and files into a volume. A file system of its own is mounted for that; it has to be
@@ -297,6 +368,7 @@ impl Volumes {
     pub(crate) fn hold<'n>(&self, names: impl Iterator<Item = &'n str>, user: &Id) {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         for name in names {
+            self.plugins.adopt_mount(name, user);
             held.entry(name.to_owned())
                 .or_default()
                 .insert(user.clone());
@@ -305,6 +377,7 @@ impl Volumes {
 
     /// A container uses nothing any more: what nobody else uses is put away.
     pub(crate) fn let_go(&self, user: &Id) -> Result<()> {
+        self.plugins.unmount_stale(&self.plugins.deactivate(user));
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         let mut errors = Vec::new();
         held.retain(|name, users| {
@@ -362,7 +435,7 @@ impl Volumes {
 
     /// Whether a volume is never written, whatever a container asks for.
     pub(crate) fn is_read_only(&self, name: &str) -> Result<bool> {
-        let backing = backing(&self.get(name)?.options)?;
+        let backing = backing(&self.get_local(name).unwrap_or_default().options)?;
         Ok(matches!(
             backing,
             Backing::Directory {
@@ -375,6 +448,12 @@ impl Volumes {
     /// Where the data of a volume are.
     pub(crate) fn source(&self, name: &str) -> Result<PathBuf> {
         let volume = self.get(name)?;
+        if volume.driver != LOCAL {
+            return Err(Error::unsupported(format!(
+                "the data of volume {name} is managed by plugin {}",
+                volume.driver
+            )));
+        }
         let data = PathBuf::from(&volume.mountpoint);
         match data.is_dir() {
             true => Ok(data),
@@ -390,9 +469,8 @@ impl Volumes {
         let volume = self.get(name)?;
         let directory = self.store.volume_dir(name);
         let data = directory.join("_data");
-        if !volume.options.is_empty() {
-            // The data are the machine's own.
-            return Ok(());
+        if !volume.owns_data() {
+            return self.fill_in_place(&volume, image, target);
         }
         let _filling = self.filling.lock().unwrap_or_else(PoisonError::into_inner);
         if !fs::list(&data)?.is_empty() {
@@ -419,6 +497,37 @@ impl Volumes {
         std::fs::rename(&aside, directory.join(FILLED))?;
         failpoint("fill", "copied");
         move_in(&directory).context(|| format!("populate volume {name}"))
+    }
+
+    /// Fills a volume whose data is outside the data root, where a copy cannot be staged.
+    fn fill_in_place(&self, volume: &Volume, image: &Root, target: &str) -> Result<()> {
+        let (name, is_local) = (&volume.name, volume.driver == LOCAL);
+        let is_volatile = matches!(backing(&volume.options), Ok(Backing::Mounted(system)) if system.is_volatile());
+        if is_local && (is_volatile || self.is_read_only(name)?) {
+            return Ok(());
+        }
+        let Some(source) = directory_of(image, target)? else {
+            return Ok(());
+        };
+        let user = Id::random();
+        let copied = self.bring_up(name, &user).and_then(|data| {
+            let _name = self.plugins.lock_name(name);
+            if std::fs::read_dir(&data)?.next().is_some() {
+                return Ok(());
+            }
+            let data = std::fs::File::open(data)?;
+            copy::contents(source.as_fd(), data.as_fd())?;
+            Ok(rustix::fs::syncfs(&data)?)
+        });
+        self.let_go(&user)?;
+        match copied.context(|| format!("populate volume {name} from {target} in the image")) {
+            // A read-only or root-squashing export is still usable, and a start reports a failed mount.
+            Err(error) if is_local => {
+                tracing::warn!("{error}");
+                Ok(())
+            }
+            other => other,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, VolumeRecord>> {
@@ -461,6 +570,12 @@ fn directory_of(image: &Root, target: &str) -> Result<Option<OwnedFd>> {
 fn open_dir(path: &Path) -> Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     Ok(rustix::fs::open(path, flags, Mode::empty())?)
+}
+
+fn label_if_anonymous(volume: &mut Volume) {
+    if volume.anonymous {
+        volume.labels.entry(ANONYMOUS.into()).or_default();
+    }
 }
 
 fn missing(name: &str) -> Error {
@@ -655,10 +770,11 @@ mod tests {
             ..with(&[
                 ("type", "nosuchfs"),
                 ("device", ":/x"),
-                ("o", "addr=192.0.2.1"),
+                ("o", "addr=127.0.0.1"),
             ])
         };
-        let error = volumes.create(&missing, false, Time::EPOCH).unwrap_err();
+        volumes.create(&missing, false, Time::EPOCH).unwrap();
+        let error = volumes.bring_up("w", &one).unwrap_err();
         assert_eq!(error.kind(), Kind::Unsupported, "{error}");
     }
 }

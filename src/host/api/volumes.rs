@@ -20,6 +20,11 @@ pub trait Volumes: Send + Sync {
     /// All volumes, in order of name.
     async fn list_volumes(&self) -> Result<Vec<Volume>>;
 
+    /// The volumes that this host has created or used. Never waits for a plugin.
+    async fn list_known_volumes(&self) -> Result<Vec<Volume>> {
+        self.list_volumes().await
+    }
+
     /// Puts directories and files into a volume. Whoever reads the files sees all of them as they were
     /// or all as they are, also while containers run that mount the volume; what others wrote stays.
     /// `Invalid` for a path that leaves the volume.

@@ -144,6 +144,7 @@ pub(crate) async fn volumes_come_and_go(bench: Bench) {
             no_copy: false,
             subpath: None,
             labels: BTreeMap::new(),
+            driver: String::new(),
             options: BTreeMap::new(),
         }],
         ..bench.spec(&["true"])

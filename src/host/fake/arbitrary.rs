@@ -146,6 +146,7 @@ fn container(g: &mut Generator) -> ContainerSpec {
         exposed_ports: g.list(port),
         anonymous_volumes: g.list(Generator::path),
         mounts: g.list(mount),
+        volume_driver: g.option(Generator::word),
         volumes_from: g.list(|g| VolumesFrom {
             container: g.word(),
             read_only: g.flag(),
@@ -167,6 +168,7 @@ fn container(g: &mut Generator) -> ContainerSpec {
             mac: g.option(|_| "02:00:00:00:00:01".into()),
             gateway_priority: g.number(),
             interface: g.option(Generator::word),
+            driver_options: g.map(),
             ipv6: g.option(|g| [0x2001, 0xdb8, 0, 0, 0, 0, 0, g.number::<u16>()].into()),
             link_local: g.list(|g| g.address().into()),
             links: g.list(|g| Link {
@@ -244,6 +246,7 @@ fn mount(g: &mut Generator) -> Mount {
             no_copy: g.flag(),
             subpath: g.option(Generator::word),
             labels: g.map(),
+            driver: g.word(),
             options: g.map(),
         },
         Mount::Image {

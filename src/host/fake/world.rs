@@ -179,6 +179,7 @@ impl World {
             labels: spec.labels.clone(),
             created: now,
             anonymous,
+            ..Volume::default()
         };
         self.volumes.entry(name).or_insert(volume).clone()
     }
@@ -372,6 +373,7 @@ impl World {
                 } => MountPoint {
                     kind: MountKind::Bind,
                     name: None,
+                    plugin: String::new(),
                     source: source.display().to_string(),
                     target: target.clone(),
                     read_only: *read_only,
@@ -380,6 +382,7 @@ impl World {
                 Mount::Image { image, target, .. } => MountPoint {
                     kind: MountKind::Image,
                     name: None,
+                    plugin: String::new(),
                     source: self.find_image(image)?.id.clone(),
                     target: target.clone(),
                     read_only: true,
@@ -388,6 +391,7 @@ impl World {
                 Mount::Tmpfs { target, .. } => MountPoint {
                     kind: MountKind::Tmpfs,
                     name: None,
+                    plugin: String::new(),
                     source: String::new(),
                     target: target.clone(),
                     read_only: false,
@@ -435,6 +439,7 @@ impl World {
         MountPoint {
             kind: MountKind::Volume,
             name: Some(volume.name),
+            plugin: String::new(),
             source: volume.mountpoint,
             target: target.into(),
             read_only,

@@ -24,7 +24,12 @@ pub fn is_local(options: &std::collections::BTreeMap<String, String>) -> bool {
 /// The name of the volume that a mount uses, if it has one and keeps its data on one node.
 pub fn local_volume(mount: &Mount) -> Option<&str> {
     match mount {
-        Mount::Volume { name, options, .. } if !name.is_empty() && is_local(options) => Some(name),
+        Mount::Volume {
+            name,
+            driver,
+            options,
+            ..
+        } if !name.is_empty() && driver.is_empty() && is_local(options) => Some(name),
         _ => None,
     }
 }

@@ -18,6 +18,8 @@ use crate::store::{Commit, Ingest};
 pub struct ImportOptions {
     /// The name of the image; nameless without one.
     pub reference: Option<Reference>,
+    /// The platform of the image; the host's when absent.
+    pub platform: Option<Platform>,
     /// The config of the image.
     pub config: ImageConfig,
     /// A word about it for its history.
@@ -34,8 +36,7 @@ pub(crate) fn import(
     // Before the archive is read: a typing error should not cost a gigabyte.
     config::validate(&options.config)?;
     let layer = intake::take(ingest, tar).context(|| "import the archive")?;
-    let message = options.message.as_deref();
-    let file = describe(options.config.clone(), layer.diff_id, message, now);
+    let file = describe(options, layer.diff_id, now);
     let (image, manifest) = ingest
         .store()
         .content()
@@ -44,19 +45,23 @@ pub(crate) fn import(
     ingest.store().commit(ingest, &commit)
 }
 
-fn describe(config: ImageConfig, diff_id: Digest, message: Option<&str>, now: Time) -> ConfigFile {
-    let host = Platform::host();
+fn describe(options: &ImportOptions, diff_id: Digest, now: Time) -> ConfigFile {
+    let platform = options.platform.clone().unwrap_or_else(Platform::host);
     ConfigFile {
         created: Some(now),
         author: String::new(),
-        architecture: host.architecture,
-        os: host.os,
-        variant: host.variant,
-        config,
+        architecture: platform.architecture,
+        os: platform.os,
+        variant: platform.variant,
+        config: options.config.clone(),
         diff_ids: vec![diff_id],
         history: vec![History {
             created: Some(now),
-            comment: message.unwrap_or("Imported from -").into(),
+            comment: options
+                .message
+                .as_deref()
+                .unwrap_or("Imported from -")
+                .into(),
             ..History::default()
         }],
     }

@@ -40,6 +40,7 @@ fn open(directory: &Path) -> Images {
 
 fn named(name: &str, cmd: &[&str]) -> ImportOptions {
     ImportOptions {
+        platform: None,
         reference: Some(Reference::parse(name).unwrap()),
         config: ImageConfig {
             command: (!cmd.is_empty()).then(|| cmd.iter().map(|word| (*word).into()).collect()),

@@ -114,6 +114,7 @@ pub fn mount(text: &str, directory: &Path) -> Result<Mount> {
                 no_copy: fields.no_copy,
                 subpath: fields.subpath,
                 labels: fields.labels,
+                driver: fields.driver,
                 options: fields.options,
             })
         }
@@ -179,6 +180,7 @@ struct Fields {
     no_copy: bool,
     subpath: Option<String>,
     labels: BTreeMap<String, String>,
+    driver: String,
     options: BTreeMap<String, String>,
     size_bytes: Option<u64>,
     mode: Option<u32>,
@@ -256,10 +258,7 @@ impl Fields {
             }
             "volume-driver" => {
                 only("volume");
-                let driver = needed()?;
-                if driver != "local" {
-                    return Err(format!("unknown volume driver `{driver}`: use local"));
-                }
+                self.driver = orc_host::volume::plugin_name(&needed()?).to_owned();
             }
             "image-subpath" => {
                 only("image");
@@ -397,7 +396,6 @@ mod tests {
             "",
             "type=image,target=/x",
             "type=volume,target=/x,image-subpath=a",
-            "type=volume,target=/x,volume-driver=nfs",
             "type=volume,target=/x,volume-opt=a",
             "type=bind,source=/a,target=/x,bind-recursive=readonly",
             "type=bind,source=/a,target=/x,bind-recursive=no",

@@ -61,6 +61,7 @@ fn mount(volume: &Value, place: &Value) -> Option<Mount> {
         no_copy: true,
         subpath: subpath.clone(),
         labels: Default::default(),
+        driver: String::new(),
         options: Default::default(),
     };
     if let Some(path) = volume["hostPath"]["path"].as_str() {

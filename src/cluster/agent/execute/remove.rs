@@ -47,7 +47,7 @@ pub(crate) async fn everything(job: &Job) -> Result<()> {
     }
     errors.extend(sandbox(job).await.err());
     if job.known.volumes {
-        for volume in host.list_volumes().await? {
+        for volume in host.list_known_volumes().await? {
             if volume.labels.get(marks::UID) == Some(&job.uid) {
                 errors.extend(gone(host.remove_volume(&volume.name, true).await).err());
             }

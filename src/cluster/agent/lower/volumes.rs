@@ -247,6 +247,7 @@ fn one(
         no_copy: true,
         subpath,
         labels: spec.labels,
+        driver: String::new(),
         options: spec.options,
     })
 }

@@ -97,7 +97,7 @@ async fn tell(shared: &Shared, seen: &Seen, node: &mut Value, is_first: bool) ->
     let previous = node["metadata"]["annotations"][inventory::ANNOTATION].as_str();
     let previous = previous.and_then(Inventory::parse).unwrap_or_default();
     let volumes = previous
-        .next(&parts.host.list_volumes().await?, is_first)
+        .next(&parts.host.list_known_volumes().await?, is_first)
         .to_text();
     let labels = labels(shared, seen, node);
     if labels.is_some() || node["metadata"]["annotations"][inventory::ANNOTATION] != volumes {

@@ -15,7 +15,7 @@ use orc_swarm::lower::lower;
 use orc_swarm::references::References;
 
 /// Fields with values that a task cannot have.
-const REJECTED: [&str; 9] = [
+const REJECTED: [&str; 10] = [
     "api_socket",
     "auto_remove",
     "cgroup",
@@ -24,6 +24,7 @@ const REJECTED: [&str; 9] = [
     "network_mode",
     "sandbox",
     "uts",
+    "volume_driver",
     "volumes_from",
 ];
 /// Fields that the pod holds in another form, or that have no effect on a task. Only the annotation keeps them exactly.

@@ -68,6 +68,7 @@ fn everything() -> ContainerSpec {
                 no_copy: true,
                 subpath: Some("x".into()),
                 labels: map("v", "1"),
+                driver: "store".into(),
                 options: map("type", "tmpfs"),
             },
             Mount::Image {
@@ -76,6 +77,7 @@ fn everything() -> ContainerSpec {
                 subpath: None,
             },
         ],
+        volume_driver: Some("store".into()),
         volumes_from: vec![VolumesFrom {
             container: "db".into(),
             read_only: true,

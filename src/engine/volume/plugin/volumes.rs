@@ -1,0 +1,427 @@
+//! The volumes of plugins. The plugin owns the data; a record adds the labels and the mounts.
+//!
+//! Plugins count mounts, so each `Mount` needs exactly one `Unmount`. A mount's ID is recorded
+//! before `Mount` is sent, and stays until the plugin has answered `Unmount`. A recorded mount that
+//! nothing uses is stale, and is released by the next operation on the volume or the next daemon.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use orc_base::{Error, Id, Kind, Result, Time, fs};
+use orc_host::volume::Volume;
+use serde_json::{Value, json};
+
+use crate::state::records::{FORMAT, VolumeRecord};
+use crate::state::store::Store;
+use crate::volume::plugin::client::{Client, member, text};
+use crate::volume::plugin::discovery;
+use crate::volume::plugin::name_locks::{NameGuard, NameLocks};
+
+/// After a boot, containers may start before their plugin. Docker also waits 15 s for it.
+const MOUNT_RETRIES: u32 = 30;
+const MOUNT_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The outcome of a plugin's handshake.
+#[derive(Clone, Copy)]
+struct Activation {
+    /// The modification time of the socket, which changes when the plugin restarts.
+    listening_since: Option<SystemTime>,
+    is_volume_driver: bool,
+    global: bool,
+}
+
+/// An activated volume plugin.
+struct Plugin {
+    client: Client,
+    global: bool,
+}
+
+/// The plugin volumes of one engine.
+pub(crate) struct PluginVolumes {
+    store: Store,
+    records: Mutex<BTreeMap<String, VolumeRecord>>,
+    /// The mount points in use, by mount ID and volume.
+    active: Mutex<BTreeMap<(Id, String), PathBuf>>,
+    activations: Mutex<BTreeMap<String, Activation>>,
+    names: NameLocks,
+}
+
+impl PluginVolumes {
+    /// Contacts no plugin.
+    pub(crate) fn new(store: &Store, records: Vec<VolumeRecord>) -> Self {
+        let records = records.into_iter();
+        Self {
+            store: store.clone(),
+            records: Mutex::new(
+                records
+                    .map(|record| (record.volume.name.clone(), record))
+                    .collect(),
+            ),
+            active: Mutex::default(),
+            activations: Mutex::default(),
+            names: NameLocks::default(),
+        }
+    }
+
+    /// Serializes the changes to a volume name, whichever driver has it.
+    pub(crate) fn lock_name(&self, name: &str) -> NameGuard<'_> {
+        self.names.lock(name)
+    }
+
+    /// The volume drivers that have been activated.
+    pub(crate) fn drivers(&self) -> Vec<String> {
+        let mut activations = lock(&self.activations).clone();
+        activations.retain(|_, activation| activation.is_volume_driver);
+        activations.into_keys().collect()
+    }
+
+    /// A volume as it was recorded.
+    pub(crate) fn get(&self, name: &str) -> Option<Volume> {
+        lock(&self.records)
+            .get(name)
+            .map(|record| record.volume.clone())
+    }
+
+    /// All volumes that have a record.
+    pub(crate) fn recorded(&self) -> Vec<Volume> {
+        let records = lock(&self.records);
+        records
+            .values()
+            .map(|record| record.volume.clone())
+            .collect()
+    }
+
+    /// The volumes of all plugins. Records stand in for a plugin that does not answer.
+    pub(crate) fn list(&self) -> Vec<Volume> {
+        let (mut listed, mut recorded) = (Vec::new(), self.recorded());
+        for plugin in self.installed() {
+            match plugin.client.query("VolumeDriver.List", &json!({})) {
+                Ok(response) => {
+                    let volumes = member(&response, "Volumes")
+                        .as_array()
+                        .into_iter()
+                        .flatten();
+                    listed
+                        .extend(volumes.map(|one| self.describe(&plugin, text(one, "Name"), one)));
+                    recorded.retain(|volume| volume.driver != plugin.client.name);
+                }
+                Err(error) => tracing::warn!(%error, "cannot list the volumes of a plugin"),
+            }
+        }
+        listed.retain(|volume| {
+            let record = self.get(&volume.name);
+            record.is_none_or(|record| record.driver == volume.driver)
+        });
+        listed.extend(recorded);
+        listed
+    }
+
+    /// Asks the volume's plugin about it or, without a record, all plugins.
+    pub(crate) fn inspect(&self, name: &str) -> Result<Option<Volume>> {
+        if let Some(volume) = self.get(name) {
+            return self.fetch(&self.plugin_of(&volume)?, name);
+        }
+        Ok(self.installed().find_map(|plugin| {
+            self.fetch(&plugin, name)
+                .inspect_err(|error| tracing::warn!(%error, "cannot look for volume {name}"))
+                .ok()?
+        }))
+    }
+
+    /// Creates a volume unless its plugin has it, and returns whether it is new to this engine. The
+    /// caller has locked the name.
+    pub(crate) fn create(&self, wanted: Volume) -> Result<(Volume, bool)> {
+        let (plugin, name) = (self.plugin(&wanted.driver)?, wanted.name.clone());
+        let has_record = self.get(&name).is_some();
+        if !has_record && self.store.volume_data(&name).exists() {
+            return Err(Error::conflict(
+                "a local volume with a damaged record has this name",
+            ));
+        }
+        let mountpoint = match self.fetch(&plugin, &name)? {
+            Some(volume) if has_record => return Ok((volume, false)),
+            Some(volume) => volume.mountpoint,
+            None => {
+                let arguments = json!({ "Name": name, "Opts": wanted.options });
+                plugin.client.change("VolumeDriver.Create", &arguments)?;
+                String::new()
+            }
+        };
+        let volume = Volume {
+            mountpoint,
+            global: plugin.global,
+            ..wanted
+        };
+        fs::create_dir_all(&self.store.volume_dir(&name), 0o700)?;
+        let mounts = lock(&self.records)
+            .get(&name)
+            .map(|record| record.mounts.clone());
+        self.save(VolumeRecord {
+            format: FORMAT,
+            volume: volume.clone(),
+            mounts: mounts.unwrap_or_default(),
+        })?;
+        Ok((volume, true))
+    }
+
+    /// Removes a volume from its plugin, unless `check_unused` fails. `None` if no plugin has it.
+    pub(crate) fn remove(
+        &self,
+        name: &str,
+        check_unused: impl FnOnce() -> Result<()>,
+    ) -> Result<Option<Volume>> {
+        let _name = self.lock_name(name);
+        check_unused()?;
+        if lock(&self.active).keys().any(|(_, volume)| volume == name) {
+            return Err(Error::conflict(format!("remove {name}: volume is in use")));
+        }
+        self.release_stale(name)?;
+        let volume = self.inspect(name)?;
+        if let Some(volume) = &volume {
+            let client = self.plugin_of(volume)?.client;
+            client.change("VolumeDriver.Remove", &json!({ "Name": name }))?;
+        }
+        self.forget(name)?;
+        Ok(volume)
+    }
+
+    /// Removes the record of a volume and leaves its data with the plugin.
+    pub(crate) fn forget(&self, name: &str) -> Result<()> {
+        if lock(&self.records).remove(name).is_some() {
+            fs::remove_dir_all(&self.store.volume_dir(name))?;
+        }
+        Ok(())
+    }
+
+    /// Mounts a volume for `user`, once, and returns the mount point.
+    pub(crate) fn mount(&self, name: &str, user: &Id) -> Result<PathBuf> {
+        let _name = self.lock_name(name);
+        for _ in 0..MOUNT_RETRIES {
+            match self.try_mount(name, user) {
+                Err(error) if error.kind() == Kind::Unavailable => {
+                    std::thread::sleep(MOUNT_RETRY_DELAY)
+                }
+                other => return other,
+            }
+        }
+        self.try_mount(name, user)
+    }
+
+    fn try_mount(&self, name: &str, user: &Id) -> Result<PathBuf> {
+        let key = (user.clone(), name.to_owned());
+        if let Some(path) = lock(&self.active).get(&key) {
+            return Ok(path.clone());
+        }
+        self.release_stale(name)?;
+        let mut record = self.record(name)?;
+        let client = self.plugin_of(&record.volume)?.client;
+        record.mounts.insert(user.clone());
+        self.save(record.clone())?;
+        let mounted = client.change("VolumeDriver.Mount", &json!({ "Name": name, "ID": user }));
+        if mounted
+            .as_ref()
+            .is_err_and(|error| error.kind() != Kind::Timeout)
+        {
+            record.mounts.remove(user);
+            self.save(record.clone())?;
+        }
+        let mountpoint = text(&mounted?, "Mountpoint").to_owned();
+        let path = PathBuf::from(&mountpoint);
+        // From here on, the end of `user` unmounts the volume.
+        lock(&self.active).insert(key, path.clone());
+        if !path.is_absolute() {
+            return Err(Error::internal(format!(
+                "plugin {} returned the mount point {mountpoint:?}, which is not an absolute path",
+                client.name
+            )));
+        }
+        if record.volume.mountpoint != mountpoint {
+            record.volume.mountpoint = mountpoint;
+            self.save(record)?;
+        }
+        Ok(path)
+    }
+
+    /// Marks the mount of a container that an earlier daemon started as in use.
+    pub(crate) fn adopt_mount(&self, name: &str, user: &Id) {
+        if let Some(volume) = self.get(name) {
+            lock(&self.active).insert((user.clone(), volume.name), volume.mountpoint.into());
+        }
+    }
+
+    /// Marks the mounts of `user` as stale, and returns their volumes for [`Self::unmount_stale`].
+    pub(crate) fn deactivate(&self, user: &Id) -> Vec<String> {
+        let mut active = lock(&self.active);
+        let own = active.extract_if(.., |(id, _), _| id == user);
+        own.map(|((_, name), _)| name).collect()
+    }
+
+    /// The volumes that have a recorded mount.
+    pub(crate) fn mounted(&self) -> Vec<String> {
+        let records = lock(&self.records);
+        let mounted = records
+            .iter()
+            .filter(|(_, record)| !record.mounts.is_empty());
+        mounted.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Unmounts the stale mounts of these volumes. Failures are logged and retried later.
+    pub(crate) fn unmount_stale(&self, names: &[String]) {
+        for name in names {
+            let _name = self.lock_name(name);
+            if let Err(error) = self.release_stale(name) {
+                tracing::warn!(%error, "cannot unmount volume {name}; retrying when it is next used");
+            }
+        }
+    }
+
+    fn release_stale(&self, name: &str) -> Result<()> {
+        let Ok(mut record) = self.record(name) else {
+            return Ok(());
+        };
+        for id in record.mounts.clone() {
+            if lock(&self.active).contains_key(&(id.clone(), name.to_owned())) {
+                continue;
+            }
+            let client = self.plugin_of(&record.volume)?.client;
+            match client.change("VolumeDriver.Unmount", &json!({ "Name": name, "ID": id })) {
+                Ok(_) => {}
+                // A plugin that restarted may not know the mount, and would reject it forever.
+                Err(error) if error.kind() == Kind::Internal => {
+                    tracing::warn!(%error, "cannot unmount volume {name}");
+                }
+                Err(error) => return Err(error),
+            }
+            record.mounts.remove(&id);
+            self.save(record.clone())?;
+        }
+        Ok(())
+    }
+
+    /// Writes a record again from memory, and returns whether there is one.
+    pub(crate) fn rewrite(&self, name: &str) -> Result<bool> {
+        let _name = self.lock_name(name);
+        self.record(name)
+            .map_or(Ok(false), |record| self.save(record).map(|()| true))
+    }
+
+    fn record(&self, name: &str) -> Result<VolumeRecord> {
+        let record = lock(&self.records).get(name).cloned();
+        record.ok_or_else(|| Error::not_found(format!("get {name}: no such volume")))
+    }
+
+    fn save(&self, record: VolumeRecord) -> Result<()> {
+        self.store.save_volume(&record)?;
+        lock(&self.records).insert(record.volume.name.clone(), record);
+        Ok(())
+    }
+
+    /// The protocol has no error codes, so any error of the plugin means that it lacks the volume.
+    fn fetch(&self, plugin: &Plugin, name: &str) -> Result<Option<Volume>> {
+        let arguments = json!({ "Name": name });
+        let response = match plugin.client.query("VolumeDriver.Get", &arguments) {
+            Err(error) if error.kind() == Kind::Internal => return Ok(None),
+            other => other?,
+        };
+        let found = member(&response, "Volume");
+        if found.is_null() {
+            return Ok(None);
+        }
+        let mut volume = self.describe(plugin, name, found);
+        let status = member(found, "Status").as_object();
+        volume.status = status.cloned().into_iter().flatten().collect();
+        if volume.mountpoint.is_empty()
+            && let Ok(response) = plugin.client.query("VolumeDriver.Path", &arguments)
+        {
+            volume.mountpoint = text(&response, "Mountpoint").to_owned();
+        }
+        Ok(Some(volume))
+    }
+
+    /// Combines what a plugin reports with the record.
+    fn describe(&self, plugin: &Plugin, name: &str, reported: &Value) -> Volume {
+        let recorded = self.get(name).unwrap_or_default();
+        Volume {
+            name: name.to_owned(),
+            driver: plugin.client.name.clone(),
+            mountpoint: text(reported, "Mountpoint").to_owned(),
+            created: text(reported, "CreatedAt")
+                .parse::<Time>()
+                .unwrap_or(recorded.created),
+            global: plugin.global,
+            ..recorded
+        }
+    }
+
+    /// The volume plugins that respond to the handshake.
+    fn installed(&self) -> impl Iterator<Item = Plugin> {
+        discovery::names().into_iter().filter_map(|name| {
+            self.plugin(&name)
+                .inspect_err(|error| tracing::debug!(%error, "skipping plugin"))
+                .ok()
+        })
+    }
+
+    /// The plugin of an existing volume; if that is missing, the volume is not.
+    fn plugin_of(&self, volume: &Volume) -> Result<Plugin> {
+        self.plugin(&volume.driver)
+            .map_err(|error| match error.kind() {
+                Kind::NotFound => error.with_kind(Kind::Unavailable),
+                _ => error,
+            })
+    }
+
+    fn plugin(&self, name: &str) -> Result<Plugin> {
+        let client = Client {
+            name: name.to_owned(),
+            socket: discovery::socket(name)?,
+        };
+        let listening_since = client
+            .socket
+            .metadata()
+            .and_then(|socket| socket.modified())
+            .ok();
+        let known = lock(&self.activations).get(name).copied();
+        let activation = match known.filter(|known| known.listening_since == listening_since) {
+            Some(activation) => activation,
+            None => activate(&client, listening_since)?,
+        };
+        lock(&self.activations).insert(name.to_owned(), activation);
+        if !activation.is_volume_driver {
+            return Err(Error::invalid(format!(
+                "plugin {name} is not a volume driver"
+            )));
+        }
+        Ok(Plugin {
+            client,
+            global: activation.global,
+        })
+    }
+}
+
+fn activate(client: &Client, listening_since: Option<SystemTime>) -> Result<Activation> {
+    let manifest = client.query("Plugin.Activate", &json!({}))?;
+    let mut implements = member(&manifest, "Implements")
+        .as_array()
+        .into_iter()
+        .flatten();
+    let is_volume_driver = implements.any(|name| name == "VolumeDriver");
+    // `Capabilities` is optional.
+    let global = is_volume_driver
+        && client
+            .query("VolumeDriver.Capabilities", &json!({}))
+            .is_ok_and(|response| {
+                text(member(&response, "Capabilities"), "Scope").eq_ignore_ascii_case("global")
+            });
+    Ok(Activation {
+        listening_since,
+        is_volume_driver,
+        global,
+    })
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
