@@ -122,6 +122,7 @@ impl Run {
                     no_copy: false,
                     subpath: None,
                     labels: BTreeMap::new(),
+                    driver: String::new(),
                     options: BTreeMap::new(),
                 }),
             });

@@ -13,6 +13,7 @@ pub(crate) mod probe;
 pub(crate) mod ps;
 pub(crate) mod registry;
 pub(crate) mod remove;
+pub(crate) mod resource_events;
 pub(crate) mod restart;
 pub(crate) mod restart_marker;
 pub(crate) mod shutdown;
