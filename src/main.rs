@@ -17,13 +17,14 @@ mod storage;
 
 fn main() {
     let words: Vec<std::ffi::OsString> = std::env::args_os().collect();
+    // Also for the launcher, whose log shippers resolve host names.
+    #[cfg(target_env = "gnu")]
+    nss::use_builtin_services();
     if words.get(1).is_some_and(|word| word == "launcher") {
         std::process::exit(orc_runtime::run_launcher());
     }
     if words.get(1).is_some_and(|word| word == orc_lab::boot::WORD) {
         std::process::exit(orc_lab::boot::run());
     }
-    #[cfg(target_env = "gnu")]
-    nss::use_builtin_services();
     cli::command::main(&words)
 }

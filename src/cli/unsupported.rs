@@ -78,11 +78,6 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
     ),
     (
         CREATE,
-        &["--gpus"],
-        "pass the GPU's device nodes with `--device` instead",
-    ),
-    (
-        CREATE,
         &["--kernel-memory"],
         "the kernel has removed this limit; `--memory` includes kernel memory",
     ),
@@ -299,9 +294,12 @@ mod tests {
 
     #[test]
     fn a_flag_is_refused_where_docker_has_it() {
-        assert!(flag("run", "--gpus").is_some_and(|why| why.contains("--device")));
-        assert_eq!(flag("container run", "--gpus"), flag("run", "--gpus"));
-        assert_eq!(flag("ps", "--gpus"), None);
+        assert!(flag("run", "--storage-opt").is_some_and(|why| why.contains("quota")));
+        assert_eq!(
+            flag("container run", "--storage-opt"),
+            flag("run", "--storage-opt")
+        );
+        assert_eq!(flag("ps", "--storage-opt"), None);
         assert!(flag("ps", "--tlsverify").is_some());
         assert!(command("search").is_some() && command("run").is_none());
     }

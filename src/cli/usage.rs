@@ -219,8 +219,8 @@ mod tests {
             "unexpected argument `--al` found; a similar argument exists: `--all`; see `orc ps --help`",
         );
         check(
-            "run --gpus all x",
-            "`--gpus` is not supported: pass the GPU's device nodes with `--device` instead",
+            "run --storage-opt size=1g x",
+            "`--storage-opt` is not supported: the container's writable layer has no size quota",
         );
         check(
             "rm",

@@ -3,6 +3,7 @@
 //! Pure, and the only place that does it: `up`, `run` and, later, the cluster lower alike.
 
 pub(crate) mod builds;
+mod devices;
 pub(crate) mod endpoints;
 pub(crate) mod grants;
 pub mod hooks;
@@ -14,9 +15,9 @@ use std::collections::BTreeMap;
 
 use orc_base::{Error, Result};
 use orc_host::container::{
-    ContainerSpec, Device, LogConfig, NamespaceMode, NetworkMode, RestartPolicy, RestartTiming,
-    Ulimit,
+    ContainerSpec, LogConfig, NamespaceMode, NetworkMode, RestartPolicy, RestartTiming, Ulimit,
 };
+use orc_host::device_request::NVIDIA_RUNTIME;
 use orc_host::image::Healthcheck;
 use orc_host::network::{AddressPool, NetworkSpec};
 use orc_host::volume::VolumeSpec;
@@ -121,7 +122,12 @@ pub(crate) fn program(project: &Project, service: &Service) -> Result<ContainerS
         resources: resources::resources(service),
         ulimits: ulimits(service),
         sysctls: service.sysctls.clone(),
-        devices: devices(service),
+        devices: devices::nodes(service),
+        device_requests: devices::requests(service),
+        runtime: service
+            .runtime
+            .clone()
+            .filter(|name| name == NVIDIA_RUNTIME),
         device_rules: service.device_cgroup_rules.clone(),
         shm_bytes: service.shm_size.and_then(resources::positive),
         oom_score_adj: service.oom_score_adj,
@@ -445,47 +451,21 @@ fn ulimits_of(limits: &BTreeMap<String, Limit>) -> Vec<Ulimit> {
         .collect()
 }
 
-fn devices(service: &Service) -> Vec<Device> {
-    service
-        .devices
-        .iter()
-        .map(|device| Device {
-            source: device.source.clone(),
-            target: device
-                .target
-                .clone()
-                .unwrap_or_else(|| device.source.clone()),
-            permissions: device.permissions.clone().unwrap_or_else(|| "rwm".into()),
-        })
-        .collect()
-}
-
-/// Drivers and options that orc does not have are warned about (`support.rs`) and left out.
+/// A driver that orc does not have is warned about (`support.rs`) and replaced with the default.
 fn log(service: &Service) -> LogConfig {
     let Some(logging) = &service.logging else {
         return LogConfig::default();
     };
     let driver = logging.driver.as_deref().unwrap_or_default();
-    if !LOG_DRIVERS.contains(&driver) {
+    if !has_log_driver(driver) {
         return LogConfig::default();
     }
-    let mut options = logging.options.clone();
-    options.retain(|key, _| !LOG_ATTRIBUTES.contains(&key.as_str()));
     LogConfig {
         driver: driver.into(),
-        options,
+        options: logging.options.clone(),
     }
 }
 
-/// The drivers that orc's own log stands for.
-pub(crate) const LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
-/// Options that would say more about each line, and change no line.
-pub(crate) const LOG_ATTRIBUTES: [&str; 5] = ["env", "env-regex", "labels", "labels-regex", "tag"];
-/// Options of a log that are done.
-pub(crate) const LOG_OPTIONS: [&str; 5] = [
-    "compress",
-    "max-buffer-size",
-    "max-file",
-    "max-size",
-    "mode",
-];
+pub(crate) fn has_log_driver(name: &str) -> bool {
+    name.is_empty() || orc_spec::log_options::DRIVERS.contains(&name)
+}

@@ -23,6 +23,7 @@ const MAX_BYTES: u64 = 1 << 20;
 const EXAMPLES: &[(&str, &str)] = &[
     ("bip", r#""10.200.0.1/24""#),
     ("build-cache-limit", r#""20GB""#),
+    ("cdi-spec-dirs", r#"["/etc/cdi", "/var/run/cdi"]"#),
     ("cgroup-parent", r#""/orc""#),
     ("data-root", r#""/srv/orc""#),
     ("debug", "true"),
@@ -134,6 +135,10 @@ impl Config {
         match key {
             "bip" => engine.net.bridge_address = network::bridge_address(&typed::<String>(value)?)?,
             "build-cache-limit" => engine.build_cache_limit = Some(bytes(value)?),
+            "cdi-spec-dirs" => {
+                let directories = typed::<Vec<Value>>(value)?;
+                engine.cdi_spec_dirs = directories.iter().map(absolute).collect::<Result<_>>()?;
+            }
             "cgroup-parent" => {
                 self.cgroup_parent = cgroup_parent(typed::<String>(value)?.as_str())?;
             }

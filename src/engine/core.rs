@@ -91,6 +91,8 @@ pub(crate) struct Core {
     pub cgroup_parent: String,
     /// The default log driver and options of new containers.
     pub log_defaults: LogConfig,
+    /// The directories with CDI specs.
+    pub cdi_spec_dirs: Vec<PathBuf>,
     /// What is to be done later, by the engine's own loop.
     pub wishes: mpsc::UnboundedSender<ExitAction>,
     /// Work that ends with the engine.

@@ -66,6 +66,8 @@ pub struct Options {
     pub build_cache_limit: Option<u64>,
     /// The default log driver and options of new containers.
     pub log: LogConfig,
+    /// The directories with CDI specs; later ones take precedence.
+    pub cdi_spec_dirs: Vec<PathBuf>,
     /// What time it is.
     pub clock: Arc<dyn Clock>,
 }
@@ -87,6 +89,7 @@ impl Options {
             unpack_limits: Limits::default(),
             build_cache_limit: None,
             log: LogConfig::default(),
+            cdi_spec_dirs: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
             clock: Arc::new(SystemClock),
         }
     }
@@ -168,6 +171,7 @@ impl Engine {
             pulls: Pulls::open(&store.dirs().data().join(crate::image::pulls::FILE)),
             cgroup_parent: options.cgroup_parent,
             log_defaults: options.log,
+            cdi_spec_dirs: options.cdi_spec_dirs,
             clock: options.clock,
             tails: tails.clone(),
             builds: RunningBuilds::default(),

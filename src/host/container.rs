@@ -8,6 +8,7 @@ use orc_base::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::block_io::BlockIo;
+use crate::device_request::DeviceRequest;
 use crate::image::Healthcheck;
 use crate::label::has_labels;
 use crate::network::{Endpoint, EndpointSpec, Port, PortBinding, PublishedPort};
@@ -114,6 +115,12 @@ pub struct ContainerSpec {
     pub sysctls: BTreeMap<String, String>,
     /// Devices of the machine.
     pub devices: Vec<Device>,
+    /// GPUs and CDI devices, resolved at each start.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub device_requests: Vec<DeviceRequest>,
+    /// Only [`crate::device_request::NVIDIA_RUNTIME`]; `None` is the built-in runtime.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub runtime: Option<String>,
     /// Device numbers it may use beside those of its devices, in the words of the kernel's device
     /// controller: `c 188:* rwm`.
     pub device_rules: Vec<String>,
@@ -413,9 +420,9 @@ pub struct Device {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogConfig {
-    /// Empty, `local` or `json-file`: files of orc's own; `none`: nowhere.
+    /// The log driver; empty means the daemon's default.
     pub driver: String,
-    /// `max-size` and `max-file`.
+    /// The driver's options, with Docker's names.
     pub options: BTreeMap<String, String>,
 }
 

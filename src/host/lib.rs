@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod container;
 #[cfg(feature = "fake")]
 pub mod contract;
+pub mod device_request;
 pub mod doctor;
 pub mod event;
 pub mod exec;

@@ -21,6 +21,9 @@ pub struct Info {
     pub memory_bytes: u64,
     /// Whether limits are set through cgroup version 1 or 2.
     pub cgroup_version: u8,
+    /// The log driver of containers that name none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub log_driver: String,
     /// Where images and volumes are kept.
     pub data_root: String,
     /// The daemon's proxies, with passwords masked.

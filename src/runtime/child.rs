@@ -14,11 +14,12 @@ use rustix::fs::{Mode, OFlags};
 
 use crate::cgroup::Cgroup;
 use crate::handshake::{Channel, ChildMessage};
+use crate::hooks::HookRunner;
 use crate::program::Program;
 use crate::rootfs::build::{Site, build};
 use crate::rootfs::target::{PROC_MAGIC, magic};
 use crate::seccomp::Filter;
-use crate::spec::{ContainerSpec, ExecSpec, Namespace, ProcessSpec};
+use crate::spec::{ContainerSpec, ExecSpec, HookStage, Namespace, ProcessSpec};
 use crate::stdio::ProgramSide;
 use crate::sys::linux::{self, Alone};
 use crate::terminal::Terminal;
@@ -37,7 +38,12 @@ pub(crate) struct Child<'a> {
 
 impl Child<'_> {
     /// A container's first process.
-    pub(crate) fn container(&self, spec: &ContainerSpec, cgroup: &Cgroup) -> Result<Infallible> {
+    pub(crate) fn container(
+        &self,
+        spec: &ContainerSpec,
+        cgroup: &Cgroup,
+        hooks: Option<&HookRunner>,
+    ) -> Result<Infallible> {
         rustix::process::setsid().context(|| "setsid")?;
         namespaces::join_at_start(&spec.namespaces)?;
         if spec.namespaces.net == Namespace::New {
@@ -50,6 +56,7 @@ impl Child<'_> {
             alone: self.alone,
             cgroup,
             channel: self.channel,
+            hooks,
         };
         let built = build(&rootfs::plan(spec)?, &site)?;
         if !spec.rootfs.volatile {
@@ -59,6 +66,9 @@ impl Child<'_> {
         let prepared = self.prepare(&built.root, proc, &spec.process, terminal)?;
         namespaces::enter_cgroup(self.alone, &spec.namespaces, cgroup_namespace.as_ref())?;
         self.confine(&spec.process, &prepared)?;
+        if let Some(hooks) = hooks {
+            hooks.run_inside(self.alone, HookStage::StartContainer)?;
+        }
         match spec.init {
             false => self.execute(&prepared.program),
             true if spec.process.args.is_empty() => {

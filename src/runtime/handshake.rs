@@ -7,6 +7,8 @@
 //! monitor : Created
 //! ```
 //!
+//! A container with hooks also says `Mounted` before `Root`, and waits for `Continue`.
+//!
 //! The end is the closing of the child's socket, which `execve` does. What is still due is data: a
 //! message that is not due, or an end while something is due, is an error with a name.
 
@@ -25,6 +27,8 @@ const MAX_WARNINGS: usize = 64;
 pub(crate) enum ChildMessage {
     /// The master side of the terminal is beside this message.
     Terminal,
+    /// All mounts exist, and the child waits for the hooks that run on the host.
+    Mounted,
     /// The root directory is beside this message.
     Root,
     /// Something that was asked for could not be had, and the start goes on.
@@ -40,6 +44,8 @@ pub(crate) enum ChildMessage {
 pub(crate) enum ParentMessage {
     /// The control groups exist, with their limits. Said to containers only: an exec's exist before.
     Created,
+    /// The answer to [`ChildMessage::Mounted`].
+    Continue,
 }
 
 /// What is still due from the child, and what has come.
@@ -57,6 +63,8 @@ pub(crate) struct Due {
 pub(crate) enum Stand {
     /// It goes on.
     Open,
+    /// The child waits for [`ParentMessage::Continue`].
+    Mounted,
     /// The program runs.
     Executed {
         terminal: Option<OwnedFd>,
@@ -101,6 +109,7 @@ impl Due {
                 Ok(Stand::Open)
             }
             ChildMessage::Terminal => Err(out_of_turn("unexpected terminal")),
+            ChildMessage::Mounted => Ok(Stand::Mounted),
             ChildMessage::Root => {
                 self.root = fds.into_iter().next();
                 Ok(Stand::Open)
@@ -213,7 +222,7 @@ mod tests {
                 _ => Vec::new(),
             };
             last = match due.step(message, fds) {
-                Ok(Stand::Open) => "open".into(),
+                Ok(Stand::Open | Stand::Mounted) => "open".into(),
                 Ok(Stand::Executed { terminal, warnings }) => format!(
                     "executed, terminal: {}, warnings: {}",
                     terminal.is_some(),

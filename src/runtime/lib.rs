@@ -33,6 +33,7 @@ mod exec;
 #[cfg(test)]
 mod format_tests;
 mod handshake;
+mod hooks;
 mod init;
 mod launcher;
 mod monitor;

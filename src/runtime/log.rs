@@ -5,7 +5,9 @@
 mod file;
 mod format;
 mod json;
+mod lines;
 mod reader;
+pub(crate) mod ship;
 mod writer;
 
 pub use crate::log::format::{FORMAT, MAX_FILES, Record, Stream};
@@ -23,10 +25,8 @@ mod tests {
 
     fn spec(dir: &tempfile::TempDir, max_bytes: u64) -> LogSpec {
         LogSpec {
-            path: dir.path().join("log"),
             max_bytes,
-            max_files: 3,
-            json_path: None,
+            ..LogSpec::at(dir.path().join("log"))
         }
     }
 

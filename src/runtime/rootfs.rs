@@ -12,7 +12,7 @@ use orc_base::Result;
 use orc_linux::root::clean;
 
 use crate::spec::{
-    ContainerSpec, Device, DeviceKind, Mount, Namespace, Propagation, Rootfs, Submounts,
+    ContainerSpec, Device, DeviceKind, Mount, MountFlags, Namespace, Propagation, Rootfs, Submounts,
 };
 
 pub(crate) mod build;
@@ -98,6 +98,9 @@ pub(crate) enum Step {
         readonly: bool,
         exec: bool,
     },
+    Restrict(MountFlags),
+    /// Run the hooks that come before `pivot_root`, while the root is still writable.
+    Hooks,
     /// Make the working directory when the image has none.
     Directory(PathBuf),
     Readonly(PathBuf),
@@ -159,6 +162,10 @@ pub(crate) fn plan(spec: &ContainerSpec) -> Result<Vec<Step>> {
         readonly: !spec.privileged,
     });
     mounts(&spec.mounts, &mut steps);
+    steps.extend(spec.mount_flags.iter().cloned().map(Step::Restrict));
+    if spec.hooks.is_some() {
+        steps.push(Step::Hooks);
+    }
     if !matches!(spec.process.cwd.as_str(), "" | "/") {
         steps.push(Step::Directory(clean(&spec.process.cwd)));
     }
@@ -477,6 +484,8 @@ impl fmt::Display for Step {
                 }
                 f.write_str(")")
             }
+            Self::Restrict(flags) => write!(f, "set the mount options of {}", flags.target),
+            Self::Hooks => f.write_str("run hooks"),
             Self::Directory(path) => write!(f, "create directory {}", path.display()),
             Self::Readonly(path) => write!(f, "make {} read-only", path.display()),
             Self::Mask(path) => write!(f, "mask {}", path.display()),

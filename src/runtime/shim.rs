@@ -13,12 +13,15 @@ use rustix::thread::UnshareFlags;
 use crate::cgroup::{Cgroup, devices};
 use crate::child::Child;
 use crate::handshake::ParentMessage;
+use crate::hooks::HookRunner;
 use crate::log::LogWriter;
+use crate::log::ship::Shipper;
 use crate::namespaces;
 use crate::rootfs::overlay::KeptMount;
+use crate::shim::output::Output;
 use crate::shim::watch::Watch;
 use crate::spawn::{Born, Spawn};
-use crate::spec::{ContainerSpec, ExecSpec};
+use crate::spec::{ContainerSpec, ExecSpec, HookStage};
 use crate::state::{Run, StateDir};
 use crate::stdio;
 use crate::sys::linux::{self, Alone};
@@ -47,7 +50,7 @@ pub(crate) fn run(alone: &Alone, common: &Common, task: Task) -> ! {
     });
     match started {
         Ok(watch) => {
-            watch.run(control);
+            watch.run(alone, control);
             linux::exit(0)
         }
         Err(error) => {
@@ -88,6 +91,9 @@ impl Start<'_> {
             // The start's own error is what matters.
             let _ = cgroup.remove();
             let _ = state.clear();
+            if let Some(hooks) = HookRunner::of(spec) {
+                let _ = hooks.run_on_host(self.alone, HookStage::Poststop, None);
+            }
         })
     }
 
@@ -103,6 +109,18 @@ impl Start<'_> {
             cgroup: spec.cgroup.clone(),
         })?;
         let log = spec.log.as_ref().map(LogWriter::open).transpose()?;
+        // Before `join_for_children`, so that it runs in the host's PID namespace.
+        let collector = spec.log.as_ref().and_then(|log| log.collector.as_ref());
+        let shipper = collector.map(|collector| Shipper::start(self.alone, collector));
+        let shipper = shipper.transpose()?;
+        let hooks = HookRunner::of(spec);
+        hooks
+            .iter()
+            .try_for_each(|hooks| hooks.write_bundle(spec))?;
+        let run_hooks = |stage, pid| match &hooks {
+            Some(hooks) => hooks.run_on_host(self.alone, stage, Some(pid)),
+            None => Ok(()),
+        };
         let (program, mut sides) =
             stdio::open(spec.stdio.terminal, spec.stdio.stdin, log.is_some())?;
         let listener = state.listen()?;
@@ -116,6 +134,10 @@ impl Start<'_> {
             cgroup: unified.as_ref().map(AsFd::as_fd),
             terminal: spec.stdio.terminal,
             waiting: self.control,
+            on_mounted: &|pid| {
+                run_hooks(HookStage::Prestart, pid)?;
+                run_hooks(HookStage::CreateRuntime, pid)
+            },
         };
         let born = birth.bear(
             |channel| {
@@ -125,7 +147,7 @@ impl Start<'_> {
                     stdio: &program,
                     channel,
                 };
-                child.container(spec, cgroup)
+                child.container(spec, cgroup, hooks.as_ref())
             },
             |say| {
                 let warnings = cgroup.create_rest(&spec.resources, &spec.block_devices, rules)?;
@@ -139,13 +161,21 @@ impl Start<'_> {
             pidfd,
             terminal,
             root,
-            warnings,
+            mut warnings,
         } = born;
+        if let Err(error) = run_hooks(HookStage::Poststart, pid) {
+            warnings.push(error.to_string());
+        }
         sides.terminal = terminal;
         for fd in sides.outputs() {
             stdio::set_nonblocking(fd)?;
         }
-        let mut watch = Watch::container(pid, pidfd, children, sides, log, listener, state, cgroup);
+        let mut output = Output::new(sides.terminal, sides.stdout, sides.stderr, log);
+        output.shipper = shipper;
+        let stdin = sides.stdin;
+        let mut watch =
+            Watch::container(pid, pidfd, children, stdin, output, listener, state, cgroup);
+        watch.hooks = hooks;
         watch.root = root.map(|root| KeptMount::new(&spec.rootfs, root));
         watch
             .greet(self.control, &warnings)
@@ -165,6 +195,7 @@ impl Start<'_> {
             cgroup: unified.as_ref().map(AsFd::as_fd),
             terminal: spec.stdio.terminal,
             waiting: self.control,
+            on_mounted: &|_| Ok(()),
         };
         let born = birth.bear(
             |channel| {

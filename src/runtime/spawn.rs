@@ -28,6 +28,8 @@ pub(crate) struct Spawn<'a> {
     pub(crate) terminal: bool,
     /// Whoever waits for this start: when that end closes, the start is given up.
     pub(crate) waiting: BorrowedFd<'a>,
+    /// Runs while the child waits after [`ChildMessage::Mounted`].
+    pub(crate) on_mounted: &'a dyn Fn(Pid) -> Result<()>,
 }
 
 /// A running program.
@@ -64,7 +66,7 @@ impl Spawn<'_> {
         };
         let mut due = Due::new(self.terminal);
         let result = match meanwhile(&say) {
-            Ok(warnings) => self.converse(&ours, &mut due, warnings),
+            Ok(warnings) => self.converse(&ours, pid, &mut due, warnings),
             Err(error) => Err(last_words(&ours, error)),
         };
         match result {
@@ -86,6 +88,7 @@ impl Spawn<'_> {
     fn converse(
         &self,
         socket: &OwnedFd,
+        pid: Pid,
         due: &mut Due,
         mut warnings: Vec<String>,
     ) -> Result<(Option<OwnedFd>, Vec<String>)> {
@@ -95,13 +98,19 @@ impl Spawn<'_> {
                 Some(packet) => (Some(packet.parse()?), packet.fds),
                 None => (None, Vec::new()),
             };
-            if let Stand::Executed {
-                terminal,
-                warnings: more,
-            } = due.step(message, fds)?
-            {
-                warnings.extend(more);
-                return Ok((terminal, warnings));
+            match due.step(message, fds)? {
+                Stand::Open => {}
+                Stand::Mounted => {
+                    (self.on_mounted)(pid)?;
+                    wire::send(socket, &ParentMessage::Continue, &[])?;
+                }
+                Stand::Executed {
+                    terminal,
+                    warnings: more,
+                } => {
+                    warnings.extend(more);
+                    return Ok((terminal, warnings));
+                }
             }
         }
     }

@@ -13,6 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::capability::Set;
 use crate::process_limits::ProcessLimits;
+pub use crate::spec::collector::{Collector, Endpoint, Protocol, SyslogFormat, Tls};
+pub use crate::spec::hook::{Hook, HookStage, Hooks};
+
+mod collector;
+mod hook;
 
 /// The default size of `/dev/shm`.
 pub const SHM_BYTES: u64 = 64 << 20;
@@ -33,6 +38,10 @@ pub struct ContainerSpec {
     pub rootfs: Rootfs,
     /// What is mounted into the root, besides `/proc`, `/sys` and `/dev`.
     pub mounts: Vec<Mount>,
+    /// Restrictions of some of `mounts`.
+    pub mount_flags: Vec<MountFlags>,
+    /// Programs that run during the start and after the exit.
+    pub hooks: Option<Hooks>,
     /// Which namespaces are new, the host's, or another container's.
     pub namespaces: Namespaces,
     /// The program.
@@ -85,6 +94,8 @@ impl ContainerSpec {
             domainname: None,
             rootfs,
             mounts: Vec::new(),
+            mount_flags: Vec::new(),
+            hooks: None,
             namespaces: Namespaces::default(),
             process,
             resources: Resources::default(),
@@ -219,6 +230,19 @@ impl Mount {
             | Self::Tmpfs { target, .. } => target,
         }
     }
+}
+
+/// Restrictions that are added to a mount; see mount(8).
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct MountFlags {
+    /// The mount's target.
+    pub target: String,
+    /// Ignore set-user-ID bits and file capabilities.
+    pub nosuid: bool,
+    /// Do not open device nodes.
+    pub nodev: bool,
+    /// Do not execute programs.
+    pub noexec: bool,
 }
 
 /// Which later mounts pass between the host and a bind mount (mount_namespaces(7)).
@@ -390,8 +414,20 @@ pub struct LogSpec {
     /// How many files there are at most, the newest included.
     pub max_files: u32,
     /// Where a copy in Docker's JSON-lines format is written, with the same limits.
-    #[serde(default)]
-    pub json_path: Option<PathBuf>,
+    pub json: Option<JsonLogSpec>,
+    /// Where the output is also shipped to.
+    pub collector: Option<Collector>,
+}
+
+/// A log in the format of Docker's `json-file` driver.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct JsonLogSpec {
+    /// The newest file.
+    pub path: PathBuf,
+    /// The `attrs` of every entry.
+    pub attributes: BTreeMap<String, String>,
+    /// Compress rotated files with gzip.
+    pub compress: bool,
 }
 
 impl LogSpec {
@@ -401,7 +437,8 @@ impl LogSpec {
             path: path.into(),
             max_bytes: 10 << 20,
             max_files: 3,
-            json_path: None,
+            json: None,
+            collector: None,
         }
     }
 }

@@ -11,10 +11,12 @@
 //! assert_eq!(image.to_string(), "docker.io/library/busybox:latest");
 //! ```
 
+pub mod cdi;
 pub mod digest;
 pub mod flags;
 pub mod git;
 pub mod glob;
+pub mod log_options;
 pub mod mount;
 pub mod name_filter;
 pub mod port;

@@ -85,7 +85,7 @@ pub(crate) struct CreateFlags {
     /// Suppress pull progress
     #[arg(short, long, help_heading = "Container")]
     pub(crate) quiet: bool,
-    /// Logging driver: local, json-file or none
+    /// Logging driver: json-file, local, journald, syslog, fluentd or none
     #[arg(long, value_name = "DRIVER", help_heading = "Container")]
     pub(crate) log_driver: Option<String>,
     /// Logging driver option, such as max-size=10m or max-file=3
@@ -230,9 +230,12 @@ pub(crate) struct CreateFlags {
     /// Security option: no-new-privileges, seccomp=unconfined, or seccomp=FILE for a custom profile
     #[arg(long, value_name = "OPTION", help_heading = "Privileges")]
     pub(crate) security_opt: Vec<String>,
-    /// Add a host device: SOURCE[:TARGET][:rwm]
+    /// Add a host device, SOURCE[:TARGET][:rwm], or a CDI device, VENDOR/CLASS=NAME
     #[arg(long, value_name = "DEVICE", help_heading = "Privileges")]
     pub(crate) device: Vec<String>,
+    /// Add GPUs from a CDI spec: all, a count, or device=ID
+    #[arg(long, value_name = "REQUEST", help_heading = "Privileges")]
+    pub(crate) gpus: Vec<String>,
     /// Add a rule to the device cgroup allowlist, such as 'c 188:* rwm'
     #[arg(long, value_name = "RULE", help_heading = "Privileges")]
     pub(crate) device_cgroup_rule: Vec<String>,

@@ -21,8 +21,8 @@ use crate::cli::session::Session;
 pub(crate) struct Logs {
     #[command(flatten)]
     logs: LogFlags,
-    // What a driver of Docker's adds to each line when its options say so; orc's have no such options.
-    #[arg(long, hide = true)]
+    /// Show the tag, labels and variables that the container's log options select
+    #[arg(long)]
     details: bool,
     #[command(flatten)]
     project: ServiceFlags,
@@ -38,7 +38,11 @@ impl Logs {
         let project = ProjectFlags::from(self.project);
         match containers::find(&*host, &self.name, || project.load_or_name(&[])).await? {
             Target::Container(container) => {
-                show(&*host, &container.id, &self.logs, session.now()).await
+                let mut details = String::new();
+                if self.details {
+                    details = orc_spec::log_options::details(&container, &host.info().await?.name)?;
+                }
+                show(&*host, &container.id, &self.logs, &details, session.now()).await
             }
             Target::Service(_) => {
                 let logs = project_logs::Logs::of_service(self.logs, self.name);
@@ -49,18 +53,15 @@ impl Logs {
 }
 
 /// Shows the lines of one container, each on the stream it was written to.
-async fn show(host: &dyn Host, name: &str, flags: &LogFlags, now: Time) -> Outcome {
+async fn show(host: &dyn Host, name: &str, flags: &LogFlags, details: &str, now: Time) -> Outcome {
     let mut lines = host.logs(name, &flags.options(now)?).await?;
     while let Some(line) = lines.next().await {
         let line = line?;
-        let bytes = match flags.timestamps {
-            true => [
-                format!("{} ", prefix::timestamp(line.time)).as_bytes(),
-                &line.bytes,
-            ]
-            .concat(),
-            false => line.bytes.to_vec(),
-        };
+        let stamp = flags
+            .timestamps
+            .then(|| format!("{} ", prefix::timestamp(line.time)));
+        let stamp = stamp.unwrap_or_default();
+        let bytes = [stamp.as_bytes(), details.as_bytes(), &line.bytes].concat();
         out::stream(line.output, &bytes);
     }
     Ok(OK)

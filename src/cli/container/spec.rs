@@ -6,9 +6,10 @@ use std::path::Path;
 use orc_base::{Error, Result};
 use orc_host::block_io::BlockIo;
 use orc_host::container::{ContainerSpec, LogConfig, NetworkMode, Resources, RestartPolicy};
+use orc_host::device_request::{DeviceRequest, NVIDIA_RUNTIME};
 use orc_host::network::EndpointSpec;
 use orc_spec::flags::env::{self, Environment};
-use orc_spec::flags::{limits, mount, network, port, time};
+use orc_spec::flags::{gpus, limits, mount, network, port, time};
 
 use crate::cli::container::flags::CreateFlags;
 
@@ -89,11 +90,7 @@ pub(crate) fn spec(
             .map(|text| limits::ulimit(text))
             .collect::<Result<_>>()?,
         sysctls: env::pairs("kernel parameter", &flags.sysctl)?,
-        devices: flags
-            .device
-            .iter()
-            .map(|text| limits::device(text))
-            .collect::<Result<_>>()?,
+        runtime: flags.runtime.clone().filter(|name| name == NVIDIA_RUNTIME),
         device_rules: flags.device_cgroup_rule.clone(),
         api_socket: flags.use_api_socket,
         shm_bytes: limits::size("shm-size", flags.shm_size.as_deref())?,
@@ -111,6 +108,7 @@ pub(crate) fn spec(
     };
     add_storage(&mut spec, flags, &environment.directory)?;
     add_ports(&mut spec, flags)?;
+    add_devices(&mut spec, flags)?;
     Ok(spec)
 }
 
@@ -192,6 +190,22 @@ fn add_storage(spec: &mut ContainerSpec, flags: &CreateFlags, directory: &Path) 
     Ok(())
 }
 
+fn add_devices(spec: &mut ContainerSpec, flags: &CreateFlags) -> Result<()> {
+    for text in &flags.gpus {
+        spec.device_requests.push(gpus::request(text)?);
+    }
+    let mut names = Vec::new();
+    for text in &flags.device {
+        if orc_spec::cdi::is_qualified_name(text) {
+            names.push(text.clone());
+        } else {
+            spec.devices.push(limits::device(text)?);
+        }
+    }
+    spec.device_requests.extend(DeviceRequest::of_cdi(names));
+    Ok(())
+}
+
 fn add_ports(spec: &mut ContainerSpec, flags: &CreateFlags) -> Result<()> {
     for text in &flags.publish {
         spec.ports.extend(port::publish(text)?);
@@ -241,7 +255,7 @@ fn refuse_others(flags: &CreateFlags) -> Result<()> {
         (
             "runtime",
             &flags.runtime,
-            &["runc", "io.containerd.runc.v2", "orc"],
+            &["runc", "io.containerd.runc.v2", "orc", NVIDIA_RUNTIME],
             "orc only uses its built-in runtime",
         ),
         (
@@ -479,8 +493,8 @@ mod tests {
             r#"image="a""#,
         );
         check(
-            "--runtime nvidia a",
-            "error: `--runtime nvidia` is not supported: orc only uses its built-in runtime",
+            "--runtime kata a",
+            "error: `--runtime kata` is not supported: orc only uses its built-in runtime",
         );
         let spec = read("--pid container:db --annotation a=b a").unwrap();
         assert_eq!(spec.pid, NamespaceMode::Container("db".into()));

@@ -67,7 +67,7 @@ pub(crate) struct ServiceFlags {
     /// Drop a Linux capability, or ALL
     #[arg(long, value_name = "CAP", help_heading = "Container")]
     pub(crate) cap_drop: Vec<String>,
-    /// Logging driver: local, json-file or none
+    /// Logging driver: json-file, local, journald, syslog, fluentd or none
     #[arg(long, value_name = "DRIVER", help_heading = "Container")]
     pub(crate) log_driver: Option<String>,
     /// Logging driver option: max-size=10m, max-file=3

@@ -10,7 +10,7 @@ use orc_host::network::OPTIONS;
 
 use crate::load::files::{Files, Found};
 use crate::lower::endpoints::INTERFACE;
-use crate::lower::{LOG_ATTRIBUTES, LOG_DRIVERS, LOG_OPTIONS};
+use crate::lower::has_log_driver;
 use crate::model::{Finding, Severity, Subject};
 use crate::provider::call::check_name;
 use crate::spec::deploy::CLUSTER;
@@ -213,8 +213,8 @@ fn service(report: &mut Report, tree: &Node, node: &Node, trail: &Trail<'_>, fil
         ),
         (
             "runtime",
-            &["runc", "io.containerd.runc.v2", "orc"],
-            "not supported: orc only uses its built-in runtime: remove it (for GPUs, list the device nodes under `devices`)",
+            &["runc", "io.containerd.runc.v2", "orc", "nvidia"],
+            "not supported: orc only uses its built-in runtime: remove it",
         ),
         (
             "isolation",
@@ -288,13 +288,13 @@ fn pull_policy(report: &mut Report, node: &Node, trail: &Trail<'_>) {
     }
 }
 
-/// Other drivers, and options that say more about each line, leave the lines as they are.
+/// The engine checks the options when it creates the container.
 fn logging(report: &mut Report, node: &Node, trail: &Trail<'_>) {
     let trail = trail.key("logging");
     let driver = node.at(&["logging", "driver"]);
     let name = driver.and_then(Node::text).unwrap_or_default();
     if let Some(driver) = driver
-        && !LOG_DRIVERS.contains(&name)
+        && !has_log_driver(name)
     {
         report.warn(
             driver,
@@ -303,25 +303,6 @@ fn logging(report: &mut Report, node: &Node, trail: &Trail<'_>) {
                 "logging driver `{name}` is not supported: logs are written to orc's own log files"
             ),
         );
-        return;
-    }
-    let trail = trail.key("options");
-    let options = node.at(&["logging", "options"]).and_then(Node::map);
-    for (key, entry) in options.into_iter().flat_map(Map::iter) {
-        let trail = trail.key(key);
-        match key.as_str() {
-            key if LOG_ATTRIBUTES.contains(&key) => report.warn(
-                &entry.node,
-                &trail,
-                "ignored: orc does not add attributes to log entries",
-            ),
-            key if LOG_OPTIONS.contains(&key) => {}
-            _ => report.refuse(
-                &entry.node,
-                &trail,
-                "not supported: use max-size and max-file",
-            ),
-        }
     }
 }
 
@@ -362,11 +343,11 @@ fn devices(report: &mut Report, node: &Node, trail: &Trail<'_>) {
     let items = node.get("devices").and_then(Node::list).unwrap_or_default();
     for (index, item) in items.iter().enumerate() {
         let source = item.get("source").and_then(Node::text).unwrap_or_default();
-        if !source.starts_with('/') {
+        if !source.starts_with('/') && !orc_spec::cdi::is_qualified_name(source) {
             report.refuse(
                 item,
                 &trail.index(index),
-                "not supported: CDI devices: use a path under /dev",
+                "invalid device: use a path under /dev, or a CDI name such as vendor.com/class=name",
             );
         }
     }

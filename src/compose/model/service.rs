@@ -163,6 +163,10 @@ pub struct Service {
     pub sysctls: BTreeMap<String, String>,
     /// Devices of the machine.
     pub devices: Vec<Device>,
+    /// GPUs.
+    pub gpus: Vec<DeviceRequest>,
+    /// The name of an OCI runtime.
+    pub runtime: Option<String>,
     /// Device numbers it may use, `c 188:* rwm`.
     pub device_cgroup_rules: Vec<String>,
     /// Its share of block devices.
@@ -482,6 +486,24 @@ pub struct DeployLimits {
     pub memory: Option<i64>,
     /// Processes.
     pub pids: Option<i64>,
+    /// GPUs and other devices; only in reservations.
+    pub devices: Vec<DeviceRequest>,
+}
+
+/// An item of `gpus` or `deploy.resources.reservations.devices`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(default)]
+pub struct DeviceRequest {
+    /// `nvidia`, `amd`, `cdi`, or empty.
+    pub driver: String,
+    /// How many devices; -1 means all.
+    pub count: i64,
+    /// Which devices, instead of a count.
+    pub device_ids: Vec<String>,
+    /// What the driver must offer, such as `gpu`.
+    pub capabilities: Vec<String>,
+    /// Options of the driver.
+    pub options: Option<BTreeMap<String, String>>,
 }
 
 /// `deploy.restart_policy`.

@@ -202,6 +202,7 @@ impl Generating {
         for (key, there) in [
             ("volumes_from", !spec.volumes_from.is_empty()),
             ("custom seccomp profile", spec.seccomp_profile.is_some()),
+            ("GPUs and CDI devices", !spec.device_requests.is_empty()),
             ("device cgroup rules", !spec.device_rules.is_empty()),
             (
                 "in-memory files (secrets and configs)",

@@ -6,9 +6,6 @@ use crate::spec::{Bare, Field, Shape, key};
 /// `deploy`.
 pub(crate) const DEPLOY: Shape = Shape::Object(FIELDS);
 
-/// Why device requests are refused, and what to do instead.
-pub(crate) const NO_GPUS: &str = "GPU and device requests by driver and count: list the device nodes under `devices` (such as /dev/dri or /dev/nvidia0) and mount the driver libraries";
-
 /// Why some keys are ignored on one machine.
 pub(crate) const CLUSTER: &str = "only applies to a cluster";
 
@@ -47,7 +44,7 @@ static RESERVATIONS: &[Field] = &[
     key("memory", Shape::Bytes),
     key("pids", Shape::Int).ignored(CLUSTER),
     key("generic_resources", Shape::List(&Shape::Object(GENERIC))).ignored(CLUSTER),
-    key("devices", DEVICE_REQUESTS).refused(NO_GPUS),
+    key("devices", DEVICE_REQUESTS),
 ];
 static GENERIC: &[Field] = &[key(
     "discrete_resource_spec",

@@ -1,7 +1,7 @@
 //! The keys of a service.
 
 use crate::spec::build::BUILD;
-use crate::spec::deploy::{DEPLOY, DEVICE_REQUESTS, NO_GPUS};
+use crate::spec::deploy::{DEPLOY, DEVICE_REQUESTS};
 use crate::spec::short::{self, mounts, ports};
 use crate::spec::{Bare, Field, Shape, itself, key, target, text_of};
 use crate::yaml::node::Node;
@@ -63,7 +63,7 @@ static FIELDS: &[Field] = &[
     .replace(),
     key("external_links", TEXTS),
     key("extra_hosts", Shape::Short(short::extra_hosts, &TEXTS)).unique(itself),
-    key("gpus", Shape::Short(short::gpus, &DEVICE_REQUESTS)).refused(NO_GPUS),
+    key("gpus", Shape::Short(short::gpus, &DEVICE_REQUESTS)),
     key("group_add", Shape::List(&Shape::Scalar)),
     key("healthcheck", Shape::Object(HEALTHCHECK)),
     key("hostname", Shape::Text),

@@ -119,7 +119,7 @@ async fn each_attribute_reaches_the_engine() {
         (
             "logging: {driver: local, options: {max-size: 1m, max-file: 2, tag: x}}",
             "/log",
-            json!({"driver": "local", "options": {"max-size": "1m", "max-file": "2"}}),
+            json!({"driver": "local", "options": {"max-size": "1m", "max-file": "2", "tag": "x"}}),
         ),
         ("logging: {driver: none}", "/log/driver", json!("none")),
         ("mem_limit: 64m", "/resources/memory_bytes", json!(64 << 20)),

@@ -126,22 +126,12 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("pid: nothing", "pid: nothing", ""),
     ("uts: nothing", "uts: nothing", ""),
     ("userns_mode: keep-id", "userns_mode: keep-id", ""),
-    ("runtime: nvidia", "runtime: nvidia", ""),
+    ("runtime: kata", "runtime: kata", ""),
     ("isolation: hyperv", "isolation: hyperv", ""),
     ("use_api_socket: true", "use_api_socket: true", ""),
     ("pull_policy: build", "pull_policy: build", ""),
     ("pull_policy: often", "pull_policy: often", ""),
-    ("logging.driver: syslog", "logging: {driver: syslog}", ""),
-    (
-        "logging.options.* such as tag",
-        "logging: {options: {tag: x}}",
-        "",
-    ),
-    (
-        "logging.options.* with an unknown option",
-        "logging: {options: {max-speed: '1'}}",
-        "",
-    ),
+    ("logging.driver: gelf", "logging: {driver: gelf}", ""),
     (
         "security_opt: [label=disable]",
         "security_opt: ['label=disable']",
@@ -157,11 +147,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "security_opt: ['seccomp=profile.json']",
         "",
     ),
-    (
-        "devices: [vendor.com/gpu=all]",
-        "devices: ['vendor.com/gpu=all']",
-        "",
-    ),
+    ("devices: [ttyUSB0]", "devices: [ttyUSB0]", ""),
     ("deploy.mode: global", "deploy: {mode: global}", ""),
     (
         "ports: [80/sctp]",

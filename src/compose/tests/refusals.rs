@@ -164,16 +164,8 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
             "services.a.build.isolation: not supported",
         ),
         (
-            "services:\n  a: {image: x, gpus: all}\n",
-            "compose.yaml:2:23: services.a.gpus: not supported: GPU and device requests by driver and count: list the device nodes under `devices`",
-        ),
-        (
-            "services:\n  a: {image: x, runtime: nvidia}\n",
+            "services:\n  a: {image: x, runtime: kata}\n",
             "services.a.runtime: not supported: orc only uses its built-in runtime: remove it",
-        ),
-        (
-            "services:\n  a: {image: x, deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}}\n",
-            "services.a.deploy.resources.reservations.devices: not supported: GPU and device requests",
         ),
         (
             "services:\n  a: {image: x, credential_spec: {file: x.json}}\n",
@@ -198,10 +190,6 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
         (
             "services:\n  a: {image: x, pull_policy: every_12x}\n",
             "services.a.pull_policy: invalid duration `12x`: use numbers with the units w, d, h, m or s, such as 12h or 1d12h",
-        ),
-        (
-            "services:\n  a: {image: x, logging: {options: {max-speed: '1'}}}\n",
-            "services.a.logging.options.max-speed: not supported: use max-size and max-file",
         ),
         (
             "services:\n  a: {image: x, volumes: [{type: cluster, source: c, target: /c}]}\n",
@@ -280,7 +268,7 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
 #[tokio::test]
 async fn what_is_ignored_is_said() {
     let host = machine();
-    let text = "services:\n  a: {image: busybox, cpu_count: 2, logging: {driver: syslog}, deploy: {placement: {constraints: [x]}}}\n";
+    let text = "services:\n  a: {image: busybox, cpu_count: 2, logging: {driver: gelf}, deploy: {placement: {constraints: [x]}}}\n";
     let plan = plan_of(&host, &project(text), &up()).await.unwrap();
     assert_eq!(
         plan.warnings,
@@ -289,8 +277,8 @@ async fn what_is_ignored_is_said() {
                 .replace("2:0", &place(text, "2,")),
             "compose.yaml:2:79: services.a.deploy.placement: ignored: only applies to a cluster"
                 .replace("2:79", &place(text, "{constraints")),
-            "compose.yaml:2:0: services.a.logging.driver: logging driver `syslog` is not supported: logs are written to orc's own log files"
-                .replace("2:0", &place(text, "syslog")),
+            "compose.yaml:2:0: services.a.logging.driver: logging driver `gelf` is not supported: logs are written to orc's own log files"
+                .replace("2:0", &place(text, "gelf")),
         ]
     );
 }

@@ -16,7 +16,7 @@ use crate::convert::mapping::{Field, decode, encode, field, mapping};
 use crate::convert::mount::Bind;
 use crate::convert::namespace::{self, Network};
 use crate::convert::unsupported::{self, Section};
-use crate::convert::{endpoint, given_file, mount, port, resources, time};
+use crate::convert::{device_request, endpoint, given_file, mount, port, resources, time};
 use crate::wire::container::{Config, NetworkingConfig};
 use crate::wire::host_config::{self as wire, HostConfig};
 use crate::wire::json::{Empty, Ordered};
@@ -56,6 +56,7 @@ mapping! {
         ulimits => ulimits,
         sysctls => sysctls,
         devices => devices,
+        device_requests => device_requests,
         device_rules => device_cgroup_rules,
         api_socket => orc_api_socket,
         shm_bytes => shm_size,
@@ -66,6 +67,7 @@ mapping! {
         // Converted by the functions below.
         platform, stop_timeout, mounts, volumes_from, files, ports, network_mode, networks, extra_hosts,
         init, no_new_privileges, seccomp_unconfined, seccomp_profile, resources, ipc, pid, uts, cgroup,
+        runtime,
         // Only the node agent sets these, in process.
         sandbox, last_words,
     }
@@ -147,6 +149,7 @@ pub(crate) fn host_config(spec: &ContainerSpec) -> HostConfig {
         ..encode(spec)
     };
     resources::to_wire(&spec.resources, &mut config);
+    device_request::runtime_to_wire(spec, &mut config);
     config
 }
 
@@ -173,6 +176,7 @@ pub(crate) fn spec(
             .collect::<Result<_>>()?,
         init: host.init.unwrap_or(false),
         resources: resources::from_wire(host)?,
+        runtime: device_request::runtime_from_wire(host),
         ipc: namespace::from_wire("IpcMode", &host.ipc_mode)?,
         pid: namespace::from_wire("PidMode", &host.pid_mode)?,
         uts: namespace::from_wire("UTSMode", &host.uts_mode)?,

@@ -7,6 +7,7 @@ pub(crate) mod certificate;
 pub(crate) mod cluster;
 pub(crate) mod container;
 pub(crate) mod create;
+pub(crate) mod device_request;
 pub(crate) mod disk;
 pub(crate) mod endpoint;
 pub(crate) mod event;

@@ -57,6 +57,7 @@ mapping! {
         domainname, annotations, stdin_once, exposed_ports, anonymous_volumes, volumes_from, files, ports,
         publish_all, sandbox, auto_remove, privileged, devices, device_rules, api_socket, shm_bytes, ipc,
         pid, uts, cgroup, cgroup_parent, last_words,
+        device_requests, runtime,
     }
 }
 

@@ -31,7 +31,6 @@ const HOST_CONFIG: &[Row] = &[
     Row("ContainerIDFile", Then::Nothing, &[], r#""""#),
     Row("CpuCount", Then::Warn, &[], "0"),
     Row("CpuPercent", Then::Warn, &[], "0"),
-    Row("DeviceRequests", Then::Refuse, &[], "null"),
     Row("IOMaximumBandwidth", Then::Warn, &[], "0"),
     Row("IOMaximumIOps", Then::Warn, &[], "0"),
     Row("Isolation", Then::Refuse, &[r#""default""#], r#""""#),
@@ -43,7 +42,12 @@ const HOST_CONFIG: &[Row] = &[
     Row(
         "Runtime",
         Then::Refuse,
-        &[r#""runc""#, r#""io.containerd.runc.v2""#, r#""orc""#],
+        &[
+            r#""runc""#,
+            r#""io.containerd.runc.v2""#,
+            r#""orc""#,
+            r#""nvidia""#,
+        ],
         r#""orc""#,
     ),
     Row("StorageOpt", Then::Refuse, &[], ""),
@@ -252,7 +256,6 @@ mod tests {
     #[test]
     fn what_is_set_is_refused_or_named() {
         for (member, value) in [
-            ("DeviceRequests", json!([{"Count": -1}])),
             ("MaskedPaths", json!([])),
             ("Runtime", json!("kata")),
             ("UsernsMode", json!("auto")),

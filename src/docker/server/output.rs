@@ -16,7 +16,16 @@ use crate::stream::{self, FRAMES, RAW};
 pub(crate) async fn logs(call: Call) -> Result<Reply> {
     let container = call.host.inspect_container(&call.name).await?;
     let options = log_options(&call)?;
-    let lines = call.host.logs(&container.id, &options).await?;
+    let mut lines = call.host.logs(&container.id, &options).await?;
+    if call.query.flag("details") {
+        let details = orc_spec::log_options::details(&container, &call.host.info().await?.name)?;
+        lines = Box::pin(lines.map(move |line| {
+            line.map(|line| LogLine {
+                bytes: [details.as_bytes(), &line.bytes].concat().into(),
+                ..line
+            })
+        }));
+    }
     // orc's own client tells lines apart by their frames, also those of a terminal.
     let framed = call.extended() || !container.spec.tty;
     let stamped = call.query.flag("timestamps");

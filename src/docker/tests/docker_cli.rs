@@ -68,9 +68,9 @@ async fn docker_runs_containers() {
         .await;
     docker
         .refused(
-            &["run", "--gpus", "all", "busybox", "true"],
+            &["run", "--runtime", "kata", "busybox", "true"],
             125,
-            "HostConfig.DeviceRequests",
+            "HostConfig.Runtime",
         )
         .await;
     docker

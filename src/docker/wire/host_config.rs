@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::wire::device_request::{DeviceRequest, null_if_empty};
 use crate::wire::json::{Ordered, is_zero};
 
 wire! {
@@ -41,6 +42,8 @@ wire! {
         cpuset_cpus: String,
         cpuset_mems: String,
         devices: Vec<Device>,
+        #[serde(serialize_with = "null_if_empty")]
+        device_requests: Vec<DeviceRequest>,
         memory_reservation: i64,
         memory_swap: i64,
         #[serde(skip_serializing_if = "Option::is_none")]

@@ -10,6 +10,7 @@ pub(crate) mod archive;
 pub(crate) mod build;
 pub(crate) mod cluster;
 pub(crate) mod container;
+pub(crate) mod device_request;
 pub(crate) mod disk;
 pub(crate) mod event;
 pub(crate) mod exec;

@@ -47,6 +47,7 @@ wire! {
         ncpu: usize,
         mem_total: u64,
         cgroup_version: String,
+        logging_driver: String,
         docker_root_dir: String,
         http_proxy: String,
         https_proxy: String,

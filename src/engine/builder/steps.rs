@@ -328,8 +328,11 @@ impl Run {
             },
             cgroup: self.core.cgroup_of(&self.record.id),
             state_dir: directory.to_owned(),
-            log: log.to_owned(),
-            json_log: None,
+            log: LogSpec {
+                max_bytes: LOG_BYTES,
+                max_files: LOG_FILES,
+                ..LogSpec::at(log)
+            },
             namespaces: Namespaces {
                 net,
                 ..Namespaces::default()
@@ -340,13 +343,7 @@ impl Run {
             block_devices: Default::default(),
             machine: self.core.machine.clone(),
         };
-        let mut spec = translate::container(&self.record, facts)?;
-        spec.log = Some(LogSpec {
-            json_path: None,
-            path: log.to_owned(),
-            max_bytes: LOG_BYTES,
-            max_files: LOG_FILES,
-        });
+        let spec = translate::container(&self.record, facts)?;
         let monitor = self.core.runtime.start(&spec).await?;
         Ok((monitor, agents))
     }

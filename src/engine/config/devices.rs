@@ -29,6 +29,11 @@ pub(crate) fn found(wanted: &[container::Device]) -> Result<Vec<Device>> {
     Ok(devices)
 }
 
+/// Looks at one device node; a directory is an error.
+pub(crate) fn node(wanted: &container::Device) -> Result<Device> {
+    device(wanted, &look(&wanted.source)?)
+}
+
 fn look(path: &str) -> Result<Metadata> {
     std::fs::metadata(path).context(|| format!("stat device {path}"))
 }

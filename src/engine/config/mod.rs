@@ -1,6 +1,7 @@
 //! From a container's spec to what the runtime runs: defaults, validation, mounts, devices and limits.
 
 pub(crate) mod api_socket;
+pub(crate) mod cdi;
 pub(crate) mod devices;
 pub(crate) mod effective;
 pub(crate) mod etc_files;

@@ -1,43 +1,10 @@
-//! Options that come as words, read: of logs, of mounts, of tmpfs.
+//! Options that come as words, read: of mounts, of tmpfs.
 //!
 //! Pure. A word that is not known is refused by name.
 
 use orc_base::{Error, Result};
-use orc_host::container::LogConfig;
 use orc_runtime::spec::{Mount, Propagation};
 use orc_spec::mount::TmpfsOptions;
-
-/// The size at which a log file is rotated, and how many there are.
-pub(crate) fn log_size(log: &LogConfig) -> Result<(u64, u32)> {
-    let (mut bytes, mut files) = (10 << 20, 3);
-    for (key, value) in &log.options {
-        match key.as_str() {
-            "max-size" => bytes = orc_base::units::parse_bytes(value)?.max(4096),
-            "max-file" => {
-                files = value
-                    .parse()
-                    .ok()
-                    .filter(|files| (1..=orc_runtime::log::MAX_FILES).contains(files))
-                    .ok_or_else(|| {
-                        Error::invalid(format!(
-                            "invalid log option max-file={}: use 1 to {}",
-                            value.escape_default(),
-                            orc_runtime::log::MAX_FILES
-                        ))
-                    })?;
-            }
-            // How the files are written is orc's own business; these cannot change what is read.
-            "compress" | "mode" | "max-buffer-size" => {}
-            _ => {
-                return Err(Error::unsupported(format!(
-                    "log option `{}` is not supported: use max-size and max-file",
-                    key.escape_default()
-                )));
-            }
-        }
-    }
-    Ok((bytes, files))
-}
 
 /// Docker's words for mount propagation; the recursive ones are what is meant by both.
 pub(crate) fn propagation_of(word: Option<&str>) -> Result<Propagation> {
@@ -93,8 +60,6 @@ pub(crate) fn tmpfs(
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     #[test]
@@ -113,14 +78,5 @@ mod tests {
                 exec: false
             }
         );
-        let mut log = LogConfig::default();
-        assert_eq!(log_size(&log).unwrap(), (10 << 20, 3));
-        log.options = BTreeMap::from([
-            ("max-size".into(), "1m".into()),
-            ("max-file".into(), "5".into()),
-        ]);
-        assert_eq!(log_size(&log).unwrap(), (1 << 20, 5));
-        log.options.insert("max-file".into(), "0".into());
-        assert!(log_size(&log).is_err());
     }
 }

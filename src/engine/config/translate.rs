@@ -18,15 +18,12 @@ use orc_runtime::spec::{
 
 use crate::config::devices;
 use crate::config::effective::merge_env;
-use crate::config::option_strings::log_size;
 use crate::state::records::ContainerRecord;
 
 /// How many processes a container may have unless it is said otherwise.
 const PIDS: i64 = 2048;
 /// How many open files a process may have. As in Docker 28, the soft limit equals the hard one.
 const NOFILE: i64 = 524_288;
-/// How much of an output is kept that only `attach` can see.
-const UNKEPT_LOG_BYTES: u64 = 1 << 20;
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// What is only known when a container starts.
@@ -38,10 +35,8 @@ pub(crate) struct Facts {
     pub cgroup: String,
     /// Where the monitor's socket and the exit status live.
     pub state_dir: PathBuf,
-    /// The log file.
-    pub log: PathBuf,
-    /// The JSON-lines copy of the log, if there is one.
-    pub json_log: Option<PathBuf>,
+    /// Where its output goes.
+    pub log: LogSpec,
     /// Whose namespaces it has.
     pub namespaces: Namespaces,
     /// Its host name: its own, or the machine's.
@@ -85,7 +80,7 @@ pub(crate) fn container(record: &ContainerRecord, facts: Facts) -> Result<Contai
             stdin: spec.open_stdin,
             size: None,
         },
-        log: Some(log_spec(record, facts.log, facts.json_log)?),
+        log: Some(facts.log),
         ..ContainerSpec::new(id, facts.rootfs, process, facts.cgroup, facts.state_dir)
     };
     if spec.privileged {
@@ -245,24 +240,6 @@ pub(crate) fn with_defaults(
     settings
 }
 
-/// The log is what `attach` reads, so there is a small one even when none is kept.
-fn log_spec(
-    record: &ContainerRecord,
-    path: PathBuf,
-    json_path: Option<PathBuf>,
-) -> Result<LogSpec> {
-    let (max_bytes, max_files) = match record.spec.log.driver.as_str() {
-        "none" => (UNKEPT_LOG_BYTES, 1),
-        _ => log_size(&record.spec.log)?,
-    };
-    Ok(LogSpec {
-        path,
-        max_bytes,
-        max_files,
-        json_path,
-    })
-}
-
 /// A generated file that is mounted into the container.
 pub(crate) fn generated(source: PathBuf, target: &str, readonly: bool) -> Mount {
     Mount::Bind {
@@ -318,8 +295,7 @@ mod tests {
             },
             cgroup: "/orc/x".into(),
             state_dir: "/run/x".into(),
-            log: "/log".into(),
-            json_log: None,
+            log: LogSpec::at("/log"),
             namespaces: Namespaces::default(),
             hostname: "web".into(),
             mounts: Vec::new(),

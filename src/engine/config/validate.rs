@@ -18,7 +18,7 @@ use crate::config::devices;
 use crate::config::effective::mount_target;
 use crate::config::option_strings::{propagation_of, tmpfs};
 use crate::config::translate::{Machine, capabilities, process_limits};
-use crate::stdio::log_config::check_log_config;
+use crate::stdio::log_config::{self, check_log_config};
 
 /// The least memory that a container can be limited to, as Docker's.
 const MIN_MEMORY: u64 = 6 << 20;
@@ -37,6 +37,7 @@ pub(crate) fn validate(spec: &ContainerSpec) -> Result<Vec<String>> {
         warnings.push("OOM killer is disabled for the container, but no memory limit is set, this can result in the system running out of resources.".into());
     }
     check_log_config(&spec.log)?;
+    warnings.extend(log_config::warning(&spec.log));
     let mut targets = BTreeSet::new();
     for mount in &spec.mounts {
         check_mount(mount)?;
@@ -512,10 +513,10 @@ mod tests {
             ),
             (
                 Kind::Unsupported,
-                "log driver `syslog`",
+                "log driver `gelf`",
                 refused(|spec| {
                     spec.log = LogConfig {
-                        driver: "syslog".into(),
+                        driver: "gelf".into(),
                         ..LogConfig::default()
                     };
                 }),

@@ -11,7 +11,7 @@ use orc_host::container::Probe;
 use orc_host::exec::ExecSpec;
 use tokio::io::AsyncReadExt;
 
-use crate::config::translate;
+use crate::config::{cdi, translate};
 use crate::container::cell::{Cell, Run};
 use crate::container::health::{self, MAX_OUTPUT, Schedule};
 use crate::container::lifecycle::Phase;
@@ -89,13 +89,15 @@ async fn execute(
         ..ExecSpec::default()
     };
     let record = cell.record();
-    let spec = translate::exec(
+    let mut spec = translate::exec(
         &record,
         &wanted,
         &hostname(&record),
         &core.cgroup_of(cell.id()),
         &core.machine,
     )?;
+    let groups = cdi::groups(&core.cdi_spec_dirs, &record);
+    spec.process.groups.extend(groups);
     let deadline = tokio::time::Instant::now() + schedule.timeout;
     let started = tokio::time::timeout_at(deadline, core.runtime.exec(&run.monitor, &spec)).await;
     let Ok(exec) = started else {

@@ -20,17 +20,18 @@ use crate::config::effective::mount_target;
 use crate::config::etc_files::{self, Subject};
 use crate::config::translate::capabilities;
 use crate::config::translate::{self, Facts};
-use crate::config::{devices, mounts};
+use crate::config::{cdi, devices, mounts};
 use crate::container::actions::{perform, tear_down};
 use crate::container::cell::{Cell, Run};
 use crate::container::lifecycle::Event;
-use crate::container::restart_marker;
 use crate::container::supervise::supervise;
+use crate::container::{inspect, restart_marker};
 use crate::core::{Core, blocking};
 use crate::network::endpoints;
 use crate::sandbox::namespaces;
 use crate::state::records::{ContainerRecord, StateRecord};
-use crate::system::info::hostname;
+use crate::stdio::log_config;
+use crate::system::info::{hostname, machine_name};
 
 /// Where programs find POSIX shared memory (shm_overview(7)).
 const SHM: &str = "/dev/shm";
@@ -155,8 +156,12 @@ async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
                 rootfs: prepared.rootfs,
                 cgroup: core.cgroup_of(&record.id),
                 state_dir: prepared.state_dir,
-                log: core.store.log(&record.id),
-                json_log: core.store.json_log(&record),
+                log: log_config::spec(
+                    &inspect::container(core, cell),
+                    &machine_name(),
+                    core.store.log(&record.id),
+                    core.store.json_log(&record),
+                )?,
                 namespaces,
                 hostname,
                 mounts: order(files, prepared.mounts),
@@ -170,7 +175,11 @@ async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
     // The sandbox is on disk before the program that uses it runs.
     cell.save(&core.store, Durability::Process)
         .map_err(Failure::before)?;
-    let spec = translate::container(&record, facts).map_err(Failure::before)?;
+    let mut spec = translate::container(&record, facts).map_err(Failure::before)?;
+    let edits = cdi::resolve(&core.cdi_spec_dirs, &record).map_err(Failure::before)?;
+    cdi::apply(&mut spec, edits, core.store.bundle(&record.id))
+        .context(|| "add CDI devices")
+        .map_err(Failure::before)?;
     let monitor = core
         .runtime
         .start(&spec)

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use crate::state::records::{
     ContainerRecord, NetworkRecord, SandboxRecord, StateRecord, VolumeRecord, check_format,
 };
-use crate::stdio::log_config::JSON_FILE;
+use crate::stdio::log_config::writes_json;
 
 /// What a sandbox's directory has once it is whole.
 const SANDBOX: &str = "sandbox.json";
@@ -198,8 +198,13 @@ impl Store {
     /// The JSON-lines log of a container that has one, named as Docker names it.
     pub(crate) fn json_log(&self, record: &ContainerRecord) -> Option<PathBuf> {
         let id = &record.id;
-        (record.spec.log.driver == JSON_FILE)
+        writes_json(&record.spec.log)
             .then(|| self.dirs.container(id).join(format!("{id}-json.log")))
+    }
+
+    /// The OCI bundle that a container's hooks are given.
+    pub(crate) fn bundle(&self, id: &Id) -> PathBuf {
+        self.dirs.container(id).join("bundle")
     }
 
     /// The directory that only holds the log of a container and its rotated files.

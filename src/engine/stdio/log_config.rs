@@ -1,35 +1,169 @@
-//! The log driver and its options: validation, and the daemon's defaults for new containers.
+//! The log driver and its options: validation, the daemon's defaults, and the runtime's [`LogSpec`].
+//!
+//! Every driver also writes the binary log, which `logs` and `attach` read.
+
+use std::path::PathBuf;
 
 use orc_base::{Error, Result};
-use orc_host::container::LogConfig;
+use orc_host::container::{Container, LogConfig};
+use orc_runtime::log::MAX_FILES;
+use orc_runtime::spec::{JsonLogSpec, LogSpec};
+use orc_spec::log_options::{DRIVERS, attributes};
 
-use crate::config::option_strings::log_size;
+use crate::stdio::log_collector::{self, Options};
 
-/// The driver that also writes Docker's JSON lines.
-pub(crate) const JSON_FILE: &str = "json-file";
+/// The driver that also writes Docker's JSON lines, and the default.
+const JSON_FILE: &str = "json-file";
+/// The size of a log that only `attach` reads.
+const ATTACH_ONLY_BYTES: u64 = 1 << 20;
+const MIN_FILE_BYTES: u64 = 4096;
+
+const COMMON_OPTIONS: &str = "env env-regex labels labels-regex max-buffer-size mode tag";
+const FILE_OPTIONS: &str = "compress max-file max-size";
+const CACHE_OPTIONS: &str = "cache-compress cache-disabled cache-max-file cache-max-size";
+
+/// The name of the driver; an empty one means `json-file`.
+pub(crate) fn driver(log: &LogConfig) -> &str {
+    if log.driver.is_empty() {
+        JSON_FILE
+    } else {
+        &log.driver
+    }
+}
+
+/// Whether the container has a `LogPath`.
+pub(crate) fn writes_json(log: &LogConfig) -> bool {
+    driver(log) == JSON_FILE
+}
 
 /// Rejects an unknown driver, an unknown option or a bad value.
 pub fn check_log_config(log: &LogConfig) -> Result<()> {
-    if !matches!(log.driver.as_str(), "" | "local" | JSON_FILE | "none") {
-        return Err(Error::unsupported(format!(
-            "log driver `{}` is not supported: use local, json-file or none",
-            log.driver.escape_default()
+    let (name, options) = (driver(log), Options(log));
+    let own = match name {
+        "none" => return Ok(()),
+        JSON_FILE | "local" => FILE_OPTIONS,
+        "journald" => "",
+        "syslog" => log_collector::SYSLOG_OPTIONS,
+        "fluentd" => log_collector::FLUENTD_OPTIONS,
+        _ => {
+            return Err(Error::unsupported(format!(
+                "log driver `{}` is not supported: use one of {}",
+                name.escape_default(),
+                DRIVERS.join(", ")
+            )));
+        }
+    };
+    let known = [own, COMMON_OPTIONS, CACHE_OPTIONS].map(str::split_whitespace);
+    let known: Vec<&str> = known.into_iter().flatten().collect();
+    if let Some(key) = log
+        .options
+        .keys()
+        .find(|key| !known.contains(&key.as_str()))
+    {
+        return Err(Error::invalid(format!(
+            "unknown log option `{}` for the {name} driver: use {}",
+            key.escape_default(),
+            known.join(", ")
         )));
     }
-    log_size(log).map(drop)
+    options.parse("mode", |mode| match mode {
+        "blocking" | "non-blocking" => Ok(()),
+        _ => Err(Error::invalid("use blocking or non-blocking")),
+    })?;
+    options.bytes("max-buffer-size")?;
+    for key in ["compress", "cache-compress", "cache-disabled"] {
+        options.flag(key)?;
+    }
+    limits(log)?;
+    log_collector::check(log)
 }
 
-/// As in Docker, the default options apply only to containers that use the default driver.
+/// For an option that is accepted and has no effect.
+pub(crate) fn warning(log: &LogConfig) -> Option<String> {
+    let key = match driver(log) {
+        JSON_FILE | "none" => return None,
+        "local" => "compress",
+        _ => "cache-compress",
+    };
+    let is_set = Options(log).flag(key).unwrap_or(false);
+    is_set.then(|| format!("log option {key} is ignored: orc compresses only json-file logs"))
+}
+
+/// As in Docker, the default options apply only to containers that use the default driver, except for
+/// those of the cache.
 pub(crate) fn apply_defaults(log: &mut LogConfig, defaults: &LogConfig) {
     if log.driver.is_empty() {
         log.driver.clone_from(&defaults.driver);
     }
-    // The API reports an unset driver as json-file.
-    if log.driver == defaults.driver || (log.driver == JSON_FILE && defaults.driver.is_empty()) {
-        for (key, value) in &defaults.options {
+    let is_default = driver(log) == driver(defaults);
+    for (key, value) in &defaults.options {
+        if is_default || key.starts_with("cache-") {
             log.options
                 .entry(key.clone())
                 .or_insert_with(|| value.clone());
         }
     }
+}
+
+/// Fails if the options forbid `logs`.
+pub(crate) fn check_readable(log: &LogConfig) -> Result<()> {
+    let reason = match driver(log) {
+        "none" => "the container's log driver is `none`",
+        _ if is_cache_disabled(log)? => "the container has the log option cache-disabled",
+        _ => return Ok(()),
+    };
+    Err(Error::unsupported(format!("cannot read logs: {reason}")))
+}
+
+/// The logs of one run. `hostname` is the host's.
+pub(crate) fn spec(
+    container: &Container,
+    hostname: &str,
+    path: PathBuf,
+    json_path: Option<PathBuf>,
+) -> Result<LogSpec> {
+    let log = &container.spec.log;
+    let (max_bytes, max_files) = limits(log)?;
+    let json = json_path.map(|path| {
+        attributes(container, hostname).map(|attributes| JsonLogSpec {
+            path,
+            attributes,
+            // Release 0.1.0 stored any value.
+            compress: Options(log).flag("compress").unwrap_or(false),
+        })
+    });
+    Ok(LogSpec {
+        path,
+        max_bytes,
+        max_files,
+        json: json.transpose()?,
+        collector: log_collector::collector(container, hostname)?,
+    })
+}
+
+fn is_cache_disabled(log: &LogConfig) -> Result<bool> {
+    let has_cache = !matches!(driver(log), JSON_FILE | "local" | "none");
+    Ok(has_cache && Options(log).flag("cache-disabled")?)
+}
+
+/// The size at which a log file is rotated, and how many files there are.
+fn limits(log: &LogConfig) -> Result<(u64, u32)> {
+    if log.driver == "none" || is_cache_disabled(log)? {
+        return Ok((ATTACH_ONLY_BYTES, 1));
+    }
+    let (prefix, bytes, files) = match driver(log) {
+        JSON_FILE => ("", 10 << 20, 3),
+        "local" => ("", 20 << 20, 5),
+        _ => ("cache-", 20 << 20, 5),
+    };
+    let options = Options(log);
+    let count = options.parse(&format!("{prefix}max-file"), |text| {
+        let count = text.parse::<u32>().ok().filter(|count| *count > 0);
+        count.ok_or_else(|| Error::invalid("use a number of at least 1"))
+    })?;
+    let size = options.bytes(&format!("{prefix}max-size"))?;
+    Ok((
+        size.unwrap_or(bytes).max(MIN_FILE_BYTES),
+        count.unwrap_or(files).min(MAX_FILES),
+    ))
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures_util::stream;
-use orc_base::{Error, Kind, Result};
+use orc_base::{Kind, Result};
 use orc_host::stream::{Begin, Chunk, LogLine, LogOptions, Stream};
 use orc_runtime::log::{LogReader, Record};
 use tokio::time::Instant;
@@ -13,6 +13,7 @@ use crate::container::cell::Cell;
 use crate::container::lifecycle::Phase;
 use crate::core::{Core, blocking};
 use crate::stdio::lines::{self, Assembler};
+use crate::stdio::log_config;
 use crate::stdio::tails::Tail;
 
 /// How many lines more than wanted are read from the end: a line that is being written may have begun
@@ -118,11 +119,7 @@ pub(crate) async fn lines(
     cell: &Arc<Cell>,
     options: &LogOptions,
 ) -> Result<Stream<LogLine>> {
-    if cell.record().spec.log.driver == "none" {
-        return Err(Error::unsupported(
-            "cannot read logs: the container's log driver is `none`",
-        ));
-    }
+    log_config::check_readable(&cell.record().spec.log)?;
     let runs = matches!(cell.phase(), Phase::Running { .. } | Phase::Starting { .. });
     let path = core.store.log(cell.id());
     // Filters drop lines, so only without them the last lines of the log are the wanted ones.

@@ -3,6 +3,7 @@
 pub(crate) mod attach;
 pub(crate) mod execs;
 pub(crate) mod lines;
+pub(crate) mod log_collector;
 pub(crate) mod log_config;
 pub(crate) mod logs;
 pub(crate) mod pipes;

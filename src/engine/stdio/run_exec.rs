@@ -12,7 +12,7 @@ use orc_runtime::Exec;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::mpsc;
 
-use crate::config::translate;
+use crate::config::{cdi, translate};
 use crate::container::cell::Cell;
 use crate::container::lifecycle::Phase;
 use crate::core::Core;
@@ -78,7 +78,9 @@ async fn run(core: &Arc<Core>, cell: &Cell, spec: &ExecSpec) -> Result<Exec> {
     let run = cell.running()?;
     let record = cell.record();
     let cgroup = core.cgroup_of(cell.id());
-    let order = translate::exec(&record, spec, &hostname(&record), &cgroup, &core.machine)?;
+    let mut order = translate::exec(&record, spec, &hostname(&record), &cgroup, &core.machine)?;
+    let groups = cdi::groups(&core.cdi_spec_dirs, &record);
+    order.process.groups.extend(groups);
     core.runtime.exec(&run.monitor, &order).await
 }
 

@@ -27,6 +27,7 @@ pub(crate) fn info(core: &Core) -> Info {
         cpus: std::thread::available_parallelism().map_or(1, usize::from),
         memory_bytes: memory_bytes(),
         cgroup_version: cgroup_version(),
+        log_driver: crate::stdio::log_config::driver(&core.log_defaults).into(),
         data_root: core.store.dirs().data().display().to_string(),
         proxies: core.images.proxies().masked(),
         images: core.images.list().map_or(0, |images| images.len()),

@@ -10,6 +10,7 @@ use crate::container::{
     ContainerSpec, Device, LogConfig, Mount, NamespaceMode, NetworkMode, Resources, RestartPolicy,
     RestartTiming, Submounts, Ulimit, VolumesFrom,
 };
+use crate::device_request::{DeviceRequest, NVIDIA_RUNTIME};
 use crate::exec::ExecSpec;
 use crate::image::Healthcheck;
 use crate::network::{EndpointSpec, Link, Port, PortBinding, Protocol};
@@ -210,6 +211,8 @@ fn container(g: &mut Generator) -> ContainerSpec {
             target: g.path(),
             permissions: g.pick(["r", "rwm"]).into(),
         }),
+        device_requests: Vec::from_iter(DeviceRequest::of_cdi(g.list(Generator::word))),
+        runtime: g.option(|_| NVIDIA_RUNTIME.into()),
         device_rules: g.list(|_| "c 188:* rwm".to_owned()),
         api_socket: g.flag(),
         shm_bytes: g.option(Generator::number),

@@ -46,6 +46,7 @@ impl crate::System for FakeHost {
             cpus: 2,
             memory_bytes: 1 << 30,
             cgroup_version: 2,
+            log_driver: "json-file".into(),
             data_root: "/fake".into(),
             running,
             stopped: world.containers.len() - running,

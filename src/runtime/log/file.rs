@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{IoSlice, Write};
 use std::path::{Path, PathBuf};
 
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use orc_base::{Context, Error, Result};
 use rustix::fs::OFlags;
 
@@ -15,6 +17,8 @@ pub(super) struct RotatingFile {
     path: PathBuf,
     max_bytes: u64,
     max_files: u32,
+    /// Whether rotated files are compressed, and named `.N.gz`.
+    pub(super) compress: bool,
     file: File,
     /// Where the last whole record ends.
     size: u64,
@@ -25,7 +29,7 @@ impl RotatingFile {
     pub(super) fn open(
         path: &Path,
         spec: &LogSpec,
-        whole_end: fn(&File) -> Result<u64>,
+        whole_end: impl FnOnce(&File) -> Result<u64>,
     ) -> Result<Self> {
         if !(1..=MAX_FILES).contains(&spec.max_files) {
             return Err(Error::invalid(format!(
@@ -40,6 +44,7 @@ impl RotatingFile {
             path: path.into(),
             max_bytes: spec.max_bytes,
             max_files: spec.max_files,
+            compress: false,
             file,
             size,
         })
@@ -82,8 +87,22 @@ impl RotatingFile {
         if self.max_files == 1 {
             orc_base::fs::remove_file(path)?;
         }
-        for index in (0..self.max_files - 1).rev() {
-            let (from, to) = (file_name(path, index), file_name(path, index + 1));
+        let name = |index| {
+            if self.compress && index > 0 {
+                file_name(path, index).with_added_extension("gz")
+            } else {
+                file_name(path, index)
+            }
+        };
+        let last = self.max_files - 1;
+        let free = (1..last).find(|index| !name(*index).exists());
+        for index in (0..free.unwrap_or(last)).rev() {
+            let to = if index == 0 {
+                file_name(path, 1)
+            } else {
+                name(index + 1)
+            };
+            let from = name(index);
             match std::fs::rename(&from, &to) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                     return Err(error).context(|| format!("rotate log {}", from.display()));
@@ -94,6 +113,21 @@ impl RotatingFile {
         let fresh = OFlags::RDWR | OFlags::APPEND | OFlags::CREATE | OFlags::EXCL;
         self.file = open(path, fresh)?;
         self.size = 0;
+        if self.compress && last > 0 {
+            // Without room for the copy, the file stays uncompressed until the next rotation replaces it.
+            let _ = compress(&file_name(path, 1));
+        }
         Ok(())
     }
+}
+
+/// Replaces a file with `NAME.gz`, at the fastest level because the shim waits for it.
+fn compress(path: &Path) -> Result<()> {
+    let partial = path.with_added_extension("tmp");
+    let target = open(&partial, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC)?;
+    let mut encoder = GzEncoder::new(target, Compression::fast());
+    std::io::copy(&mut open(path, OFlags::RDONLY)?, &mut encoder)?;
+    encoder.finish()?;
+    std::fs::rename(&partial, path.with_added_extension("gz"))?;
+    orc_base::fs::remove_file(path)
 }

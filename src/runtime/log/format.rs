@@ -26,7 +26,7 @@ pub(super) const FRAME: usize = HEADER + 4;
 /// The most data in one record: far above what a monitor reads at once.
 pub(super) const MAX_DATA: usize = 1 << 20;
 /// The most files a log may have: bounds the search for them.
-pub const MAX_FILES: u32 = 64;
+pub const MAX_FILES: u32 = 100_000;
 
 /// One chunk of output.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,45 +1,45 @@
 //! A copy of the log in the format of Docker's `json-file` driver, for log shippers.
 //!
-//! Each line of output is one `{"log","stream","time"}` object. Invalid UTF-8 is replaced, so orc
+//! Each line of output is one `{"log","stream","attrs","time"}` object. Invalid UTF-8 is replaced, so orc
 //! itself reads only the binary log.
 
 use std::fs::File;
 use std::io::IoSlice;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 
 use orc_base::{Result, Time};
-use serde::Serialize;
 
 use crate::log::file::RotatingFile;
 use crate::log::format::Stream;
-use crate::spec::LogSpec;
+use crate::log::lines::{LineBuffer, MAX_LINE, entries, stream_name};
+use crate::spec::{JsonLogSpec, LogSpec};
 
-/// Docker splits longer lines; shippers join the entries that lack a newline.
-const MAX_LINE: usize = 16 << 10;
-/// Bounds an encoded entry: JSON escapes a byte as at most six.
-const MAX_ENTRY: u64 = 7 * MAX_LINE as u64;
-
-#[derive(Serialize)]
-struct Entry<'a> {
-    log: &'a str,
-    stream: &'a str,
-    time: &'a str,
-}
+/// Bounds an encoded entry without attributes: JSON escapes a byte as at most six.
+const MAX_ENTRY: usize = 7 * MAX_LINE;
+/// Entries are written once this many bytes are encoded.
+const MAX_BATCH: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(super) struct JsonLog {
     file: RotatingFile,
-    /// The unfinished line of each stream.
-    partial: [Vec<u8>; 2],
+    lines: LineBuffer,
+    /// The encoded `attrs` member and a comma, or empty.
+    attributes: String,
 }
 
 impl JsonLog {
-    pub(super) fn open(path: &Path, limits: &LogSpec) -> Result<Self> {
-        let file = RotatingFile::open(path, limits, end_of_last_line)?;
+    pub(super) fn open(spec: &JsonLogSpec, limits: &LogSpec) -> Result<Self> {
+        let mut attributes = String::new();
+        if !spec.attributes.is_empty() {
+            attributes = format!(r#""attrs":{},"#, serde_json::to_string(&spec.attributes)?);
+        }
+        let whole_end = |file: &File| end_of_last_line(file, MAX_ENTRY + attributes.len());
+        let mut file = RotatingFile::open(&spec.path, limits, whole_end)?;
+        file.compress = spec.compress;
         Ok(Self {
             file,
-            partial: Default::default(),
+            lines: LineBuffer::default(),
+            attributes,
         })
     }
 
@@ -51,50 +51,33 @@ impl JsonLog {
         bytes: &[u8],
         last: bool,
     ) -> Result<()> {
-        let (partial, stream) = match stream {
-            Stream::Stdout => (&mut self.partial[0], "stdout"),
-            Stream::Stderr => (&mut self.partial[1], "stderr"),
-        };
-        // Taken, so that the buffer does not grow while the disk is full.
-        let mut text = std::mem::take(partial);
-        text.extend_from_slice(bytes);
-        let (mut rest, mut batch, time) = (&text[..], Vec::new(), &at.to_string());
-        while let Some(length) = entry_length(rest, last) {
-            let log = &String::from_utf8_lossy(&rest[..length]);
+        let text = self.lines.take(stream, bytes, last);
+        if text.is_empty() {
+            return Ok(());
+        }
+        let (stream, attributes) = (stream_name(stream), &self.attributes);
+        let ending = format!(r#","stream":"{stream}",{attributes}"time":"{at}"}}"#) + "\n";
+        let mut batch = Vec::new();
+        for entry in entries(&text) {
             let start = batch.len();
-            serde_json::to_writer(&mut batch, &Entry { log, stream, time })?;
-            batch.push(b'\n');
-            if !self.file.has_room(batch.len()) {
+            batch.extend_from_slice(br#"{"log":"#);
+            serde_json::to_writer(&mut batch, &String::from_utf8_lossy(entry))?;
+            batch.extend_from_slice(ending.as_bytes());
+            if !self.file.has_room(batch.len()) || batch.len() > MAX_BATCH {
                 // Fill this file; the new entry then causes the rotation.
                 for part in [&batch[..start], &batch[start..]] {
                     self.file.append(&mut [IoSlice::new(part)])?;
                 }
                 batch.clear();
             }
-            rest = &rest[length..];
         }
-        *partial = rest.to_vec();
         self.file.append(&mut [IoSlice::new(&batch)])
     }
 }
 
-/// How many bytes of `text` make the next entry, if it is complete.
-fn entry_length(text: &[u8], last: bool) -> Option<usize> {
-    if let Some(newline) = text.iter().take(MAX_LINE).position(|byte| *byte == b'\n') {
-        return Some(newline + 1);
-    }
-    if text.len() > MAX_LINE {
-        let starts_character = |at: &usize| text[*at] & 0xc0 != 0x80;
-        return (MAX_LINE - 3..=MAX_LINE)
-            .rfind(starts_character)
-            .or(Some(MAX_LINE));
-    }
-    (last && !text.is_empty()).then_some(text.len())
-}
-
-fn end_of_last_line(file: &File) -> Result<u64> {
+fn end_of_last_line(file: &File, max_entry: usize) -> Result<u64> {
     let size = file.metadata()?.len();
-    let start = size.saturating_sub(MAX_ENTRY);
+    let start = size.saturating_sub(max_entry as u64);
     let mut tail = vec![0; (size - start) as usize];
     file.read_exact_at(&mut tail, start)?;
     let newline = tail.iter().rposition(|byte| *byte == b'\n');
@@ -109,7 +92,11 @@ mod tests {
     fn written(before: &str, chunks: &[(Stream, &[u8])]) -> String {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, before).unwrap();
-        let mut log = JsonLog::open(file.path(), &LogSpec::at("")).unwrap();
+        let spec = JsonLogSpec {
+            path: file.path().into(),
+            ..JsonLogSpec::default()
+        };
+        let mut log = JsonLog::open(&spec, &LogSpec::at("")).unwrap();
         for (stream, bytes) in chunks {
             log.write(*stream, Time::from_nanos(1), bytes, false)
                 .unwrap();

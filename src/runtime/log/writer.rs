@@ -19,10 +19,7 @@ pub struct LogWriter {
 impl LogWriter {
     /// Opens or makes the log; what a crash cut short at its end is removed.
     pub fn open(spec: &LogSpec) -> Result<Self> {
-        let json = spec
-            .json_path
-            .as_ref()
-            .map(|path| JsonLog::open(path, spec));
+        let json = spec.json.as_ref().map(|json| JsonLog::open(json, spec));
         Ok(Self {
             file: RotatingFile::open(&spec.path, spec, whole_end)?,
             json: json.transpose()?,
@@ -53,9 +50,10 @@ impl LogWriter {
         let header = header(bytes.len(), stream, at);
         self.file
             .append(&mut [&header, bytes, &header[..4]].map(IoSlice::new))?;
-        match &mut self.json {
-            Some(json) => json.write(stream, at, bytes, false),
-            None => Ok(()),
+        if let Some(json) = &mut self.json {
+            // An error would be reported as lost output, although `logs` has it.
+            let _ = json.write(stream, at, bytes, false);
         }
+        Ok(())
     }
 }

@@ -17,13 +17,14 @@ use rustix::mount::{
 };
 
 use crate::cgroup::Cgroup;
-use crate::handshake::{Channel, ParentMessage};
+use crate::handshake::{Channel, ChildMessage, ParentMessage};
+use crate::hooks::HookRunner;
 use crate::rootfs::mount::{
     NODEV, NOEXEC, NOSUID, RDONLY, attach, clone_of, filesystem, mounted, set_attributes,
 };
 use crate::rootfs::target::{self, Shape};
 use crate::rootfs::{Step, overlay, source};
-use crate::spec::{Device, DeviceKind, Propagation, Submounts};
+use crate::spec::{Device, DeviceKind, HookStage, MountFlags, Propagation, Submounts};
 use crate::sys::linux::{Alone, MountAttributes, mount_setattr};
 use crate::terminal::Terminal;
 
@@ -40,6 +41,7 @@ pub(crate) struct Site<'a> {
     pub(crate) cgroup: &'a Cgroup,
     /// Says when the groups exist, and takes the terminal.
     pub(crate) channel: &'a Channel,
+    pub(crate) hooks: Option<&'a HookRunner>,
 }
 
 /// A root that has been entered.
@@ -136,6 +138,14 @@ impl Work {
                 site.cgroup.enter(site.alone)
             }
             Step::Cgroups { own, readonly } => self.cgroups(*own, *readonly, site),
+            Step::Restrict(flags) => self.restrict(flags),
+            Step::Hooks => {
+                site.channel.tell(&ChildMessage::Mounted)?;
+                site.channel.expect(ParentMessage::Continue)?;
+                site.hooks.map_or(Ok(()), |hooks| {
+                    hooks.run_inside(site.alone, HookStage::CreateContainer)
+                })
+            }
             Step::Directory(path) => self.root()?.create_dir_all(path, 0o755).map(drop),
             Step::Readonly(path) => self.make_readonly(path),
             Step::Mask(path) => self.mask_all(path),
@@ -366,6 +376,16 @@ impl Work {
             true => Ok(set_attributes(directory.as_fd(), RDONLY, false)?),
             false => Ok(()),
         }
+    }
+
+    fn restrict(&self, flags: &MountFlags) -> Result<()> {
+        let mut attributes = MountAttrFlags::empty();
+        attributes.set(NOSUID, flags.nosuid);
+        attributes.set(NODEV, flags.nodev);
+        attributes.set(NOEXEC, flags.noexec);
+        let target = Path::new(&flags.target);
+        let mount = self.root()?.open_at(target, OFlags::PATH, Mode::empty())?;
+        Ok(set_attributes(mount.as_fd(), attributes, false)?)
     }
 
     fn make_readonly(&self, path: &Path) -> Result<()> {

@@ -2,7 +2,7 @@
 //!
 //! Each chunk that is read becomes one record at once. When the log cannot be written (the disk is
 //! full) the container is not held up: the output is lost, and the log says how much as soon as it
-//! can be written again.
+//! can be written again. Only a slow collector holds it up, while its shipper has no room.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -11,6 +11,7 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use rustix::time::Timespec;
 
+use crate::log::ship::Shipper;
 use crate::log::{LogWriter, Stream};
 
 /// How much is read at once.
@@ -30,6 +31,7 @@ pub(super) struct Output {
     /// Whether the first is a terminal.
     terminal: bool,
     log: Option<LogWriter>,
+    pub(super) shipper: Option<Shipper>,
     lost_bytes: u64,
 }
 
@@ -52,6 +54,7 @@ impl Output {
             terminal: terminal.is_some(),
             streams: [terminal.or(stdout), stderr],
             log,
+            shipper: None,
             lost_bytes: 0,
         }
     }
@@ -69,13 +72,21 @@ impl Output {
 
     /// Moves one chunk into the log.
     pub(super) fn read(&mut self, index: usize) {
-        if self.chunk(index) == Chunk::End {
+        if self.blocked_on().is_none() && self.chunk(index) == Chunk::End {
             self.streams[index] = None;
         }
     }
 
+    /// The socket that must become writable before more output is read, if any.
+    pub(super) fn blocked_on(&self) -> Option<BorrowedFd<'_>> {
+        self.shipper.as_ref()?.blocked_on()
+    }
+
     /// Moves all that is left.
     pub(super) fn drain(&mut self) {
+        if let Some(shipper) = &mut self.shipper {
+            shipper.make_room(MAX_LAST_BYTES);
+        }
         for index in 0..self.streams.len() {
             let mut left = MAX_LAST_BYTES;
             loop {
@@ -89,6 +100,9 @@ impl Output {
         if let Some(log) = &mut self.log {
             // A full disk must not keep the exit from being reported.
             let _ = log.finish(SystemClock.now());
+        }
+        if let Some(shipper) = self.shipper.take() {
+            shipper.finish();
         }
     }
 
@@ -112,6 +126,9 @@ impl Output {
                 let bytes: &[u8] = bytes;
                 let stream = [Stream::Stdout, Stream::Stderr][index];
                 store(&mut self.log, &mut self.lost_bytes, stream, bytes);
+                if let Some(shipper) = &mut self.shipper {
+                    shipper.send(stream, SystemClock.now(), bytes);
+                }
                 Chunk::Data(count)
             }
             Err(Errno::AGAIN | Errno::INTR) => Chunk::NotNow,

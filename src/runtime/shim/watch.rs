@@ -15,13 +15,13 @@ use rustix::net::RecvFlags;
 use rustix::process::{Pid, Signal, WaitOptions};
 
 use crate::cgroup::Cgroup;
+use crate::hooks::HookRunner;
 use crate::init::exit_code;
-use crate::log::LogWriter;
 use crate::rootfs::overlay::KeptMount;
 use crate::shim::output::Output;
-use crate::spec::Exit;
+use crate::spec::{Exit, HookStage};
 use crate::state::StateDir;
-use crate::stdio::WatcherSide;
+use crate::sys::linux::Alone;
 use crate::wire::{self, Ask, Handed, Report};
 
 /// The most daemons that are served at once.
@@ -36,6 +36,7 @@ pub(super) struct Watch {
     daemons: Vec<OwnedFd>,
     /// None for an exec.
     container: Option<Container>,
+    pub(super) hooks: Option<HookRunner>,
     /// Dropped last, after the exit was reported and all sockets were closed.
     pub(super) root: Option<KeptMount>,
 }
@@ -53,6 +54,7 @@ struct Container {
 enum Woken {
     Child,
     Output(usize),
+    ShipperHasRoom,
     Connection,
     Daemon(usize),
 }
@@ -66,8 +68,8 @@ impl Watch {
         pid: Pid,
         pidfd: OwnedFd,
         children: OwnedFd,
-        sides: WatcherSide,
-        log: Option<LogWriter>,
+        stdin: Option<OwnedFd>,
+        output: Output,
         listener: OwnedFd,
         state: &StateDir,
         cgroup: &Cgroup,
@@ -77,10 +79,11 @@ impl Watch {
             pidfd,
             children,
             daemons: Vec::with_capacity(MAX_DAEMONS),
+            hooks: None,
             root: None,
             container: Some(Container {
-                stdin: sides.stdin,
-                output: Output::new(sides.terminal, sides.stdout, sides.stderr, log),
+                stdin,
+                output,
                 listener,
                 state: state.clone(),
                 cgroup: cgroup.clone(),
@@ -95,6 +98,7 @@ impl Watch {
             children,
             daemons: Vec::with_capacity(1),
             container: None,
+            hooks: None,
             root: None,
         }
     }
@@ -140,19 +144,26 @@ impl Watch {
     }
 
     /// Serves until the process has ended.
-    pub(super) fn run(mut self, control: OwnedFd) {
+    pub(super) fn run(mut self, alone: &Alone, control: OwnedFd) {
         self.daemons.push(control);
         loop {
             for woken in self.wait() {
                 match woken {
                     Woken::Child => {
                         if let Some(code) = self.reap() {
-                            return self.finish(code);
+                            return self.finish(alone, code);
                         }
                     }
                     Woken::Output(index) => {
                         if let Some(container) = &mut self.container {
                             container.output.read(index);
+                        }
+                    }
+                    Woken::ShipperHasRoom => {
+                        let container = self.container.as_mut();
+                        if let Some(shipper) = container.and_then(|one| one.output.shipper.as_mut())
+                        {
+                            shipper.flush();
                         }
                     }
                     Woken::Connection => self.accept(),
@@ -166,15 +177,22 @@ impl Watch {
     fn wait(&self) -> Vec<Woken> {
         let mut fds = vec![(Woken::Child, self.children.as_fd())];
         if let Some(container) = &self.container {
-            let outputs = container.output.open();
-            fds.extend(outputs.map(|(index, fd)| (Woken::Output(index), fd)));
+            if let Some(shipper) = container.output.blocked_on() {
+                fds.push((Woken::ShipperHasRoom, shipper));
+            } else {
+                let outputs = container.output.open();
+                fds.extend(outputs.map(|(index, fd)| (Woken::Output(index), fd)));
+            }
             fds.push((Woken::Connection, container.listener.as_fd()));
         }
         let daemons = self.daemons.iter().enumerate().rev();
         fds.extend(daemons.map(|(index, fd)| (Woken::Daemon(index), fd.as_fd())));
         let mut polled: Vec<PollFd<'_>> = fds
             .iter()
-            .map(|(_, fd)| PollFd::from_borrowed_fd(*fd, PollFlags::IN))
+            .map(|(woken, fd)| match woken {
+                Woken::ShipperHasRoom => PollFd::from_borrowed_fd(*fd, PollFlags::OUT),
+                _ => PollFd::from_borrowed_fd(*fd, PollFlags::IN),
+            })
             .collect();
         if rustix::event::poll(&mut polled, None).is_err() {
             return Vec::new();
@@ -202,13 +220,17 @@ impl Watch {
         }
     }
 
-    fn finish(mut self, code: i32) {
+    fn finish(mut self, alone: &Alone, code: i32) {
         let oom_killed = self.container.as_mut().is_some_and(Container::clean_up);
         let exit = Exit {
             code,
             oom_killed,
             at: SystemClock.now(),
         };
+        if let Some(hooks) = &self.hooks {
+            // The OCI runtime specification continues after a failed poststop hook.
+            let _ = hooks.run_on_host(alone, HookStage::Poststop, None);
+        }
         if let Some(container) = &self.container {
             // When the run directory is full or gone the daemons still hear it.
             let _ = container.state.save_exit(&exit);

@@ -16,7 +16,8 @@ use tokio::io::unix::AsyncFd;
 
 /// Proof that this process has one thread and starts no other.
 ///
-/// Only the launcher and its descendants hold one: they never start threads.
+/// Only the launcher and its descendants hold one. Of these only the log shipper starts a thread, after
+/// its last use of the proof.
 #[derive(Debug)]
 pub(crate) struct Alone(());
 
@@ -164,6 +165,16 @@ pub(crate) fn execve(path: &CStr, args: &[CString], env: &[CString]) -> Errno {
 pub(crate) fn exit(code: i32) -> ! {
     // SAFETY: always allowed; does not return.
     unsafe { libc::_exit(code) }
+}
+
+/// localtime_r(3): the calendar time in the host's time zone.
+pub(crate) fn local_time(seconds: i64) -> libc::tm {
+    // SAFETY: all-zero bytes are a valid `tm`, and both pointers outlive the call.
+    unsafe {
+        let mut time: libc::tm = std::mem::zeroed();
+        libc::localtime_r(&raw const seconds, &raw mut time);
+        time
+    }
 }
 
 /// The last signal.

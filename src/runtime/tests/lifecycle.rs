@@ -271,10 +271,9 @@ async fn no_line_is_lost_while_no_daemon_is_there(bed: Bed) {
 async fn logs_rotate(bed: Bed) {
     let mut spec = bed.script("seq 1 50000");
     spec.log = Some(LogSpec {
-        json_path: None,
-        path: bed.path("small"),
         max_bytes: 64 << 10,
         max_files: 2,
+        ..LogSpec::at(bed.path("small"))
     });
     let monitor = bed.start(&spec).await;
     monitor.wait().await;

@@ -6,6 +6,7 @@ mod csv;
 pub mod detach;
 pub mod env;
 pub mod filter;
+pub mod gpus;
 pub mod limits;
 pub mod mount;
 pub mod network;

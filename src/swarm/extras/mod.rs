@@ -25,10 +25,11 @@ use crate::keys::EXTRAS;
 
 /// The fields of a [`ContainerSpec`] that may be left to the extras. Any other that the pod does not say
 /// is refused when the pod is made.
-const FIELDS: [&str; 19] = [
+const FIELDS: [&str; 21] = [
     "annotations",
     "anonymous_volumes",
     "command",
+    "device_requests",
     "device_rules",
     "devices",
     "entrypoint",
@@ -41,6 +42,7 @@ const FIELDS: [&str; 19] = [
     "oom_score_adj",
     "platform",
     "resources",
+    "runtime",
     "seccomp_profile",
     "stop_signal",
     "ulimits",
@@ -141,7 +143,10 @@ impl Extras {
         };
         let mut whole = Value::Object(fields(container)?);
         for (field, value) in &own.container {
-            if FIELDS.contains(&field.as_str()) {
+            if field == "log" {
+                // Its `tag` is a template of the log driver, not of Swarm.
+                merge(&mut whole[field], value.clone());
+            } else if FIELDS.contains(&field.as_str()) {
                 merge(&mut whole[field], filled(value, facts)?);
             }
         }

@@ -35,6 +35,7 @@ const KEYS: &[(&str, &str, &str)] = &[
     ("cpu_realtime_period_us", "cpu_rt_period", IGNORED),
     ("cpu_realtime_runtime_us", "cpu_rt_runtime", IGNORED),
     ("cpuset_cpus", "cpuset", IGNORED),
+    ("device_requests", "gpus", "ignored: use a device plugin"),
     ("device_rules", "device_cgroup_rules", IGNORED),
     ("devices", "devices", "ignored: use a device plugin"),
     ("entrypoint", "entrypoint", NOT_CLEARED),

@@ -164,6 +164,8 @@ fn everything() -> ContainerSpec {
             target: "/dev/f".into(),
             permissions: "rw".into(),
         }],
+        device_requests: vec![orc_spec::flags::gpus::request("device=0,driver=nvidia").unwrap()],
+        runtime: Some("nvidia".into()),
         device_rules: vec!["c 188:* rwm".into()],
         api_socket: true,
         shm_bytes: Some(1 << 20),

@@ -1,0 +1,138 @@
+//! Applies the edits of CDI devices to the runtime's spec of a container.
+//!
+//! As in Docker, a device's variables override the container's, and the container's mounts override a
+//! device's. Among devices, the last one wins.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use orc_base::{Context, Error, Result};
+use orc_host::container;
+use orc_runtime::spec::{
+    ContainerSpec, Device, DeviceKind, Hooks, Mount, MountFlags, Propagation, Submounts,
+};
+
+use crate::config::cdi::registry::{DeviceNode, Edits, SpecMount};
+use crate::config::devices;
+use crate::config::effective::{merge_env, mount_target};
+use crate::config::option_strings::{propagation_of, tmpfs};
+
+/// The mode of a node without `fileMode`, as in Docker.
+const NODE_MODE: u32 = 0o666;
+
+/// `bundle` is a directory for the hooks, if there are any.
+pub(crate) fn apply(spec: &mut ContainerSpec, edits: Vec<Edits>, bundle: PathBuf) -> Result<()> {
+    let (mut mounts, mut list) = (BTreeMap::new(), Vec::new());
+    for one in edits {
+        spec.process.groups.extend(one.groups());
+        let Edits {
+            env,
+            device_nodes,
+            mounts: own_mounts,
+            hooks,
+            additional_gids: _,
+            intel_rdt,
+            net_devices,
+        } = one;
+        if intel_rdt.is_some() || !net_devices.is_empty() {
+            return Err(Error::unsupported(
+                "`intelRdt` and `netDevices` are not supported",
+            ));
+        }
+        spec.process.env = merge_env(&spec.process.env, &env)?;
+        for node in device_nodes {
+            spec.devices.retain(|other| other.path != node.path);
+            spec.devices.push(device(node)?);
+        }
+        for mount in own_mounts {
+            mounts.insert(mount_target(&mount.container_path)?, mount);
+        }
+        list.extend(hooks);
+    }
+    for (target, wanted) in mounts {
+        if spec.mounts.iter().all(|own| own.target() != target) {
+            let (mount, flags) = mount(&target, wanted).context(|| format!("mount {target}"))?;
+            spec.mounts.push(mount);
+            spec.mount_flags.extend(flags);
+        }
+    }
+    spec.hooks = (!list.is_empty()).then_some(Hooks { bundle, list });
+    Ok(())
+}
+
+fn device(node: DeviceNode) -> Result<Device> {
+    let access = Some(node.permissions).filter(|letters| !letters.is_empty());
+    let access = access.unwrap_or_else(|| "rwm".into());
+    let invalid = |why: &str| Error::invalid(format!("device node {}: {why}", node.path));
+    if !access.chars().all(|letter| "rwm".contains(letter)) {
+        return Err(invalid("use permissions from `rwm`"));
+    }
+    let (kind, major, minor) = match (node.r#type.as_str(), node.major) {
+        ("b", 1..) => (DeviceKind::Block, node.major, node.minor),
+        ("c" | "u", 1..) => (DeviceKind::Char, node.major, node.minor),
+        ("" | "b" | "c" | "u", _) => {
+            let source = Some(&node.host_path).filter(|path| !path.is_empty());
+            let host = devices::node(&container::Device {
+                source: source.unwrap_or(&node.path).clone(),
+                ..container::Device::default()
+            })?;
+            (host.kind, host.major, host.minor)
+        }
+        _ => return Err(invalid("only the types b, c and u are supported")),
+    };
+    Ok(Device {
+        path: node.path,
+        kind,
+        major,
+        minor,
+        mode: node.file_mode.unwrap_or(NODE_MODE) & 0o7777,
+        uid: node.uid,
+        gid: node.gid,
+        access,
+    })
+}
+
+fn mount(target: &str, wanted: SpecMount) -> Result<(Mount, Option<MountFlags>)> {
+    if wanted.r#type == "tmpfs" {
+        return Ok((tmpfs(target, None, None, &wanted.options)?, None));
+    }
+    if !matches!(wanted.r#type.as_str(), "" | "bind" | "none") {
+        return Err(Error::unsupported(
+            "only the types bind and tmpfs are supported",
+        ));
+    }
+    std::fs::metadata(&wanted.host_path).context(|| {
+        format!(
+            "regenerate the spec if the driver was updated: {}",
+            wanted.host_path.display()
+        )
+    })?;
+    let mut flags = MountFlags {
+        target: target.into(),
+        ..MountFlags::default()
+    };
+    let (mut readonly, mut submounts, mut propagation) =
+        (false, Submounts::Leave, Propagation::Private);
+    for option in &wanted.options {
+        match option.as_str() {
+            "ro" | "rw" => readonly = option == "ro",
+            "nosuid" | "suid" => flags.nosuid = option == "nosuid",
+            "nodev" | "dev" => flags.nodev = option == "nodev",
+            "noexec" | "exec" => flags.noexec = option == "noexec",
+            "rbind" => submounts = Submounts::Follow,
+            "bind" | "defaults" | "relatime" => {}
+            other => {
+                let unknown = |_| Error::unsupported(format!("option `{other}` is not supported"));
+                propagation = propagation_of(Some(other)).map_err(unknown)?;
+            }
+        }
+    }
+    let mount = Mount::Bind {
+        source: wanted.host_path,
+        target: target.into(),
+        readonly,
+        submounts,
+        propagation,
+    };
+    Ok((mount, Some(flags)))
+}
