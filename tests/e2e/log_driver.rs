@@ -1,8 +1,12 @@
-//! `LogPath` is a file of Docker's JSON lines or empty, and the daemon's log defaults apply.
+//! `LogPath`, the daemon's log defaults, and shipping to a collector that is slow or restarts.
+
+use std::io::{BufRead, BufReader};
+use std::os::unix::net::UnixListener;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::lab::Lab;
+use crate::support::lab::{Lab, until};
 
 /// Runs a script to its end and inspects the container.
 fn run(lab: &Lab, flags: &str, script: &str) -> Value {
@@ -30,15 +34,11 @@ fn messages(text: &str, stream: &str) -> Vec<Value> {
 #[test]
 fn log_path_is_json_lines_or_empty() {
     let lab = Lab::with_busybox("json-file");
-    let container = run(
-        &lab,
-        "--log-driver json-file",
-        "echo a; echo b >&2; printf c",
-    );
+    let container = run(&lab, "", "echo a; echo b >&2; printf c");
     let text = log_file(&container, "").expect("the log");
     assert_eq!(messages(&text, "stdout"), ["a\n", "c"]);
     assert_eq!(messages(&text, "stderr"), ["b\n"]);
-    assert_eq!(run(&lab, "", "echo a")["LogPath"], "");
+    assert_eq!(run(&lab, "--log-driver local", "echo a")["LogPath"], "");
 }
 
 #[test]
@@ -76,16 +76,103 @@ fn bad_defaults_name_the_key() {
         (
             r#"{"log-driver": "gelf"}"#,
             "log-driver",
-            "use local, json-file or none",
+            "use one of fluentd, journald",
         ),
         (
             r#"{"log-opts": {"max-file": "0"}}"#,
             "log-opts",
-            "use 1 to 64",
+            "at least 1",
         ),
     ] {
         lab.configure(config);
         let error = lab.orc_line("daemon run").refused();
         assert!(error.contains(key) && error.contains(fix), "{error}");
     }
+}
+
+/// Listens as the syslog collector of [`start_shipping`].
+fn listen(lab: &Lab) -> UnixListener {
+    let path = lab.path().join("syslog");
+    let _ = std::fs::remove_file(&path);
+    let listener = UnixListener::bind(path).expect("a socket");
+    listener.set_nonblocking(true).expect("a socket");
+    listener
+}
+
+/// The messages of the next connection, without their headers and padding.
+fn accept(listener: &UnixListener) -> impl Iterator<Item = String> + use<> {
+    let (stream, _) = until("the shipper connects", || listener.accept().ok());
+    let timeout = Some(Duration::from_secs(60));
+    stream.set_read_timeout(timeout).expect("a socket");
+    BufReader::new(stream).lines().map(|line| {
+        let line = line.expect("a message");
+        line.split_once("]: ").expect("a header").1.trim().into()
+    })
+}
+
+/// Starts a script in which `after NAME` waits for that file in the lab's directory `gate`.
+fn start_shipping(lab: &Lab, flags: &str, script: &str) -> String {
+    let after = "after() { until [ -e /gate/$1 ]; do sleep 0.05; done; }";
+    let id = lab.script(&format!(
+        "mkdir -p gate; orc run -d --network none -v $PWD/gate:/gate {flags} example/busybox:1 sh -c '{after}; {script}'"
+    ));
+    id.trim().into()
+}
+
+fn lab_with_syslog(name: &str) -> Lab {
+    let lab = Lab::new(name);
+    let address = format!("unix://{}/syslog", lab.path().display());
+    let config = json!({"log-driver": "syslog", "log-opts": {"syslog-address": address}});
+    lab.configure(&config.to_string());
+    lab.import("busybox", "example/busybox:1");
+    lab
+}
+
+#[test]
+fn shipping_outlasts_the_daemon_and_the_collector() {
+    let lab = lab_with_syslog("log-outage");
+    let listener = listen(&lab);
+    let script = "after 1; echo one; after 2; echo two; touch /gate/written; after 3";
+    let id = start_shipping(&lab, "", script);
+    lab.script("orc daemon stop; touch gate/1");
+    assert_eq!(accept(&listener).next().as_deref(), Some("one"));
+    drop(listener);
+    lab.eventually("touch gate/2; test -e gate/written");
+    let messages = accept(&listen(&lab));
+    lab.script("touch gate/3");
+    assert_eq!(messages.collect::<Vec<_>>(), ["two"]);
+    assert_eq!(lab.orc(["logs", &id]).ok(), "one\ntwo\n");
+}
+
+#[test]
+fn only_a_slow_collector_in_blocking_mode_holds_the_container_up() {
+    const LINES: usize = 300;
+    let lab = lab_with_syslog("log-slow");
+    let all: Vec<_> = (1..=LINES).map(|n| n.to_string()).collect();
+    // Far more than the buffer and the sockets hold.
+    let script = format!("after $0; for n in $(seq {LINES}); do printf \"%8000s\\n\" $n; done");
+    let start = |name: &str, mode: &str| {
+        let flags = format!("--log-opt mode={mode} --log-opt max-buffer-size=64k");
+        start_shipping(&lab, &flags, &script.replace("$0", name))
+    };
+    let finish = |name: &str, id: &str| {
+        assert_eq!(
+            lab.script(&format!("touch gate/{name}; orc wait {id}"))
+                .trim(),
+            "0"
+        );
+    };
+
+    let listener = listen(&lab);
+    let id = start("slow", "blocking");
+    lab.eventually(&format!("touch gate/slow; orc logs {id} | grep -w 20"));
+    assert_eq!(accept(&listener).collect::<Vec<_>>(), all);
+
+    finish("stalled", &start("stalled", "non-blocking"));
+    assert!((1..LINES).contains(&accept(&listener).count()));
+
+    let id = start("dead", "blocking");
+    drop(listener);
+    finish("dead", &id);
+    assert_eq!(accept(&listen(&lab)).next().as_deref(), Some("1"));
 }
