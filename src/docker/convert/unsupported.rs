@@ -32,7 +32,6 @@ const HOST_CONFIG: &[Row] = &[
     Row("ContainerIDFile", Then::Nothing, &[], r#""""#),
     Row("CpuCount", Then::Warn, &[], "0"),
     Row("CpuPercent", Then::Warn, &[], "0"),
-    Row("DeviceRequests", Then::Refuse, &[], "null"),
     Row("IOMaximumBandwidth", Then::Warn, &[], "0"),
     Row("IOMaximumIOps", Then::Warn, &[], "0"),
     Row("Isolation", Then::Invalid, &[r#""default""#], r#""""#),
@@ -42,7 +41,12 @@ const HOST_CONFIG: &[Row] = &[
     Row(
         "Runtime",
         Then::Invalid,
-        &[r#""runc""#, r#""io.containerd.runc.v2""#, r#""orc""#],
+        &[
+            r#""runc""#,
+            r#""io.containerd.runc.v2""#,
+            r#""orc""#,
+            r#""nvidia""#,
+        ],
         r#""orc""#,
     ),
     Row("StorageOpt", Then::Refuse, &[], ""),
@@ -244,7 +248,6 @@ mod tests {
     #[test]
     fn what_is_set_is_refused_or_named() {
         for (member, value) in [
-            ("DeviceRequests", json!([{"Count": -1}])),
             ("StorageOpt", json!({"size": "1G"})),
             ("UsernsMode", json!("auto")),
         ] {
