@@ -3,15 +3,32 @@
 //! Complete and decided: whoever gets a [`ClusterNetwork`] makes it so and forgets the one before. IPv4
 //! only, as the cluster's networks are.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
+use orc_base::Result;
 use orc_base::subnet::Subnet;
 use serde::{Deserialize, Serialize};
 
-use crate::network::Protocol;
+use crate::network::{Network, Protocol};
 
 /// What the network of a machine's pods is called on that machine.
 pub const POD_NETWORK: &str = "orc-pods";
+
+/// The driver name of a cluster's networks.
+pub const OVERLAY: &str = "overlay";
+
+/// Asks the managers for the cluster's overlay networks.
+pub type ListOverlays = Arc<dyn Fn() -> BoxFuture<'static, Result<Vec<Network>>> + Send + Sync>;
+
+/// Whether the options of an overlay network ask for encryption.
+pub fn is_encrypted(options: &BTreeMap<String, String>) -> bool {
+    options
+        .get("encrypted")
+        .is_some_and(|value| value != "false")
+}
 
 /// The network of a cluster as one of its machines needs it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +39,9 @@ pub struct ClusterNetwork {
     pub own: Member,
     /// All others.
     pub peers: Vec<Member>,
+    /// The UDP port of VXLAN, if it is not the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_port: Option<u16>,
     /// Ports that stand for whoever answers now.
     pub services: Vec<ServicePort>,
     /// What all names of the cluster end in.
@@ -47,7 +67,7 @@ pub struct Member {
 pub struct ServicePort {
     /// The service's own addresses.
     pub addresses: Vec<Ipv4Addr>,
-    /// The port on these.
+    /// The port on these. 0 is a virtual IP: all ports and protocols go to the same port of an endpoint.
     pub port: u16,
     /// The transport.
     pub protocol: Protocol,
@@ -107,8 +127,24 @@ pub struct Segment {
     pub name: String,
     /// Whether it leads nowhere outside.
     pub internal: bool,
-    /// The addresses of its pods, in order.
+    /// The addresses of its pods, attached containers and virtual IPs, in order.
     pub pods: Vec<Ipv4Addr>,
+    /// The DNS names that its members resolve, in lower case.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub names: BTreeMap<String, Vec<Ipv4Addr>>,
+}
+
+/// A running standalone container on an attachable overlay network.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct AttachedContainer {
+    /// The name of the network.
+    pub network: String,
+    /// Whether that network is internal.
+    pub internal: bool,
+    /// The container's address, from its node's pod subnet.
+    pub address: Ipv4Addr,
+    /// Its DNS names in lower case, the container's name first.
+    pub names: Vec<String>,
 }
 
 /// Someone who answers for a service.

@@ -24,8 +24,8 @@ mod machines;
 pub mod volumes;
 
 pub use machines::{
-    Availability, Cluster, InitSpec, JoinSpec, LocalNode, LocalState, ManagerStatus, Node,
-    NodeSpec, NodeState, Rotate, address,
+    Availability, Cluster, ClusterSettings, InitSpec, JoinSpec, LocalNode, LocalState,
+    ManagerStatus, Node, NodeSpec, NodeState, Rotate, address,
 };
 
 /// The port that the members of a cluster listen on, and kubectl's way in.
@@ -34,6 +34,8 @@ pub const PORT: u16 = 2377;
 pub const STACK: &str = "com.docker.stack.namespace";
 /// The label of a stack's service: its image as the file names it. Docker's.
 pub const STACK_IMAGE: &str = "com.docker.stack.image";
+/// The only template driver of secrets and configs.
+pub const TEMPLATE_DRIVER: &str = "golang";
 
 /// A machine's part in a cluster.
 #[async_trait]
@@ -41,13 +43,13 @@ pub trait Membership: Send + Sync {
     /// What part it has.
     async fn state(&self) -> Result<LocalState>;
 
-    /// Begins a cluster with this machine as its only manager; the node's id. `Conflict` when it is in one.
+    /// Begins a cluster with this machine as its only manager; the node's id. `Unavailable` when it is in one.
     async fn init(&self, spec: &InitSpec) -> Result<String>;
 
-    /// Joins a cluster. `Conflict` when it is in one, `Denied` for a token that is not good.
+    /// Joins a cluster. `Unavailable` when it is in one, `Denied` for a token that is not good.
     async fn join(&self, spec: &JoinSpec) -> Result<()>;
 
-    /// Leaves the cluster. `Conflict` for a manager unless `force`.
+    /// Leaves the cluster. `Unavailable` for a manager unless `force`.
     async fn leave(&self, force: bool) -> Result<()>;
 
     /// What is known of the cluster. Here and below `Unavailable` when this machine is no manager.
@@ -66,13 +68,19 @@ pub trait Membership: Send + Sync {
     /// and its tasks run elsewhere.
     async fn set_heartbeat(&self, every: Duration) -> Result<()>;
 
+    /// Changes the settings that are given, and keeps the others.
+    async fn update_settings(&self, settings: &ClusterSettings) -> Result<()> {
+        let _ = settings;
+        no_store()
+    }
+
     /// All nodes, in order of name.
     async fn nodes(&self) -> Result<Vec<Node>>;
 
     /// Changes a node, found by name or id.
     async fn update_node(&self, node: &str, spec: &NodeSpec) -> Result<()>;
 
-    /// Takes a node out of the cluster. `Conflict` when it is not down, unless `force`.
+    /// Takes a node out of the cluster. `Invalid` when it is not down, unless `force`.
     async fn remove_node(&self, node: &str, force: bool) -> Result<()>;
 
     /// The file by which kubectl reaches the cluster as its administrator: JSON, which is YAML.
@@ -113,7 +121,7 @@ pub trait Membership: Send + Sync {
     }
 
     /// Begins a cluster with what a backup has, sealed by `key`, and this machine as its only manager.
-    /// `Conflict` when it is in one.
+    /// `Unavailable` when it is in one.
     async fn restore(&self, spec: &InitSpec, key: &str, backup: Stream<Bytes>) -> Result<()> {
         let _ = (spec, key, backup);
         no_store()
@@ -303,6 +311,20 @@ pub struct TaskSpec {
     /// Further containers. Docker has no word for them, Compose and Kubernetes have.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub beside: Vec<Sidecar>,
+    /// Where a Docker API client wrote the task differently than orc would. It has no effect on the task.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub verbatim: Vec<Verbatim>,
+}
+
+/// A member of a Docker `TaskTemplate` that reads back as the client sent it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verbatim {
+    /// The names that lead to the member.
+    pub path: Vec<String>,
+    /// The JSON that orc generates for it. The entry is obsolete once orc generates something else.
+    pub generated: String,
+    /// The JSON that the client sent; `null` if it omitted the member.
+    pub given: String,
 }
 
 impl TaskSpec {
@@ -523,6 +545,9 @@ pub struct Service {
     pub previous: Option<ServiceSpec>,
     /// Its address in front of the tasks.
     pub address: Option<IpAddr>,
+    /// The address that balances all ports over its tasks, on each of its networks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub virtual_ip: Option<IpAddr>,
     /// Its published ports as they are.
     pub ports: Vec<ServicePort>,
     /// How its last update goes, if it had one.
@@ -732,6 +757,19 @@ pub struct SourceSpec {
     pub labels: BTreeMap<String, String>,
     /// What is in it.
     pub data: Content,
+    /// Whether the data is a Go template, which is rendered for each task.
+    pub is_template: bool,
+}
+
+/// Whether a template driver makes a secret or config a template. `Invalid` for an unknown driver.
+pub fn is_template_driver(driver: Option<&str>) -> Result<bool> {
+    match driver.unwrap_or_default() {
+        "" => Ok(false),
+        TEMPLATE_DRIVER => Ok(true),
+        other => Err(Error::invalid(format!(
+            "unknown template driver {other:?}: use {TEMPLATE_DRIVER}"
+        ))),
+    }
 }
 
 /// A secret or config that exists.

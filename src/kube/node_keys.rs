@@ -14,3 +14,9 @@ pub const ROOTS: &str = "orc.dev/roots";
 pub const CERTIFIED: &str = "orc.dev/certified";
 /// Managers have this label.
 pub const MANAGER: &str = "node-role.kubernetes.io/control-plane";
+/// The standalone containers that the node has on overlay networks, as JSON. Written by the node.
+pub const ATTACHED: &str = "orc.dev/attached";
+/// The `Name` that a Docker client gave the node.
+pub const DISPLAY_NAME: &str = "orc.dev/display-name";
+/// Selects the config maps that describe overlay networks, which every node may list.
+pub const OVERLAY_SELECTOR: &str = "orc.dev/part-of=network";

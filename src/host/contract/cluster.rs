@@ -258,7 +258,7 @@ async fn a_machine_begins_a_cluster(machine: &dyn Membership) -> Result<()> {
         ..InitSpec::default()
     };
     let id = machine.init(&spec).await?;
-    assert_eq!(kind(machine.init(&spec).await), Some(Kind::Conflict));
+    assert_eq!(kind(machine.init(&spec).await), Some(Kind::Unavailable));
     let LocalState::Active(own) = machine.state().await? else {
         panic!("a machine that began a cluster is in it");
     };
@@ -287,11 +287,15 @@ async fn a_machine_begins_a_cluster(machine: &dyn Membership) -> Result<()> {
     let node = machine.nodes().await?.remove(0);
     assert_eq!(node.spec, wanted);
     let running = machine.remove_node(&node.id, false).await;
-    assert_eq!(kind(running), Some(Kind::Conflict), "it is not down");
+    assert_eq!(kind(running), Some(Kind::Invalid), "it is not down");
     assert!(machine.kubeconfig().await?.contains("Config"));
 
     let manager = machine.leave(false).await;
-    assert_eq!(kind(manager), Some(Kind::Conflict), "a manager is forced");
+    assert_eq!(
+        kind(manager),
+        Some(Kind::Unavailable),
+        "a manager is forced"
+    );
     machine.leave(true).await?;
     assert_eq!(machine.state().await?, LocalState::Inactive);
     Ok(())

@@ -89,6 +89,7 @@ fn task(g: &mut Generator, with_sidecars: bool) -> TaskSpec {
         } else {
             Vec::new()
         },
+        verbatim: Vec::new(),
     }
 }
 

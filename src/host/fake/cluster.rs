@@ -332,7 +332,7 @@ impl Membership for FakeCluster {
         let now = self.clock.now();
         let mut world = self.lock();
         if world.own.is_some() {
-            return Err(Error::conflict(
+            return Err(Error::unavailable(
                 "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.",
             ));
         }
@@ -365,7 +365,7 @@ impl Membership for FakeCluster {
         let now = self.clock.now();
         let mut world = self.lock();
         if world.own.is_some() {
-            return Err(Error::conflict("This node is already part of a swarm"));
+            return Err(Error::unavailable("This node is already part of a swarm"));
         }
         world.add_node(
             "first",
@@ -392,7 +392,7 @@ impl Membership for FakeCluster {
             .own_node()
             .ok_or_else(|| Error::unavailable("This node is not part of a swarm"))?;
         if node.spec.is_manager && !force {
-            return Err(Error::conflict(
+            return Err(Error::unavailable(
                 "You are attempting to leave the swarm on a node that is participating as a manager. Use `--force` to suppress this message.",
             ));
         }
@@ -414,6 +414,8 @@ impl Membership for FakeCluster {
             task_prefix: 24,
             certificate_life: Duration::from_secs(30 * 86_400),
             heartbeat: world.heartbeat,
+            data_port: None,
+            recorded: BTreeMap::new(),
         })
     }
 
@@ -468,7 +470,7 @@ impl Membership for FakeCluster {
         let mut world = self.managed()?;
         let found = world.node(node)?;
         if found.state != NodeState::Down && !force {
-            return Err(Error::conflict(format!(
+            return Err(Error::invalid(format!(
                 "node {} is not down and can't be removed",
                 found.id
             )));
@@ -518,6 +520,7 @@ impl Services for FakeCluster {
             spec: spec.clone(),
             previous: None,
             address: Some(IpAddr::V4(Ipv4Addr::new(10, 96, 0, 9))),
+            virtual_ip: None,
             ports: spec.ports.clone(),
             update: None,
             running: 0,

@@ -67,6 +67,29 @@ pub struct InitSpec {
     pub task_prefix: Option<u8>,
     /// As in [`Membership::set_heartbeat`](super::Membership::set_heartbeat).
     pub heartbeat: Option<Duration>,
+    /// The UDP port of VXLAN on all nodes; 4789 when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_port: Option<u16>,
+    /// The settings that can also be changed later.
+    #[serde(skip_serializing_if = "ClusterSettings::is_empty")]
+    pub settings: ClusterSettings,
+}
+
+/// Changes to the settings of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterSettings {
+    /// The validity period of node certificates that are issued from now on.
+    pub certificate_life: Option<Duration>,
+    /// Entries for [`Cluster::recorded`].
+    pub recorded: BTreeMap<String, String>,
+}
+
+impl ClusterSettings {
+    /// Whether nothing changes.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// How to join a cluster.
@@ -122,6 +145,12 @@ pub struct Cluster {
     pub certificate_life: Duration,
     /// How often nodes say that they live.
     pub heartbeat: Duration,
+    /// The UDP port of VXLAN, if it is not the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_port: Option<u16>,
+    /// Settings that only read back, as JSON, by their path in Docker's swarm spec: `Raft.SnapshotInterval`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub recorded: BTreeMap<String, String>,
 }
 
 /// What is replaced.
@@ -162,6 +191,9 @@ impl Availability {
 /// What someone wants a node to be.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeSpec {
+    /// A display name. Commands and constraints use the host name.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
     /// For people and constraints.
     pub labels: BTreeMap<String, String>,
     /// Whether it is a manager.

@@ -39,6 +39,7 @@ pub use replica_set::REPLICA_SET;
 pub use replication_controller::REPLICATION_CONTROLLER;
 pub use revision::CONTROLLER_REVISION;
 pub use service::SERVICE;
+pub use service::VIRTUAL_IP;
 pub use service_account::SERVICE_ACCOUNT;
 pub use storage::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 

@@ -191,8 +191,18 @@ fn keep_node_ports(new: &mut Object, old: &Object, (kind, was): (&str, &str)) {
     }
 }
 
+/// The annotation with a Swarm service's virtual IP. An empty value is allocated from the service CIDR.
+pub const VIRTUAL_IP: &str = "orc.dev/virtual-ip";
+
 fn wants(service: &Object) -> Vec<Want> {
     let mut wants = Vec::new();
+    if service.annotation(VIRTUAL_IP) == Some("") {
+        let key = VIRTUAL_IP.replace('/', "~1");
+        wants.push(Want {
+            pool: Pool::Addresses,
+            pointers: vec![format!("/metadata/annotations/{key}")],
+        });
+    }
     let kind = service.text(&["spec", "type"]);
     if kind != "ExternalName" && service.text(&["spec", "clusterIP"]).is_empty() {
         wants.push(Want {
@@ -219,6 +229,14 @@ fn wants(service: &Object) -> Vec<Want> {
 
 fn claims(service: &Object) -> Vec<Claim> {
     let mut claims = Vec::new();
+    let virtual_ip = service.annotation(VIRTUAL_IP);
+    if let Some(address) = virtual_ip.filter(|text| text.parse::<std::net::Ipv4Addr>().is_ok()) {
+        claims.push(Claim {
+            pool: Pool::Addresses,
+            value: address.to_owned(),
+            field: format!("metadata.annotations[{VIRTUAL_IP}]"),
+        });
+    }
     let address = service.text(&["spec", "clusterIP"]);
     if !matches!(address, "" | HEADLESS) && service.text(&["spec", "type"]) != "ExternalName" {
         claims.push(Claim {

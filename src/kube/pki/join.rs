@@ -12,7 +12,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 
-use crate::pki::authority::{self, NODE_LIFE};
+use crate::pki::authority;
 use crate::pki::identity::{NodeIdentity, Role, Subject, served_names};
 use crate::pki::peer::Peer;
 use crate::pki::rotation::Roots;
@@ -64,6 +64,8 @@ pub struct Cluster<'c> {
     pub api: std::net::Ipv4Addr,
     /// Its clock.
     pub now: Time,
+    /// The validity period of its node certificates.
+    pub life: Duration,
 }
 
 /// The machine's side, first half: a new key and what to send. The key never leaves the machine.
@@ -104,7 +106,7 @@ pub fn admit(
         names: served_names(used.role, address, cluster.api),
     };
     let signer = cluster.roots.signer()?;
-    let certificate = signer.sign(&bytes, &subject, cluster.now, NODE_LIFE)?;
+    let certificate = signer.sign(&bytes, &subject, cluster.now, cluster.life)?;
     let answer = JoinAnswer {
         cluster: cluster.id.to_owned(),
         role: used.role,
@@ -178,6 +180,7 @@ mod tests {
     impl Case {
         fn admit(&self, request: &JoinRequest) -> Result<(JoinAnswer, TokenRecord)> {
             let cluster = Cluster {
+                life: authority::NODE_LIFE,
                 id: "c1",
                 roots: &self.roots,
                 tokens: &self.tokens,
