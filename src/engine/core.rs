@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use orc_base::task::Tasks;
 use orc_base::{Clock, Error, Id, Result, Time};
 use orc_build::builder::Builder;
-use orc_host::cluster::ClusterNetwork;
+use orc_host::cluster::{AttachedContainer, ClusterNetwork, ListOverlays};
 use orc_host::container::LogConfig;
 use orc_host::event::Subject;
 use orc_host::proxy::Proxies;
@@ -61,6 +61,10 @@ pub(crate) struct Core {
     pub replicas: Mutex<BTreeMap<String, std::sync::Weak<crate::volume::replica::Replica>>>,
     /// The cluster that this machine is a node of, as far as its network is like that.
     pub cluster: tokio::sync::Mutex<Option<ClusterNetwork>>,
+    /// Finds that cluster's overlay networks.
+    pub list_overlays: Mutex<Option<ListOverlays>>,
+    /// The running containers on them.
+    pub attached: tokio::sync::watch::Sender<Vec<AttachedContainer>>,
     /// All networks.
     pub networks: Networks,
     /// All volumes.

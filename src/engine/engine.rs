@@ -10,7 +10,7 @@ use orc_base::dirs::Dirs;
 use orc_base::task::Tasks;
 use orc_base::{Clock, Context, Error, Result};
 use orc_build::builder::Builder;
-use orc_host::cluster::ClusterNetwork;
+use orc_host::cluster::{AttachedContainer, ClusterNetwork, ListOverlays};
 use orc_host::container::LogConfig;
 use orc_host::container::RemoveOptions;
 use orc_host::proxy::Proxies;
@@ -27,8 +27,8 @@ use crate::container::remove::remove;
 use crate::container::start::retry;
 use crate::core::{Core, ExitAction, blocking, whole};
 use crate::image::pulls::Pulls;
-use crate::network::cluster;
 use crate::network::networks::Networks;
+use crate::network::{cluster, connect, overlays};
 use crate::sandbox::sandboxes::Sandboxes;
 use crate::state::recover::recover;
 use crate::state::store::Store;
@@ -157,6 +157,8 @@ impl Engine {
             pauses: Default::default(),
             replicas: Mutex::default(),
             cluster: Default::default(),
+            list_overlays: Mutex::default(),
+            attached: Default::default(),
             execs: Execs::default(),
             boot: info::boot_id(),
             starts_at_boot: options.starts_at_boot,
@@ -181,6 +183,7 @@ impl Engine {
         });
         core.spawn("log watch", tails.run());
         recover(&core).await?;
+        overlays::publish(&core).await?;
         cluster::restore(&core).await;
         core.spawn("engine loop", act(core.clone(), wished));
         Ok(Arc::new(Self { core }))
@@ -194,7 +197,24 @@ impl Engine {
     /// machine: one of its programs has it.
     pub async fn set_cluster_network(&self, network: Option<ClusterNetwork>) -> Result<Vec<Error>> {
         let core = self.core.clone();
-        whole(async move { cluster::set(&core, network).await }).await
+        whole(async move {
+            if network.is_none() {
+                overlays::set_lookup(&core, None);
+                connect::disconnect_overlays(&core).await;
+            }
+            cluster::set(&core, network).await
+        })
+        .await
+    }
+
+    /// Lets containers join the attachable overlay networks that `list` returns, until the node leaves its cluster.
+    pub fn set_overlay_lookup(&self, list: ListOverlays) {
+        overlays::set_lookup(&self.core, Some(list));
+    }
+
+    /// The running containers on overlay networks, as they change.
+    pub fn attached_containers(&self) -> tokio::sync::watch::Receiver<Vec<AttachedContainer>> {
+        self.core.attached.subscribe()
     }
 
     /// Opens the port on which this node listens for other nodes in the host's firewall, or closes it.

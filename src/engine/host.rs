@@ -456,7 +456,14 @@ impl orc_host::Networks for Engine {
 
     async fn inspect_network(&self, name: &str) -> Result<Network> {
         let on = |id: &Id| connect::on_network(&self.core, id);
-        self.core.networks.inspect(name, on)
+        match self.core.networks.inspect(name, on) {
+            Err(error) if error.kind() == orc_base::Kind::NotFound => {
+                connect::inspect_overlay(&self.core, name)
+                    .await
+                    .ok_or(error)
+            }
+            found => found,
+        }
     }
 
     async fn list_networks(&self) -> Result<Vec<Network>> {

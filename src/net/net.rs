@@ -317,6 +317,17 @@ impl Net {
             .await
     }
 
+    /// Gives a container a route to the pods of all nodes through its `endpoint` on the pod network.
+    pub async fn route_to_cluster(
+        &self,
+        container: &Id,
+        endpoint: Endpoint,
+        cluster: orc_base::subnet::Subnet,
+    ) -> Result<()> {
+        let path = self.namespace_path(container);
+        blocking(move || overlay::route_inside(&path, &endpoint, cluster)).await
+    }
+
     /// Opens the TCP port on which this node listens for other nodes in the host's firewall, or closes it.
     pub async fn set_cluster_port(&self, port: Option<u16>) -> Result<()> {
         self.worker

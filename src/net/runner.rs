@@ -73,7 +73,7 @@ pub(crate) struct Runner {
     services: Option<Vec<ServicePort>>,
     node_ports: NodePorts,
     /// As `services`.
-    segments: Option<Vec<Segment>>,
+    segments: Option<Arc<[Segment]>>,
     cluster: Option<Arc<Cluster>>,
 }
 
@@ -594,7 +594,8 @@ impl Runner {
                 self.cluster.clone(),
             )
         };
-        self.dns.publish(zone);
+        let segments = self.segments.clone().unwrap_or_default();
+        self.dns.publish(zone.with_segments(segments));
     }
 
     /// Sets the rules, which somebody else may have removed.
@@ -710,12 +711,14 @@ impl Runner {
 
     /// Makes this who hears whom.
     pub(crate) fn set_segments(&mut self, segments: Vec<Segment>) -> Result<()> {
-        if self.segments.as_ref() == Some(&segments) {
+        if self.segments.as_deref() == Some(&segments[..]) {
             return Ok(());
         }
-        let before = self.segments.replace(segments);
+        let before = self.segments.replace(segments.into());
         self.set_segment_rules()
-            .inspect_err(|_| self.segments = before)
+            .inspect_err(|_| self.segments = before)?;
+        self.publish_names();
+        Ok(())
     }
 
     fn set_segment_rules(&mut self) -> Result<()> {

@@ -28,6 +28,7 @@ mod metrics;
 mod node;
 mod nodes;
 mod outreach;
+mod overlays;
 mod pipe;
 mod record;
 mod recovery;
@@ -43,11 +44,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use orc_apiserver::join::{self, JoinResponse, ListenAddress, new_member};
-use orc_apiserver::membership::{Founding, Networks};
+use orc_apiserver::membership::{Founding, Networks, check_certificate_life};
 use orc_apiserver::server::kubeconfig;
 use orc_base::clock::SystemClock;
 use orc_base::dirs::Dirs;
-use orc_base::subnet::split_cidr;
+use orc_base::subnet::{Subnet, split_cidr};
 use orc_base::task::Tasks;
 use orc_base::{Clock, Context as _, Error, Kind, Result, fs};
 use orc_cluster::swarm::{self, Swarm};
@@ -59,8 +60,8 @@ use orc_host::System as _;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::volumes::ClusterVolumes;
 use orc_host::swarm::{
-    Cluster, InitSpec, Invitation, JoinSpec, LocalNode, LocalState, Membership, Node, NodeSpec,
-    PORT, Rotate, Services, Survivors,
+    Cluster, ClusterSettings, InitSpec, Invitation, JoinSpec, LocalNode, LocalState, Membership,
+    Node, NodeSpec, PORT, Rotate, Services, Survivors,
 };
 use orc_kube::pki::authority::NODE_LIFE;
 use orc_kube::pki::identity::Role;
@@ -321,7 +322,7 @@ async fn keep(member: Weak<Member>, mut turns: mpsc::Receiver<Turn>, begins: boo
 fn taken(part: &Part) -> Result<()> {
     match part {
         Part::None => Ok(()),
-        _ => Err(Error::conflict(
+        _ => Err(Error::unavailable(
             "This node is already part of a swarm. Use \"orc swarm leave\" to leave this swarm and join another one.",
         )),
     }
@@ -369,6 +370,7 @@ impl Membership for Member {
         })?;
         let name = self.name(spec.name.as_deref()).await?;
         let networks = networks(spec)?;
+        check_certificate_life(spec.settings.certificate_life)?;
         addresses::check(&networks)?;
         let cluster = orc_store::ClusterId::random().to_string();
         let number = new_member();
@@ -407,6 +409,9 @@ impl Membership for Member {
             nodes::set_availability(objects, &name, spec.availability).await?;
             if let Some(every) = spec.heartbeat {
                 manager.members.set_heartbeat(every).await?;
+            }
+            if !spec.settings.is_empty() {
+                update_settings(manager, &spec.settings).await?;
             }
         }
         *part = Part::AtWork(running);
@@ -482,7 +487,7 @@ impl Membership for Member {
                 1 => "Removing the last manager erases all current state of the swarm.",
                 _ => "The remaining managers keep running as long as they have quorum.",
             };
-            return Err(Error::conflict(format!(
+            return Err(Error::unavailable(format!(
                 "You are attempting to leave the swarm on a node that is participating as a manager. {what} Use `--force` to ignore this message."
             )));
         }
@@ -507,7 +512,7 @@ impl Membership for Member {
         let tokens = self.tokens.current(members, self.clock.now()).await?;
         Ok(Cluster {
             id: record.id,
-            version: manager.known.revision().borrow().0,
+            version: members.version().await?,
             created: record.created,
             worker_token: tokens.worker,
             manager_token: tokens.manager,
@@ -515,8 +520,10 @@ impl Membership for Member {
             is_rotating: roots.trusted().len() > 1,
             task_addresses: networks.all_pods().to_string(),
             task_prefix: networks.share,
-            certificate_life: NODE_LIFE,
+            certificate_life: record.certificate_life.unwrap_or(NODE_LIFE),
             heartbeat: record.heartbeat,
+            data_port: networks.data_port,
+            recorded: record.recorded,
         })
     }
 
@@ -547,6 +554,10 @@ impl Membership for Member {
 
     async fn set_heartbeat(&self, every: Duration) -> Result<()> {
         self.manager().await?.members.set_heartbeat(every).await
+    }
+
+    async fn update_settings(&self, settings: &ClusterSettings) -> Result<()> {
+        update_settings(&self.manager().await?, settings).await
     }
 
     async fn nodes(&self) -> Result<Vec<Node>> {
@@ -772,14 +783,27 @@ impl Member {
     }
 }
 
+async fn update_settings(manager: &Manager, settings: &ClusterSettings) -> Result<()> {
+    let (members, life) = (&manager.members, settings.certificate_life);
+    members.update_settings(life, &settings.recorded).await
+}
+
 fn networks(spec: &InitSpec) -> Result<Networks> {
-    let mut networks = Networks::default();
+    let mut networks = Networks {
+        data_port: spec.data_port,
+        ..Networks::default()
+    };
     if let Some(pods) = &spec.task_addresses {
-        networks.pods = split_cidr(pods).ok_or_else(|| {
+        let (address, prefix) = split_cidr(pods).ok_or_else(|| {
             Error::invalid(format!(
                 "invalid address pool `{pods}`: use a CIDR such as 10.244.0.0/16"
             ))
         })?;
+        // Clients send Docker's default, 10.0.0.0/8, which has room for both default ranges.
+        let pool = Subnet::of(address, prefix)?;
+        if !(pool.covers(networks.all_pods()) && pool.covers(networks.all_services())) {
+            networks.pods = (address, prefix);
+        }
     }
     if let Some(prefix) = spec.task_prefix {
         networks.share = prefix;

@@ -169,8 +169,11 @@ pub(crate) fn store_directory(directory: &Path) -> PathBuf {
 
 /// What the API is told of a cluster's addresses.
 pub(crate) fn settings(networks: &Networks) -> Settings {
+    let defaults = Settings::default();
+    let [control, data] = defaults.own_ports;
     Settings {
         service_network: networks.all_services(),
-        ..Settings::default()
+        own_ports: [control, networks.data_port.unwrap_or(data)],
+        ..defaults
     }
 }

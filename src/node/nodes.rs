@@ -67,21 +67,24 @@ fn lift(object: &Object, seat: Option<u64>, status: &Status) -> Node {
         let text = object.text(&["status", "capacity", of]);
         text.parse::<Quantity>().ok()
     };
+    let display_name = object.annotation(node_keys::DISPLAY_NAME);
+    let spec = NodeSpec {
+        name: display_name.unwrap_or_default().to_owned(),
+        labels: own
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect(),
+        is_manager: object.labels().contains_key(node_keys::MANAGER),
+        availability: availability(object),
+    };
     Node {
         id: id(object.name()),
         name: object.name().to_owned(),
-        version: object.resource_version().parse().unwrap_or(0),
+        version: version(&spec),
         created: object
             .text(&["metadata", "creationTimestamp"])
             .parse()
             .unwrap_or_default(),
-        spec: NodeSpec {
-            labels: own
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .collect(),
-            is_manager: object.labels().contains_key(node_keys::MANAGER),
-            availability: availability(object),
-        },
+        spec,
         state,
         message: match state {
             NodeState::Down => ready
@@ -101,6 +104,12 @@ fn lift(object: &Object, seat: Option<u64>, status: &Status) -> Node {
         nano_cpus: amount("cpu").map_or(0, |cpu| cpu.millis().unsigned_abs() * 1_000_000),
         memory_bytes: amount("memory").map_or(0, |memory| memory.value().unsigned_abs()),
     }
+}
+
+/// A digest of the spec, because the resource version also changes with each status report, which would reject
+/// a client's read-modify-write. It is positive, and exact in JavaScript.
+fn version(spec: &NodeSpec) -> u64 {
+    (orc_swarm::id::hash(&json!(spec).to_string()) >> 16) + 1
 }
 
 fn is_system(label: &str) -> bool {
@@ -160,6 +169,11 @@ pub(crate) async fn update(manager: &Manager, typed: &str, spec: &NodeSpec) -> R
         let patch = json!({ "metadata": { "labels": labels } });
         write(&*manager.objects, &node.name, patch).await?;
     }
+    if spec.name != node.spec.name {
+        let name = Some(&spec.name).filter(|name| !name.is_empty());
+        let patch = json!({ "metadata": { "annotations": { node_keys::DISPLAY_NAME: name } } });
+        write(&*manager.objects, &node.name, patch).await?;
+    }
     set_availability(&*manager.objects, &node.name, spec.availability).await
 }
 
@@ -198,13 +212,13 @@ pub(crate) async fn set_availability(
 pub(crate) async fn remove(manager: &Manager, typed: &str, force: bool) -> Result<()> {
     let node = find(manager, typed).await?;
     if node.spec.is_manager {
-        return Err(Error::conflict(format!(
+        return Err(Error::invalid(format!(
             "node {} is a manager and a member of the raft group: demote it first with `orc node demote {0}`",
             node.name
         )));
     }
     if node.state == NodeState::Ready && !force {
-        return Err(Error::conflict(format!(
+        return Err(Error::invalid(format!(
             "node {} is not down and can't be removed: run `orc swarm leave` on that node, or use `--force`",
             node.name
         )));

@@ -30,7 +30,7 @@ use crate::manager::Manager;
 use crate::node::{Nodes, Others, OwnImages, members, silence};
 use crate::outreach::Outreach;
 use crate::record::Identity;
-use crate::{duty, metrics, wiring};
+use crate::{duty, metrics, overlays, wiring};
 
 /// A pause after a failure.
 const AGAIN: Duration = Duration::from_millis(200);
@@ -101,6 +101,7 @@ impl Running {
         let place = NodeAddressing {
             node: record.node.clone(),
             pods: record.welcome.networks.all_pods(),
+            data_port: record.welcome.networks.data_port,
             domain: settings.domain.clone(),
         };
         let heartbeat = watch::Sender::new(HEARTBEAT);
@@ -183,6 +184,9 @@ impl Running {
         }
         let wires = wiring::wire(engine.clone(), objects.clone(), place);
         tasks.spawn("pod network", wires);
+        engine.set_overlay_lookup(overlays::lookup(&objects));
+        let attached = overlays::advertise(engine.clone(), objects.clone(), record.node.clone());
+        tasks.spawn("attached containers", attached);
         tasks.spawn("agent", async move {
             if let Err(error) = agent.run().await {
                 tracing::error!(%error, "run the node agent");

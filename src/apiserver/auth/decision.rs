@@ -19,6 +19,8 @@ pub(crate) struct Attributes {
     pub(crate) path: String,
     /// Equality in the field selector, as in `spec.nodeName`, `n1`.
     pub(crate) fields: Vec<(String, String)>,
+    /// The label selector as it was sent.
+    pub(crate) labels: String,
 }
 
 /// The answer.

@@ -48,6 +48,11 @@ pub(crate) fn decide(node: &str, wanted: &Attributes) -> Decision {
         ("", "pods", "") if reads => of_pod_reads(node, wanted),
         ("", "pods", "status") if changes || wanted.verb == "get" => on_node(node, wanted),
         ("", "pods", "") if wanted.verb == "delete" => on_node(node, wanted),
+        ("", "configmaps", "")
+            if wanted.verb == "list" && wanted.labels == node_keys::OVERLAY_SELECTOR =>
+        {
+            Decision::Allow("nodes may list overlay networks")
+        }
         ("", "secrets" | "configmaps", "") if reads => used(node, wanted),
         ("", "serviceaccounts", "token") if wanted.verb == "create" => used(node, wanted),
         ("", "serviceaccounts", "") if wanted.verb == "get" => used(node, wanted),
@@ -196,6 +201,22 @@ mod tests {
             name: name.to_owned(),
             ..Attributes::default()
         }
+    }
+
+    #[test]
+    fn lists_overlay_networks_but_no_other_config_maps() {
+        let is_allowed = |verb, resource, name, labels: &str| {
+            let wanted = Attributes {
+                labels: labels.to_owned(),
+                ..wanted(verb, resource, name)
+            };
+            matches!(decide("n1", &wanted), Decision::Allow(_))
+        };
+        let overlays = node_keys::OVERLAY_SELECTOR;
+        assert!(is_allowed("list", "configmaps", "", overlays));
+        assert!(!is_allowed("list", "configmaps", "", "app=web"));
+        assert!(!is_allowed("get", "configmaps", "settings", overlays));
+        assert!(!is_allowed("list", "secrets", "", overlays));
     }
 
     #[test]

@@ -213,7 +213,7 @@ fn put(object: &mut Object, pointer: &str, value: Value) {
         // `[]` at the end of a name asks for a list of one.
         match last.strip_suffix("[]") {
             Some(name) => map.insert(name.to_owned(), vec![value].into()),
-            None => map.insert((*last).to_owned(), value),
+            None => map.insert(last.replace("~1", "/"), value),
         };
     }
     if let Value::Object(map) = place {

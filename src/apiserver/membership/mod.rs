@@ -20,6 +20,7 @@ mod recovery;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +58,18 @@ const TRIES: usize = 10;
 /// Certificates of one node that are good at once: the current one, and the next until it is shown.
 const CERTIFICATES: usize = 2;
 
+/// `Invalid` for a validity period of node certificates that is too short, or beyond the root's. Certificates
+/// are backdated by an hour, so one with less than two hours would be due for renewal almost at once.
+pub fn check_certificate_life(life: Option<Duration>) -> Result<()> {
+    let allowed = Duration::from_secs(2 * 3600)..=authority::ROOT_LIFE;
+    if life.is_some_and(|life| !allowed.contains(&life)) {
+        return Err(Error::invalid(
+            "the certificate expiry must be between 2 hours and 10 years",
+        ));
+    }
+    Ok(())
+}
+
 /// A cluster that is about to begin. Made before its store is open, which shows the certificate.
 pub struct Founding {
     /// What its first manager would be answered for joining.
@@ -81,7 +94,7 @@ impl Founding {
         let roots = Roots::first(cluster, now)?;
         let (request, key_of_node) = authority::request()?;
         let names = served_names(Role::Manager, address.ip(), networks.api());
-        let answer = sign(&roots, &identity, &request, names, now)?;
+        let answer = sign(&roots, &identity, &request, names, now, NODE_LIFE)?;
         let record = NodeRecord {
             role: Role::Manager,
             member: Some(member),
@@ -95,6 +108,8 @@ impl Founding {
             created: now,
             networks,
             heartbeat: HEARTBEAT,
+            certificate_life: None,
+            recorded: BTreeMap::new(),
             again: 0,
         };
         let beginning = Transaction {
@@ -156,6 +171,28 @@ impl Members {
             Ok(((), vec![], vec![records::put("cluster", "", &cluster)?]))
         })
         .await
+    }
+
+    /// Sets the validity period of future node certificates, if given, and adds to the recorded settings.
+    pub async fn update_settings(
+        &self,
+        certificate_life: Option<Duration>,
+        recorded: &BTreeMap<String, String>,
+    ) -> Result<()> {
+        check_certificate_life(certificate_life)?;
+        self.change(|records, _| {
+            let mut cluster = records.cluster.clone();
+            cluster.certificate_life = certificate_life.or(cluster.certificate_life);
+            cluster.recorded.extend(recorded.clone());
+            let change = records::put("cluster", "", &cluster)?;
+            Ok(((), vec![records.cluster_unchanged()?], vec![change]))
+        })
+        .await
+    }
+
+    /// A number that grows when the settings, roots or join tokens change.
+    pub async fn version(&self) -> Result<u64> {
+        Ok(self.read().await?.version().0)
     }
 
     /// What signs the tokens of pods, and checks them.
@@ -274,6 +311,7 @@ impl Members {
                 nodes: &nodes,
                 api: networks.api(),
                 now,
+life: records.cluster.node_life(),
             };
             let (answer, used) = join::admit(&cluster, request, address.ip())?;
             let record = NodeRecord {
@@ -325,7 +363,8 @@ impl Members {
             let identity = NodeIdentity::new(&records.cluster.id, &name, record.role)?;
             let api = records.cluster.networks.api();
             let names = served_names(record.role, address.ip(), api);
-            let answer = sign(&records.roots, &identity, &request, names, now)?;
+            let life = records.cluster.node_life();
+            let answer = sign(&records.roots, &identity, &request, names, now, life)?;
             record.address = address;
             // What it shows now, and what it will show.
             record.certificates.retain(|serial| *serial == peer.serial);
@@ -448,12 +487,13 @@ fn sign(
     request: &[u8],
     names: Vec<ServedName>,
     now: Time,
+    life: Duration,
 ) -> Result<JoinAnswer> {
     let subject = Subject::Node {
         identity: identity.clone(),
         names,
     };
-    let certificate = roots.signer()?.sign(request, &subject, now, NODE_LIFE)?;
+    let certificate = roots.signer()?.sign(request, &subject, now, life)?;
     Ok(JoinAnswer {
         cluster: identity.cluster.clone(),
         role: identity.role,

@@ -15,6 +15,9 @@ pub struct Networks {
     pub pods: (Ipv4Addr, u8),
     /// The prefix length of one node's share of these.
     pub share: u8,
+    /// The UDP port of VXLAN, if it is not the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_port: Option<u16>,
 }
 
 impl Default for Networks {
@@ -24,6 +27,7 @@ impl Default for Networks {
             services: (Ipv4Addr::new(10, 96, 0, 0), 16),
             pods: (Ipv4Addr::new(10, 244, 0, 0), 16),
             share: 24,
+            data_port: None,
         }
     }
 }
@@ -36,6 +40,11 @@ impl Networks {
             return Err(Error::invalid(format!(
                 "cannot split {pods}/{length} into /{} node subnets: use, for example, 10.244.0.0/16 with mask length 24",
                 self.share
+            )));
+        }
+        if let Some(port) = self.data_port.filter(|port| !(1024..=49151).contains(port)) {
+            return Err(Error::invalid(format!(
+                "data path port {port} is not in the range 1024-49151"
             )));
         }
         let services = Subnet::of(self.services.0, self.services.1)?;

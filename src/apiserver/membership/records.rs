@@ -29,8 +29,22 @@ pub struct ClusterRecord {
     pub networks: Networks,
     /// How often nodes say that they live.
     pub heartbeat: Duration,
+    /// The validity period of node certificates, if it is not the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_life: Option<Duration>,
+    /// Swarm settings that are only read back.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub recorded: BTreeMap<String, String>,
     /// How often it has begun again: who manages an earlier one is a worker of this.
     pub again: u32,
+}
+
+impl ClusterRecord {
+    /// The validity period of new node certificates.
+    pub fn node_life(&self) -> Duration {
+        let default = orc_kube::pki::authority::NODE_LIFE;
+        self.certificate_life.unwrap_or(default)
+    }
 }
 
 /// A machine that belongs to the cluster.
@@ -54,6 +68,7 @@ pub struct NodeRecord {
 #[derive(Debug)]
 pub(super) struct Records {
     pub(super) cluster: ClusterRecord,
+    cluster_revision: Revision,
     pub(super) roots: Roots,
     roots_revision: Revision,
     pub(super) tokens: Vec<(TokenRecord, Revision)>,
@@ -76,7 +91,7 @@ impl Records {
         for entry in entries {
             let name = entry.key.as_str().strip_prefix(PLACE).unwrap_or_default();
             match name.split_once('/') {
-                None if name == "cluster" => cluster = Some(value(entry)?),
+                None if name == "cluster" => cluster = Some((value(entry)?, entry.modified)),
                 None if name == "roots" => roots = Some((value(entry)?, entry.modified)),
                 Some(("tokens", _)) => tokens.push((value(entry)?, entry.modified)),
                 Some(("nodes", node)) => {
@@ -88,13 +103,25 @@ impl Records {
         }
         let none = || Error::not_found("the cluster is not initialized: run `orc swarm init`");
         let (roots, roots_revision) = roots.ok_or_else(none)?;
+        let (cluster, cluster_revision) = cluster.ok_or_else(none)?;
         Ok(Self {
-            cluster: cluster.ok_or_else(none)?,
+            cluster,
+            cluster_revision,
             roots,
             roots_revision,
             tokens,
             nodes,
         })
+    }
+
+    /// The last change of the settings, roots or tokens. Nodes do not count.
+    pub(super) fn version(&self) -> Revision {
+        let tokens = self.tokens.iter().map(|(_, revision)| *revision);
+        tokens.fold(self.cluster_revision.max(self.roots_revision), Ord::max)
+    }
+
+    pub(super) fn cluster_unchanged(&self) -> Result<Guard> {
+        Ok(Guard::Unchanged(key("cluster", "")?, self.cluster_revision))
     }
 
     /// The first share of the pods' addresses that no node has.

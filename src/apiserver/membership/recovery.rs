@@ -32,7 +32,8 @@ impl Members {
         let answer = self.change(|records, now| {
             let identity = NodeIdentity::new(&records.cluster.id, node, Role::Manager)?;
             let names = served_names(Role::Manager, address.ip(), records.cluster.networks.api());
-            let answer = sign(&records.roots, &identity, &request, names, now)?;
+            let life = records.cluster.node_life();
+            let answer = sign(&records.roots, &identity, &request, names, now, life)?;
             let cluster = ClusterRecord {
                 again: records.cluster.again + 1,
                 ..records.cluster.clone()

@@ -311,6 +311,7 @@ fn attributes(verb: &str, resource: &Resource, query: &Query) -> Result<Attribut
         name: resource.name.clone(),
         path: String::new(),
         fields: fields.equalities(),
+        labels: query.text("labelSelector").to_owned(),
     })
 }
 

@@ -68,6 +68,7 @@ pub(crate) async fn tear_down(core: &Arc<Core>, id: &Id, cgroup: &str) -> Result
 /// Takes a container or a sandbox off its networks and removes its network namespace.
 pub(crate) async fn leave_networks(core: &Core, id: &Id) -> [Result<()>; 2] {
     let detached = core.net.detach(id).await.context(|| "detach the network");
+    let detached = detached.and(crate::network::overlays::changed(core, id).await);
     let removed = core
         .net
         .remove_namespace(id)

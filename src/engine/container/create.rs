@@ -19,7 +19,7 @@ use crate::config::{limits, mounts, secret_files};
 use crate::container::cell::Cell;
 use crate::container::start::fill_volumes;
 use crate::core::{Core, blocking};
-use crate::network::endpoints;
+use crate::network::overlays;
 use crate::state::records::{ContainerRecord, FORMAT, StateRecord};
 use crate::stdio::log_config;
 
@@ -50,6 +50,7 @@ pub(crate) async fn create(
     }
     let (given_records, given_files) = secret_files::take(&mut spec)?;
     let inherited = mounts::inherited(core, &spec)?;
+    let places = overlays::places(core, &spec).await?;
     let image_id = |name: &str| Ok(core.images.find(name)?.id.to_string());
     let plan = mounts::plan(&spec, &effective, inherited, &image_id)?;
     mounts::check_sources(&plan.mounts, &core.socket)?;
@@ -62,7 +63,7 @@ pub(crate) async fn create(
         name: reservation.name().clone(),
         created: core.now(),
         image_id: image.id.to_string(),
-        places: endpoints::places(&spec, |network| core.networks.find(network))?,
+        places,
         mounts: plan.mounts,
         anonymous: plan.anonymous,
         files: given_records,

@@ -128,6 +128,7 @@ async fn renamed_on_networks(core: &Arc<Core>, cell: &Arc<Cell>, new: Name) -> R
         return Ok(());
     }
     core.net.rename(cell.id(), new).await?;
+    crate::network::overlays::changed(core, cell.id()).await?;
     cell.set_sandbox(core.net.sandbox(cell.id()));
     cell.save(&core.store, Durability::Process)
 }

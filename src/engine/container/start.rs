@@ -27,7 +27,7 @@ use crate::container::lifecycle::Event;
 use crate::container::restart_marker;
 use crate::container::supervise::supervise;
 use crate::core::{Core, blocking};
-use crate::network::endpoints;
+use crate::network::{endpoints, overlays};
 use crate::sandbox::namespaces;
 use crate::state::records::{ContainerRecord, StateRecord};
 use crate::system::info::hostname;
@@ -139,6 +139,9 @@ pub(crate) async fn give_up(core: &Arc<Core>, cell: &Arc<Cell>, failure: Failure
 }
 
 async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
+    overlays::refresh(core, cell)
+        .await
+        .map_err(Failure::before)?;
     let record = refresh_places(core, cell)?;
     let hostname = hostname(&record);
     let prepared = prepare(core, &record).map_err(Failure::before)?;
@@ -275,6 +278,7 @@ async fn network(
             let request = request(record, namespace.clone())?;
             let sandbox = core.net.attach(request).await?;
             cell.set_sandbox(Some(sandbox));
+            overlays::joined(core, record).await?;
             Namespace::Path(namespace)
         }
     })

@@ -5,6 +5,7 @@
 //! node's pods is an ordinary network of this machine, but that nobody else removes it.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use orc_base::subnet::Subnet;
@@ -72,6 +73,34 @@ pub(crate) async fn confine(core: &Core) -> Result<bool> {
     Ok(now.is_some())
 }
 
+/// Applies the rules and names after the attached containers changed.
+pub(crate) async fn apply_members(core: &Core, network: &ClusterNetwork) -> Result<()> {
+    core.net.set_segments(segments(core, network)).await?;
+    core.net.set_cluster_names(Some(names(core, network))).await
+}
+
+/// The cluster's names, and those of this node's attached containers.
+fn names(core: &Core, network: &ClusterNetwork) -> ClusterNames {
+    let segments = network.segments.iter();
+    let mut networks: BTreeMap<_, _> = segments
+        .map(|segment| (segment.name.clone(), segment.names.clone()))
+        .collect();
+    for container in core.attached.borrow().iter() {
+        let names = networks.entry(container.network.clone()).or_default();
+        for name in &container.names {
+            names
+                .entry(name.clone())
+                .or_default()
+                .push(container.address);
+        }
+    }
+    ClusterNames {
+        domain: network.domain.clone(),
+        services: network.names.clone(),
+        networks,
+    }
+}
+
 /// Makes what differs.
 async fn join(
     core: &Arc<Core>,
@@ -87,13 +116,14 @@ async fn join(
     }
     core.net.set_segments(segments(core, wanted)).await?;
     let refusals = core.net.set_services(wanted.services.clone()).await?;
-    let names = |network: &ClusterNetwork| (network.domain.clone(), network.names.clone());
-    if before.is_none_or(|before| names(before) != names(wanted)) {
-        let names = ClusterNames {
-            domain: wanted.domain.clone(),
-            services: wanted.names.clone(),
-        };
-        core.net.set_cluster_names(Some(names)).await?;
+    let has_same_names = |before: &ClusterNetwork| {
+        (&before.domain, &before.names, &before.segments)
+            == (&wanted.domain, &wanted.names, &wanted.segments)
+    };
+    if !before.is_some_and(has_same_names) {
+        core.net
+            .set_cluster_names(Some(names(core, wanted)))
+            .await?;
     }
     Ok(refusals)
 }
@@ -160,7 +190,7 @@ fn overlay(network: &ClusterNetwork, mtu: u32) -> Overlay {
     };
     Overlay {
         vni: VNI,
-        port: PORT,
+        port: network.data_port.unwrap_or(PORT),
         address: network.own.address,
         mtu,
         cluster: network.pods,
@@ -179,8 +209,12 @@ fn segments(core: &Core, network: &ClusterNetwork) -> Vec<Segment> {
         let endpoints = sandbox.network.iter().flat_map(|one| &one.endpoints);
         own.extend(endpoints.map(|endpoint| (endpoint.address, &sandbox.spec.segments)));
     }
+    let attached = core.attached.borrow().clone();
+    let is_own = |address: &Ipv4Addr| {
+        own.contains_key(address) || attached.iter().any(|one| one.address == *address)
+    };
     let heard = network.segments.iter().flat_map(|segment| {
-        let others = segment.pods.iter().filter(|pod| !own.contains_key(*pod));
+        let others = segment.pods.iter().filter(|pod| !is_own(pod));
         others.map(|pod| (&segment.name, segment.internal, *pod))
     });
     let said = own.iter().flat_map(|(pod, segments)| {
@@ -189,8 +223,13 @@ fn segments(core: &Core, network: &ClusterNetwork) -> Vec<Segment> {
             .map(|(name, internal)| (name, *internal, *pod))
     });
     let mut all: BTreeMap<&String, Segment> = BTreeMap::new();
-    for (name, internal, pod) in heard.chain(said) {
-        let segment = all.entry(name).or_default();
+    let containers = attached.iter();
+    let containers = containers.map(|one| (&one.network, one.internal, one.address));
+    for (name, internal, pod) in heard.chain(said).chain(containers) {
+        let segment = all.entry(name).or_insert_with(|| Segment {
+            name: name.clone(),
+            ..Segment::default()
+        });
         segment.internal |= internal;
         segment.pods.insert(pod);
     }

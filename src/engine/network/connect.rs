@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use orc_base::fs::Durability;
 use orc_base::{Context, Error, Result};
+use orc_host::cluster::OVERLAY;
 use orc_host::event::Subject;
-use orc_host::network::{EndpointSpec, NetworkEndpoint};
+use orc_host::network::{EndpointSpec, Network, NetworkEndpoint};
 
 use crate::container::cell::Cell;
 use crate::container::start::write_files;
 use crate::core::{Core, blocking};
-use crate::network::endpoints;
+use crate::network::{endpoints, overlays};
 use crate::state::records::{Attachment, ContainerRecord};
 
 /// Joins a container to one more network.
@@ -27,11 +28,11 @@ pub(crate) async fn connect(
             record.name
         )));
     }
-    let place = endpoints::place(endpoint, |network| core.networks.find(network))?;
+    let place = overlays::place(core, endpoint).await?;
     if record
         .places
         .iter()
-        .any(|other| other.network == place.network)
+        .any(|other| other.network_id() == place.network_id())
     {
         return Err(Error::conflict(format!(
             "endpoint with name {} already exists in network {}",
@@ -39,7 +40,8 @@ pub(crate) async fn connect(
         )));
     }
     let runs = cell.run().is_some();
-    if runs {
+    let needs_interface = !shares_interface(&record, &place);
+    if runs && needs_interface {
         let hostname = &record.effective.hostname;
         let wish = endpoints::endpoint(&place, hostname)?;
         core.net
@@ -49,9 +51,12 @@ pub(crate) async fn connect(
     }
     record.places.push(place.clone());
     if let Err(error) = keep(core, cell, record, runs).await {
-        let _ = core.net.disconnect(cell.id(), &place.network).await;
+        if needs_interface {
+            let _ = core.net.disconnect(cell.id(), &place.network).await;
+        }
         return Err(error);
     }
+    overlays::joined(core, &cell.record()).await?;
     say(core, cell, "connect", &place);
     Ok(())
 }
@@ -62,6 +67,10 @@ pub(crate) async fn disconnect(core: &Arc<Core>, cell: &Arc<Cell>, network: &str
     let mut record = (*cell.record()).clone();
     let id = core.networks.find(network).map(|found| found.network.id);
     let at = record.places.iter().position(|place| match &id {
+        Err(_) if place.overlay.is_some() => {
+            place.network_name == network
+                || !network.is_empty() && place.network_id().starts_with(network)
+        }
         Ok(id) => place.network == *id,
         // The network may be gone while a stopped container still wants it.
         Err(_) => place.network_name == network,
@@ -77,7 +86,7 @@ pub(crate) async fn disconnect(core: &Arc<Core>, cell: &Arc<Cell>, network: &str
     };
     let place = record.places.remove(at);
     let runs = cell.run().is_some();
-    if runs {
+    if runs && !shares_interface(&record, &place) {
         core.net
             .disconnect(cell.id(), &place.network)
             .await
@@ -89,8 +98,44 @@ pub(crate) async fn disconnect(core: &Arc<Core>, cell: &Arc<Cell>, network: &str
             })?;
     }
     keep(core, cell, record, runs).await?;
+    if place.overlay.is_some() {
+        overlays::publish(core).await?;
+    }
     say(core, cell, "disconnect", &place);
     Ok(())
+}
+
+/// Whether one of the container's networks uses the interface of `place`, as all overlay networks do.
+fn shares_interface(record: &ContainerRecord, place: &Attachment) -> bool {
+    let mut others = record.places.iter();
+    others.any(|other| other.network == place.network)
+}
+
+/// Takes all containers off the overlay networks, when the node leaves its cluster.
+pub(crate) async fn disconnect_overlays(core: &Arc<Core>) {
+    for cell in core.containers.all() {
+        let record = cell.record();
+        for overlay in record.places.iter().flat_map(|place| &place.overlay) {
+            if let Err(error) = disconnect(core, &cell, &overlay.id).await {
+                tracing::warn!(%error, container = %record.name, "disconnect from an overlay network");
+            }
+        }
+    }
+}
+
+/// An overlay network with this node's standalone containers on it. `None` also if the managers do not respond.
+pub(crate) async fn inspect_overlay(core: &Core, typed: &str) -> Option<Network> {
+    let mut network = overlays::lookup(core, typed).await.ok()??;
+    for cell in core.containers.all() {
+        let record = cell.record();
+        let mut places = record.places.iter();
+        if let Some(place) = places.find(|place| place.network_id() == network.id) {
+            let on_bridge = on_network(core, &place.network).into_iter();
+            let own = on_bridge.filter(|endpoint| endpoint.container == record.id.as_str());
+            network.endpoints.extend(own);
+        }
+    }
+    Some(network)
 }
 
 /// Puts the change on disk, and into the files of a running container.
@@ -113,10 +158,11 @@ async fn keep(
 }
 
 fn say(core: &Core, cell: &Cell, action: &str, place: &Attachment) {
-    let id = place.network.as_str();
+    let id = place.network_id();
+    let driver = place.overlay.as_ref().map_or("bridge", |_| OVERLAY);
     let more = [
         ("name", place.network_name.as_str()),
-        ("type", "bridge"),
+        ("type", driver),
         ("container", cell.id().as_str()),
     ];
     core.say_of(Subject::Network, action, id, &more);

@@ -40,16 +40,24 @@ pub(crate) fn joined(
 ) -> Result<Vec<Attachment>> {
     let mut places: Vec<Attachment> = Vec::with_capacity(wanted.len());
     for endpoint in wanted {
-        let place = place(endpoint, &find)?;
-        if places.iter().any(|other| other.network == place.network) {
-            return Err(Error::invalid(format!(
-                "network {} is specified more than once",
-                place.network_name
-            )));
-        }
-        places.push(place);
+        add_once(&mut places, place(endpoint, &find)?)?;
     }
     Ok(places)
+}
+
+/// Adds a network to those that a container joins. `Invalid` if it is among them.
+pub(crate) fn add_once(places: &mut Vec<Attachment>, place: Attachment) -> Result<()> {
+    if places
+        .iter()
+        .any(|other| other.network_id() == place.network_id())
+    {
+        return Err(Error::invalid(format!(
+            "network {} is specified more than once",
+            place.network_name
+        )));
+    }
+    places.push(place);
+    Ok(())
 }
 
 /// One network that a container joins.
@@ -86,14 +94,20 @@ pub(crate) fn place(
     Ok(Attachment {
         network: network.id,
         network_name: network.name.to_string(),
+        overlay: None,
         spec: endpoint.clone(),
     })
 }
 
-/// The places in order of who gives the default route.
+/// The places in order of who gives the default route, one for each interface.
 pub(crate) fn by_priority(places: &[Attachment]) -> Vec<&Attachment> {
     let mut sorted: Vec<&Attachment> = places.iter().collect();
-    sorted.sort_by_key(|place| std::cmp::Reverse(place.spec.gateway_priority));
+    sorted.sort_by_key(|place| {
+        let is_internal = place.overlay.as_ref().is_some_and(|one| one.internal);
+        (is_internal, std::cmp::Reverse(place.spec.gateway_priority))
+    });
+    let mut networks = BTreeSet::new();
+    sorted.retain(|place| networks.insert(place.network.clone()));
     sorted
 }
 
@@ -203,7 +217,7 @@ fn seen(
     Endpoint {
         spec: place.spec.clone(),
         network_name: place.network_name.clone(),
-        network_id: place.network.to_string(),
+        network_id: place.network_id().to_owned(),
         address: now.map(|endpoint| endpoint.address),
         prefix: now.map_or(0, |endpoint| endpoint.prefix),
         gateway: now.and_then(|endpoint| endpoint.gateway),

@@ -5,3 +5,4 @@ pub(crate) mod connect;
 pub(crate) mod default_bridge;
 pub(crate) mod endpoints;
 pub(crate) mod networks;
+pub(crate) mod overlays;

@@ -83,8 +83,28 @@ pub(crate) struct Attachment {
     pub network: Id,
     /// Its name then.
     pub network_name: String,
+    /// Set for an overlay network. `network` is then the pod network, which all overlays share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlay: Option<OverlayRecord>,
     /// What was asked for.
     pub spec: EndpointSpec,
+}
+
+impl Attachment {
+    /// The ID by which users know the network.
+    pub(crate) fn network_id(&self) -> &str {
+        let overlay = self.overlay.as_ref();
+        overlay.map_or(self.network.as_str(), |overlay| overlay.id.as_str())
+    }
+}
+
+/// What a container keeps of an overlay network, so that it can start while no manager responds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OverlayRecord {
+    /// The network's ID in the cluster.
+    pub id: String,
+    /// Whether it has no outside access.
+    pub internal: bool,
 }
 
 /// Where a container is in its life.

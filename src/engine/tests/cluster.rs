@@ -52,6 +52,7 @@ fn cluster(pods: &str, endpoints: &[Ipv4Addr]) -> ClusterNetwork {
             address: Ipv4Addr::new(192, 0, 2, 2),
             pods: subnet("10.244.9.0/24"),
         }],
+        data_port: None,
         services: vec![ServicePort {
             addresses: vec![SERVICE],
             port: 80,
@@ -109,6 +110,7 @@ async fn ask(engine: &orc_engine::Engine, client: &str) -> String {
 async fn a_new_pod_is_confined_at_once(engine: &orc_engine::Engine, server: Ipv4Addr) {
     let mut network = cluster("10.244.1.0/24", &[server]);
     network.segments.push(Segment {
+        names: Default::default(),
         name: "back".into(),
         internal: false,
         pods: vec![server],

@@ -15,6 +15,8 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::AsFd;
+use std::path::Path;
 
 use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Result};
@@ -23,6 +25,7 @@ use crate::addressing::address::Mac;
 use crate::kernel::netlink::Request;
 use crate::kernel::netns;
 use crate::kernel::route::{self, Link, Routes, Tunnel};
+use crate::model::Endpoint;
 
 /// What VXLAN adds to a packet, in bytes: Ethernet, IP, UDP and its own header.
 pub const OVERHEAD: u32 = 50;
@@ -227,6 +230,18 @@ pub(crate) fn set(routes: &mut Routes, tag: &str, overlay: &Overlay) -> Result<(
     let tables = Tables::read(routes, link.index)?;
     let requests = tables.lead_to(&Tables::of(&overlay.peers), link.index);
     routes.apply(requests).context(context)
+}
+
+/// Routes `cluster` through the interface of a container's endpoint, whichever one has its default route.
+pub(crate) fn route_inside(namespace: &Path, endpoint: &Endpoint, cluster: Subnet) -> Result<()> {
+    let Some(gateway) = endpoint.gateway else {
+        return Ok(());
+    };
+    netns::inside(netns::open(namespace)?.as_fd(), || {
+        let mut routes = Routes::open()?;
+        let index = routes.existing(&endpoint.interface)?.index;
+        routes.apply(vec![route::add_route(index, cluster, gateway)])
+    })
 }
 
 /// Removes every overlay of this daemon; fine when there is none.

@@ -29,6 +29,8 @@ const BEFORE_SERVICES: i32 = -110;
 /// The pods of one network, on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Segment {
+    /// The name of the network.
+    pub name: String,
     /// Their addresses.
     pub pods: BTreeSet<Ipv4Addr>,
     /// Whether it leads nowhere outside.
@@ -204,6 +206,7 @@ mod tests {
     #[test]
     fn reads_as_who_speaks_to_whom() {
         let segment = |internal, pods: &[[u8; 2]]| Segment {
+            name: String::new(),
             pods: pods.iter().map(|[c, d]| [10, 1, *c, *d].into()).collect(),
             internal,
         };

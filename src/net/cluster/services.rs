@@ -33,17 +33,25 @@ const SEED: u32 = 0x6f72_6331;
 const BEFORE_PUBLISHED: i32 = -105;
 /// Before networks decide about the source.
 const BEFORE_NETWORKS: i32 = 95;
+/// The map from virtual IPs to their chains. It exists only while one of them has endpoints.
+const VIRTUAL_IPS: &str = "virtual_ips";
 
 /// What the table of services is called beside the one of networks.
 pub(crate) fn table(networks: &str) -> String {
     format!("{networks}_services")
 }
 
+/// Whether the service takes every port and protocol of its addresses.
+fn is_virtual_ip(service: &ServicePort) -> bool {
+    service.port == 0
+}
+
 /// The endpoints of UDP services that are no longer any. Conversations with them would go on as long
 /// as their clients talk.
 pub(crate) fn gone_for_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<Ipv4Addr> {
     let endpoints = |services: &[ServicePort]| -> BTreeSet<Ipv4Addr> {
-        let udp = services.iter().filter(|s| s.protocol == Protocol::Udp);
+        let udp = services.iter();
+        let udp = udp.filter(|s| s.protocol == Protocol::Udp || is_virtual_ip(s));
         let endpoints = udp.flat_map(|service| &service.endpoints);
         endpoints.map(|endpoint| *endpoint.ip()).collect()
     };
@@ -64,7 +72,8 @@ pub(crate) fn render(
     let targets = Targets::of(services);
     let mut sets = targets.sets();
     sets.extend(refused(services));
-    let mut chains = base_chains(pods, overlay);
+    let has_virtual_ips = sets.iter().any(|set| set.name == VIRTUAL_IPS);
+    let mut chains = base_chains(pods, overlay, has_virtual_ips);
     for (name, target) in &targets.0 {
         sets.push(target.map(name));
         chains.push(Chain::plain(name, vec![target.rule(name)]));
@@ -111,10 +120,15 @@ impl<'s> Targets<'s> {
     fn sets(&self) -> Vec<Set> {
         let mut by_address = BTreeMap::new();
         let mut by_port = BTreeMap::new();
+        let mut virtual_ips = BTreeMap::new();
         for (name, Target { service, .. }) in &self.0 {
             let protocol = Value::Protocol(service.protocol);
             let to = || Verdict::Goto(name.clone());
             for address in &service.addresses {
+                if is_virtual_ip(service) {
+                    virtual_ips.insert(vec![Value::Address(IpAddr::V4(*address))], to());
+                    continue;
+                }
                 let key = vec![
                     Value::Address(IpAddr::V4(*address)),
                     protocol.clone(),
@@ -137,14 +151,18 @@ impl<'s> Targets<'s> {
             to: Some(MapTo::Verdict),
             elements: Elements::Verdicts(chosen.into_iter().collect()),
         };
-        vec![
+        let mut sets = vec![
             chosen(
                 "services",
                 &[Type::Address, Type::Protocol, Type::Port],
                 by_address,
             ),
             chosen("node_ports", &[Type::Protocol, Type::Port], by_port),
-        ]
+        ];
+        if !virtual_ips.is_empty() {
+            sets.push(chosen(VIRTUAL_IPS, &[Type::Address], virtual_ips));
+        }
+        sets
     }
 }
 
@@ -200,6 +218,9 @@ impl Target<'_> {
     }
 
     fn rule(&self, name: &str) -> Rule {
+        if is_virtual_ip(self.service) {
+            return vec![Statement::SpreadAddress(self.by(), name.to_owned())];
+        }
         vec![Statement::Spread(self.by(), name.to_owned())]
     }
 
@@ -208,18 +229,23 @@ impl Target<'_> {
             By::Turn(_) => self.endpoints[place as usize],
             By::Client { .. } => highest(&self.endpoints, place),
         };
+        let mut types = vec![Type::Address];
+        if !is_virtual_ip(self.service) {
+            types.push(Type::Port);
+        }
+        let width = types.len();
         let element = |place: u32| {
             let endpoint = endpoint(place);
-            let to = vec![
+            let to = [
                 Value::Address(IpAddr::V4(*endpoint.ip())),
                 Value::Port(endpoint.port()),
             ];
-            (vec![Value::Number(place)], to)
+            (vec![Value::Number(place)], to[..width].to_vec())
         };
         Set {
             name: name.to_owned().into(),
             key: vec![Type::Number],
-            to: Some(MapTo::Data(vec![Type::Address, Type::Port])),
+            to: Some(MapTo::Data(types)),
             elements: Elements::Data((0..self.by().places()).map(element).collect()),
         }
     }
@@ -244,7 +270,7 @@ fn mixed(number: u64) -> u64 {
     number ^ (number >> 31)
 }
 
-fn base_chains(pods: Option<Subnet>, overlay: Option<&str>) -> Vec<Chain> {
+fn base_chains(pods: Option<Subnet>, overlay: Option<&str>, has_virtual_ips: bool) -> Vec<Chain> {
     use Field::{Destination, DestinationPort, Source};
     use HookPoint::{Forward, Input, Output, Postrouting, Prerouting};
     use Statement::{
@@ -255,7 +281,10 @@ fn base_chains(pods: Option<Subnet>, overlay: Option<&str>) -> Vec<Chain> {
         let key = vec![Destination, Field::Protocol, DestinationPort];
         let to_service = Choose(key, "services");
         let to_node = Choose(vec![Field::Protocol, DestinationPort], "node_ports");
-        let rules = vec![vec![to_service], vec![LocalDestination, to_node]];
+        let mut rules = vec![vec![to_service], vec![LocalDestination, to_node]];
+        if has_virtual_ips {
+            rules.push(vec![Choose(vec![Destination], VIRTUAL_IPS)]);
+        }
         Chain::base(name, HookKind::Nat, point, BEFORE_PUBLISHED, rules)
     };
     // What was led somewhere has another destination by now.

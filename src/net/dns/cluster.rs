@@ -8,8 +8,8 @@
 //! `shop_web`, which is no name that Kubernetes knows, and `tasks.web` and `tasks.shop_web` are who answers
 //! for it.
 
-use std::collections::{HashMap, HashSet};
-use std::net::IpAddr;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::{IpAddr, Ipv4Addr};
 
 use hickory_proto::rr::RecordType;
 use orc_host::cluster::{HostName, NameTarget, ServiceName};
@@ -28,6 +28,8 @@ pub struct ClusterNames {
     pub domain: String,
     /// The services.
     pub services: Vec<ServiceName>,
+    /// By overlay network, the names that only its members resolve.
+    pub networks: BTreeMap<String, BTreeMap<String, Vec<Ipv4Addr>>>,
 }
 
 /// The same as it is asked.
@@ -42,6 +44,7 @@ pub(crate) struct Cluster {
     aliases: HashMap<String, String>,
     /// What other names end in, and is itself none.
     between: HashSet<String>,
+    networks: BTreeMap<String, BTreeMap<String, Vec<Ipv4Addr>>>,
 }
 
 impl Cluster {
@@ -54,6 +57,7 @@ impl Cluster {
             names: HashMap::new(),
             aliases: HashMap::new(),
             between: HashSet::from([domain]),
+            networks: names.networks.clone(),
         };
         for service in &names.services {
             cluster.add(service);
@@ -181,6 +185,14 @@ impl Cluster {
         })
     }
 
+    /// The addresses of a name on an overlay network. The name may end in the cluster's domain, the last entry
+    /// of a task's search list, because some `nslookup`s never try a short name as it is.
+    pub(crate) fn on_network(&self, network: &str, name: &str) -> Option<Vec<IpAddr>> {
+        let name = name.strip_suffix(&self.domain).unwrap_or(name);
+        let addresses = self.networks.get(network)?.get(name)?;
+        Some(addresses.iter().copied().map(IpAddr::V4).collect())
+    }
+
     fn named(&self, name: &str, kind: RecordType, turn: usize) -> Option<Answer> {
         if let Some(addresses) = self.addresses.get(name) {
             return Some(Answer::of(addresses, kind, turn));
@@ -249,6 +261,7 @@ mod tests {
         };
         Cluster::new(&ClusterNames {
             domain: "Cluster.local".into(),
+            networks: Default::default(),
             services: vec![
                 service("web", vec![ip("10.96.0.7")], vec![host(None, "10.1.0.2")]),
                 service(

@@ -16,6 +16,7 @@ use hickory_proto::rr::{DNSClass, Name, RecordType};
 use orc_base::Id;
 use orc_base::subnet::{Subnet, Subnet6};
 
+use crate::cluster::segments::Segment;
 use crate::dns::answer::{Answer, Upstream};
 use crate::dns::cluster::Cluster;
 use crate::model::{Network, Sandbox};
@@ -27,6 +28,7 @@ pub(crate) struct Zone {
     containers: HashMap<Id, Arc<Client>>,
     networks: Vec<Names>,
     cluster: Option<Arc<Cluster>>,
+    segments: Arc<[Segment]>,
 }
 
 /// Who sent a query.
@@ -43,6 +45,8 @@ pub(crate) enum Source<'a> {
 struct Client {
     /// Indexes of its networks, most important first.
     networks: Vec<usize>,
+    /// Its addresses, which tell the overlay networks that it is on.
+    addresses: Vec<IpAddr>,
     /// Names that it alone has for others, in lower case: a network and the other's name on it.
     links: HashMap<String, Vec<(usize, String)>>,
     upstream: Upstream,
@@ -77,6 +81,7 @@ impl Zone {
             index_of.insert(&network.id, zone.networks.len());
             let host = Client {
                 networks: vec![zone.networks.len()],
+                addresses: Vec::new(),
                 links: HashMap::new(),
                 upstream: Upstream::None,
             };
@@ -89,12 +94,22 @@ impl Zone {
         zone
     }
 
+    /// Adds the membership of the cluster's overlay networks.
+    pub(crate) fn with_segments(self, segments: Arc<[Segment]>) -> Self {
+        Self { segments, ..self }
+    }
+
     fn add(&mut self, sandbox: &Sandbox, index_of: &HashMap<&Id, usize>) {
         let client = Arc::new(Client {
             networks: sandbox
                 .endpoints
                 .iter()
                 .filter_map(|endpoint| index_of.get(&endpoint.network).copied())
+                .collect(),
+            addresses: sandbox
+                .endpoints
+                .iter()
+                .map(|endpoint| endpoint.address.into())
                 .collect(),
             links: links(sandbox, index_of),
             upstream: match (sandbox.primary(), sandbox.dns.is_empty()) {
@@ -151,9 +166,19 @@ impl Zone {
         let name = cluster.map_or(&**name, |cluster| cluster.meant(name));
         let found = self.linked(client, name).or_else(|| {
             let mut networks = client.networks.iter();
-            networks.find_map(|index| self.networks[*index].find(name))
+            networks.find_map(|index| {
+                // All overlay networks share the pod bridge, whose own names would cross them.
+                let found = self.networks[*index].find(name);
+                found.filter(|addresses| self.segments_of(addresses).next().is_none())
+            })
         });
-        let service = || cluster?.resolve(name, kind, turn);
+        let service = || {
+            let cluster = cluster?;
+            let mut overlays = self.segments_of(&client.addresses);
+            let found = overlays.find_map(|segment| cluster.on_network(&segment.name, name));
+            let found = found.map(|addresses| Answer::of(&addresses, kind, turn));
+            found.or_else(|| cluster.resolve(name, kind, turn))
+        };
         match found {
             None if let Some(answer) = service() => answer,
             Some(addresses) => Answer::of(addresses, kind, turn),
@@ -164,6 +189,14 @@ impl Zone {
             None if !is_host_query(kind) => Answer::Empty,
             None => Answer::AskFor(name.to_owned(), client.upstream.clone()),
         }
+    }
+
+    /// The overlay networks that have one of these addresses.
+    fn segments_of<'a>(&'a self, addresses: &'a [IpAddr]) -> impl Iterator<Item = &'a Segment> {
+        self.segments.iter().filter(move |segment| {
+            let is_member = |address: &IpAddr| matches!(address, IpAddr::V4(address) if segment.pods.contains(address));
+            addresses.iter().any(is_member)
+        })
     }
 
     /// What the client calls so and nobody else. A link to a container that is not there is none.

@@ -216,6 +216,8 @@ pub(crate) enum Statement {
     Redirect(Family, Vec<Field>, &'static str),
     /// Rewrite the destination of an IPv4 packet to what the map has for a number.
     Spread(By, String),
+    /// As [`Statement::Spread`], with a map of addresses: the port stays.
+    SpreadAddress(By, String),
     /// Do what the map has for the key, if it has.
     Choose(Vec<Field>, &'static str),
     /// An address, protocol or port field has this value.

@@ -489,6 +489,16 @@ pub(crate) fn put_statement(list: &mut Message, statement: &Statement) {
             lookup(list, map, Some(REGISTER));
             rewrite_destination(list, Family::Ip, Type::Address);
         }
+        Statement::SpreadAddress(by, map) => {
+            const DESTINATION: u32 = 1;
+            choose_number(list, *by);
+            lookup(list, map, Some(REGISTER));
+            expression(list, "nat", |data| {
+                data.put_be32(1, DESTINATION)
+                    .put_be32(2, u32::from(number(Family::Ip)))
+                    .put_be32(3, REGISTER);
+            });
+        }
         Statement::Choose(fields, map) => {
             load(list, fields);
             lookup(list, map, Some(VERDICT_REGISTER));

@@ -127,7 +127,9 @@ impl fmt::Display for Statement {
             Self::Redirect(family, fields, map) => {
                 write!(f, "dnat {family} to {} map @{map}", joined(fields, " . "))
             }
-            Self::Spread(by, map) => write!(f, "dnat ip to {by} map @{map}"),
+            Self::Spread(by, map) | Self::SpreadAddress(by, map) => {
+                write!(f, "dnat ip to {by} map @{map}")
+            }
             Self::Choose(fields, map) => write!(f, "{} vmap @{map}", joined(fields, " . ")),
             Self::Equals(field, value) => write!(f, "{field} {value}"),
             Self::SetPort(_, field, port) => write!(f, "{field} set {port}"),

@@ -305,6 +305,7 @@ fn pods_hear_those_of_their_networks() {
         let (_, far_at) = pod(two, "far", &there);
         let (any, any_at) = pod(one, "any", &here);
         let segment = |internal, all: &[Ipv4Addr]| Segment {
+            name: String::new(),
             pods: all.iter().copied().collect(),
             internal,
         };

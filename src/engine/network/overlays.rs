@@ -1,0 +1,199 @@
+//! Standalone containers on the cluster's attachable overlay networks.
+//!
+//! Such a container has one interface on the node's pod network, however many overlays it joins. As for tasks,
+//! membership of an overlay is a set of firewall rules and DNS names, which apply before the container's process starts.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use orc_base::subnet::Subnet;
+use orc_base::{Context, Error, Id, Kind, Result};
+use orc_host::cluster::{AttachedContainer, ListOverlays, POD_NETWORK};
+use orc_host::container::ContainerSpec;
+use orc_host::network::{EndpointSpec, Network};
+use orc_host::swarm::find;
+
+use crate::container::cell::Cell;
+use crate::core::Core;
+use crate::network::{cluster, endpoints};
+use crate::state::records::{Attachment, ContainerRecord, OverlayRecord};
+
+/// How long a container waits for the pod network, after `swarm init` or a reboot.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const READY_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) fn set_lookup(core: &Core, list: Option<ListOverlays>) {
+    let held = core.list_overlays.lock();
+    *held.unwrap_or_else(PoisonError::into_inner) = list;
+}
+
+/// The cluster's overlay networks; `None` while the engine knows of no cluster.
+async fn list(core: &Core) -> Option<Result<Vec<Network>>> {
+    let list = {
+        let held = core.list_overlays.lock();
+        held.unwrap_or_else(PoisonError::into_inner).clone()
+    };
+    Some(list?().await)
+}
+
+/// The overlay network with this name, ID or ID prefix.
+pub(crate) async fn lookup(core: &Core, typed: &str) -> Result<Option<Network>> {
+    // The agent polls for the pod network until it exists.
+    if typed == POD_NETWORK {
+        return Ok(None);
+    }
+    let all = list(core).await.transpose();
+    let all = all.context(|| format!("look up network {typed} in the cluster"))?;
+    let all = all.unwrap_or_default();
+    Ok(find(&all, typed, |network| (&network.id, &network.spec.name)).cloned())
+}
+
+/// The networks that a new container joins.
+pub(crate) async fn places(core: &Core, spec: &ContainerSpec) -> Result<Vec<Attachment>> {
+    match endpoints::places(spec, |network| core.networks.find(network)) {
+        Err(error) if error.kind() == Kind::NotFound && !spec.networks.is_empty() => {}
+        local => return local,
+    }
+    let mut places = Vec::new();
+    for endpoint in &spec.networks {
+        endpoints::add_once(&mut places, place(core, endpoint).await?)?;
+    }
+    Ok(places)
+}
+
+/// One network that a container joins: the host's, or else the cluster's.
+pub(crate) async fn place(core: &Core, endpoint: &EndpointSpec) -> Result<Attachment> {
+    let missing = match endpoints::place(endpoint, |network| core.networks.find(network)) {
+        Err(error) if error.kind() == Kind::NotFound => error,
+        local => return local,
+    };
+    let network = lookup(core, &endpoint.network).await?.ok_or(missing)?;
+    if endpoint.ipv4.is_some() || endpoint.ipv6.is_some() {
+        return Err(Error::unsupported(format!(
+            "cannot use a static address on overlay network {}: addresses come from the node's subnet; use the container's name instead",
+            network.spec.name
+        )));
+    }
+    Ok(Attachment {
+        overlay: Some(attachable(&network)?),
+        network: pod_network(core).await?.0,
+        network_name: network.spec.name,
+        spec: endpoint.clone(),
+    })
+}
+
+fn attachable(network: &Network) -> Result<OverlayRecord> {
+    if !network.spec.attachable {
+        return Err(Error::denied(format!(
+            "network {} not manually attachable: create it with `--attachable`",
+            network.spec.name
+        )));
+    }
+    Ok(OverlayRecord {
+        id: network.id.clone(),
+        internal: network.spec.internal,
+    })
+}
+
+/// The ID of the pod network, and the addresses of the pods of all nodes.
+async fn pod_network(core: &Core) -> Result<(Id, Subnet)> {
+    let ready = async {
+        loop {
+            let pods = core.cluster.lock().await.as_ref().map(|now| now.pods);
+            if let Some(pods) = pods {
+                return Ok((core.networks.find(POD_NETWORK)?.network.id, pods));
+            }
+            tokio::time::sleep(READY_INTERVAL).await;
+        }
+    };
+    let ready = tokio::time::timeout(READY_TIMEOUT, ready).await;
+    ready.map_err(|_| Error::unavailable("the cluster network is not ready on this node yet"))?
+}
+
+fn has_overlay(record: &ContainerRecord) -> bool {
+    record.places.iter().any(|place| place.overlay.is_some())
+}
+
+/// Before a start: the overlays may have been removed or recreated since the last one.
+pub(crate) async fn refresh(core: &Core, cell: &Cell) -> Result<()> {
+    let before = cell.record();
+    if !has_overlay(&before) {
+        return Ok(());
+    }
+    let (pod_network, _) = pod_network(core).await?;
+    let known = list(core).await.and_then(Result::ok);
+    let mut record = (*before).clone();
+    let places = record.places.iter_mut();
+    for place in places.filter(|place| place.overlay.is_some()) {
+        place.network = pod_network.clone();
+        if let Some(known) = &known {
+            let name = &place.network_name;
+            let found = known.iter().find(|network| network.spec.name == *name);
+            let found =
+                found.ok_or_else(|| Error::not_found(format!("network {name} not found")))?;
+            place.overlay = Some(attachable(found)?);
+        }
+    }
+    if record != *before {
+        core.store.save_container(&record)?;
+        cell.set_record(record);
+    }
+    Ok(())
+}
+
+/// After a container got its interfaces: routes the other nodes' subnets and makes it a member of its overlays.
+pub(crate) async fn joined(core: &Core, record: &ContainerRecord) -> Result<()> {
+    if !has_overlay(record) {
+        return Ok(());
+    }
+    let (network, pods) = pod_network(core).await?;
+    let sandbox = core.net.sandbox(&record.id);
+    if let Some(endpoint) = sandbox.and_then(|sandbox| sandbox.endpoint(&network).cloned()) {
+        core.net
+            .route_to_cluster(&record.id, endpoint, pods)
+            .await?;
+    }
+    publish(core).await
+}
+
+/// After a container stopped or was renamed.
+pub(crate) async fn changed(core: &Core, container: &Id) -> Result<()> {
+    match core.containers.get(container) {
+        Some(cell) if has_overlay(&cell.record()) => publish(core).await,
+        _ => Ok(()),
+    }
+}
+
+/// Applies the current members to this node's rules and names, and announces them.
+pub(crate) async fn publish(core: &Core) -> Result<()> {
+    // The lock orders concurrent changes.
+    let network = core.cluster.lock().await;
+    let cells = core.containers.all();
+    let mut all: Vec<_> = cells.iter().flat_map(|cell| members(core, cell)).collect();
+    all.sort();
+    core.attached.send_replace(all);
+    match &*network {
+        Some(network) => cluster::apply_members(core, network).await,
+        None => Ok(()),
+    }
+}
+
+fn members(core: &Core, cell: &Arc<Cell>) -> Vec<AttachedContainer> {
+    let record = cell.record();
+    if !has_overlay(&record) {
+        return Vec::new();
+    }
+    let sandbox = core.net.sandbox(&record.id);
+    let seen = endpoints::endpoints(&record, sandbox.as_ref());
+    let places = record.places.iter().zip(seen);
+    let members = places.filter_map(|(place, endpoint)| {
+        let names = endpoint.dns_names.iter();
+        Some(AttachedContainer {
+            internal: place.overlay.as_ref()?.internal,
+            address: endpoint.address?,
+            names: names.map(|name| name.to_ascii_lowercase()).collect(),
+            network: endpoint.network_name,
+        })
+    });
+    members.collect()
+}
