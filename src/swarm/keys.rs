@@ -16,6 +16,12 @@ pub(crate) const FORCED: &str = "orc.dev/forced";
 pub const NAME: &str = "orc.dev/name";
 /// Of a Service: further names of its pods, `db.internal,store`.
 pub const ALIASES: &str = "orc.dev/aliases";
+/// Of a Service: which of its aliases hold on which network, `shop_back=store,shop_front=www`.
+pub const NETWORK_ALIASES: &str = "orc.dev/network-aliases";
+/// Of an EndpointSlice: the task name and host name of each address, as JSON.
+pub const TASK_NAMES: &str = "orc.dev/task-names";
+/// Of a secret or config: its template driver.
+pub(crate) const TEMPLATING: &str = "orc.dev/templating";
 /// Of a Service: the networks that its pods are on, `shop_back,shop_front`.
 pub const NETWORKS: &str = "orc.dev/networks";
 /// Of a Service: those of them that lead nowhere outside.

@@ -25,6 +25,8 @@ pub struct SourceObject {
     pub name: String,
     /// The keys of its data.
     pub keys: Vec<String>,
+    /// Whether its data is a template.
+    pub is_template: bool,
 }
 
 /// A network.

@@ -9,13 +9,13 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use orc_base::{Error, Result, Time};
 use orc_host::container::Content;
-use orc_host::swarm::{Source, SourceKind, SourceSpec};
+use orc_host::swarm::{Source, SourceKind, SourceSpec, TEMPLATE_DRIVER};
 use orc_kube::names::{label_value, qualified};
 use orc_kube::{Object, ObjectKind, kinds};
 use serde_json::{Map, Value, json};
 
 use crate::id;
-use crate::keys::{LABELS, NAME, PART};
+use crate::keys::{LABELS, NAME, PART, TEMPLATING};
 use crate::names::{NamespacedName, of_source};
 use crate::references::{SourceObject, word};
 
@@ -66,8 +66,16 @@ pub fn object(kind: SourceKind, spec: &SourceSpec) -> Result<Object> {
     let mut object = Object::new(&row.api_version(), row.kind, &place.namespace, &place.name);
     object.set(&["metadata", "annotations", NAME], spec.name.as_str());
     label(&mut object, &spec.labels)?;
+    if spec.is_template {
+        object.set(&["metadata", "annotations", TEMPLATING], TEMPLATE_DRIVER);
+    }
     set_data(&mut object, &spec.name, bytes);
     Ok(object)
+}
+
+/// Whether the data of a secret or config is a template.
+pub fn is_template(object: &Object) -> bool {
+    object.annotation(TEMPLATING) == Some(TEMPLATE_DRIVER)
 }
 
 /// Stores the content of a Secret or ConfigMap under one key.
@@ -141,6 +149,7 @@ pub fn source(kind: SourceKind, object: &Object) -> Source {
             name: name_of(object),
             labels: labels_of(object),
             data,
+            is_template: is_template(object),
         },
     }
 }

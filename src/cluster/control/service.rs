@@ -11,6 +11,8 @@ use k8s_openapi::api::core::v1::{Endpoints, Node, Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::Time;
+use orc_swarm::extras::{Extras, expand, variables};
+use orc_swarm::keys::{NETWORKS, TASK_NAMES};
 use serde_json::{Value, json};
 
 use crate::cache::{Cache, Change};
@@ -246,12 +248,43 @@ fn wanted_slices(me: &Ref, service: &Service, backends: &[Backend<'_>]) -> BTree
             for (number, chunk) in chunks.into_iter().enumerate() {
                 let seed = format!("{}/{family}/{key}", service.uid());
                 let name = names::child(&me.name, &seed, number);
-                let object = slice(me, service, &name, family, &ports, chunk);
+                let mut object = slice(me, service, &name, family, &ports, chunk);
+                if service.annotations().contains_key(NETWORKS) {
+                    object["metadata"]["annotations"][TASK_NAMES] =
+                        task_names(backends, chunk).into();
+                }
                 slices.insert(name, object);
             }
         }
     }
     slices
+}
+
+/// The task name and host name of each endpoint, as JSON. Nodes may not read the pods of other nodes.
+fn task_names(backends: &[Backend<'_>], endpoints: &[Value]) -> String {
+    let listed = endpoints
+        .iter()
+        .filter_map(|one| one["addresses"][0].as_str());
+    let listed: BTreeSet<&str> = listed.collect();
+    let mut all = BTreeMap::new();
+    for Backend { pod, addresses, .. } in backends {
+        let Some(address) = addresses.iter().find(|one| listed.contains(one.as_str())) else {
+            continue;
+        };
+        let extras = Extras::read(pod.annotations())
+            .ok()
+            .flatten()
+            .unwrap_or_default();
+        let facts = extras.facts(&variables::of_task(
+            pod,
+            pods::node(pod).unwrap_or_default(),
+        ));
+        let templated = extras.hostname.and_then(|text| expand(&text, &facts).ok());
+        let plain = pod.spec.as_ref().and_then(|spec| spec.hostname.clone());
+        let hostname = templated.or(plain).unwrap_or_else(|| pod.name().to_owned());
+        all.insert(address, json!([facts.get(".Task.Name"), hostname]));
+    }
+    json!(all).to_string()
 }
 
 fn families(service: &Service) -> Vec<&'static str> {
@@ -418,7 +451,7 @@ fn subsets(service: &Service, backends: &[Backend<'_>]) -> Vec<Value> {
     groups.into_values().map(subset).collect()
 }
 
-/// The patch that makes `fields` and the labels as wanted; nothing when they are.
+/// The patch that makes `fields`, the labels and the annotations as wanted; nothing when they are.
 fn changed(there: &Value, wanted: &Value, fields: &[&str]) -> Option<Value> {
     let empty = |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
     let mut patch = json!({});
@@ -428,13 +461,11 @@ fn changed(there: &Value, wanted: &Value, fields: &[&str]) -> Option<Value> {
             patch[field] = new.clone();
         }
     }
-    let labels = wanted["metadata"]["labels"]
-        .as_object()
-        .into_iter()
-        .flatten();
-    for (key, value) in labels {
-        if there["metadata"]["labels"][key] != *value {
-            patch["metadata"]["labels"][key] = value.clone();
+    for map in ["labels", "annotations"] {
+        for (key, value) in wanted["metadata"][map].as_object().into_iter().flatten() {
+            if there["metadata"][map][key] != *value {
+                patch["metadata"][map][key] = value.clone();
+            }
         }
     }
     (patch != json!({})).then_some(patch)

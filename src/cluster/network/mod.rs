@@ -3,7 +3,9 @@
 //! Every node makes its own from the same objects, so nothing has to be told to anybody: an endpoint is gone
 //! everywhere as soon as its slice says so.
 
-pub(crate) mod table;
+pub(crate) mod overlays;
+mod slices;
+mod table;
 
 use std::sync::Arc;
 
@@ -28,6 +30,8 @@ pub struct NodeAddressing {
     pub node: String,
     /// The addresses of the pods of all nodes.
     pub pods: Subnet,
+    /// The UDP port of VXLAN, if it is not the default.
+    pub data_port: Option<u16>,
     /// What all names of the cluster end in.
     pub domain: String,
 }

@@ -7,15 +7,17 @@ use k8s_openapi::api::core::v1::{Node, Service, ServicePort as Port};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use orc_base::subnet::{Subnet, split_cidr};
 use orc_host::cluster::{
-    ClusterNetwork, HostName, Member, NameTarget, PortName, Segment, ServiceName, ServicePort,
+    ClusterNetwork, HostName, Member, NameTarget, PortName, ServiceName, ServicePort,
 };
 use orc_host::network::Protocol;
 use orc_kube::node_keys::ADDRESS;
 
 use crate::cache::Cache;
 use crate::network::NodeAddressing;
+use crate::network::overlays::{Overlays, virtual_port};
+use crate::network::slices::{addresses, is_ready, listed, still_serves};
 use crate::object::Facts;
-use orc_swarm::keys::{ALIASES, INTERNAL, LOOPBACK, NETWORKS, SERVICE};
+use orc_swarm::keys::{ALIASES, LOOPBACK, SERVICE};
 
 /// The label of a slice that says whose endpoints they are.
 const OF_SERVICE: &str = "kubernetes.io/service-name";
@@ -38,11 +40,19 @@ pub(crate) fn network(cache: &Cache, place: &NodeAddressing) -> Option<ClusterNe
         }
     }
     let (mut services, mut names) = (Vec::new(), Vec::new());
-    let mut segments = Segments::default();
+    let mut segments = Overlays::default();
+    let mut peers = Vec::new();
+    for node in others {
+        if let Some(peer) = member(node) {
+            segments.add_containers(node, peer.pods);
+            peers.push(peer);
+        }
+    }
     for service in cache.services.all() {
         let of = (service.namespace(), service.name());
         let slices = slices.get(&of).map_or(&[][..], Vec::as_slice);
         services.extend(ports(service, slices, &place.node));
+        services.extend(virtual_port(service, slices));
         segments.add(service, slices);
         let name = name(service, slices);
         let also = name.iter().flat_map(|name| also_called(service, name));
@@ -53,44 +63,13 @@ pub(crate) fn network(cache: &Cache, place: &NodeAddressing) -> Option<ClusterNe
     Some(ClusterNetwork {
         pods: place.pods,
         own,
-        peers: others.filter_map(|node| member(node)).collect(),
+        peers,
+        data_port: place.data_port,
         services,
         domain: place.domain.clone(),
         names,
         segments: segments.into_list(),
     })
-}
-
-/// By name: whether a network is internal, and who is on it.
-#[derive(Default)]
-struct Segments<'w>(BTreeMap<&'w str, (bool, BTreeSet<Ipv4Addr>)>);
-
-impl<'w> Segments<'w> {
-    /// Puts the pods of a service on its networks, whether they are ready or not.
-    fn add(&mut self, service: &'w Service, slices: &[&EndpointSlice]) {
-        let internal: Vec<&str> = listed(service, INTERNAL).collect();
-        for network in listed(service, NETWORKS) {
-            let (is_internal, pods) = self.0.entry(network).or_default();
-            *is_internal |= internal.contains(&network);
-            let all = slices.iter().flat_map(|slice| &slice.endpoints).flatten();
-            pods.extend(all.flat_map(|one| addresses(&one.addresses)));
-        }
-    }
-
-    fn into_list(self) -> Vec<Segment> {
-        let segment = |(name, (internal, pods)): (&str, (bool, BTreeSet<_>))| Segment {
-            name: name.to_owned(),
-            internal,
-            pods: pods.into_iter().collect(),
-        };
-        self.0.into_iter().map(segment).collect()
-    }
-}
-
-/// What an annotation lists.
-fn listed<'s>(service: &'s Service, key: &str) -> impl Iterator<Item = &'s str> {
-    let text = service.annotations().get(key);
-    text.into_iter().flat_map(|text| text.split(','))
 }
 
 fn member(node: &Node) -> Option<Member> {
@@ -190,16 +169,6 @@ fn endpoints(port: &Port, slices: &[&EndpointSlice], local: bool, node: &str) ->
     }
 }
 
-fn is_ready(endpoint: &Endpoint) -> bool {
-    let conditions = endpoint.conditions.as_ref();
-    conditions.and_then(|all| all.ready) != Some(false)
-}
-
-fn still_serves(endpoint: &Endpoint) -> bool {
-    let conditions = endpoint.conditions.as_ref();
-    conditions.is_some_and(|all| all.serving == Some(true) && all.terminating == Some(true))
-}
-
 /// The name of a service, and who answers to it.
 fn name(service: &Service, slices: &[&EndpointSlice]) -> Option<ServiceName> {
     let spec = service.spec.as_ref()?;
@@ -275,10 +244,6 @@ fn outer_addresses(service: &Service) -> Vec<Ipv4Addr> {
     let balanced = balanced.filter_map(|one| one.ip.clone());
     let all: Vec<String> = given.flatten().cloned().chain(balanced).collect();
     addresses(&all).collect()
-}
-
-fn addresses(all: &[String]) -> impl Iterator<Item = Ipv4Addr> {
-    all.iter().filter_map(|text| text.parse().ok())
 }
 
 fn number(port: Option<i32>) -> Option<u16> {

@@ -65,6 +65,7 @@ pub(crate) async fn known(objects: &dyn Objects) -> Result<References> {
                     namespace: object.namespace().to_owned(),
                     name: object.name().to_owned(),
                     keys: source::keys(&object),
+                    is_template: source::is_template(&object),
                 };
                 known.sources.insert((kind, source::name_of(&object)), held);
             }

@@ -1,11 +1,14 @@
 //! Secrets, configs and networks made, listed and removed.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use orc_base::{Error, Result};
+use orc_host::cluster::AttachedContainer;
 use orc_host::network::{Network, NetworkSpec};
 use orc_host::swarm::{Source, SourceKind, SourceSpec, TaskSpec};
-use orc_kube::kinds::CONFIG_MAP;
+use orc_kube::kinds::{CONFIG_MAP, NODE};
+use orc_kube::node_keys::ATTACHED;
 use orc_kube::{Object, Objects, Scope, WriteOptions};
 
 use crate::operation::Action;
@@ -53,7 +56,9 @@ pub(crate) async fn update(
     if own.version != version {
         return Err(Error::conflict("update out of sequence"));
     }
-    let same = spec.data.0.is_empty() || source::data(object).as_ref() == Some(&spec.data.0);
+    let same = spec.data.0.is_empty()
+        || source::data(object).as_ref() == Some(&spec.data.0)
+            && own.spec.is_template == spec.is_template;
     if !same || own.spec.name != spec.name {
         return Err(Error::invalid("only updates to Labels are allowed"));
     }
@@ -79,6 +84,7 @@ pub(crate) async fn remove(objects: &dyn Objects, kind: SourceKind, name: &str) 
         namespace: object.namespace().to_owned(),
         name: object.name().to_owned(),
         keys: Vec::new(),
+        is_template: own.spec.is_template,
     };
     let copy = source::name_of_copy(&held);
     let mut actions = vec![delete(object)?];
@@ -128,6 +134,7 @@ pub(crate) async fn remove_network(objects: &dyn Objects, name: &str) -> Result<
         places.any(|place| place.network == own.id || place.network == own.spec.name)
     };
     unused("network", &own.spec.name, &groups, uses)?;
+    wait_for_containers(objects, &own.spec.name).await?;
     let object = maps
         .iter()
         .find(|map| network::read(map).is_some_and(|one| one.id == own.id));
@@ -135,6 +142,34 @@ pub(crate) async fn remove_network(objects: &dyn Objects, name: &str) -> Result<
         Some(object) => commit(objects, &[delete(object)?]).await.map(drop),
         None => Ok(()),
     }
+}
+
+/// `Invalid` while standalone containers are on a network. Nodes report them a moment after they stop.
+async fn wait_for_containers(objects: &dyn Objects, network: &str) -> Result<()> {
+    let user = |node: &Object| {
+        let conditions = node.at(&["status", "conditions"])?.as_array()?;
+        conditions
+            .iter()
+            .find(|one| one["type"] == "Ready" && one["status"] == "True")?;
+        let all: Vec<AttachedContainer> = serde_json::from_str(node.annotation(ATTACHED)?).ok()?;
+        let container = all.into_iter().find(|one| one.network == network)?;
+        Some(format!(
+            "{} on node {}",
+            container.names.first()?,
+            node.name()
+        ))
+    };
+    let mut tries = 0;
+    while let Some(user) = read::list(objects, &NODE).await?.iter().find_map(user) {
+        tries += 1;
+        if tries > 10 {
+            return Err(Error::invalid(format!(
+                "network {network} is in use by container {user}"
+            )));
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(())
 }
 
 async fn create(objects: &dyn Objects, object: Object) -> Result<String> {

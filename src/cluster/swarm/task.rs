@@ -21,6 +21,8 @@ use serde_json::Value;
 use crate::control::daemon_set;
 use crate::swarm::find::Named;
 use crate::swarm::view::Group;
+use orc_host::network::EndpointSpec;
+use orc_swarm::extras::Extras;
 use orc_swarm::id;
 use orc_swarm::keys::{MOVED_FROM, SLOT};
 use orc_swarm::lift;
@@ -124,6 +126,14 @@ pub(crate) fn id_of(pod: &Object, container: Option<&str>) -> String {
 /// What a task of an earlier template runs.
 fn was(pod: &Value, namespace: &str, group: &Group) -> TaskSpec {
     let mut task = lift::task(pod, namespace);
+    let extras = pod["metadata"]["annotations"][orc_swarm::keys::EXTRAS].as_str();
+    let extras: Option<Extras> = extras.and_then(|text| serde_json::from_str(text).ok());
+    let networks = extras.unwrap_or_default().networks.into_keys();
+    let place = |network| EndpointSpec {
+        network,
+        ..EndpointSpec::default()
+    };
+    task.container.networks = networks.map(place).collect();
     let own = |one: &Sidecar| one.name == group.service.spec.name;
     match task.beside.iter().position(own) {
         Some(at) => task.beside.swap_remove(at).task,

@@ -72,6 +72,7 @@ impl Group {
                 },
                 previous: None,
                 address: None,
+                virtual_ip: None,
                 ports: Vec::new(),
                 ..self.service.clone()
             };
@@ -128,6 +129,9 @@ fn service(workload: &Object, fronts: &[Object]) -> Service {
         updated,
         previous: Applied::of(workload, PREVIOUS).map(|previous| previous.spec),
         address: fronts.iter().find_map(address),
+        virtual_ip: fronts
+            .iter()
+            .find_map(|front| front.annotation(orc_kube::kinds::VIRTUAL_IP)?.parse().ok()),
         ports: ports(&spec, fronts),
         update: update(workload),
         running,

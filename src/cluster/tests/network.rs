@@ -29,6 +29,7 @@ fn told(state: &str) -> String {
         }
     }
     let place = NodeAddressing {
+        data_port: None,
         node: "n1".into(),
         pods: "10.244.0.0/16".parse().unwrap(),
         domain: "cluster.local".into(),
@@ -190,5 +191,21 @@ fn networks_have_the_pods_of_their_services() {
          web is
          internal back has 10.244.1.3 10.244.1.5
          front has 10.244.1.3",
+    );
+}
+
+#[test]
+fn a_virtual_ip_leads_to_the_ready_tasks_and_is_on_their_networks() {
+    let told = told(&format!(
+        "svc default/web pick:app=web spec:clusterIP=None annotation:orc.dev/networks=back \
+         annotation:orc.dev/virtual-ip=10.96.0.9 {PODS}"
+    ));
+    assert!(
+        told.contains("10.96.0.9:0 -> 10.244.1.2:0 10.244.2.2:0\n"),
+        "{told}"
+    );
+    assert!(
+        told.ends_with("back has 10.96.0.9 10.244.1.2 10.244.2.2 10.244.2.3"),
+        "{told}"
     );
 }

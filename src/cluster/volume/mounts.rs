@@ -10,7 +10,7 @@ use crate::control::pods;
 use crate::object::Facts;
 use crate::volume::inventory::project;
 use orc_swarm::extras::variables::{self, Variables as Answers};
-use orc_swarm::extras::{Extras, asks, fill};
+use orc_swarm::extras::{Extras, asks, expand};
 use orc_swarm::keys::{EXTRAS, SERVICE};
 
 const SLOT: &str = ".Task.Slot";
@@ -75,6 +75,7 @@ pub(crate) fn of_pod(cache: &Cache, pod: &Pod) -> Vec<Use> {
     let mut answers = variables::of_task(pod, node.unwrap_or_default());
     // A volume that is named after its task is never used again.
     answers.retain(|key, _| key == SLOT || node.is_some() && key.starts_with(".Node."));
+    answers.extend(extras.variables);
     resolve(mounts.iter(), &answers, sharing(cache, pod))
 }
 
@@ -119,7 +120,7 @@ fn resolve<'m>(
         let (Some(name), Mount::Volume { labels, .. }) = (local_volume(mount), mount) else {
             continue;
         };
-        let Some(volume) = fill(name, answers).ok().filter(|name| !asks(name)) else {
+        let Some(volume) = expand(name, answers).ok().filter(|name| !asks(name)) else {
             continue;
         };
         let names = |fact: &str| asks(name) && name.contains(fact);

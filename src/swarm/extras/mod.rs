@@ -7,10 +7,11 @@
 //!
 //! Nothing here gives a power that a pod could not ask for in its own words.
 
+mod render;
 mod template;
 pub mod variables;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Context, Error, Result};
 use orc_host::container::{ContainerSpec, RestartTiming};
@@ -19,9 +20,10 @@ use orc_host::swarm::Hooks;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-pub use crate::extras::template::{asks, fill};
+pub use crate::extras::render::{Payloads, render};
+pub use crate::extras::template::{asks, expand, expand_early};
 use crate::extras::variables::Variables;
-use crate::keys::EXTRAS;
+use crate::keys::{EXTRAS, OF_TASKS};
 
 /// The fields of a [`ContainerSpec`] that may be left to the extras. Any other that the pod does not say
 /// is refused when the pod is made.
@@ -59,6 +61,12 @@ pub struct Extras {
     /// Who owns the files that it is given, by where they appear: user and group.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub owners: BTreeMap<String, (u32, u32)>,
+    /// The paths of the secrets and configs that are templates.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub templates: BTreeSet<String>,
+    /// The facts of the service, if a template that is rendered on the node may ask for them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub variables: Variables,
     /// The sandbox's host name, when a pod cannot have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
@@ -142,7 +150,7 @@ impl Extras {
         let mut whole = Value::Object(fields(container)?);
         for (field, value) in &own.container {
             if FIELDS.contains(&field.as_str()) {
-                merge(&mut whole[field], filled(value, facts)?);
+                merge(&mut whole[field], self.expanded(field, value, facts)?);
             }
         }
         *container = serde_json::from_value(whole)
@@ -150,10 +158,47 @@ impl Extras {
         Ok(())
     }
 
+    /// All that a template of the task may ask for. As in Docker, the slot of a global task is its node's ID.
+    pub fn facts(&self, of_task: &Variables) -> Variables {
+        let mut all = self.variables.clone();
+        all.extend(of_task.clone());
+        if let (Some(slot), Some(node)) = (all.get_mut(".Task.Slot"), of_task.get(".Node.ID"))
+            && slot == "0"
+        {
+            slot.clone_from(node);
+        }
+        all
+    }
+
+    /// Only these fields have templates: `{{.Name}}` in a log option or a user's label is not Swarm's.
+    fn expanded(&self, field: &str, value: &Value, of_task: &Variables) -> Result<Value> {
+        let mut facts = self.facts(of_task);
+        let mut value = value.clone();
+        match (field, &mut value) {
+            _ if of_task.is_empty() => {}
+            ("env", value) => *value = filled(value, &|text| expand(text, &facts))?,
+            ("mounts", value) => {
+                // Existing volumes of global services are named after slot 0.
+                facts.extend(of_task.clone());
+                *value = filled(value, &|text| expand(text, &facts))?;
+            }
+            ("labels", Value::Object(labels)) => {
+                for (_, label) in labels
+                    .iter_mut()
+                    .filter(|(key, _)| key.starts_with(OF_TASKS))
+                {
+                    *label = filled(label, &|text| expand(text, &facts))?;
+                }
+            }
+            _ => {}
+        }
+        Ok(value)
+    }
+
     /// Adds to the sandbox that the agent made of the pod's words.
     pub fn add_to_sandbox(&self, sandbox: &mut SandboxSpec, facts: &Variables) -> Result<()> {
         if let Some(hostname) = &self.hostname {
-            sandbox.hostname = fill(hostname, facts)?;
+            sandbox.hostname = expand(hostname, &self.facts(facts))?;
         }
         sandbox.extra_hosts.extend(self.extra_hosts.iter().cloned());
         sandbox.segments.clone_from(&self.networks);
@@ -178,16 +223,16 @@ fn fields(spec: &impl Serialize) -> Result<Map<String, Value>> {
 }
 
 /// Every text of a value with its templates filled in.
-pub(crate) fn filled(value: &Value, facts: &Variables) -> Result<Value> {
+pub(crate) fn filled(value: &Value, fill: &dyn Fn(&str) -> Result<String>) -> Result<Value> {
     Ok(match value {
-        Value::String(text) if asks(text) => fill(text, facts)?.into(),
+        Value::String(text) if asks(text) => fill(text)?.into(),
         Value::Array(items) => {
-            let items = items.iter().map(|item| filled(item, facts));
+            let items = items.iter().map(|item| filled(item, fill));
             Value::Array(items.collect::<Result<_>>()?)
         }
         Value::Object(map) => {
             let fields = map.iter();
-            let fields = fields.map(|(key, value)| Ok((key.clone(), filled(value, facts)?)));
+            let fields = fields.map(|(key, value)| Ok((key.clone(), filled(value, fill)?)));
             Value::Object(fields.collect::<Result<_>>()?)
         }
         other => other.clone(),
@@ -205,5 +250,17 @@ fn merge(into: &mut Value, more: Value) {
         // What is absent in the extras is left as it is.
         (_, Value::Null) => {}
         (into, more) => *into = more,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extras_without_templates_keep_the_released_format() {
+        let released = r#"{"of":"web","hostname":"web-{{.Task.Slot}}"}"#;
+        let extras: Extras = serde_json::from_str(released).unwrap();
+        assert_eq!(extras.to_text().unwrap(), released);
     }
 }

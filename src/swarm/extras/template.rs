@@ -1,11 +1,12 @@
 //! Docker's templates in a service's variables, host name and mounts: `web-{{.Task.Slot}}`.
 //!
 //! What they say of the service is known when it is made, what they say of the node and the task only
-//! where the task runs. So a text is filled in twice, each time with what is known; Go's templates have
-//! much more, of which Docker's users have no use here.
+//! where the task runs. So plain placeholders are filled in twice, each time with what is known. Any other
+//! template is rendered once, as soon as all that it asks for is known.
 
 use orc_base::{Error, Result};
 
+use crate::extras::render::render;
 use crate::extras::variables::{OF_TASK, Variables};
 
 /// A label of the service, by its key behind the dot.
@@ -16,8 +17,27 @@ pub fn asks(text: &str) -> bool {
     text.contains("{{")
 }
 
-/// Fills in what is known and leaves what can be known later. `Invalid` for what never can.
-pub fn fill(text: &str, facts: &Variables) -> Result<String> {
+/// Expands a text with the facts of its task.
+pub fn expand(text: &str, facts: &Variables) -> Result<String> {
+    fill(text, facts).or_else(|_| render(text, facts, None))
+}
+
+/// Expands what the facts of a service answer and leaves the rest for the node. `Invalid` for a template
+/// that no task could expand.
+pub fn expand_early(text: &str, facts: &Variables) -> Result<String> {
+    if let Ok(filled) = fill(text, facts) {
+        return Ok(filled);
+    }
+    if let Some(rendered) = render(text, facts, None).ok().filter(|text| !asks(text)) {
+        return Ok(rendered);
+    }
+    let mut sample = facts.clone();
+    sample.extend(OF_TASK.map(|name| (name.to_owned(), "1".to_owned())));
+    render(text, &sample, None).map(|_| text.to_owned())
+}
+
+/// Fills in the plain placeholders that are known and leaves those of the task. `Invalid` for anything else.
+fn fill(text: &str, facts: &Variables) -> Result<String> {
     let mut filled = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("{{") {
@@ -31,14 +51,8 @@ pub fn fill(text: &str, facts: &Variables) -> Result<String> {
             Some(value) => filled.push_str(value),
             None if OF_TASK.contains(&name.as_str()) => filled.push_str(&format!("{{{{{name}}}}}")),
             // A service without this label.
-            None if name.starts_with(LABEL) => {}
-            None => {
-                let known = OF_TASK.join(", ");
-                return Err(wrong(&format!(
-                    "unknown placeholder `{}`: use .Service.ID, .Service.Name, .Service.Labels, {known}",
-                    inner.trim()
-                )));
-            }
+            None if name.starts_with(LABEL) && !name.contains([' ', '|']) => {}
+            None => return Err(wrong("not a plain placeholder")),
         }
         rest = after;
     }
@@ -48,7 +62,7 @@ pub fn fill(text: &str, facts: &Variables) -> Result<String> {
 
 /// What is asked: `.Task.Slot`, and `index .Service.Labels "a"` as `.Service.Labels.a`.
 fn name(inner: &str) -> String {
-    let inner = inner.trim_matches('-').trim();
+    let inner = inner.trim();
     let indexed = inner.strip_prefix("index ").and_then(|rest| {
         let (map, key) = rest.trim().split_once(' ')?;
         let key = key.trim().strip_prefix('"')?.strip_suffix('"')?;
@@ -82,5 +96,20 @@ mod tests {
         }
         let later = Variables::from([(".Task.Slot".to_owned(), "3".to_owned())]);
         assert_eq!(fill("web-{{.Task.Slot}}", &later).unwrap(), "web-3");
+    }
+
+    #[test]
+    fn other_templates_are_rendered_once_their_facts_are_known() {
+        let mut facts = Variables::from([(".Service.Name".to_owned(), "web".to_owned())]);
+        let early = |text| expand_early(text, &facts);
+        assert_eq!(early(r#"{{printf "%s!" .Service.Name}}"#).unwrap(), "web!");
+        let late =
+            r#"{{if eq .Task.Slot "1"}}first{{else}}{{join "-" .Service.Name .Task.Slot}}{{end}}"#;
+        assert_eq!(early(late).unwrap(), late);
+        for bad in ["{{.Task.Slot", "{{.Env}}", "{{env \"HOME\"}}"] {
+            assert!(early(bad).is_err(), "{bad}");
+        }
+        facts.insert(".Task.Slot".into(), "3".into());
+        assert_eq!(expand(late, &facts).unwrap(), "web-3");
     }
 }

@@ -12,7 +12,7 @@ use orc_host::stream::STOP_TIMEOUT;
 use serde_json::{Map, Value, json};
 
 use crate::extras::variables::Variables;
-use crate::extras::{asks, fill};
+use crate::extras::{asks, expand_early};
 use crate::lower::warnings::Warnings;
 
 /// What is left to say of a container.
@@ -90,12 +90,12 @@ pub(super) fn literal(text: &str) -> String {
 pub(super) fn fill_all(left: &mut Remainder, facts: &Variables) -> Result<()> {
     for text in left.env.iter_mut().chain(&mut left.hostname) {
         if asks(text) {
-            *text = fill(text, facts)?;
+            *text = expand_early(text, facts)?;
         }
     }
     if !left.mounts.is_empty() {
         let mounts = serde_json::to_value(&left.mounts)?;
-        let mounts = crate::extras::filled(&mounts, facts)?;
+        let mounts = crate::extras::filled(&mounts, &|text| expand_early(text, facts))?;
         left.mounts = serde_json::from_value(mounts)?;
     }
     Ok(())

@@ -81,6 +81,7 @@ pub fn workload(spec: &ServiceSpec, options: Options, warnings: &mut Warnings) -
             namespace: String::new(),
             name: name.clone(),
             keys: vec![key.clone()],
+            is_template: false,
         };
         known.sources.insert(source.clone(), held);
     }

@@ -21,13 +21,14 @@ use std::collections::BTreeSet;
 
 use orc_base::Result;
 use orc_host::container::RestartPolicy;
-use orc_host::swarm::{ServiceMode, ServiceSpec};
+use orc_host::swarm::{Resolution, ServiceMode, ServiceSpec};
 use orc_kube::Object;
+use orc_kube::kinds::VIRTUAL_IP;
 use orc_kube::names::{label_value, qualified};
 use serde_json::{Map, Value, json};
 
 use crate::identity::Identity;
-use crate::keys::{ALIASES, ID, INTERNAL, ITERATION, LOOPBACK, NETWORKS, SERVICE};
+use crate::keys::{ALIASES, ID, INTERNAL, ITERATION, LOOPBACK, NETWORK_ALIASES, NETWORKS, SERVICE};
 use crate::lower::warnings::Warnings;
 use crate::references::References;
 
@@ -154,8 +155,19 @@ fn services(
     let mut tasks = service(own, ports::inside(&me.selector));
     let networks = template::networks(spec, known)?;
     let internal = networks.keys().filter(|name| networks[*name]);
+    let aliases = aliases(spec, known, notes)?;
+    let placed = aliases
+        .iter()
+        .map(|(network, alias)| format!("{network}={alias}"));
+    if spec.resolution != Resolution::Dnsrr && !networks.is_empty() {
+        tasks.set(&["metadata", "annotations", VIRTUAL_IP], "");
+    }
     for (mark, names) in [
-        (ALIASES, aliases(spec, notes)),
+        (NETWORK_ALIASES, placed.collect::<BTreeSet<_>>()),
+        (
+            ALIASES,
+            aliases.iter().map(|(_, alias)| alias.clone()).collect(),
+        ),
         (NETWORKS, networks.keys().cloned().collect()),
         (INTERNAL, internal.cloned().collect()),
     ] {
@@ -175,16 +187,23 @@ fn services(
     Ok(all)
 }
 
-/// Further names of the tasks.
-fn aliases(spec: &ServiceSpec, notes: &mut Warnings) -> BTreeSet<String> {
+/// Further names of the tasks, each with its network.
+fn aliases(
+    spec: &ServiceSpec,
+    known: &References,
+    notes: &mut Warnings,
+) -> Result<Vec<(String, String)>> {
     let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    let places = &spec.task.container.networks;
-    let mut all = BTreeSet::new();
-    for alias in places.iter().flat_map(|place| &place.aliases) {
-        match !alias.is_empty() && alias.chars().all(inner) {
-            true => drop(all.insert(alias.to_ascii_lowercase())),
-            false => notes.say(format!("ignoring invalid network alias {alias}")),
+    let mut all = Vec::new();
+    for place in &spec.task.container.networks {
+        let network = &known.network(&place.network)?.name;
+        for alias in &place.aliases {
+            if !alias.is_empty() && alias.chars().all(inner) {
+                all.push((network.clone(), alias.to_ascii_lowercase()));
+            } else {
+                notes.say(format!("ignoring invalid network alias {alias}"));
+            }
         }
     }
-    all
+    Ok(all)
 }

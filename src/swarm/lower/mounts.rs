@@ -3,7 +3,7 @@
 //! Volumes by name stay in the extras: they are those of the node where the task runs, and `docker volume ls`
 //! shows them there. `cluster/volume` keeps the task on that node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use orc_base::Result;
@@ -24,6 +24,7 @@ pub(super) struct Mounts {
     pub(super) volumes: Vec<Value>,
     pub(super) mounts: Vec<Value>,
     pub(super) owners: BTreeMap<String, (u32, u32)>,
+    pub(super) templates: BTreeSet<String>,
 }
 
 impl Mounts {
@@ -84,6 +85,9 @@ impl Mounts {
         };
         let mount = json!({ "mountPath": file.target, "subPath": FILE, "readOnly": true });
         self.add(stem, volume, mount);
+        if held.is_template {
+            self.templates.insert(file.target.clone());
+        }
         if (file.uid, file.gid) != (0, 0) {
             self.owners
                 .insert(file.target.clone(), (file.uid, file.gid));

@@ -1,6 +1,6 @@
 //! The pods of a service: their container, where they run, and what is left for the extras.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
 use orc_host::container::{ContainerSpec, NamespaceMode, RestartPolicy};
@@ -51,6 +51,10 @@ pub(super) fn template(
             after: after.collect::<Result<_>>()?,
             ..part.extras(&name(&one.name)?, &one.task)?
         });
+    }
+    let mut all = std::iter::once(&extras).chain(&extras.beside);
+    if all.any(|one| !one.templates.is_empty()) || extras.to_text()?.contains(".Service") {
+        extras.variables = of_service(&me.id, &me.name, &spec.labels);
     }
     pod.insert("containers".into(), json!(containers));
     let annotations = annotations(spec, me, &extras)?;
@@ -143,6 +147,8 @@ pub(super) struct PodContainer {
     pub(super) left: Remainder,
     /// Who owns the files that it is given.
     pub(super) owners: BTreeMap<String, (u32, u32)>,
+    /// Which of those files are templates.
+    templates: BTreeSet<String>,
 }
 
 impl PodContainer {
@@ -164,6 +170,7 @@ impl PodContainer {
             said,
             left,
             owners: mounts.owners,
+            templates: mounts.templates,
         })
     }
 
@@ -171,6 +178,7 @@ impl PodContainer {
         let pace = std::mem::take(&mut self.left.restart_pace);
         Ok(Extras {
             owners: self.owners,
+            templates: self.templates,
             pace: Some(pace),
             hooks: task.hooks.clone(),
             ..Extras::left_of(name, &self.left)?

@@ -5,15 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{
     DownwardAPIVolumeFile, KeyToPath, ServiceAccountTokenProjection, Volume, VolumeProjection,
 };
-use orc_base::{Error, Result};
-use orc_host::container::Content;
+use orc_base::{Context as _, Error, Result};
+use orc_host::container::{ContainerSpec, Content};
 use orc_host::volume::{Access, VolumeFile};
+use orc_swarm::extras::{Payloads, render, variables};
 
-use crate::agent::lower::fields;
 use crate::agent::lower::given::{Given, Sort};
 use crate::agent::lower::volumes::{group, mounts_of};
+use crate::agent::lower::{env, fields};
 use crate::agent::projected::TokenRequest;
-use crate::agent::unit::DesiredPod;
+use crate::agent::unit::{DesiredPod, Unit};
 
 /// The config map in every namespace by which programs know the API.
 const ROOT: &str = "kube-root-ca.crt";
@@ -146,11 +147,50 @@ pub(crate) fn files(
         let file = files
             .iter_mut()
             .find(|file| Some(&file.path) == mount.sub_path.as_ref());
-        if let (Some((uid, gid)), Some(file)) = (owner, file) {
+        let Some(file) = file else { continue };
+        if let Some((uid, gid)) = owner {
             (file.access.uid, file.access.gid) = (*uid, *gid);
+        }
+        if own.is_some_and(|own| own.templates.contains(&mount.mount_path)) {
+            let facts = extras.facts(&variables::of_task(&wish.pod, &given.node));
+            let text = String::from_utf8_lossy(&file.content.0);
+            let rendered = render(&text, &facts, Some(payloads(wish, unit, given, tokens)?));
+            let rendered = rendered.context(|| format!("render {}", mount.mount_path))?;
+            file.content = Content(rendered.into_bytes());
         }
     }
     Ok(files)
+}
+
+/// The variables, secrets and configs of a container, for the templates among its files.
+fn payloads(wish: &DesiredPod, unit: &Unit, given: &Given, tokens: &Tokens) -> Result<Payloads> {
+    let mut payloads = Payloads::default();
+    let plain = env::variables(wish, unit, given)?;
+    payloads.env.extend(
+        plain
+            .iter()
+            .map(|(name, value)| (name.to_owned(), value.to_owned())),
+    );
+    let mut rest = ContainerSpec::default();
+    let facts = variables::of_task(&wish.pod, &given.node);
+    wish.extras()?.add(unit.name(), &mut rest, &facts)?;
+    for (name, value) in rest.env.iter().filter_map(|text| text.split_once('=')) {
+        payloads.env.insert(name.to_owned(), value.to_owned());
+    }
+    for volume in wish.spec().volumes.iter().flatten() {
+        let all = match (&volume.secret, &volume.config_map) {
+            (Some(_), _) => &mut payloads.secrets,
+            (_, Some(_)) => &mut payloads.configs,
+            _ => continue,
+        };
+        for mount in mounts_of(unit).filter(|mount| mount.name == volume.name) {
+            if let Some(file) = written(wish, volume, given, tokens)?.first() {
+                let text = String::from_utf8_lossy(&file.content.0);
+                all.insert(mount.mount_path.clone(), text.into_owned());
+            }
+        }
+    }
+    Ok(payloads)
 }
 
 fn written(

@@ -69,7 +69,9 @@ pub(crate) fn backing(wish: &DesiredPod, volume: &Volume) -> Result<Backing> {
     }
     if let Some(place) = &volume.host_path {
         let create = match place.type_.as_deref().unwrap_or_default() {
-            "" | "DirectoryOrCreate" => true,
+            // As in Swarm, a task with a missing bind source is rejected.
+            "" => !wish.pod.labels().contains_key(orc_swarm::keys::SERVICE),
+            "DirectoryOrCreate" => true,
             "FileOrCreate" => {
                 return Err(Error::unsupported(format!(
                     "volume {}: hostPath type FileOrCreate is not supported: create the file and use type File",
