@@ -91,6 +91,11 @@ impl Membership for Client {
         self.update_cluster("", &settings).await
     }
 
+    async fn update_settings(&self, settings: &swarm::ClusterSettings) -> Result<()> {
+        self.update_cluster("", &cluster::settings_body(settings))
+            .await
+    }
+
     async fn nodes(&self) -> Result<Vec<Node>> {
         let address = Address::new("/nodes").extended();
         let rows: Vec<wire::Node> = Ask::get(address).read(&self.connections).await?;

@@ -1,14 +1,16 @@
 //! Clusters and their nodes: Docker's JSON of them, and what it asks for.
 //!
 //! Docker lets people set much of its store and its certificates. Here the cluster decides that itself, so
-//! such a setting is refused unless it is what already holds.
+//! such a setting is only recorded where it is harmless, and otherwise refused unless it is what already holds.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_host::swarm::{
-    Availability, Cluster, InitSpec, JoinSpec, LocalNode, LocalState, Node, NodeSpec, PORT, address,
+    Availability, Cluster, ClusterSettings, InitSpec, JoinSpec, LocalNode, LocalState, Node,
+    NodeSpec, PORT, address,
 };
 use serde_json::{Value, json};
 
@@ -85,7 +87,7 @@ pub(crate) fn to_wire(cluster: &Cluster) -> wire::Cluster {
         root_rotation_in_progress: cluster.is_rotating,
         default_addr_pool: vec![cluster.task_addresses.clone()],
         subnet_size: cluster.task_prefix,
-        data_path_port: DATA_PORT,
+        data_path_port: cluster.data_port.unwrap_or(DATA_PORT),
         join_tokens: Some(wire::JoinTokens {
             worker: cluster.worker_token.clone(),
             manager: cluster.manager_token.clone(),
@@ -114,7 +116,7 @@ pub(crate) fn tls_of_nodes(cluster: &Cluster) -> wire::TlsInfo {
 
 /// `Spec` of a cluster: what holds.
 fn settings(cluster: &Cluster) -> Value {
-    json!({
+    let mut spec = json!({
         "Name": "default",
         "Labels": {},
         "Orchestration": {},
@@ -123,20 +125,79 @@ fn settings(cluster: &Cluster) -> Value {
         "CAConfig": {"NodeCertExpiry": time::nanos(Some(cluster.certificate_life))},
         "TaskDefaults": {},
         "EncryptionConfig": {"AutoLockManagers": false},
-    })
+    });
+    add_recorded(&mut spec, &cluster.recorded);
+    spec
+}
+
+/// Settings that read back but have no effect: orc manages task history and its store itself.
+const RECORDED: [&str; 7] = [
+    LABELS,
+    "Orchestration.TaskHistoryRetentionLimit",
+    "Raft.SnapshotInterval",
+    "Raft.KeepOldSnapshots",
+    "Raft.LogEntriesForSlowFollowers",
+    "Raft.ElectionTick",
+    "Raft.HeartbeatTick",
+];
+const LABELS: &str = "Labels";
+const CERT_EXPIRY: &str = "CAConfig.NodeCertExpiry";
+
+fn add_recorded(spec: &mut Value, recorded: &BTreeMap<String, String>) {
+    for path in RECORDED {
+        if let Some(value) = recorded
+            .get(path)
+            .and_then(|text| serde_json::from_str(text).ok())
+        {
+            *path
+                .split('.')
+                .fold(&mut *spec, |value, member| &mut value[member]) = value;
+        }
+    }
+}
+
+/// The `Spec` that asks for `settings`.
+pub(crate) fn settings_body(settings: &ClusterSettings) -> Value {
+    let mut spec = Value::Null;
+    add_recorded(&mut spec, &settings.recorded);
+    if settings.certificate_life.is_some() {
+        spec["CAConfig"]["NodeCertExpiry"] = time::nanos(settings.certificate_life).into();
+    }
+    spec
+}
+
+/// The inverse of [`settings_body`], without what already holds.
+fn changed_settings(wanted: &Value, held: &Value) -> Result<ClusterSettings> {
+    let changed = |path: &str| {
+        let (new, old) = (setting(wanted, path), setting(held, path));
+        // Docker's client always sends these, as zero.
+        let is_unset = is_neutral(new) && path.ends_with("Tick");
+        Some(new).filter(|new| !new.is_null() && *new != old && !is_unset)
+    };
+    let invalid = |path: &str| Error::invalid(format!("invalid cluster setting `{path}`"));
+    let mut settings = ClusterSettings::default();
+    for path in RECORDED {
+        let Some(value) = changed(path) else { continue };
+        let is_valid = match value {
+            Value::Object(labels) => path == LABELS && labels.values().all(Value::is_string),
+            other => {
+                path != LABELS && (other.is_u64() || other.is_i64() && !path.starts_with("Raft."))
+            }
+        };
+        if !is_valid {
+            return Err(invalid(path));
+        }
+        settings.recorded.insert(path.to_owned(), value.to_string());
+    }
+    if let Some(value) = changed(CERT_EXPIRY) {
+        let nanos = value.as_i64().ok_or_else(|| invalid(CERT_EXPIRY))?;
+        settings.certificate_life = time::from_nanos(CERT_EXPIRY, nanos)?;
+    }
+    Ok(settings)
 }
 
 /// Settings of Docker's, by how their names begin, and why they are not set here.
 const FIXED: &[(&str, &str)] = &[
-    (
-        "Orchestration.",
-        "task history retention is managed automatically",
-    ),
-    ("Raft.", "raft snapshots are managed automatically"),
-    (
-        "CAConfig.NodeCertExpiry",
-        "node certificates are short-lived and renewed automatically",
-    ),
     (
         "CAConfig.",
         "the cluster generates its own root CA certificates",
@@ -146,11 +207,15 @@ const FIXED: &[(&str, &str)] = &[
         "managers restart without an unlock key",
     ),
     ("TaskDefaults.", "set it on each service instead"),
-    ("", "cluster names and labels are not supported"),
+    ("Name", "a cluster is always named default"),
+    ("", "not supported"),
 ];
 
-/// Refuses settings other than those that hold, but for the two that change something.
+/// Refuses settings other than those that hold, but for those that can be changed.
 fn check_settings(wanted: &Value, held: &Value, path: &str) -> Result<()> {
+    if RECORDED.contains(&path) || path == "Name" && wanted == "default" {
+        return Ok(());
+    }
     if let Value::Object(members) = wanted {
         return members.iter().try_for_each(|(member, value)| {
             let path = match path {
@@ -161,7 +226,7 @@ fn check_settings(wanted: &Value, held: &Value, path: &str) -> Result<()> {
         });
     }
     let same = wanted == held || (is_neutral(wanted) && is_neutral(held));
-    if same || wanted.is_null() || [FORCE_ROTATE, HEARTBEAT].contains(&path) {
+    if same || wanted.is_null() || [FORCE_ROTATE, HEARTBEAT, CERT_EXPIRY].contains(&path) {
         return Ok(());
     }
     let why = FIXED
@@ -195,6 +260,8 @@ pub(crate) struct Changes {
     pub(crate) rotates_root: bool,
     /// How often nodes say that they live.
     pub(crate) heartbeat: Option<Duration>,
+    /// The other settings.
+    pub(crate) settings: ClusterSettings,
 }
 
 /// What other settings change of a cluster. What cannot be changed is refused.
@@ -203,13 +270,14 @@ pub(crate) fn changes(wanted: &Value, cluster: &Cluster) -> Result<Changes> {
     Ok(Changes {
         rotates_root: !is_neutral(setting(wanted, FORCE_ROTATE)),
         heartbeat: heartbeat(wanted)?.filter(|every| *every != cluster.heartbeat),
+        settings: changed_settings(wanted, &settings(cluster))?,
     })
 }
 
 /// What `POST /swarm/init` asks for.
 pub(crate) fn init_spec(body: &wire::InitBody) -> Result<InitSpec> {
     unsupported::refuse_all(Section::Other("Init"), &body.other)?;
-    check_data_path(&body.data_path_addr, body.data_path_port)?;
+    check_data_path(&body.data_path_addr, &body.advertise_addr)?;
     check_settings(&body.spec, &Value::Null, "")?;
     if body.force_new_cluster {
         return Err(Error::unsupported(
@@ -221,15 +289,10 @@ pub(crate) fn init_spec(body: &wire::InitBody) -> Result<InitSpec> {
             "`AutoLockManagers` is not supported: managers restart without an unlock key",
         ));
     }
-    let task_addresses = match &body.default_addr_pool[..] {
-        [] => None,
-        [pool] => Some(pool.clone()),
-        _ => {
-            return Err(Error::unsupported(
-                "`DefaultAddrPool` supports only one range: specify a single range that is large enough",
-            ));
-        }
-    };
+    // All networks share one range, so further pools are never needed.
+    let task_addresses = body.default_addr_pool.first().cloned();
+    let data_port = u16::try_from(body.data_path_port)
+        .map_err(|_| Error::invalid("`DataPathPort` is not in the range 1024-49151"))?;
     let (advertise, interface) = advertised(&body.advertise_addr);
     Ok(InitSpec {
         name: resources::text(&body.orc_name),
@@ -240,11 +303,17 @@ pub(crate) fn init_spec(body: &wire::InitBody) -> Result<InitSpec> {
         task_addresses,
         task_prefix: (body.subnet_size > 0).then_some(body.subnet_size),
         heartbeat: heartbeat(&body.spec)?,
+        data_port: Some(data_port).filter(|port| ![0, DATA_PORT].contains(port)),
+        settings: changed_settings(&body.spec, &Value::Null)?,
     })
 }
 
 /// The inverse of [`init_spec`].
 pub(crate) fn init_body(spec: &InitSpec) -> wire::InitBody {
+    let mut settings = settings_body(&spec.settings);
+    if spec.heartbeat.is_some() {
+        settings["Dispatcher"]["HeartbeatPeriod"] = time::nanos(spec.heartbeat).into();
+    }
     wire::InitBody {
         orc_name: spec.name.clone().unwrap_or_default(),
         listen_addr: spec.listen.unwrap_or(ANYWHERE).to_string(),
@@ -252,10 +321,8 @@ pub(crate) fn init_body(spec: &InitSpec) -> wire::InitBody {
         availability: spec.availability.as_str().into(),
         default_addr_pool: spec.task_addresses.iter().cloned().collect(),
         subnet_size: spec.task_prefix.unwrap_or_default(),
-        spec: match spec.heartbeat {
-            Some(every) => json!({"Dispatcher": {"HeartbeatPeriod": time::nanos(Some(every))}}),
-            None => Value::Null,
-        },
+        spec: settings,
+        data_path_port: spec.data_port.map_or(0, u32::from),
         ..Default::default()
     }
 }
@@ -263,7 +330,7 @@ pub(crate) fn init_body(spec: &InitSpec) -> wire::InitBody {
 /// What `POST /swarm/join` asks for.
 pub(crate) fn join_spec(body: &wire::JoinBody) -> Result<JoinSpec> {
     unsupported::refuse_all(Section::Other("Join"), &body.other)?;
-    check_data_path(&body.data_path_addr, 0)?;
+    check_data_path(&body.data_path_addr, &body.advertise_addr)?;
     let (advertise, interface) = advertised(&body.advertise_addr);
     Ok(JoinSpec {
         token: body.join_token.clone(),
@@ -289,18 +356,17 @@ pub(crate) fn join_body(spec: &JoinSpec) -> wire::JoinBody {
     }
 }
 
-fn check_data_path(address: &str, port: u32) -> Result<()> {
-    if !address.is_empty() {
-        return Err(Error::unsupported(
-            "`DataPathAddr` is not supported: data path traffic uses the node's advertise address",
-        ));
+fn check_data_path(data_path: &str, advertise: &str) -> Result<()> {
+    let ip = |text| address(text).map(|address| address.ip());
+    if data_path.is_empty()
+        || data_path == advertise
+        || ip(data_path).is_some() && ip(data_path) == ip(advertise)
+    {
+        return Ok(());
     }
-    match port == 0 || port == u32::from(DATA_PORT) {
-        true => Ok(()),
-        false => Err(Error::unsupported(format!(
-            "`DataPathPort` is fixed at {DATA_PORT}: omit it"
-        ))),
-    }
+    Err(Error::unsupported(
+        "`DataPathAddr` must equal `AdvertiseAddr`: data path traffic uses the node's advertise address",
+    ))
 }
 
 fn listened(text: &str) -> Result<Option<SocketAddr>> {
@@ -408,6 +474,7 @@ pub(crate) fn node(node: &Node, tls_info: &wire::TlsInfo) -> wire::Node {
 /// What someone wants a node to be.
 pub(crate) fn node_body(spec: &NodeSpec) -> wire::NodeSpec {
     wire::NodeSpec {
+        name: spec.name.clone(),
         labels: spec.labels.clone(),
         role: role(spec.is_manager).into(),
         availability: spec.availability.as_str().into(),
@@ -418,12 +485,8 @@ pub(crate) fn node_body(spec: &NodeSpec) -> wire::NodeSpec {
 /// The inverse of [`node_body`].
 pub(crate) fn node_spec(body: &wire::NodeSpec) -> Result<NodeSpec> {
     unsupported::refuse_all(Section::Other("Node"), &body.other)?;
-    if !body.name.is_empty() {
-        return Err(Error::unsupported(
-            "cannot change the `Name` of a node: it is set when the node joins",
-        ));
-    }
     Ok(NodeSpec {
+        name: body.name.clone(),
         labels: body.labels.clone(),
         is_manager: match body.role.as_str() {
             "manager" => true,
@@ -458,6 +521,8 @@ mod tests {
             task_prefix: 24,
             certificate_life: Duration::from_secs(3600),
             heartbeat: Duration::from_secs(2),
+            data_port: None,
+            recorded: [(LABELS.to_owned(), r#"{"a":"b"}"#.to_owned())].into(),
         }
     }
 
@@ -477,6 +542,7 @@ mod tests {
         let shown = to_wire(&cluster()).spec;
         let same = changes(&shown, &cluster()).unwrap();
         assert_eq!((same.rotates_root, same.heartbeat), (false, None));
+        assert!(same.settings.is_empty());
         let mut other = shown;
         other["CAConfig"]["ForceRotate"] = 1.into();
         other["Dispatcher"]["HeartbeatPeriod"] = 1_000_000_000.into();
@@ -502,6 +568,11 @@ mod tests {
                 task_addresses: Some("10.9.0.0/16".into()),
                 task_prefix: Some(25),
                 heartbeat: Some(Duration::from_millis(1500)),
+                data_port: Some(7789),
+                settings: ClusterSettings {
+                    certificate_life: Some(Duration::from_secs(9000)),
+                    recorded: [("Raft.SnapshotInterval".to_owned(), "5".to_owned())].into(),
+                },
             };
             assert_eq!(init_spec(&init_body(&spec)).unwrap(), spec);
             let spec = JoinSpec {
@@ -516,6 +587,7 @@ mod tests {
             assert_eq!(join_spec(&join_body(&spec)).unwrap(), spec);
         }
         let spec = NodeSpec {
+            name: "first".into(),
             labels: [("zone".to_owned(), "a".to_owned())].into(),
             is_manager: true,
             availability: Availability::Drain,
@@ -529,18 +601,17 @@ mod tests {
             (r#"{"ForceNewCluster":true}"#, "orc swarm recover"),
             (r#"{"AutoLockManagers":true}"#, "AutoLockManagers"),
             (r#"{"DataPathAddr":"eth1"}"#, "DataPathAddr"),
-            (r#"{"DataPathPort":5}"#, "4789"),
+            (r#"{"DataPathPort":70000}"#, "DataPathPort"),
             (r#"{"ListenAddr":"eth0"}"#, "ListenAddr"),
             (r#"{"Availability":"off"}"#, "Availability"),
-            (r#"{"DefaultAddrPool":["a","b"]}"#, "DefaultAddrPool"),
             (r#"{"Sparkling":true}"#, "Sparkling"),
             (
-                r#"{"Spec":{"Raft":{"SnapshotInterval":5}}}"#,
+                r#"{"Spec":{"Raft":{"SnapshotInterval":"often"}}}"#,
                 "Raft.SnapshotInterval",
             ),
             (
-                r#"{"Spec":{"CAConfig":{"NodeCertExpiry":5}}}"#,
-                "renewed automatically",
+                r#"{"Spec":{"CAConfig":{"NodeCertExpiry":-5}}}"#,
+                "NodeCertExpiry",
             ),
             (
                 r#"{"Spec":{"CAConfig":{"ExternalCAs":[{"URL":"x"}]}}}"#,
@@ -550,13 +621,7 @@ mod tests {
             let error = init(body).unwrap_err().to_string();
             assert!(error.contains(told), "{body}: {error}");
         }
-        let other = json!({"CAConfig": {"NodeCertExpiry": 0}});
-        assert!(changes(&other, &cluster()).is_err());
-        let renamed = wire::NodeSpec {
-            name: "x".into(),
-            ..node_body(&NodeSpec::default())
-        };
-        assert!(node_spec(&renamed).is_err());
+        assert!(changes(&json!({"Name": "other"}), &cluster()).is_err());
         assert!(node_spec(&wire::NodeSpec::default()).is_err());
     }
 

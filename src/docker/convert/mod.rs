@@ -37,4 +37,5 @@ pub(crate) mod task_spec;
 pub(crate) mod time;
 pub(crate) mod unsupported;
 pub(crate) mod update;
+pub(crate) mod verbatim;
 pub(crate) mod volume;

@@ -5,16 +5,13 @@ use std::net::IpAddr;
 
 use orc_base::subnet::split_cidr;
 use orc_base::{Context, Error, Result};
+pub(crate) use orc_host::cluster::OVERLAY;
+use orc_host::cluster::is_encrypted;
 use orc_host::network::{AddressPool, Network, NetworkEndpoint, NetworkSpec, OPTIONS};
 
 use crate::convert::resources;
 use crate::convert::unsupported::{self, Section};
 use crate::wire::network as wire;
-
-/// The driver of the networks that a cluster has, and no machine.
-pub(crate) const OVERLAY: &str = "overlay";
-/// Docker's option for traffic that nobody between two nodes can read.
-const ENCRYPTED: &str = "encrypted";
 
 /// What `docker network inspect` prints.
 pub(crate) fn to_wire(network: &Network) -> wire::Network {
@@ -107,7 +104,7 @@ pub(crate) fn overlay(body: &wire::CreateBody) -> Result<(NetworkSpec, Vec<Strin
     let mut warnings = Vec::new();
     unsupported::check(Section::Network, &body.other, &mut warnings)?;
     refuse_members(body, body.scope == "local")?;
-    if body.options.contains_key(ENCRYPTED) {
+    if is_encrypted(&body.options) {
         return Err(Error::unsupported(
             "`Options.encrypted` is not supported for overlay networks: traffic between nodes is not encrypted; omit the option",
         ));
@@ -127,6 +124,7 @@ pub(crate) fn overlay(body: &wire::CreateBody) -> Result<(NetworkSpec, Vec<Strin
     let spec = NetworkSpec {
         name: body.name.clone(),
         driver: OVERLAY.into(),
+        options: body.options.clone(),
         labels: body.labels.clone(),
         internal: body.internal,
         attachable: body.attachable,

@@ -5,10 +5,12 @@
 //! every machine has go by their names, as their ids differ between machines.
 
 use orc_base::{Error, Result};
+use orc_host::network::Network;
 use orc_host::swarm::find;
+use serde_json::{Value, json};
 
 use crate::convert::unsupported::printable;
-use crate::wire::service::{ServiceSpec, TaskSpec};
+use crate::wire::service::{Service, ServiceSpec, Task, TaskNetwork, TaskSpec};
 
 /// Something that has an id and a name.
 pub(crate) type Named = (String, String);
@@ -20,6 +22,8 @@ pub(crate) struct References {
     pub(crate) configs: Vec<Named>,
     /// Overlay networks.
     pub(crate) networks: Vec<Named>,
+    /// The same in full.
+    pub(crate) overlays: Vec<Network>,
     /// The networks that every machine has, as they are here.
     pub(crate) predefined: Vec<Named>,
 }
@@ -72,16 +76,47 @@ impl References {
             .ok_or_else(|| Error::not_found(format!("network {} not found", printable(wanted))))
     }
 
+    /// Replaces the name of a network with its id.
+    fn identify(&self, network: &mut String) {
+        let mut all = self.predefined.iter().chain(&self.networks);
+        if let Some((id, _)) = all.find(|(_, name)| name == network) {
+            network.clone_from(id);
+        }
+    }
+
+    /// Completes both specs of a service, and its virtual IPs.
+    pub(crate) fn complete_service(&self, service: &mut Service) {
+        for spec in std::iter::once(&mut service.spec).chain(&mut service.previous_spec) {
+            self.complete(&mut spec.task_template);
+        }
+        for address in &mut service.endpoint.virtual_ips {
+            self.identify(&mut address.network_id);
+        }
+    }
+
+    /// Completes the spec of a task, and lists its one address on each of its overlay networks.
+    pub(crate) fn complete_task(&self, task: &mut Task) {
+        self.complete(&mut task.spec);
+        let Some(TaskNetwork { addresses, .. }) = task.networks_attachments.first() else {
+            return;
+        };
+        let places = task.spec.networks.iter();
+        let overlays =
+            places.filter_map(|place| self.overlays.iter().find(|one| one.id == place.target));
+        let attach = |overlay| TaskNetwork {
+            network: task_network(overlay),
+            addresses: addresses.clone(),
+        };
+        let attachments: Vec<TaskNetwork> = overlays.map(attach).collect();
+        if !attachments.is_empty() {
+            task.networks_attachments = attachments;
+        }
+    }
+
     /// Adds the ids that Docker's clients look at. What is gone has none.
     pub(crate) fn complete(&self, spec: &mut TaskSpec) {
         for place in &mut spec.networks {
-            let here = self
-                .predefined
-                .iter()
-                .find(|(_, name)| *name == place.target);
-            if let Some((id, _)) = here {
-                place.target.clone_from(id);
-            }
+            self.identify(&mut place.target);
         }
         let id_of = |things: &[Named], wanted: &str| {
             let found = things.iter().find(|(_, name)| name == wanted);
@@ -96,6 +131,27 @@ impl References {
             }
         }
     }
+}
+
+/// An overlay network in the form that tasks have.
+fn task_network(network: &Network) -> Value {
+    let spec = &network.spec;
+    let driver = json!({"Name": spec.driver});
+    let mut shown = json!({
+        "ID": network.id,
+        "Version": {},
+        "CreatedAt": network.created.to_string(),
+        "UpdatedAt": network.created.to_string(),
+        "Spec": {"Name": spec.name, "Labels": spec.labels, "DriverConfiguration": driver, "Scope": "swarm"},
+        "DriverState": driver,
+        "IPAMOptions": {"Driver": {"Name": "default"}},
+    });
+    for (member, is_set) in [("Attachable", spec.attachable), ("Internal", spec.internal)] {
+        if is_set {
+            shown["Spec"][member] = true.into();
+        }
+    }
+    shown
 }
 
 /// The name of a secret or config. An id says which one is meant; orc's own client says only the name.
@@ -118,6 +174,7 @@ mod tests {
             secrets: vec![pair("s1", "pw"), pair("s2", "key")],
             configs: vec![pair("c1", "conf")],
             networks: vec![pair("abc", "front"), pair("abd", "back")],
+            overlays: Vec::new(),
             predefined: vec![pair("h0", "host")],
         }
     }

@@ -2,19 +2,22 @@
 //! `task_spec`.
 
 use orc_base::{Error, Result, Time};
+use orc_host::stream::STOP_TIMEOUT;
 use orc_host::swarm::{
     FailureAction, Resolution, Service, ServiceMode, ServicePort, ServiceSpec, UpdatePolicy,
     UpdateStatus,
 };
 
 use crate::convert::unsupported::{self, Section, printable};
-use crate::convert::{task_spec, time};
+use crate::convert::{task_spec, time, verbatim};
 use crate::wire::cluster::Version;
 use crate::wire::json::Empty;
 use crate::wire::service as wire;
 
 /// How long a new task is watched when nobody says.
 const MONITOR_NANOS: i64 = 5_000_000_000;
+/// The pause before a restart when nobody says.
+const RESTART_DELAY_NANOS: i64 = 5_000_000_000;
 /// The number of a job's present run, and of its tasks; those of earlier runs have [`PAST`].
 pub(crate) const PRESENT: Version = Version { index: 1 };
 /// The number of all runs before.
@@ -30,6 +33,7 @@ pub(crate) fn to_wire(service: &Service) -> Result<wire::Service> {
         spec,
         previous,
         address,
+        virtual_ip,
         ports,
         update,
         running,
@@ -41,16 +45,21 @@ pub(crate) fn to_wire(service: &Service) -> Result<wire::Service> {
         version: Version { index: *version },
         created_at: created.to_string(),
         updated_at: updated.to_string(),
-        spec: body(spec)?,
-        previous_spec: previous.as_ref().map(body).transpose()?,
+        spec: shown(spec)?,
+        previous_spec: previous.as_ref().map(shown).transpose()?,
         endpoint: wire::Endpoint {
             spec: endpoint_spec(spec.resolution, &spec.ports),
             ports: ports.iter().map(port).collect(),
             virtual_ips: address
                 .iter()
-                .map(|address| wire::VirtualIp {
+                .map(|address| (String::new(), address))
+                .chain(virtual_ip.iter().flat_map(|address| {
+                    let places = spec.task.container.networks.iter();
+                    places.map(move |place| (place.network.clone(), address))
+                }))
+                .map(|(network_id, address)| wire::VirtualIp {
+                    network_id,
                     addr: alone(*address),
-                    ..Default::default()
                 })
                 .collect(),
         },
@@ -64,6 +73,13 @@ pub(crate) fn to_wire(service: &Service) -> Result<wire::Service> {
             job_iteration: PRESENT,
         }),
         orc_service: None,
+    })
+}
+
+fn shown(spec: &ServiceSpec) -> Result<wire::ServiceSpec> {
+    Ok(wire::ServiceSpec {
+        task_template: verbatim::shown(&spec.task)?,
+        ..body(spec)?
     })
 }
 
@@ -124,6 +140,23 @@ pub(crate) fn add_defaults(spec: &mut wire::ServiceSpec) {
     };
     spec.update_config.get_or_insert_with(usual);
     spec.rollback_config.get_or_insert_with(usual);
+    let task = &mut spec.task_template;
+    task.placement.get_or_insert_default();
+    task.resources.get_or_insert_default();
+    let restart = task
+        .restart_policy
+        .get_or_insert_with(|| wire::RestartPolicy {
+            condition: "any".into(),
+            max_attempts: Some(0),
+            ..Default::default()
+        });
+    restart.delay.get_or_insert(RESTART_DELAY_NANOS);
+    if let Some(container) = &mut task.container_spec {
+        container
+            .stop_grace_period
+            .get_or_insert(time::nanos(Some(STOP_TIMEOUT)));
+        container.dns_config.get_or_insert_default();
+    }
 }
 
 /// What a body asks for, and what of it is not done.
@@ -219,7 +252,7 @@ fn mode_to_wire(mode: ServiceMode) -> wire::Mode {
     }
 }
 
-/// The inverse of [`mode_to_wire`]; no mode is one task, and a job runs all its tasks at once unless it
+/// The inverse of [`mode_to_wire`]; no mode is one task, and a job runs one task at a time unless it
 /// says how many.
 fn mode_from_wire(mode: &wire::Mode) -> Result<ServiceMode> {
     unsupported::refuse_all(Section::Other("Mode"), &mode.other)?;
@@ -235,7 +268,7 @@ fn mode_from_wire(mode: &wire::Mode) -> Result<ServiceMode> {
         (None, None, Some(job), None) => {
             let completions = job.total_completions.or(job.max_concurrent).unwrap_or(1);
             Ok(ServiceMode::ReplicatedJob {
-                concurrent: job.max_concurrent.unwrap_or(completions),
+                concurrent: job.max_concurrent.unwrap_or(1),
                 completions,
             })
         }
@@ -298,12 +331,14 @@ fn policy_from_wire(
     Ok(UpdatePolicy {
         parallelism: *parallelism,
         delay: duration("Delay", *delay)?,
-        on_failure: FailureAction::parse(failure_action, member != "UpdateConfig").ok_or_else(
-            || {
-                let known = "pause, continue or (for updates only) rollback";
-                not_a(&named("FailureAction"), failure_action, known)
-            },
-        )?,
+        // Docker accepts `rollback` for a rollback too, and pauses.
+        on_failure: FailureAction::parse(failure_action, false).ok_or_else(|| {
+            not_a(
+                &named("FailureAction"),
+                failure_action,
+                "pause, continue or rollback",
+            )
+        })?,
         monitor: duration("Monitor", *monitor)?,
         max_failure_ratio: *max_failure_ratio,
         start_first: match order.as_str() {

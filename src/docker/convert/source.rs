@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use orc_base::{Context, Error, Result};
 use orc_host::container::Content;
-use orc_host::swarm::{Source, SourceSpec};
+use orc_host::swarm::{Source, SourceSpec, TEMPLATE_DRIVER, is_template_driver};
 
 use crate::convert::unsupported::{self, Section};
 use crate::wire::cluster::Version;
@@ -45,13 +45,16 @@ pub(crate) fn body(spec: &SourceSpec) -> wire::SourceSpec {
         name: spec.name.clone(),
         labels: spec.labels.clone(),
         data: STANDARD.encode(&spec.data.0),
+        templating: spec.is_template.then(|| wire::Driver {
+            name: TEMPLATE_DRIVER.into(),
+        }),
         ..Default::default()
     }
 }
 
 /// What a body asks for. The error repeats nothing of the data: it may be secret.
 pub(crate) fn spec(body: &wire::SourceSpec) -> Result<SourceSpec> {
-    // `Driver` and `Templating` have no place for a warning.
+    // `Driver` has no place for a warning.
     unsupported::refuse_all(Section::Other("Spec"), &body.other)?;
     let data = STANDARD
         .decode(&body.data)
@@ -61,6 +64,9 @@ pub(crate) fn spec(body: &wire::SourceSpec) -> Result<SourceSpec> {
         name: body.name.clone(),
         labels: body.labels.clone(),
         data: Content(data),
+        is_template: is_template_driver(
+            body.templating.as_ref().map(|driver| driver.name.as_str()),
+        )?,
     })
 }
 
@@ -81,6 +87,7 @@ mod tests {
                 name: "pw".into(),
                 labels: [("a".to_owned(), "b".to_owned())].into(),
                 data: Content(b"geheim\0\xff".to_vec()),
+                is_template: true,
             },
         };
         assert_eq!(from_wire(&to_wire(&source)).unwrap(), source);
@@ -93,8 +100,8 @@ mod tests {
         for (text, told) in [
             (r#"{"Name":"a","Data":"%geheim"}"#, "Data"),
             (
-                r#"{"Name":"a","Templating":{"Name":"golang"}}"#,
-                "Templating",
+                r#"{"Name":"a","Templating":{"Name":"jinja"}}"#,
+                "template driver",
             ),
             (r#"{"Name":"a","Driver":{"Name":"vault"}}"#, "Driver"),
         ] {

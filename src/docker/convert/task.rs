@@ -3,7 +3,7 @@
 use orc_base::Result;
 use orc_host::swarm::{Task, TaskState};
 
-use crate::convert::{service, task_spec};
+use crate::convert::{service, verbatim};
 use crate::wire::cluster::Version;
 use crate::wire::service as wire;
 
@@ -38,7 +38,7 @@ pub(crate) fn to_wire(task: &Task) -> Result<wire::Task> {
         created_at: created.to_string(),
         updated_at: updated.to_string(),
         name: name.clone(),
-        spec: task_spec::body(spec)?,
+        spec: verbatim::shown(spec)?,
         service_id: service_id.clone(),
         // Docker counts the tasks of a job from 0.
         slot: match desired {
@@ -65,7 +65,7 @@ pub(crate) fn to_wire(task: &Task) -> Result<wire::Task> {
             .iter()
             .map(|address| wire::TaskNetwork {
                 addresses: vec![service::alone(*address)],
-                ..Default::default()
+                network: serde_json::json!({}),
             })
             .collect(),
         // Only those of jobs are looked at.

@@ -101,6 +101,8 @@ pub(crate) fn body(spec: &TaskSpec) -> Result<wire::TaskSpec> {
         // Not in the Docker API; `service_update` preserves them.
         hooks: _,
         beside: _,
+        // Applied by `verbatim`.
+        verbatim: _,
     } = spec;
     // An empty word clears the image's, as in `docker service create --entrypoint ''`.
     let entrypoint = match &container.entrypoint {
@@ -260,6 +262,7 @@ pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<
         force_update: *force_update,
         hooks: Hooks::default(),
         beside: Vec::new(),
+        verbatim: Vec::new(),
     })
 }
 

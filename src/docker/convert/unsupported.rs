@@ -87,7 +87,15 @@ const PRIVILEGES: &[Row] = &[
         "",
     ),
     Row("CredentialSpec", Then::Refuse, &[], ""),
-    Row("SELinuxContext", Then::Refuse, &[r#"{"Disable":true}"#], ""),
+    Row(
+        "SELinuxContext",
+        Then::Refuse,
+        &[
+            r#"{"Disable":true}"#,
+            r#"{"Disable":true,"Level":"","Role":"","Type":"","User":""}"#,
+        ],
+        "",
+    ),
 ];
 
 /// Where a member was found.

@@ -50,6 +50,9 @@ pub(crate) async fn update(mut call: Call) -> Result<Reply> {
         return Err(no_key());
     }
     let changes = cluster::changes(&settings, &found)?;
+    if !changes.settings.is_empty() {
+        call.membership.update_settings(&changes.settings).await?;
+    }
     if let Some(every) = changes.heartbeat {
         call.membership.set_heartbeat(every).await?;
     }
@@ -64,9 +67,16 @@ pub(crate) async fn update(mut call: Call) -> Result<Reply> {
     Ok(reply::empty(StatusCode::OK))
 }
 
-/// `GET /swarm/unlockkey` and `POST /swarm/unlock`
-pub(crate) async fn unlock(_call: Call) -> Result<Reply> {
-    Err(no_key())
+/// `GET /swarm/unlockkey`: empty, as in a Docker swarm without autolock.
+pub(crate) async fn unlock_key(call: Call) -> Result<Reply> {
+    call.membership.cluster().await?;
+    reply::ok(&serde_json::json!({"UnlockKey": ""}))
+}
+
+/// `POST /swarm/unlock`
+pub(crate) async fn unlock(call: Call) -> Result<Reply> {
+    call.membership.cluster().await?;
+    Err(Error::conflict("swarm is not locked"))
 }
 
 fn no_key() -> Error {

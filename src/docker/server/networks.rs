@@ -128,6 +128,16 @@ pub(crate) async fn inspect(call: Call) -> Result<Reply> {
     let scope = call.query.get("scope");
     let of_cluster = scope.is_some_and(|scope| scope != LOCAL);
     let missing = match call.host.inspect_network(&call.name).await {
+        // An overlay network, with this node's containers.
+        Ok(found) if found.spec.driver == network::OVERLAY => {
+            if scope == Some(LOCAL) {
+                return Err(Error::not_found(format!(
+                    "network {} not found",
+                    call.shown_name()
+                )));
+            }
+            return reply::ok(&network::to_wire(&found));
+        }
         // Services join the networks that every machine has by the same names.
         Ok(found) if !of_cluster || is_predefined(&found) => {
             let mut shown = network::to_wire(&found);

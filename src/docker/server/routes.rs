@@ -129,7 +129,7 @@ pub(crate) static ROUTES: [Route; 133] = table! {
     POST "/swarm/leave" clusters::leave;
     POST "/swarm/update" clusters::update;
     POST "/swarm/unlock" clusters::unlock;
-    GET "/swarm/unlockkey" clusters::unlock;
+    GET "/swarm/unlockkey" clusters::unlock_key;
     GET "/orc/cluster" clusters::state;
     GET "/orc/cluster/kubeconfig" clusters::kubeconfig;
     POST "/orc/v1/cluster/address" clusters::set_address;

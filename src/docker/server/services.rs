@@ -9,7 +9,7 @@ use orc_host::swarm::{Service, ServiceSpec, Services, SourceKind};
 use crate::convert::filter::{self, Filters, Label};
 use crate::convert::image::auth_from_header;
 use crate::convert::reference::{self, Named, References};
-use crate::convert::{service, service_update};
+use crate::convert::{service, service_update, verbatim};
 use crate::server::call::Call;
 use crate::server::networks::PREDEFINED;
 use crate::server::reply::{self, Reply};
@@ -42,10 +42,8 @@ async fn shown(
     };
     if rows.iter().any(specs) {
         let references = references(call, services).await?;
-        for row in &mut rows {
-            let specs = std::iter::once(&mut row.spec).chain(&mut row.previous_spec);
-            specs.for_each(|spec| references.complete(&mut spec.task_template));
-        }
+        rows.iter_mut()
+            .for_each(|row| references.complete_service(row));
     }
     if call.extended() {
         for (row, service) in rows.iter_mut().zip(found) {
@@ -68,13 +66,15 @@ pub(crate) async fn references(call: &Call, services: &Arc<dyn Services>) -> Res
             predefined.push((network.id, network.spec.name));
         }
     }
-    for network in services.list_networks().await? {
-        networks.push((network.id, network.spec.name));
+    let overlays = services.list_networks().await?;
+    for network in &overlays {
+        networks.push((network.id.clone(), network.spec.name.clone()));
     }
     Ok(References {
         secrets: sources(SourceKind::Secret).await?,
         configs: sources(SourceKind::Config).await?,
         networks,
+        overlays,
         predefined,
     })
 }
@@ -129,8 +129,7 @@ pub(crate) async fn inspect(call: Call) -> Result<Reply> {
 /// `POST /services/create`
 pub(crate) async fn create(mut call: Call) -> Result<Reply> {
     let services = call.membership.services().await?;
-    let (mut spec, mut warnings) = asked(&mut call, &services, None).await?;
-    spec.heed_image(&*call.host).await;
+    let (spec, mut warnings) = asked(&mut call, &services, None).await?;
     let made = services.create_service(&spec).await?;
     warnings.extend(made.warnings);
     let reply = wire::Created {
@@ -161,10 +160,19 @@ async fn asked(
         }
     }
     let (mut spec, warnings) = service::spec(&body)?;
+    // An image that arrived since the service was created must not replace its tasks.
+    let mut heeds_image = of.is_none();
     if let Some((view, current)) = current {
+        heeds_image = current.task.container.healthcheck.is_some();
         let (served, _) =
             service::spec(&view).context(|| "read the current spec of the service")?;
         spec = service_update::apply(&current, &served, &spec)?;
+    }
+    if heeds_image {
+        spec.heed_image(&*call.host).await;
+    }
+    if body.orc_spec.is_none() {
+        spec.task.verbatim = verbatim::record(&body.task_template, &spec.task)?;
     }
     let header = call.header("x-registry-auth").unwrap_or_default();
     spec.task.credentials = auth_from_header(header)?;

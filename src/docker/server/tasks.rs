@@ -38,7 +38,7 @@ async fn shown(call: &Call, tasks: &[Task]) -> Result<Vec<wire::Task>> {
     if rows.iter().any(|row| reference::task_refers(&row.spec)) {
         let references = services::references(call, &call.membership.services().await?).await?;
         rows.iter_mut()
-            .for_each(|row| references.complete(&mut row.spec));
+            .for_each(|row| references.complete_task(row));
     }
     if call.extended() {
         for (row, task) in rows.iter_mut().zip(tasks) {

@@ -57,14 +57,6 @@ async fn docker_begins_a_cluster_and_leaves_it() {
     for (refused, told) in [
         (&["swarm", "unlock-key"][..], "no unlock key"),
         (&["swarm", "update", "--autolock"], "without an unlock key"),
-        (
-            &["swarm", "update", "--task-history-limit", "3"],
-            "Orchestration",
-        ),
-        (
-            &["swarm", "update", "--cert-expiry", "1h"],
-            "renewed automatically",
-        ),
         (&["swarm", "leave"], "--force"),
     ] {
         docker.refused(refused, 1, told).await;

@@ -136,6 +136,7 @@ wire! {
 wire! {
     Mount {
         r#type: String,
+        #[serde(skip_serializing_if = "is_zero")]
         source: String,
         target: String,
         #[serde(skip_serializing_if = "is_zero")]
@@ -187,6 +188,7 @@ wire! {
 wire! {
     DriverConfig {
         name: String,
+        #[serde(skip_serializing_if = "is_zero")]
         options: BTreeMap<String, String>,
     }
 }

@@ -207,7 +207,6 @@ wire! {
     Privileges {
         #[serde(skip_serializing_if = "Option::is_none")]
         seccomp: Option<Seccomp>,
-        #[serde(skip_serializing_if = "is_zero")]
         no_new_privileges: bool,
         ..other
     }
@@ -396,7 +395,6 @@ wire! {
     Created {
         #[serde(rename = "ID")]
         id: String,
-        #[serde(skip_serializing_if = "is_zero")]
         warnings: Vec<String>,
     }
 }
@@ -468,7 +466,8 @@ wire! {
 
 wire! {
     TaskNetwork {
-        network: Empty,
+        /// Empty for a task that is on no overlay network.
+        network: serde_json::Value,
         /// With their prefixes.
         addresses: Vec<String>,
     }

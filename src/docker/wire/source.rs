@@ -23,7 +23,15 @@ wire! {
         labels: BTreeMap<String, String>,
         #[serde(skip_serializing_if = "is_zero")]
         data: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        templating: Option<Driver>,
         ..other
+    }
+}
+
+wire! {
+    Driver {
+        name: String,
     }
 }
 

@@ -92,6 +92,7 @@ fn much() -> ServiceSpec {
         task: TaskSpec {
             container,
             credentials: None,
+            verbatim: Vec::new(),
             secrets: vec![file("pw", "/run/secrets/pw", 0o444)],
             configs: vec![file("cf", "/etc/x", 0o440)],
             reservation: Resources {
@@ -208,7 +209,7 @@ fn a_short_wish_has_docker_s_meaning() {
     assert_eq!(
         spec.mode,
         ServiceMode::ReplicatedJob {
-            concurrent: 4,
+            concurrent: 1,
             completions: 4
         }
     );
@@ -275,7 +276,7 @@ fn what_cannot_be_done_is_named() {
         (r#""UpdateConfig":{"Order":"random"}"#, "UpdateConfig.Order"),
         (r#""UpdateConfig":{"MaxFailureRatio":2}"#, "MaxFailureRatio"),
         (
-            r#""RollbackConfig":{"FailureAction":"rollback"}"#,
+            r#""RollbackConfig":{"FailureAction":"retry"}"#,
             "RollbackConfig",
         ),
     ] {

@@ -1,0 +1,103 @@
+//! Makes a `TaskTemplate` read back as its client sent it.
+//!
+//! Docker stores the request, and clients such as Terraform and Ansible compare it with what they want. orc stores
+//! the meaning, so it also records where the request differs from the JSON that it generates for that meaning.
+
+use std::collections::BTreeSet;
+
+use orc_base::Result;
+use orc_host::swarm::{TaskSpec, Verbatim};
+use serde_json::{Value, from_str, from_value, to_value};
+
+use crate::convert::task_spec;
+use crate::wire::service as wire;
+
+/// The differences between a request and the task that it became.
+pub(crate) fn record(given: &wire::TaskSpec, spec: &TaskSpec) -> Result<Vec<Verbatim>> {
+    let generated = task_spec::body(spec)?;
+    let mut given = given.clone();
+    if given.networks.is_empty() {
+        // Old clients list them in the service.
+        given.networks.clone_from(&generated.networks);
+    }
+    let mut all = Vec::new();
+    compare(&to_value(generated)?, &to_value(given)?, &[], &mut all);
+    Ok(all)
+}
+
+fn compare(generated: &Value, given: &Value, path: &[String], all: &mut Vec<Verbatim>) {
+    if let (Value::Object(ours), Value::Object(theirs)) = (generated, given) {
+        for key in ours.keys().chain(theirs.keys()).collect::<BTreeSet<_>>() {
+            let path = [path, std::slice::from_ref(key)].concat();
+            compare(&generated[key], &given[key], &path, all);
+        }
+    } else if generated != given {
+        all.push(Verbatim {
+            path: path.to_vec(),
+            generated: generated.to_string(),
+            given: given.to_string(),
+        });
+    }
+}
+
+/// The `TaskTemplate` that clients see, with the members that Docker always fills in.
+pub(crate) fn shown(spec: &TaskSpec) -> Result<wire::TaskSpec> {
+    let mut view = to_value(task_spec::body(spec)?)?;
+    for entry in &spec.verbatim {
+        restore(&mut view, entry);
+    }
+    let mut task: wire::TaskSpec = from_value(view)?;
+    task.runtime = "container".into();
+    if let Some(container) = &mut task.container_spec {
+        container.other.insert("Isolation".into(), "default".into());
+    }
+    if let Some(policy) = &mut task.restart_policy {
+        policy.max_attempts.get_or_insert(0);
+        if policy.condition.is_empty() {
+            policy.condition = "any".into();
+        }
+    }
+    Ok(task)
+}
+
+/// `None` for an obsolete entry.
+fn restore(view: &mut Value, entry: &Verbatim) -> Option<()> {
+    let (member, parents) = entry.path.split_last()?;
+    let parent = parents
+        .iter()
+        .try_fold(view, |value, key| value.get_mut(key))?;
+    if parent[member] != from_str::<Value>(&entry.generated).ok()? {
+        return None;
+    }
+    let members = parent.as_object_mut()?;
+    match from_str(&entry.given).ok()? {
+        Value::Null => members.remove(member),
+        given => members.insert(member.clone(), given),
+    };
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_request_reads_back_until_its_meaning_changes() {
+        let mut request = json!({
+            "ContainerSpec": {"Image": "a", "Hosts": ["192.0.2.1 db store"], "Isolation": "default"},
+            "ForceUpdate": 0,
+            "Runtime": "container",
+        });
+        let given = from_value(request.clone()).unwrap();
+        let mut spec = task_spec::spec(&given, &mut Vec::new()).unwrap();
+        spec.verbatim = record(&given, &spec).unwrap();
+        assert_eq!(to_value(shown(&spec).unwrap()).unwrap(), request);
+        spec.container.extra_hosts.pop();
+        spec.container.init = true;
+        request["ContainerSpec"]["Hosts"] = json!(["192.0.2.1 db"]);
+        request["ContainerSpec"]["Init"] = true.into();
+        assert_eq!(to_value(shown(&spec).unwrap()).unwrap(), request);
+    }
+}
