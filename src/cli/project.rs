@@ -108,6 +108,9 @@ pub(crate) struct ProjectFlags {
     /// Whoever fetches files from elsewhere
     #[arg(skip)]
     pub(crate) remotes: Option<Arc<dyn Remotes>>,
+    /// The files were given to a `stack` command.
+    #[arg(skip)]
+    pub(crate) is_stack: bool,
 }
 
 /// How a service of a project is meant where a container's name is expected. `-f` means other things
@@ -154,6 +157,7 @@ impl ProjectFlags {
             services: services.to_vec(),
             remotes: self.remotes.clone(),
             compatibility: self.compatibility,
+            is_stack: self.is_stack,
             ..LoadOptions::default()
         })
     }

@@ -12,8 +12,8 @@ use orc_base::{Error, Result, units};
 use orc_client::exit::{OK, Outcome};
 use orc_client::input;
 use orc_host::swarm::{
-    Availability, Cluster, InitSpec, Invitation, JoinSpec, LocalState, Membership, PORT, Rotate,
-    address,
+    Availability, Cluster, ClusterSettings, InitSpec, Invitation, JoinSpec, LocalState, Membership,
+    PORT, Rotate, address,
 };
 use orc_spec::flags::env;
 use orc_ui::out;
@@ -122,6 +122,45 @@ fn listen(flag: Option<&str>) -> Result<Option<std::net::SocketAddr>> {
     }
 }
 
+/// The settings that `init` and `update` share.
+#[derive(Debug, Clone, Args)]
+struct SettingsFlags {
+    /// Validity period of node certificates [default: 720h]
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
+    cert_expiry: Option<Duration>,
+    /// Recorded for Docker compatibility; task history is managed automatically
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    task_history_limit: Option<i64>,
+    /// Recorded for Docker compatibility; raft snapshots are managed automatically
+    #[arg(long, value_name = "NUMBER")]
+    max_snapshots: Option<u32>,
+    /// Recorded for Docker compatibility; raft snapshots are managed automatically
+    #[arg(long, value_name = "NUMBER")]
+    snapshot_interval: Option<u32>,
+}
+
+impl SettingsFlags {
+    fn settings(&self) -> ClusterSettings {
+        let numbers = [
+            (
+                "Orchestration.TaskHistoryRetentionLimit",
+                self.task_history_limit,
+            ),
+            ("Raft.KeepOldSnapshots", self.max_snapshots.map(i64::from)),
+            (
+                "Raft.SnapshotInterval",
+                self.snapshot_interval.map(i64::from),
+            ),
+        ];
+        let entry =
+            |(path, number): (&str, Option<i64>)| Some((path.to_owned(), number?.to_string()));
+        ClusterSettings {
+            certificate_life: self.cert_expiry,
+            recorded: numbers.into_iter().filter_map(entry).collect(),
+        }
+    }
+}
+
 /// Initialize a cluster on this host
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -139,6 +178,11 @@ pub(crate) struct Init {
     /// Node heartbeat interval; a shorter one, such as 1s, detects node failures sooner
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
     dispatcher_heartbeat: Option<Duration>,
+    /// UDP port for traffic between tasks on different nodes [default: 4789]
+    #[arg(long, value_name = "PORT")]
+    data_path_port: Option<u16>,
+    #[command(flatten)]
+    settings: SettingsFlags,
 }
 
 impl Init {
@@ -153,6 +197,8 @@ impl Init {
             task_addresses: self.default_addr_pool,
             task_prefix: self.default_addr_pool_mask_length,
             heartbeat: self.dispatcher_heartbeat,
+            data_port: self.data_path_port,
+            settings: self.settings.settings(),
         };
         let membership = session.membership().await?;
         let id = membership.init(&spec).await?;
@@ -374,7 +420,7 @@ impl Ca {
 
 /// Update the cluster's settings or this node's address
 #[derive(Debug, Args)]
-#[group(required = true, multiple = true)]
+#[command(arg_required_else_help = true)]
 pub(crate) struct Update {
     /// Node heartbeat interval; a shorter one, such as 1s, detects node failures sooner
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
@@ -385,6 +431,8 @@ pub(crate) struct Update {
     /// Also change the address that this node listens on
     #[arg(long, value_name = "ADDRESS", requires = "advertise_addr")]
     listen_addr: Option<String>,
+    #[command(flatten)]
+    settings: SettingsFlags,
 }
 
 impl Update {
@@ -401,8 +449,14 @@ impl Update {
             let address = membership.set_address(&spec).await?;
             out::line(&format!("This node's address is now {address}."));
         }
+        let settings = self.settings.settings();
+        if !settings.is_empty() {
+            membership.update_settings(&settings).await?;
+        }
         if let Some(every) = self.dispatcher_heartbeat {
             membership.set_heartbeat(every).await?;
+        }
+        if self.dispatcher_heartbeat.is_some() || !settings.is_empty() {
             out::line("Swarm updated.");
         }
         Ok(OK)

@@ -165,9 +165,9 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
     ),
     (&["swarm init", "swarm update"], &["--autolock"], UNLOCK),
     (
-        &["swarm init", "swarm update", "swarm ca"],
+        &["swarm ca"],
         &["--cert-expiry"],
-        "node certificates are short-lived and renewed automatically",
+        "use `orc swarm update --cert-expiry`",
     ),
     (
         &["swarm init", "swarm update", "swarm ca"],
@@ -176,24 +176,9 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
     ),
     (&["swarm ca"], &["--ca-cert", "--ca-key"], ROOT),
     (
-        &["swarm init", "swarm update"],
-        &["--max-snapshots", "--snapshot-interval"],
-        "raft snapshots are managed automatically",
-    ),
-    (
-        &["swarm init", "swarm update"],
-        &["--task-history-limit"],
-        "task history is managed automatically",
-    ),
-    (
         &["swarm init", "swarm join"],
         &["--data-path-addr"],
         "data path traffic uses the node's advertised address: see `--advertise-addr`",
-    ),
-    (
-        &["swarm init"],
-        &["--data-path-port"],
-        "the data path port is always 4789",
     ),
     (
         &["swarm init"],
@@ -215,11 +200,6 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
         &["secret create"],
         &["--driver", "-d"],
         "secrets are always stored encrypted in the cluster",
-    ),
-    (
-        &["secret create", "config create"],
-        &["--template-driver"],
-        "the content is used verbatim, without templating",
     ),
 ];
 

@@ -79,6 +79,8 @@ pub struct LoadOptions {
     pub remotes: Option<Arc<dyn Remotes>>,
     /// `--compatibility`: `_` stands in the names of containers and images, as docker-compose 1 had it.
     pub compatibility: bool,
+    /// The files are a Swarm stack, in which `version` is not obsolete.
+    pub is_stack: bool,
 }
 
 /// A project and what has to be said about its files.
@@ -290,6 +292,7 @@ fn reader<'a>(options: &'a LoadOptions, files: &'a dyn Files) -> Reader<'a> {
     reader.remotes = options.remotes.as_deref();
     reader.home = options.environment.get("HOME").map(String::as_str);
     reader.interpolate = !options.no_interpolate;
+    reader.is_stack = options.is_stack;
     reader.resolve_paths = !options.no_path_resolution;
     reader
 }

@@ -20,7 +20,7 @@ mod orphans;
 mod planner;
 mod preview;
 mod provide;
-mod refuse;
+pub(crate) mod refuse;
 mod removal;
 mod resources;
 mod rolling;

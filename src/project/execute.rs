@@ -65,6 +65,7 @@ impl Work<'_> {
     /// Looks at the machine.
     pub async fn look(&self) -> Result<Observed> {
         let mut seen = observe(&*self.host, &self.project.name).await?;
+        orc_compose::state::observe::look_up_networks(&*self.host, self.project, &mut seen).await;
         programs::look(self.project, &mut seen).await;
         Ok(seen)
     }

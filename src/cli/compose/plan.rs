@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use orc_client::exit::{OK, Outcome};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Up as Wanted};
-use orc_compose::state::observe::observe;
+use orc_compose::state::observe::{look_up_networks, observe};
 use orc_project::programs;
 use orc_ui::{escape, out};
 use serde_json::json;
@@ -77,6 +77,7 @@ impl Plan {
         };
         let host = session.host().await?;
         let mut observed = observe(&*host, &project.name).await?;
+        look_up_networks(&*host, &project, &mut observed).await;
         programs::look(&project, &mut observed).await;
         let plan = plan::preview(&project, &observed, &wanted)?;
         out::warnings(&plan.warnings);

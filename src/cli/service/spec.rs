@@ -226,12 +226,7 @@ fn policy(way: &str, typed: Policy<'_>, held: &mut Option<UpdatePolicy>) -> Resu
         policy.on_failure = match action {
             flags::FailureAction::Pause => FailureAction::Pause,
             flags::FailureAction::Continue => FailureAction::Continue,
-            flags::FailureAction::Rollback if way == "update" => FailureAction::Rollback,
-            flags::FailureAction::Rollback => {
-                return Err(Error::invalid(
-                    "invalid `--rollback-failure-action rollback`: a failed rollback cannot be rolled back; use pause or continue",
-                ));
-            }
+            flags::FailureAction::Rollback => FailureAction::Rollback,
         };
     }
     if let Some(ratio) = typed.max_failure_ratio {

@@ -1,6 +1,6 @@
 //! `orc stack deploy` and `orc stack config`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use orc_client::exit::{OK, Outcome, or_interrupted};
@@ -79,6 +79,7 @@ impl Deploy {
     async fn deploy(self, session: &Session) -> Outcome {
         let mut flags = ProjectFlags {
             file: self.files,
+            is_stack: true,
             project_name: Some(self.name),
             ..ProjectFlags::default()
         };
@@ -86,7 +87,18 @@ impl Deploy {
         if self.quiet {
             flags.progress = Mode::Quiet;
         }
-        let project = flags.load_to_make(session, &[], false).await?;
+        let mut project = flags.load_to_make(session, &[], false).await?;
+        // Docker never builds for a stack, so its files are often deployed without the sources.
+        for service in project
+            .services
+            .values_mut()
+            .filter(|one| one.image.is_some())
+        {
+            service.build.take_if(|build| {
+                let context = Path::new(build.context.as_deref().unwrap_or_default());
+                context.is_absolute() && !context.exists()
+            });
+        }
         let wish = DeployRequest {
             verb: "deploy",
             build: BuildPolicy::Always,
@@ -122,6 +134,7 @@ impl Config {
     pub(super) fn run(self, session: &Session) -> Outcome {
         let mut flags = ProjectFlags {
             file: self.files,
+            is_stack: true,
             ..ProjectFlags::default()
         };
         flags.prepare(session)?;

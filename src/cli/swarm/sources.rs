@@ -49,6 +49,9 @@ pub(crate) struct Create {
     /// Set a label
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
+    /// Render the content for each task as a template: golang
+    #[arg(long, value_name = "DRIVER")]
+    template_driver: Option<String>,
     /// Name of the secret or config
     name: String,
     /// File to read, or - for standard input
@@ -62,6 +65,7 @@ impl Create {
             name: self.name,
             labels: env::pairs("label", &self.label)?,
             data: Content(input::read(&self.file, MAX_BYTES)?),
+            is_template: orc_host::swarm::is_template_driver(self.template_driver.as_deref())?,
         };
         let services = session.membership().await?.services().await?;
         out::line(&services.create_source(kind, &spec).await?);

@@ -36,6 +36,8 @@ pub(crate) struct Reader<'a> {
     /// What `~` is.
     pub(crate) home: Option<&'a str>,
     pub(crate) interpolate: bool,
+    /// Whether `version` is expected.
+    pub(crate) is_stack: bool,
     pub(crate) resolve_paths: bool,
     pub(crate) warnings: BTreeSet<String>,
     /// What the files come to, and what is wrong in them.
@@ -53,6 +55,7 @@ impl<'a> Reader<'a> {
             working_dir,
             home: None,
             interpolate: true,
+            is_stack: false,
             resolve_paths: true,
             warnings: BTreeSet::new(),
             ledger: LoadContext::default(),
@@ -161,6 +164,7 @@ impl<'a> Reader<'a> {
         self.copies.note_passed(&document);
         if let Some(map) = document.map_mut()
             && let Some(version) = map.remove("version")
+            && !self.is_stack
         {
             let place = version.key.file_name().unwrap_or_default();
             self.warnings.insert(format!(

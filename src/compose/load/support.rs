@@ -6,6 +6,7 @@
 
 use std::path::Path;
 
+use orc_host::cluster::OVERLAY;
 use orc_host::network::OPTIONS;
 
 use crate::load::files::{Files, Found};
@@ -506,6 +507,7 @@ fn bind(report: &mut Report, item: &Node, trail: &Trail<'_>, files: &dyn Files) 
         trail,
         &format!("bind source path does not exist: {source}: {why}"),
     );
+    report.only_here();
 }
 
 /// Whether a name has an extension, as files do and directories seldom.
@@ -549,6 +551,7 @@ fn grants(report: &mut Report, tree: &Node, node: &Node, trail: &Trail<'_>) {
             }
             if let Some(driver) = source.get("template_driver") {
                 report.refuse(driver, &trail, "not supported: template drivers");
+                report.only_here();
             }
         }
     }
@@ -598,12 +601,18 @@ fn networks(report: &mut Report, tree: &Node) {
         let driver = node
             .get("driver")
             .filter(|driver| !matches!(driver.text(), Some("" | "default" | "bridge")));
+        let is_attachable = node
+            .get("attachable")
+            .is_some_and(|flag| flag.value == Value::Bool(true));
         if let Some(driver) = driver {
-            report.refuse(
-                driver,
-                &trail.key("driver"),
-                "not supported: use the `bridge` driver",
-            );
+            if driver.text() != Some(OVERLAY) {
+                let text = "not supported: use the `bridge` driver";
+                report.refuse(driver, &trail.key("driver"), text);
+            } else if !is_attachable {
+                let text = "not supported: use the `bridge` driver, `attachable: true` or `orc stack deploy`";
+                report.refuse(driver, &trail.key("driver"), text);
+                report.only_here();
+            }
         }
         options(report, node, &trail, &OPTIONS);
         if let Some(flag) = node
@@ -622,6 +631,7 @@ fn networks(report: &mut Report, tree: &Node) {
             .filter(|driver| !matches!(driver.text(), Some("" | "default")));
         if let Some(driver) = driver {
             report.refuse(driver, &ipam.key("driver"), "not supported: use `default`");
+            report.only_here();
         }
         pools(report, node, &ipam.key("config"));
     }
@@ -645,6 +655,7 @@ fn pools(report: &mut Report, node: &Node, trail: &Trail<'_>) {
                 &trail.index(index),
                 "not supported: a network can have only one IPv4 and one IPv6 subnet",
             );
+            report.only_here();
         }
     }
 }

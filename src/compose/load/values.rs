@@ -29,7 +29,14 @@ pub(crate) fn check(tree: &Node, mistakes: &mut Diagnostics) -> Result<()> {
     }
     let section = Trail::ROOT.key("volumes");
     for (name, node) in children(tree, "volumes") {
-        named(node, &section.key(name), mistakes)?;
+        // A Swarm template is checked once it is expanded.
+        if !node
+            .get("name")
+            .and_then(Node::text)
+            .is_some_and(|name| name.contains("{{"))
+        {
+            named(node, &section.key(name), mistakes)?;
+        }
     }
     Ok(())
 }

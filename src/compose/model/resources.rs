@@ -91,4 +91,8 @@ pub struct FileSource {
     pub external: bool,
     /// Its name there.
     pub name: Option<String>,
+    /// Its labels on a cluster.
+    pub labels: BTreeMap<String, String>,
+    /// `golang` if a cluster renders it for each task.
+    pub template_driver: Option<String>,
 }

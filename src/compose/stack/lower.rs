@@ -4,19 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use orc_base::{Error, Result};
+use orc_host::cluster::{OVERLAY, is_encrypted};
 use orc_host::container::Content;
 use orc_host::network::NetworkSpec;
-use orc_host::swarm::{STACK, ServiceSpec, Sidecar, SourceKind, SourceSpec, TaskSpec};
+use orc_host::swarm::{
+    STACK, ServiceSpec, Sidecar, SourceKind, SourceSpec, TaskSpec, is_template_driver,
+};
 
 use crate::model::resources::FileSource;
-use crate::model::{Project, Severity};
+use crate::model::{Project, Severity, Subject};
+use crate::plan::refuse::mounts_volume;
 use crate::stack::contents::Contents;
 use crate::stack::model::{Stack, StackSource};
 use crate::stack::service::{Sources, service};
 use crate::stack::sidecars;
-
-/// The driver of networks that reach over nodes.
-const OVERLAY: &str = "overlay";
 
 /// What was made or found outside of the files.
 #[derive(Debug, Clone, Copy)]
@@ -34,8 +35,8 @@ pub fn lower(project: &Project, given: Given<'_>) -> Result<Stack> {
         ..Stack::default()
     };
     let mut refusals = findings(project, &mut stack);
-    let sources = sources(project, given.contents, &mut stack);
-    networks(project, &mut stack);
+    let sources = sources(project, given.contents, &mut stack)?;
+    refusals.extend(networks(project, &mut stack));
     let mut beside = Vec::new();
     // What a provider stands for was there before.
     for one in project
@@ -94,7 +95,16 @@ fn join(main: &mut TaskSpec, spec: ServiceSpec, after: BTreeMap<String, bool>) {
 /// What was found when the files were read. The answer is what cannot be done.
 fn findings(project: &Project, stack: &mut Stack) -> Vec<Error> {
     let mut refusals = Vec::new();
-    for finding in project.findings.iter().filter(|finding| !finding.alone) {
+    let is_used = |subject: &Subject| {
+        let mut services = project.services.values();
+        match subject {
+            Subject::Network(key) => services.any(|one| one.networks.contains_key(key)),
+            Subject::Volume(key) => services.any(|one| mounts_volume(one, key)),
+            Subject::Project | Subject::Service(_) => true,
+        }
+    };
+    let findings = project.findings.iter();
+    for finding in findings.filter(|finding| !finding.alone && is_used(&finding.subject)) {
         match finding.severity {
             Severity::Warning => stack.warnings.push(finding.text.clone()),
             Severity::Unsupported => refusals.push(Error::unsupported(&finding.text)),
@@ -105,7 +115,7 @@ fn findings(project: &Project, stack: &mut Stack) -> Vec<Error> {
 }
 
 /// Puts all secrets, configs and files into the stack. The answer is what they are called.
-fn sources(project: &Project, contents: &Contents, stack: &mut Stack) -> Sources {
+fn sources(project: &Project, contents: &Contents, stack: &mut Stack) -> Result<Sources> {
     let mut all = Sources::default();
     for (kind, sources, contents) in [
         (SourceKind::Secret, &project.secrets, &contents.secrets),
@@ -115,7 +125,11 @@ fn sources(project: &Project, contents: &Contents, stack: &mut Stack) -> Sources
             let name = name(project, key, source);
             if let Some(content) = contents.get(key) {
                 let is_fixed = name != format!("{}_{key}", project.name);
-                stack.source(kind, &name, content, is_fixed);
+                let spec = stack.source(kind, &name, content, is_fixed);
+                spec.is_template = is_template_driver(source.template_driver.as_deref())?;
+                for (label, value) in &source.labels {
+                    spec.labels.entry(label.clone()).or_insert(value.clone());
+                }
             }
             all.named.insert((kind, key.clone()), name);
         }
@@ -127,21 +141,30 @@ fn sources(project: &Project, contents: &Contents, stack: &mut Stack) -> Sources
         taken.insert(name.clone());
         all.files.insert(path.clone(), (name, file.clone()));
     }
-    all
+    Ok(all)
 }
 
 impl Stack {
-    fn source(&mut self, kind: SourceKind, name: &str, data: &Content, is_fixed: bool) {
+    fn source(
+        &mut self,
+        kind: SourceKind,
+        name: &str,
+        data: &Content,
+        is_fixed: bool,
+    ) -> &mut SourceSpec {
         let labels = BTreeMap::from([(STACK.to_owned(), self.name.clone())]);
+        let index = self.sources.len();
         self.sources.push(StackSource {
             kind,
             spec: SourceSpec {
                 name: name.to_owned(),
                 labels,
                 data: data.clone(),
+                is_template: false,
             },
             is_fixed,
         });
+        &mut self.sources[index].spec
     }
 }
 
@@ -171,8 +194,9 @@ fn free(project: &Project, path: &Path, taken: &BTreeSet<String>) -> String {
     free.expect("there are more numbers than files")
 }
 
-/// The networks that services join.
-fn networks(project: &Project, stack: &mut Stack) {
+/// Adds the networks that services join. The answer is what cannot be done.
+fn networks(project: &Project, stack: &mut Stack) -> Vec<Error> {
+    let mut refusals = Vec::new();
     let joined: BTreeSet<&String> = project
         .services
         .values()
@@ -182,9 +206,14 @@ fn networks(project: &Project, stack: &mut Stack) {
         if !joined.contains(key) || network.external {
             continue;
         }
-        if network.ipam.is_some() || !network.driver_opts.is_empty() {
+        if is_encrypted(&network.driver_opts) {
+            refusals.push(Error::unsupported(format!(
+                "networks.{key}.driver_opts.encrypted: not supported: traffic between nodes is not encrypted: remove the option"
+            )));
+        }
+        if network.ipam.is_some() {
             let text = format!(
-                "networks.{key}: `ipam` and `driver_opts` are ignored: the cluster manages these settings"
+                "networks.{key}.ipam: ignored: task addresses are allocated from each node's subnet"
             );
             stack.warnings.push(text);
         }
@@ -196,7 +225,9 @@ fn networks(project: &Project, stack: &mut Stack) {
             labels,
             internal: network.internal,
             attachable: network.attachable,
+            options: network.driver_opts.clone(),
             ..NetworkSpec::default()
         });
     }
+    refusals
 }

@@ -159,11 +159,14 @@ pub fn services(wanted: &[ServiceSpec], seen: &[Service], anew: bool) -> Vec<Ste
 
 /// In which part two specs differ; `None` when they are the same.
 fn difference(seen: &ServiceSpec, wanted: &ServiceSpec) -> Option<&'static str> {
+    // How a Docker client wrote the task is no difference.
+    let mut seen = seen.clone();
+    seen.task.verbatim.clear();
     let same = ServiceSpec {
         task: wanted.task.clone(),
         ..seen.clone()
     };
-    match seen == wanted {
+    match seen == *wanted {
         true => None,
         false if seen.task.container.image != wanted.task.container.image => Some("image changed"),
         false if same != *wanted => Some("ports, scale or update settings changed"),

@@ -110,6 +110,14 @@ fn task(
     container.restart_pace = lower::restart_pace(service);
     container.labels = container_labels(project, service)?;
     container.networks = networks(project, service, stack);
+    predefined_networks(&mut container)?;
+    if container.hostname.is_none() && container.domainname.take().is_some() {
+        stack.warn(
+            &service.name,
+            "domainname",
+            "ignored: it requires a `hostname`",
+        );
+    }
     let (secrets, mut configs) = granted(project, service, sources)?;
     container.mounts = mounts(
         project,
@@ -268,6 +276,25 @@ fn networks(project: &Project, service: &Service, stack: &mut Stack) -> Vec<Endp
         stack.warn(&service.name, "networks", text);
     }
     service.networks.iter().map(place).collect()
+}
+
+/// Stacks name `host` and `bridge` as external networks. Every task has what `bridge` gives.
+fn predefined_networks(container: &mut ContainerSpec) -> Result<()> {
+    container.networks.retain(|place| place.network != "bridge");
+    if container
+        .networks
+        .iter()
+        .any(|place| place.network == "host")
+    {
+        if container.networks.len() > 1 {
+            return Err(Error::invalid(
+                "networks: the host network cannot be combined with other networks",
+            ));
+        }
+        container.networks.clear();
+        container.network_mode = NetworkMode::Host;
+    }
+    Ok(())
 }
 
 /// Its secrets and configs.

@@ -183,6 +183,18 @@ pub async fn observe(host: &dyn Host, project: &str) -> Result<Observed> {
     })
 }
 
+/// Adds the external networks that the machine does not list: a worker finds overlay networks only by name.
+pub async fn look_up_networks(host: &dyn Host, project: &Project, observed: &mut Observed) {
+    for network in project.networks.values().filter(|network| network.external) {
+        if !observed.networks.contains_key(&network.name)
+            && let Ok(found) = host.inspect_network(&network.name).await
+            && found.spec.name == network.name
+        {
+            observed.networks.insert(network.name.clone(), found);
+        }
+    }
+}
+
 /// A container's label.
 pub(crate) fn label<'a>(container: &'a Container, key: &str) -> Option<&'a str> {
     container.labels.get(key).map(String::as_str)

@@ -28,9 +28,17 @@ pub(super) fn portable(project: &Project, warnings: &mut Warnings) -> Result<Pro
     }
     for (key, network) in &mut copy.networks {
         network.name.clone_from(key);
+        if network.driver_opts.remove("encrypted").is_some() {
+            warnings.say(format!("networks.{key}.driver_opts.encrypted: ignored: the cluster's network plug-in decides"));
+        }
     }
     for (key, source) in copy.secrets.iter_mut().chain(&mut copy.configs) {
         source.name = Some(key.clone());
+        if source.template_driver.take().is_some() {
+            warnings.say(format!(
+                "{key}: `template_driver` is ignored: Kubernetes does not render templates"
+            ));
+        }
     }
     for service in copy.services.values_mut() {
         warn(project, service, warnings);
