@@ -766,7 +766,8 @@ impl orc_host::Networks for Client {
     }
 
     async fn inspect_network(&self, name: &str) -> Result<Network> {
-        let address = Address::of("/networks/{}", name).with("scope", "local");
+        // Without a scope, because containers can also join overlay networks.
+        let address = Address::of("/networks/{}", name);
         network::from_wire(&Ask::get(address).read(&self.connections).await?)
     }
 
