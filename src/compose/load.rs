@@ -76,7 +76,8 @@ pub struct LoadOptions {
     pub no_consistency: bool,
     /// Report an invalid name, address or policy only when a plan needs it, as Compose does.
     pub defer_checks: bool,
-    /// Read the files as `docker stack` does: operators in a command string are ordinary arguments.
+    /// Read the files as `docker stack` does: `version` is not obsolete, and operators in a command string are
+    /// ordinary arguments.
     pub stack_syntax: bool,
     /// Leave paths as they are.
     pub no_path_resolution: bool,

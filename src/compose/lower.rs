@@ -20,6 +20,7 @@ use orc_host::container::{
 use orc_host::device_request::NVIDIA_RUNTIME;
 use orc_host::image::Healthcheck;
 use orc_host::network::{AddressPool, NetworkSpec};
+use orc_host::system_mounts::SystemMounts;
 use orc_host::volume::VolumeSpec;
 
 use crate::model::Project;
@@ -125,6 +126,7 @@ pub(crate) fn program(project: &Project, service: &Service) -> Result<ContainerS
         cap_drop: service.cap_drop.clone(),
         no_new_privileges: has_option(service, &["no-new-privileges", "no-new-privileges=true"]),
         seccomp_unconfined: has_option(service, &["seccomp=unconfined"]),
+        system_mounts: system_mounts(service),
         seccomp_profile: service.seccomp_profile.clone(),
         resources: resources::resources(service),
         ulimits: ulimits(service),
@@ -422,6 +424,15 @@ fn extra_hosts(service: &Service) -> Vec<(String, String)> {
         .filter_map(|line| line.split_once('='))
         .map(|(name, address)| (name.to_owned(), address.to_owned()))
         .collect()
+}
+
+fn system_mounts(service: &Service) -> SystemMounts {
+    let unconfined = has_option(service, &["systempaths=unconfined"]).then(Vec::new);
+    SystemMounts {
+        masked_paths: unconfined.clone(),
+        readonly_paths: unconfined,
+        ..SystemMounts::default()
+    }
 }
 
 fn has_option(service: &Service, wanted: &[&str]) -> bool {

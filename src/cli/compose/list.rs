@@ -16,7 +16,7 @@ use orc_ui::format::{Format, Row};
 use orc_ui::out;
 use orc_ui::views::{self, describe};
 
-use crate::cli::format_flags::FormatFlags;
+use crate::cli::format_flags::{FormatFlags, Listing};
 use crate::cli::project::ProjectFlags;
 use crate::cli::service::tasks::TaskFlags;
 use crate::cli::session::Session;
@@ -68,7 +68,7 @@ impl Ps {
         let mut filter = filter::containers(&filters)?;
         filter.all = self.all;
         let one_offs = self.all || !filter.statuses.is_empty();
-        let format = self.format.read()?;
+        let format = self.format.read_for(Listing::Containers)?;
         let host = session.host().await?;
         let mut containers =
             containers::list(&*host, &project.name, &self.services, filter).await?;

@@ -163,7 +163,7 @@ pub(crate) struct Import {
     /// Commit message for the image history
     #[arg(short, long)]
     message: Option<String>,
-    /// Platform of the image; must be that of the host
+    /// Platform of the image; the default is the host's
     #[arg(long, value_name = "OS/ARCH")]
     platform: Option<String>,
     /// Archive path or URL (http:// or https://), or - for standard input
@@ -177,27 +177,13 @@ pub(crate) struct Import {
 impl Import {
     /// Prints the image's id.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        if let Some(wanted) = &self.platform {
-            let own = Platform::new(
-                "linux",
-                &session.host().await?.info().await?.architecture,
-                "",
-            );
-            let parsed: Platform = wanted.parse()?;
-            if (parsed.os, parsed.architecture) != (own.os, own.architecture) {
-                return Err(Error::unsupported(format!(
-                    "`--platform {wanted}` is not supported: an imported image has the host's platform"
-                ))
-                .into());
-            }
-        }
         let source = ImportSource {
             tar: match self.file.to_str().filter(|name| is_address(name)) {
                 Some(address) => ImportTar::Remote(address.to_owned()),
                 None => ImportTar::Sent(archive::read(&self.file).await?),
             },
             reference: self.name,
-            platform: None,
+            platform: self.platform,
             changes: self.change,
             message: self.message,
         };

@@ -1,6 +1,6 @@
 //! `orc stack deploy` and `orc stack config`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use orc_client::exit::{OK, Outcome, or_interrupted};
@@ -87,7 +87,18 @@ impl Deploy {
         if self.quiet {
             flags.progress = Mode::Quiet;
         }
-        let project = flags.load_to_make(session, &[], false).await?;
+        let mut project = flags.load_to_make(session, &[], false).await?;
+        // Docker never builds for a stack, so its files are often deployed without the sources.
+        for service in project
+            .services
+            .values_mut()
+            .filter(|one| one.image.is_some())
+        {
+            service.build.take_if(|build| {
+                let context = Path::new(build.context.as_deref().unwrap_or_default());
+                context.is_absolute() && !context.exists()
+            });
+        }
         let wish = DeployRequest {
             verb: "deploy",
             build: BuildPolicy::Always,

@@ -168,6 +168,7 @@ impl<'a> Reader<'a> {
         self.copies.note_passed(&document);
         if let Some(map) = document.map_mut()
             && let Some(version) = map.remove("version")
+            && !self.stack_syntax
         {
             let place = version.key.file_name().unwrap_or_default();
             self.warnings.insert(format!(

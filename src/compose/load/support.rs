@@ -6,6 +6,7 @@
 
 use std::path::Path;
 
+use orc_host::cluster::OVERLAY;
 use orc_host::network::options_of;
 
 use crate::load::files::{Files, Found};
@@ -309,11 +310,7 @@ fn security(report: &mut Report, node: &Node, trail: &Trail<'_>) {
                     "ignored: orc does not set SELinux labels or AppArmor profiles",
                 );
             }
-            "systempaths=unconfined" => report.warn(
-                item,
-                &trail,
-                "ignored: system paths under /proc and /sys stay masked",
-            ),
+            "systempaths=unconfined" => {}
             _ => report.refuse(
                 item,
                 &trail,
@@ -479,6 +476,7 @@ fn bind(report: &mut Report, item: &Node, trail: &Trail<'_>, files: &dyn Files) 
         trail,
         &format!("bind source path does not exist: {source}: {why}"),
     );
+    report.only_here();
 }
 
 /// Extensions that files have and directories do not, unlike `example.com` or `conf.d`.
@@ -527,6 +525,7 @@ fn grants(report: &mut Report, tree: &Node, node: &Node, trail: &Trail<'_>) {
             }
             if let Some(driver) = source.get("template_driver") {
                 report.refuse(driver, &trail, "not supported: template drivers");
+                report.only_here();
             }
         }
     }
@@ -585,12 +584,18 @@ fn networks(report: &mut Report, tree: &Node) {
                 Some("" | "default" | "bridge" | "macvlan" | "ipvlan")
             )
         });
+        let is_attachable = node
+            .get("attachable")
+            .is_some_and(|flag| flag.value == Value::Bool(true));
         if let Some(driver) = driver {
-            report.refuse(
-                driver,
-                &trail.key("driver"),
-                "not supported: use the `bridge`, `macvlan` or `ipvlan` driver",
-            );
+            if driver.text() != Some(OVERLAY) {
+                let text = "not supported: use the `bridge`, `macvlan` or `ipvlan` driver";
+                report.refuse(driver, &trail.key("driver"), text);
+            } else if !is_attachable {
+                let text = "not supported: use the `bridge` driver, `attachable: true` or `orc stack deploy`";
+                report.refuse(driver, &trail.key("driver"), text);
+                report.only_here();
+            }
         }
         let driver = node.get("driver").and_then(Node::text).unwrap_or_default();
         options(report, node, &trail, options_of(driver));
@@ -610,6 +615,7 @@ fn networks(report: &mut Report, tree: &Node) {
             .filter(|driver| !matches!(driver.text(), Some("" | "default")));
         if let Some(driver) = driver {
             report.refuse(driver, &ipam.key("driver"), "not supported: use `default`");
+            report.only_here();
         }
         pools(report, node, &ipam.key("config"));
     }
@@ -633,6 +639,7 @@ fn pools(report: &mut Report, node: &Node, trail: &Trail<'_>) {
                 &trail.index(index),
                 "not supported: a network can have only one IPv4 and one IPv6 subnet",
             );
+            report.only_here();
         }
     }
 }

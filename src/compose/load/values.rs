@@ -18,7 +18,7 @@ pub(crate) fn check(tree: &Node, defer: bool, mistakes: &mut Diagnostics) -> Res
     let sections: [(&str, Check, About); 3] = [
         ("services", service, Subject::Service),
         ("networks", network, Subject::Network),
-        ("volumes", named, Subject::Volume),
+        ("volumes", volume, Subject::Volume),
     ];
     let mut findings = Vec::new();
     for (key, check, subject) in sections {
@@ -41,6 +41,15 @@ pub(crate) fn check(tree: &Node, defer: bool, mistakes: &mut Diagnostics) -> Res
         }
     }
     Ok(findings)
+}
+
+fn volume(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {
+    // A Swarm template is checked once it is expanded.
+    let name = node.get("name").and_then(Node::text);
+    if name.is_some_and(|name| name.contains("{{")) {
+        return Ok(());
+    }
+    named(node, trail, mistakes)
 }
 
 fn network(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Result<()> {

@@ -141,11 +141,6 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "",
     ),
     (
-        "security_opt: [systempaths=unconfined]",
-        "security_opt: ['systempaths=unconfined']",
-        "",
-    ),
-    (
         "security_opt: [seccomp=profile.json]",
         "security_opt: ['seccomp=profile.json']",
         "",

@@ -1,5 +1,6 @@
 //! The network and volume events that accompany the start and the exit of a container.
 
+use orc_host::cluster::OVERLAY;
 use orc_host::container::Mount;
 use orc_host::event::Subject;
 
@@ -41,19 +42,18 @@ pub(crate) fn before(core: &Core, record: &ContainerRecord, action: &str) {
 
 /// Emits `connect` or `disconnect`.
 pub(crate) fn endpoint(core: &Core, record: &ContainerRecord, action: &str, place: &Attachment) {
-    let network = core.networks.get(&place.network);
-    let driver = network
-        .map(|network| network.spec.driver)
-        .unwrap_or_default();
+    let driver = if place.overlay.is_some() {
+        OVERLAY.to_owned()
+    } else {
+        let network = core.networks.get(&place.network);
+        network
+            .map(|network| network.spec.driver)
+            .unwrap_or_default()
+    };
     let attributes = [
         ("name", place.network_name.as_str()),
         ("type", driver.as_str()),
         ("container", record.id.as_str()),
     ];
-    core.say_of(
-        Subject::Network,
-        action,
-        place.network.as_str(),
-        &attributes,
-    );
+    core.say_of(Subject::Network, action, place.network_id(), &attributes);
 }

@@ -27,7 +27,7 @@ use crate::container::lifecycle::Event;
 use crate::container::supervise::supervise;
 use crate::container::{inspect, restart_marker};
 use crate::core::{Core, blocking};
-use crate::network::{endpoints, links};
+use crate::network::{endpoints, links, overlays};
 use crate::sandbox::namespaces;
 use crate::state::records::{ContainerRecord, StateRecord};
 use crate::stdio::log_config;
@@ -153,6 +153,9 @@ pub(crate) async fn give_up(core: &Arc<Core>, cell: &Arc<Cell>, failure: Failure
 }
 
 async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
+    overlays::refresh(core, cell)
+        .await
+        .map_err(Failure::before)?;
     let record = refresh_places(core, cell)?;
     links::check_running(core, &record).map_err(Failure::before)?;
     let record = links::with_variables(core, record).map_err(Failure::before)?;
@@ -304,6 +307,7 @@ async fn network(
             let request = request(record, namespace.clone())?;
             let sandbox = core.net.attach(request).await?;
             cell.set_sandbox(Some(sandbox));
+            overlays::joined(core, record).await?;
             Namespace::Path(namespace)
         }
     })

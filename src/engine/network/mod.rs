@@ -6,3 +6,4 @@ pub(crate) mod default_bridge;
 pub(crate) mod endpoints;
 pub(crate) mod links;
 pub(crate) mod networks;
+pub(crate) mod overlays;

@@ -24,7 +24,7 @@ use crate::rootfs::mount::{
 };
 use crate::rootfs::target::{self, Shape};
 use crate::rootfs::{Step, overlay, source, tmpfs};
-use crate::spec::{Device, DeviceKind, HookStage, Propagation, Submounts};
+use crate::spec::{Device, DeviceKind, HookStage, MountFlags, Propagation, Submounts};
 use crate::sys::linux::{Alone, MountAttributes, mount_setattr};
 use crate::terminal::Terminal;
 
