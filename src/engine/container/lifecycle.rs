@@ -262,10 +262,11 @@ pub(crate) fn step(
         // Stopped, started or removed while the timer ran.
         (_, Event::Retry) => return Err(unchanged("no restart is pending")),
 
-        (Phase::Starting { .. }, Event::Started { pid }) => {
+        (Phase::Starting { at, .. }, Event::Started { pid }) => {
             next.phase = Phase::Running {
                 pid,
-                started_at: now,
+                // Not `now`: the process may have logged already, and clients ask for logs since this time.
+                started_at: *at,
                 paused: false,
             };
             vec![Action::Say("start", Vec::new())]
