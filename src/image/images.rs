@@ -151,6 +151,8 @@ impl Images {
             .iter()
             .filter_map(|name| Reference::parse(name).ok())
             .collect();
+        let index = store.index_of(reference);
+        let manifest = index.map_or(manifest, |index| index.descriptor.digest);
         let push = Push {
             reference,
             manifest: &manifest,

@@ -26,6 +26,7 @@ pub mod check;
 pub(crate) mod compare;
 pub mod content;
 pub mod footprint;
+pub mod index;
 pub mod init_files;
 mod inspect;
 pub mod layers;
@@ -57,9 +58,10 @@ use orc_spec::reference::Reference;
 use crate::image::Image;
 use crate::oci::manifest::Manifest;
 use crate::store::cache_mount::CacheMounts;
-use crate::store::catalog::{Addition, Catalog};
+use crate::store::catalog::{Addition, Catalog, Found};
 use crate::store::catalog_file::CatalogFile;
 use crate::store::content::Content;
+use crate::store::index::StoredIndex;
 use crate::store::layers::Layers;
 use crate::store::reserve::Reserve;
 use crate::unpack::limits::Limits;
@@ -282,7 +284,29 @@ impl Store {
         self.change(|catalog| {
             let found = catalog.find(name)?;
             let manifest = catalog.manifest(&found)?;
+            let index = match &found {
+                Found::Tag(_, tag) => catalog.index_of(tag).cloned(),
+                Found::RepoDigest(..) | Found::Id(_) => None,
+            };
             catalog.tag(found.id(), target, &manifest)?;
+            catalog.set_index(target, index);
+            Ok(())
+        })
+    }
+
+    /// The index of a tag that names a multi-platform image.
+    pub fn index_of(&self, tag: &Reference) -> Option<StoredIndex> {
+        lock(&self.0.catalog).index_of(tag).cloned()
+    }
+
+    /// Sets or clears the index of an existing tag. The caller holds an [`Ingest`].
+    pub fn set_index(&self, tag: &Reference, index: Option<&StoredIndex>) -> Result<()> {
+        if self.index_of(tag).as_ref() == index {
+            return Ok(());
+        }
+        self.sync()?;
+        self.change(|catalog| {
+            catalog.set_index(tag, index.cloned());
             Ok(())
         })
     }

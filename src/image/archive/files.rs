@@ -67,6 +67,14 @@ pub async fn send_all(root: OwnedFd, out: impl AsyncWrite + Unpin) -> Result<()>
     .await
 }
 
+/// Writes several directories as one tar archive, each under its own name.
+pub async fn send_trees(
+    roots: Vec<(PathBuf, OwnedFd)>,
+    out: impl AsyncWrite + Unpin,
+) -> Result<()> {
+    pipe::drain(out, move |mut out| tree::trees(&roots, &mut out).map(drop)).await
+}
+
 /// Writes the files of a tar archive, compressed or not, below `root`.
 pub async fn receive(root: Root, files: Files, tar: impl AsyncRead + Unpin) -> Result<()> {
     receive_within(root, files, Limits::default(), tar).await

@@ -22,6 +22,7 @@ use crate::archive::pipe;
 use crate::oci::manifest::{self, Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest};
 use crate::oci::platform::Platform;
 use crate::store::content::Content;
+use crate::store::index::StoredIndex;
 use crate::store::{Ingest, Store};
 
 /// What goes into an archive.
@@ -36,6 +37,8 @@ struct Plan {
 struct Saved {
     manifest: Descriptor,
     parts: Manifest,
+    /// All platforms of a multi-platform image. Docker's `manifest.json` lists only one.
+    index: Option<StoredIndex>,
     names: BTreeSet<Reference>,
 }
 
@@ -89,7 +92,8 @@ fn plan(store: &Store, names: &[String]) -> Result<Plan> {
         let tag = Reference::parse(name)
             .ok()
             .filter(|reference| image.references.contains(reference));
-        let same = |saved: &&mut Saved| saved.manifest.digest == digest;
+        let index = tag.as_ref().and_then(|tag| store.index_of(tag));
+        let same = |saved: &&mut Saved| saved.manifest.digest == digest && saved.index == index;
         if let Some(saved) = plan.images.iter_mut().find(same) {
             saved.names.extend(tag);
             continue;
@@ -132,6 +136,7 @@ fn describe(
             )),
         },
         parts,
+        index: tag.as_ref().and_then(|tag| store.index_of(tag)),
         names: tag.into_iter().collect(),
     })
 }
@@ -140,7 +145,8 @@ impl Saved {
     fn blobs(&self) -> impl Iterator<Item = (Digest, u64)> {
         let parts = self.parts.layers.iter();
         let all = parts.chain([&self.parts.config, &self.manifest]);
-        all.map(|one| (one.digest.clone(), one.size))
+        let indexed = self.index.iter().flat_map(|index| index.blobs.clone());
+        all.map(|one| (one.digest.clone(), one.size)).chain(indexed)
     }
 
     /// Whether all blobs are here, as far as their sizes say.
@@ -167,8 +173,9 @@ impl Saved {
     }
 
     fn named(&self) -> Vec<Named> {
+        let index = self.index.as_ref().map(|index| &index.descriptor);
         let entry = |annotations| Named {
-            descriptor: self.manifest.clone(),
+            descriptor: index.unwrap_or(&self.manifest).clone(),
             annotations,
         };
         match self.names.is_empty() {

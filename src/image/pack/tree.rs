@@ -5,7 +5,7 @@
 
 use std::ffi::CString;
 use std::io::Write;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -31,11 +31,30 @@ pub fn one(
     called: &Path,
     out: &mut dyn Write,
 ) -> Result<Packed> {
+    let mut visitor = TreeEntries(Entries::new(out, None));
+    add_tree(&mut visitor, parent, name, called)?;
+    visitor.0.finish()
+}
+
+/// Writes several directories to `out`, each under its own name. Blocks.
+pub fn trees(roots: &[(PathBuf, OwnedFd)], out: &mut dyn Write) -> Result<Packed> {
+    let mut visitor = TreeEntries(Entries::new(out, None));
+    for (called, root) in roots {
+        add_tree(&mut visitor, root.as_fd(), Path::new("."), called)?;
+    }
+    visitor.0.finish()
+}
+
+fn add_tree(
+    visitor: &mut TreeEntries<'_>,
+    parent: BorrowedFd<'_>,
+    name: &Path,
+    called: &Path,
+) -> Result<()> {
     let name = CString::new(name.as_os_str().as_bytes())
         .map_err(|_| Error::invalid("name contains a NUL byte"))?;
     let (stat, directory) = walk::look(parent, &name)?
         .ok_or_else(|| Error::not_found(format!("{} no longer exists", called.display())))?;
-    let mut visitor = TreeEntries(Entries::new(out, None));
     let met = Met {
         path: called,
         parent,
@@ -45,9 +64,9 @@ pub fn one(
     };
     visitor.meet(&met).context(|| walk::shown(called))?;
     if let Some(directory) = &directory {
-        walk::walk_below(directory.as_fd(), called, &mut visitor)?;
+        walk::walk_below(directory.as_fd(), called, visitor)?;
     }
-    visitor.0.finish()
+    Ok(())
 }
 
 /// Something by its path here, and what it is called in an archive.

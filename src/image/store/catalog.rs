@@ -15,6 +15,7 @@ use orc_spec::reference::Reference;
 
 use crate::image::Image;
 use crate::oci::config::ConfigFile;
+use crate::store::index::StoredIndex;
 
 const VERSION: u32 = 1;
 /// The fewest digits that may stand for an image; Docker takes any.
@@ -38,6 +39,9 @@ struct Record {
     layers: Vec<Layer>,
     /// The names, each with the manifest it was given for.
     references: BTreeMap<Reference, Digest>,
+    /// The index of each name that stands for a multi-platform image.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    indexes: BTreeMap<Reference, StoredIndex>,
     repo_digests: BTreeSet<Reference>,
 }
 
@@ -266,6 +270,23 @@ impl Catalog {
         images.find_map(|record| record.references.get(tag))
     }
 
+    /// The index of a tag that names a multi-platform image.
+    pub(crate) fn index_of(&self, tag: &Reference) -> Option<&StoredIndex> {
+        let mut images = self.images.values();
+        images.find_map(|record| record.indexes.get(tag))
+    }
+
+    /// Sets or clears the index of a tag, if the tag exists.
+    pub(crate) fn set_index(&mut self, tag: &Reference, index: Option<StoredIndex>) {
+        let mut images = self.images.values_mut();
+        if let Some(record) = images.find(|record| record.references.contains_key(tag)) {
+            record.indexes.remove(tag);
+            record
+                .indexes
+                .extend(index.map(|index| (tag.clone(), index)));
+        }
+    }
+
     /// All tags of all images.
     pub(crate) fn tags(&self) -> impl Iterator<Item = &Reference> {
         self.images
@@ -295,6 +316,8 @@ impl Catalog {
             blobs.insert(id.clone());
             blobs.extend(record.manifests.keys().cloned());
             blobs.extend(record.manifests.values().flatten().cloned());
+            let indexes = record.indexes.values();
+            blobs.extend(indexes.flat_map(|index| index.blobs.keys().cloned()));
             layers.extend(record.layers.iter().map(|layer| layer.diff_id.clone()));
         }
         (blobs, layers)
@@ -307,6 +330,7 @@ impl Catalog {
             manifests: BTreeMap::new(),
             layers: addition.layers,
             references: BTreeMap::new(),
+            indexes: BTreeMap::new(),
             repo_digests: BTreeSet::new(),
         });
         record.manifest = addition.manifest.clone();
@@ -342,6 +366,7 @@ impl Catalog {
         let previous = self.tagged(reference).cloned();
         if let Some(record) = previous.as_ref().and_then(|old| self.images.get_mut(old)) {
             record.references.remove(reference);
+            record.indexes.remove(reference);
         }
         if let Some(record) = self.images.get_mut(id) {
             record
@@ -444,6 +469,7 @@ impl Catalog {
             .collect();
         if let Some(record) = self.images.get_mut(&id) {
             record.references.retain(|name, _| !gone.contains(name));
+            record.indexes.retain(|name, _| !gone.contains(name));
             record.repo_digests.retain(|name| !gone.contains(name));
         }
         if last && user.is_none() {

@@ -53,6 +53,27 @@ pub async fn pull(
         .context(|| format!("pull {}", reference.familiar()))
 }
 
+/// Fetches and unpacks the layers of an image without adding it to the catalog, so no tag moves. They
+/// last as long as `ingest`.
+pub async fn pull_layers(
+    http: &Arc<Http>,
+    ingest: &Ingest,
+    reference: &Reference,
+    options: &PullOptions,
+    progress: &dyn ProgressSink,
+) -> Result<Resolved> {
+    let pulled = async {
+        let (credentials, platform) = (options.credentials.clone(), options.platform.as_ref());
+        let session = Session::open(http, reference, Access::Pull, &[], credentials).await?;
+        let image = resolve::resolve(&session, ingest.store(), reference, platform).await?;
+        fetch_layers(session, ingest, &image, progress).await?;
+        Ok::<_, orc_base::Error>(image)
+    };
+    pulled
+        .await
+        .context(|| format!("pull {}", reference.familiar()))
+}
+
 async fn fetch(
     http: &Arc<Http>,
     store: &Store,

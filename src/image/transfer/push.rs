@@ -34,7 +34,7 @@ const TICK: Duration = Duration::from_millis(100);
 pub struct Push<'a> {
     /// The name it gets; its tag counts.
     pub reference: &'a Reference,
-    /// The image's manifest.
+    /// The image's manifest or index.
     pub manifest: &'a Digest,
     /// Names under which registries are known to have the image's blobs.
     pub known: &'a [Reference],
@@ -80,9 +80,6 @@ async fn send(
     };
     let bytes = content.read(push.manifest, MAX_DOCUMENT_BYTES)?;
     let document = Document::parse(&bytes, &[])?;
-    let Document::Manifest(manifest) = document else {
-        return Err(Error::invalid("expected an image manifest, found an index"));
-    };
     let pushed = Pushed {
         digest: push.manifest.clone(),
         size_bytes: bytes.len() as u64,
@@ -95,9 +92,25 @@ async fn send(
     let more: Vec<&str> = sisters.iter().map(String::as_str).collect();
     let session =
         Session::open(http, push.reference, Access::Push, &more, push.credentials).await?;
-    send_blobs(&Arc::new(session), content, &manifest, sisters, progress)
-        .await?
-        .put_manifest(tag, &manifest.media_type, bytes.into())
+    let session = Arc::new(session);
+    match &document {
+        Document::Manifest(manifest) => {
+            send_blobs(&session, content, manifest, &sisters, progress).await?;
+        }
+        Document::Index(index) => {
+            for entry in &index.manifests {
+                let manifest = content.manifest(&entry.digest)?;
+                send_blobs(&session, content, &manifest, &sisters, progress).await?;
+                let bytes = content.read(&entry.digest, MAX_DOCUMENT_BYTES)?;
+                session
+                    .put_manifest(entry.digest.as_str(), &manifest.media_type, bytes.into())
+                    .await
+                    .context(|| format!("upload manifest {}", entry.digest.short()))?;
+            }
+        }
+    }
+    session
+        .put_manifest(tag, document.media_type(), bytes.into())
         .await
         .context(|| "upload the manifest")?;
     Ok(pushed)
@@ -121,9 +134,9 @@ async fn send_blobs(
     session: &Arc<Session>,
     content: &Content,
     manifest: &Manifest,
-    sisters: Vec<String>,
+    sisters: &[String],
     progress: &dyn ProgressSink,
-) -> Result<Arc<Session>> {
+) -> Result<()> {
     let (reports, events) = mpsc::unbounded_channel();
     let permits = Arc::new(Semaphore::new(session.http().limits().parallel.max(1)));
     let sisters: Arc<[String]> = sisters.into();
@@ -154,7 +167,7 @@ async fn send_blobs(
     }
     drop(reports);
     relay::run(tasks, events, progress).await?;
-    Ok(Arc::clone(session))
+    Ok(())
 }
 
 /// One blob's way.

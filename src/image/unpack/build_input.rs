@@ -28,10 +28,36 @@ pub fn unpack(
     limits: Limits,
     check_cancelled: &(dyn Fn() -> Result<()> + Sync),
 ) -> Result<()> {
+    extract(source, directory, owner, limits, false, check_cancelled)
+}
+
+/// [`unpack`] of a build context, which is read as Go reads it: Docker's CLI sends neither the final
+/// padding nor the end marker after it has appended a Dockerfile. The transport detects truncation.
+pub fn unpack_context(
+    source: impl Read + Send,
+    directory: impl AsFd,
+    limits: Limits,
+    check_cancelled: &(dyn Fn() -> Result<()> + Sync),
+) -> Result<()> {
+    extract(source, directory, None, limits, true, check_cancelled)
+}
+
+fn extract(
+    source: impl Read + Send,
+    directory: impl AsFd,
+    owner: Option<(u32, u32)>,
+    limits: Limits,
+    lenient: bool,
+    check_cancelled: &(dyn Fn() -> Result<()> + Sync),
+) -> Result<()> {
     let watch = Watch::default();
     let directory = PathBuf::from(format!("/proc/self/fd/{}", directory.as_fd().as_raw_fd()));
     stream::with_uncompressed(source, &limits, &watch, |stream| {
-        let mut reader = Reader::new(stream);
+        let mut reader = if lenient {
+            Reader::lenient(stream)
+        } else {
+            Reader::new(stream)
+        };
         let mut tree = Tree::new(&directory, limits)?.reporting_holes(&watch);
         while let Some(mut entry) = reader.next_entry()? {
             check_cancelled()?;
@@ -42,7 +68,7 @@ pub fn unpack(
             }
             tree.put(&entry, &mut |sink| reader.data(sink))?;
         }
-        if !reader.has_end_marker() {
+        if !lenient && !reader.has_end_marker() {
             return Err(Error::invalid(
                 "missing end-of-archive marker: the archive is truncated",
             ));
