@@ -162,6 +162,7 @@ async fn serve(
             engine.clone(),
         ))),
         volume_data: Some(engine.clone()),
+        buildkit: Some(Arc::new(orc_buildkit::Service::new(engine.clone()))),
         ..orc_docker::Options::default()
     };
     let served = orc_docker::serve(listener, engine.clone(), member, docker, asked).await;

@@ -24,6 +24,10 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("docker", &["base", "host", "spec"]),
+    (
+        "buildkit",
+        &["base", "linux", "host", "spec", "image", "docker"],
+    ),
     ("compose", &["base", "host", "spec"]),
     ("store", &["base"]),
     ("kube", &["base", "store"]),

@@ -255,7 +255,11 @@ async fn build(host: &dyn Host, context: &Path) -> Built {
     let start = Instant::now();
     let archive = None;
     let mut events = host
-        .build_image(BuildRequest { spec, archive })
+        .build_image(BuildRequest {
+            spec,
+            archive,
+            session: None,
+        })
         .await
         .expect("build");
     let (mut planned, mut begun, mut steps) = (Vec::new(), BTreeMap::new(), BTreeMap::new());

@@ -8,40 +8,45 @@
 //! goes with the last of them.
 
 use std::collections::HashMap;
+use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::Semaphore;
 
-use orc_base::{Context, Error, Result, Time};
-use orc_host::image_build::{BuildEvent, BuildSpec, BuildStep, DockerfileSource};
+use orc_base::{Error, Result, Time};
+use orc_host::build_session::BuildResult;
+use orc_host::image_build::{BuildEvent, BuildSpec, BuildStep};
+use orc_image::archive::pipe::blocking;
 use orc_image::image::Image;
 use orc_image::images::Images;
+use orc_image::oci::emulation;
+use orc_image::oci::manifest::Descriptor;
 use orc_image::oci::platform::Platform;
 use orc_image::registry::http::Http;
 use orc_image::store::Store;
+use orc_image::store::index::StoredIndex;
 use orc_image::transfer::flight::Flights;
 use orc_image::unpack::compression::Compression;
-use orc_linux::root::Root;
 use orc_spec::digest::Digest;
 
 use crate::blobs::{Blobs, Packing};
-use crate::contexts::{self, ContextArchive, Opened};
-use crate::dockerfile::ast::Dockerfile;
-use crate::dockerfile::ignore::{self, Ignore};
+use crate::contexts::ContextArchive;
+use crate::dockerfile::ignore::Ignore;
 use crate::executor::{self, Outcome};
 use crate::fingerprint::Fingerprints;
 use crate::finish;
 use crate::graph::{Network, Op, Plan};
+use crate::input::{self, Input};
 use crate::place::WorkDirs;
 use crate::plan::make;
 use crate::plan::options::PlanOptions;
+use crate::platform_events::PlatformEvents;
 use crate::remote_cache::{self, CacheLocation as CachePlace, Export, RemoteCache, Spec};
 use crate::request::{Events, Request};
 use crate::runner::StepRunner;
 use crate::shared::Shared;
 use crate::sources;
 use crate::stop::{Stop, StopOnDrop};
-use crate::view::View;
 
 /// What all builds of a store share.
 #[derive(Debug, Clone)]
@@ -65,14 +70,15 @@ impl Builder {
     }
 
     /// Builds an image into `images`. `archive` is the context of [`ContextSource::Archive`]. A check
-    /// returns no image. Dropping the future cancels the build and cleans up after its steps.
+    /// and a cache-only build return no image. Dropping the future cancels the build and cleans up after
+    /// its steps.
     ///
     /// [`ContextSource::Archive`]: orc_host::image_build::ContextSource::Archive
     pub async fn build(
         &self,
         images: &Images,
         request: Request,
-        archive: Option<ContextArchive>,
+        mut archive: Option<ContextArchive>,
         runner: Arc<dyn StepRunner>,
         events: Arc<dyn Events>,
     ) -> Result<Option<Image>> {
@@ -80,39 +86,72 @@ impl Builder {
         let ingest = store.begin();
         let stop = Stop::default();
         let _stop = StopOnDrop(stop.clone());
-        let mut remote = Vec::new();
-        for text in &request.spec.cache_from {
-            remote.extend(open_cache(http, store, text, &request.spec, &*events).await?);
+        let cache_to = request.spec.cache_to.iter().map(|text| Spec::parse(text));
+        let cache_to: Vec<Spec> = cache_to.collect::<Result<_>>()?;
+        let inline = cache_to.iter().any(|spec| spec.place == CachePlace::Inline);
+        let place = Arc::new(self.places.create()?);
+        let mut targets: Vec<_> = request.platforms.iter().cloned().map(Some).collect();
+        if targets.is_empty() {
+            targets.push(None);
         }
-        let place = self.places.create()?;
-        let shared = Arc::new(Shared {
-            empty: place.directory("empty")?,
-            place,
-            runner,
-            events,
-            fingerprints: self.fingerprints.clone(),
-            flights: self.flights.clone(),
-            stop,
-            blobs: Blobs::default(),
-            packing: packing(&request.spec)?,
-            platform: OnceLock::new(),
-            first: OnceLock::new(),
-            dockerfile: OnceLock::new(),
-            http: http.clone(),
-            remote,
-            request,
-            lanes: Semaphore::new(cores()),
-            views: Mutex::new(HashMap::new()),
-            paths: Mutex::new(HashMap::new()),
-            ingest: ingest.clone(),
-        });
-        let built = run(&shared, archive).await;
+        let merged = Arc::new(PlatformEvents::new(events.clone()));
+        let (mut read, mut built) = (None, Vec::new());
+        for target in targets {
+            let events: Arc<dyn Events> = match &target {
+                Some(platform) if request.platforms.len() > 1 => {
+                    merged.begin(platform);
+                    merged.clone()
+                }
+                _ => events.clone(),
+            };
+            let mut remote = Vec::new();
+            for text in &request.spec.cache_from {
+                remote.extend(open_cache(http, store, text, &request.spec, &*events).await?);
+            }
+            let shared = Arc::new(Shared {
+                empty: place.directory("empty")?,
+                place: place.clone(),
+                runner: runner.clone(),
+                events,
+                fingerprints: self.fingerprints.clone(),
+                flights: self.flights.clone(),
+                stop: stop.clone(),
+                blobs: Blobs::default(),
+                packing: packing(&request.spec)?,
+                target,
+                platform: OnceLock::new(),
+                first: OnceLock::new(),
+                dockerfile: OnceLock::new(),
+                http: http.clone(),
+                remote,
+                request: request.clone(),
+                lanes: Semaphore::new(cores()),
+                views: Mutex::new(HashMap::new()),
+                paths: Mutex::new(HashMap::new()),
+                ingest: ingest.clone(),
+            });
+            let input = match read.take() {
+                Some(input) => input,
+                None => input::read(&shared, archive.take()).await?,
+            };
+            built.extend(run(shared, &input, inline).await?);
+            read = Some(input);
+        }
+        let image = publish(&built, &cache_to).await?;
         // What went well is in an image or remembered; what did not is collected.
-        if built.is_ok() {
+        if !request.spec.cache_only {
             ingest.settle();
         }
-        built
+        Ok(image)
     }
+}
+
+/// The result for one platform.
+struct Built {
+    shared: Arc<Shared>,
+    plan: Arc<Plan>,
+    outcomes: Vec<Outcome>,
+    manifest: Descriptor,
 }
 
 fn cores() -> usize {
@@ -165,105 +204,78 @@ async fn open_cache(
     }
 }
 
-async fn run(shared: &Arc<Shared>, archive: Option<ContextArchive>) -> Result<Option<Image>> {
-    let options = &shared.request.spec;
-    let cache_to = options.cache_to.iter().map(|text| Spec::parse(text));
-    let cache_to: Vec<Spec> = cache_to.collect::<Result<_>>()?;
-    let main = contexts::open(shared, &options.context, archive).await?;
-    let (main, text) = match main {
-        Opened::Directory(root) => (root, None),
-        Opened::Dockerfile(text) => (Root::open(&shared.empty)?, Some(text)),
-        Opened::Image(_) | Opened::Layout { .. } => {
-            return Err(Error::invalid(
-                "the main build context must be a directory, an archive or a Git repository; pass an image as a named context",
-            ));
-        }
-    };
-    let (dockerfile, ignore) = read(options, main_dockerfile(options), &main, text)?;
-    let _ = shared.dockerfile.set(dockerfile.name.clone());
-    let events = &shared.events;
-    events.report(BuildEvent::Dockerfile {
-        name: dockerfile.name.clone(),
-        text: dockerfile.text.clone(),
-    });
-    let plan_options = plan_options(&shared.request, &ignore)?;
-    let main = Arc::new(View::of_context(main, Some(ignore)));
-    let parsed = &dockerfile.parsed;
-    let found = sources::find(shared, parsed, &plan_options, main).await?;
-    let plan = make::plan(parsed, &plan_options, &found.bases)?;
+/// Builds for one platform. A check has no result.
+async fn run(shared: Arc<Shared>, input: &Input, inline: bool) -> Result<Option<Built>> {
+    let dockerfile = &input.dockerfile;
+    let _ = shared.dockerfile.set(dockerfile.source.name.clone());
+    let plan_options = plan_options(&shared, &input.ignore)?;
+    let found = sources::find(&shared, dockerfile, &plan_options, input.context.clone()).await?;
+    let plan = make::plan(dockerfile, &plan_options, &found.bases)?;
     for warning in &plan.warnings {
-        events.report(BuildEvent::Warning(warning.clone()));
+        shared.events.report(BuildEvent::Warning(warning.clone()));
     }
-    if options.check {
+    if shared.request.spec.check {
         return Ok(None);
     }
     can_run(&plan)?;
-    announce(shared, &plan, found.steps);
+    announce(&shared, &plan, found.steps);
     let (plan, sources) = (Arc::new(plan), Arc::new(found.sources));
-    let outcomes = executor::execute(shared, &plan, &sources).await?;
-    let inline = cache_to.iter().any(|spec| spec.place == CachePlace::Inline);
-    let image = finish::finish(shared, &plan, &outcomes, inline).await?;
-    for spec in &cache_to {
-        export(shared, &plan, &outcomes, spec).await?;
-    }
-    Ok(Some(image))
+    let outcomes = executor::execute(&shared, &plan, &sources).await?;
+    let manifest = finish::write(&shared, &plan, &outcomes, inline).await?;
+    Ok(Some(Built {
+        shared,
+        plan,
+        outcomes,
+        manifest,
+    }))
 }
 
-/// Where the Dockerfile is in the context, if it is there.
-fn main_dockerfile(options: &BuildSpec) -> &str {
-    match &options.dockerfile {
-        DockerfileSource::Path(path) if !path.is_empty() => path,
-        _ => "Dockerfile",
-    }
-}
-
-/// A Dockerfile and what it says.
-struct Read {
-    name: String,
-    text: String,
-    parsed: Dockerfile,
-}
-
-/// Reads the Dockerfile and the ignore file that counts for it.
-fn read(
-    options: &BuildSpec,
-    path: &str,
-    main: &Root,
-    downloaded: Option<Vec<u8>>,
-) -> Result<(Read, Ignore)> {
-    let (name, bytes, beside) = match (&options.dockerfile, downloaded) {
-        (DockerfileSource::Text { name, text, ignore }, _) => {
-            (name.clone(), text.clone().into_bytes(), ignore.clone())
-        }
-        (DockerfileSource::Path(_), Some(bytes)) => ("Dockerfile".into(), bytes, None),
-        (DockerfileSource::Path(_), None) => {
-            (path.to_owned(), contexts::dockerfile(main, path)?, None)
-        }
+/// Hands the results of all platforms to the image store, the cache exports and the session.
+async fn publish(built: &[Built], cache_to: &[Spec]) -> Result<Option<Image>> {
+    let Some(first) = built.first() else {
+        return Ok(None);
     };
-    let parsed = Dockerfile::parse(&name, &bytes)?;
-    let text = String::from_utf8_lossy(&bytes).into_owned();
-    let ignore = match beside {
-        Some(text) => Some(text),
-        None => contexts::ignore_file(main, &ignore::names(path))?,
-    };
-    let ignore = ignore.map(|text| Ignore::parse(&text)).transpose();
-    let ignore = ignore.context(|| "read the ignore file")?;
-    let read = Read { name, text, parsed };
-    Ok((read, ignore.unwrap_or_default()))
+    let work = first.shared.clone();
+    let manifests: Vec<_> = built.iter().map(|one| one.manifest.clone()).collect();
+    let (index, image) = blocking(move || {
+        let write = || StoredIndex::write(work.store().content(), &manifests);
+        let index = (manifests.len() > 1).then(write).transpose()?;
+        let commit = || finish::commit(&work, &manifests, index.as_ref());
+        let image = (!work.request.spec.cache_only).then(commit).transpose()?;
+        Ok((index, image))
+    })
+    .await?;
+    for spec in cache_to {
+        export(first, built, spec).await?;
+    }
+    if let Some(session) = &first.shared.request.session {
+        let mut roots = Vec::new();
+        for one in built {
+            let view = one
+                .shared
+                .view(&finish::result(&one.plan, &one.outcomes)?)?;
+            let platform = one.shared.target.as_ref().unwrap_or(&one.plan.platform);
+            let root = view.root().as_fd().try_clone_to_owned()?;
+            roots.push((platform.to_string(), root));
+        }
+        let top = index.as_ref().map(|index| &index.descriptor);
+        session.deliver(BuildResult {
+            digest: top.unwrap_or(&first.manifest).digest.to_string(),
+            roots,
+            guard: Box::new((first.shared.place.clone(), first.shared.ingest.clone())),
+        });
+    }
+    Ok(image)
 }
 
-fn plan_options(request: &Request, ignore: &Ignore) -> Result<PlanOptions> {
-    let options = &request.spec;
+fn plan_options(shared: &Shared, ignore: &Ignore) -> Result<PlanOptions> {
+    let options = &shared.request.spec;
     let allows = |what: &str| options.allow.iter().any(|one| one == what);
     let network = match options.network.as_deref() {
-        None | Some("" | "default" | "bridge") => Network::Default,
         Some("none") => Network::None,
         Some("host") => Network::Host,
-        Some(other) => {
-            return Err(Error::invalid(format!(
-                "invalid build network mode `{other}`: expected default, none or host"
-            )));
-        }
+        // The runner knows which network that is.
+        _ => Network::Default,
     };
     for what in &options.allow {
         if !["network.host", "security.insecure"].contains(&what.as_str()) {
@@ -276,7 +288,7 @@ fn plan_options(request: &Request, ignore: &Ignore) -> Result<PlanOptions> {
         target: options.target.clone(),
         args: options.args.clone(),
         labels: options.labels.clone(),
-        platform: request.platform.clone(),
+        platform: shared.target.clone(),
         contexts: options.contexts.keys().cloned().collect(),
         network,
         allow_host_network: allows("network.host") || network == Network::Host,
@@ -290,27 +302,17 @@ fn plan_options(request: &Request, ignore: &Ignore) -> Result<PlanOptions> {
 /// Programs for another processor run where an emulator is registered (binfmt_misc, proc(5)). A stage
 /// may be for this machine while the image is not: that is how one builds for others.
 fn can_run(plan: &Plan) -> Result<()> {
-    let host = Platform::host();
     let foreign = plan.steps.iter().find_map(|step| match &step.op {
-        Op::Run(run) if !host.accepts(&run.platform) => Some(&run.platform),
+        Op::Run(run) if !emulation::can_execute(&run.platform) => Some(&run.platform),
         _ => None,
     });
     let Some(platform) = foreign else {
         return Ok(());
     };
-    let name = match platform.architecture.as_str() {
-        "amd64" => "x86_64",
-        "386" => "i386",
-        "arm64" => "aarch64",
-        other => other,
-    };
-    let handler = format!("/proc/sys/fs/binfmt_misc/qemu-{name}");
-    match std::path::Path::new(&handler).exists() {
-        true => Ok(()),
-        false => Err(Error::unsupported(format!(
-            "cannot run {platform} binaries on this {host} host: register a binfmt_misc emulator (for example, install qemu-user-static), or build without RUN"
-        ))),
-    }
+    Err(Error::unsupported(format!(
+        "cannot run {platform} binaries on this {} host: register a binfmt_misc emulator (for example, install qemu-user-static), or build without RUN",
+        Platform::host()
+    )))
 }
 
 /// Says what will be done: after what was done already to find out.
@@ -328,30 +330,33 @@ fn announce(shared: &Shared, plan: &Plan, before: Vec<BuildStep>) {
 }
 
 /// Keeps results elsewhere.
-async fn export(
-    shared: &Arc<Shared>,
-    plan: &Plan,
-    outcomes: &[Outcome],
-    spec: &Spec,
-) -> Result<()> {
+async fn export(first: &Built, built: &[Built], spec: &Spec) -> Result<()> {
     if spec.place == CachePlace::Inline {
         return Ok(());
     }
-    let records = finish::records(plan, outcomes, spec.all);
-    let owners = finish::owners(outcomes);
+    let mut records = Vec::new();
     let mut layers: Vec<(Digest, _)> = Vec::new();
-    for layer in records.iter().filter_map(|record| record.layer.as_ref()) {
-        if layers.iter().any(|(known, _)| known == layer) {
-            continue;
+    for one in built {
+        let own = finish::records(&one.plan, &one.outcomes, spec.all);
+        let owners = finish::owners(&one.outcomes);
+        for layer in own.iter().filter_map(|record| record.layer.as_ref()) {
+            if layers.iter().any(|(known, _)| known == layer) {
+                continue;
+            }
+            if layers.len() == remote_cache::MAX_LAYERS {
+                break;
+            }
+            let Some(files) = owners.get(layer) else {
+                continue;
+            };
+            layers.push((
+                layer.clone(),
+                finish::blob(&one.shared, files, layer).await?,
+            ));
         }
-        if layers.len() == remote_cache::MAX_LAYERS {
-            break;
-        }
-        let Some(files) = owners.get(layer) else {
-            continue;
-        };
-        layers.push((layer.clone(), finish::blob(shared, files, layer).await?));
+        records.extend(own);
     }
+    let Built { shared, plan, .. } = first;
     let here = |one: &remote_cache::Travelling| {
         let layer = one.layer.as_ref();
         layer.is_none_or(|layer| layers.iter().any(|(known, _)| known == layer))

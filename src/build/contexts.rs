@@ -20,6 +20,7 @@ use orc_linux::root::Root;
 
 use crate::dockerfile::ignore::MAX_BYTES as MAX_IGNORE_BYTES;
 use crate::git;
+use crate::session;
 use crate::shared::Shared;
 
 /// The most bytes of a Dockerfile.
@@ -66,10 +67,19 @@ pub(crate) async fn open(
             let opened = take(shared, archive).await;
             opened.context(|| "read the build context archive")
         }
+        // The other files follow when the plan says which are needed.
+        ContextSource::Session(name) => {
+            let root = session::fetch_files(shared, name, &[".dockerignore"]).await?;
+            Ok(Opened::Directory(root))
+        }
         ContextSource::Remote(url) if orc_spec::git::is_git_context(url) => {
-            let directory = shared.place.directory("repository")?;
-            let tree =
-                git::check_out(url, None, true, &directory, &shared.http.config.proxies).await;
+            let keep = shared
+                .request
+                .spec
+                .args
+                .get("BUILDKIT_CONTEXT_KEEP_GIT_DIR");
+            let keep = keep.is_some_and(|keep| keep == "1" || keep.eq_ignore_ascii_case("true"));
+            let tree = git::check_out(shared, url, None, keep).await;
             let tree = tree.context(|| format!("fetch build context {}", fetch::shown(url)))?;
             Ok(Opened::Directory(Root::open(&tree)?))
         }
@@ -119,7 +129,7 @@ fn unpack(shared: &Shared, mut source: impl Read + Send) -> Result<Opened> {
     let directory = shared.place.directory("context")?;
     let held = std::fs::File::open(&directory)?;
     let source = std::io::Cursor::new(start).chain(source);
-    build_input::unpack(source, held.as_fd(), None, shared.layers().limits, &|| {
+    build_input::unpack_context(source, held.as_fd(), shared.layers().limits, &|| {
         shared.stop.check()
     })?;
     Ok(Opened::Directory(Root::open(&directory)?))

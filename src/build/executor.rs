@@ -8,14 +8,17 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 use orc_base::{Context, Error, Result};
-use orc_host::image_build::StepState;
+use orc_host::build_session::FileFilter;
+use orc_host::image_build::{BuildEvent, ContextSource, StepState};
 
 use crate::files::Files;
 use crate::graph::{Copy, CopyFrom, Mount, Op, Plan, Source, Step, StepId};
 use crate::layering::{Made, Wanted};
+use crate::session;
 use crate::shared::Shared;
 use crate::step_copy::{self, Tree};
 use crate::step_run::{self, Failure};
+use crate::view::View;
 
 /// What the sources of a plan are.
 pub(crate) type Sources = BTreeMap<Source, Tree>;
@@ -82,7 +85,7 @@ pub(crate) async fn execute(
             Err(failure) => {
                 shared.stop.stop();
                 tasks.shutdown().await;
-                report(shared, id, &failure, &outcomes);
+                report(shared, plan, id, &failure, &outcomes);
                 return Err(failure.error.within(place(shared, &plan.steps[id])));
             }
         }
@@ -91,10 +94,27 @@ pub(crate) async fn execute(
     all.ok_or_else(|| Error::internal("dependency cycle between build steps"))
 }
 
-fn report(shared: &Shared, failed: StepId, failure: &Failure, outcomes: &[Option<Outcome>]) {
+fn report(
+    shared: &Shared,
+    plan: &Plan,
+    failed: StepId,
+    failure: &Failure,
+    outcomes: &[Option<Outcome>],
+) {
     let why = failure.error.to_string();
     let exit_code = failure.exit_code;
-    shared.state(shared.number(failed), StepState::Failed { why, exit_code });
+    let command = match &plan.steps[failed].op {
+        Op::Run(run) if exit_code.is_some() => run.argv.clone(),
+        _ => Vec::new(),
+    };
+    shared.state(
+        shared.number(failed),
+        StepState::Failed {
+            why,
+            exit_code,
+            command,
+        },
+    );
     for (id, outcome) in outcomes.iter().enumerate() {
         if id != failed && outcome.is_none() {
             shared.state(shared.number(id), StepState::Cancelled);
@@ -117,23 +137,14 @@ fn lineage(plan: &Plan) -> BTreeSet<StepId> {
     let mut at = plan.result;
     while let Some(id) = at {
         lineage.insert(id);
-        at = plan.steps.get(id).and_then(|step| parent(&step.op));
+        at = plan.steps.get(id).and_then(|step| step.op.parent());
     }
     lineage
 }
 
-fn parent(op: &Op) -> Option<StepId> {
-    match op {
-        Op::Source(_) => None,
-        Op::Run(run) => run.parent,
-        Op::Copy(copy) => copy.parent,
-        Op::MakeDirectory { parent, .. } => *parent,
-    }
-}
-
 /// The steps whose results a step needs.
 fn needs(step: &Step) -> BTreeSet<StepId> {
-    let mut needs: BTreeSet<_> = parent(&step.op).into_iter().collect();
+    let mut needs: BTreeSet<_> = step.op.parent().into_iter().collect();
     match &step.op {
         Op::Run(run) => needs.extend(run.mounts.iter().filter_map(|mount| match mount {
             Mount::Bind { from, .. } | Mount::Cache { from, .. } => *from,
@@ -172,7 +183,7 @@ impl Job {
             known.ok_or_else(|| Error::internal("build step started before its dependencies"))
         };
         let made = match &step.op {
-            Op::Source(source) => return Ok(self.source(source)?),
+            Op::Source(source) => return Ok(self.source(source).await?),
             Op::Run(run) => {
                 let wanted = self.wanted(step).await?;
                 step_run::run(&self.shared, number, wanted, run, &tree).await?
@@ -196,13 +207,42 @@ impl Job {
         Ok(Outcome::Made(made))
     }
 
-    fn source(&self, source: &Source) -> Result<Outcome> {
+    async fn source(&self, source: &Source) -> Result<Outcome> {
         let number = self.shared.number(self.id);
         self.shared.state(number, StepState::Running);
         let found = self.sources.get(source).cloned();
         let tree = found.ok_or_else(|| Error::internal("unresolved build source"));
+        let mut tree = tree.context(|| format!("{source:?}"))?;
+        let spec = &self.shared.request.spec;
+        let context = match source {
+            Source::Context(None) => Some(&spec.context),
+            Source::Context(Some(name)) => spec.contexts.get(name),
+            Source::Image { .. } => None,
+        };
+        if let (Some(ContextSource::Session(name)), Tree::Context(view)) = (context, tree.clone()) {
+            tree = Tree::Context(Arc::new(self.transfer(name, &view).await?));
+        }
         self.shared.state(number, StepState::Done);
-        Ok(Outcome::Source(tree.context(|| format!("{source:?}"))?))
+        Ok(Outcome::Source(tree))
+    }
+
+    /// Fetches what the plan reads from a directory of the client. `opened` has only its ignore file.
+    async fn transfer(&self, name: &str, opened: &View) -> Result<View> {
+        let ignore = opened.ignore().cloned();
+        let filter = FileFilter {
+            paths: session::paths_read(&self.plan, self.id),
+            excludes: ignore.iter().flat_map(|ignore| ignore.patterns()).collect(),
+        };
+        let progress = |current: u64| {
+            self.shared.events.report(BuildEvent::Progress {
+                step: self.shared.number(self.id),
+                what: format!("transferring {name}:"),
+                current,
+                total: None,
+            });
+        };
+        let root = session::fetch(&self.shared, name, &filter, &progress).await?;
+        Ok(View::of_context(root, ignore))
     }
 
     async fn wanted(&self, step: &Step) -> Result<Wanted> {
@@ -213,7 +253,7 @@ impl Job {
             text: step.text.clone(),
             wants_blob: self.wants_blob,
         };
-        let Some(parent) = parent(&step.op) else {
+        let Some(parent) = step.op.parent() else {
             return Ok(wanted(Files::default()));
         };
         match self.known.get(&parent) {

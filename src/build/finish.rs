@@ -12,10 +12,11 @@ use orc_image::archive::pipe::blocking;
 use orc_image::image::Image;
 use orc_image::oci::config::ConfigFile;
 use orc_image::oci::manifest::Descriptor;
+use orc_image::oci::platform::{self, Platform};
 use orc_image::store::Commit;
 use orc_image::store::cache_records::CacheRecord;
+use orc_image::store::index::StoredIndex;
 use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
 
 use crate::executor::Outcome;
 use crate::files::Files;
@@ -25,13 +26,14 @@ use crate::remote_cache::{LABEL, Travelling, label};
 use crate::shared::Shared;
 use crate::step_copy::Tree;
 
-/// Makes the image visible under all names. With `inline` it carries the records of its own steps.
-pub(crate) async fn finish(
+/// Writes the config and the manifest, and returns the descriptor of the manifest with its platform.
+/// With `inline` the image carries the records of its own steps.
+pub(crate) async fn write(
     shared: &Arc<Shared>,
     plan: &Plan,
     outcomes: &[Outcome],
     inline: bool,
-) -> Result<Image> {
+) -> Result<Descriptor> {
     let files = result(plan, outcomes)?;
     let mut layers = Vec::new();
     for diff_id in &files.layers {
@@ -44,11 +46,18 @@ pub(crate) async fn finish(
         config.config.labels.insert(LABEL.into(), text);
     }
     let work = shared.clone();
-    blocking(move || keep(&work, &config, layers, &work.request.tags)).await
+    blocking(move || {
+        let (manifest, _) = work.store().content().write_image(&config, layers)?;
+        Ok(Descriptor {
+            platform: Some(config.platform()),
+            ..manifest
+        })
+    })
+    .await
 }
 
 /// The file system of the image.
-fn result(plan: &Plan, outcomes: &[Outcome]) -> Result<Files> {
+pub(crate) fn result(plan: &Plan, outcomes: &[Outcome]) -> Result<Files> {
     let Some(result) = plan.result else {
         return Ok(Files::default());
     };
@@ -135,16 +144,19 @@ fn describe(shared: &Shared, plan: &Plan, outcomes: &[Outcome], files: &Files) -
     config
 }
 
-/// Writes config and manifest, unless the image is here already, and gives it its names. Blocks.
-fn keep(
+/// Adds the image to the store, unless it is there already, and tags it. Of several platforms, the tags
+/// name the best match for this host and carry `index`. Blocks.
+pub(crate) fn commit(
     shared: &Shared,
-    config: &ConfigFile,
-    layers: Vec<Descriptor>,
-    tags: &[Reference],
+    manifests: &[Descriptor],
+    index: Option<&StoredIndex>,
 ) -> Result<Image> {
-    let store = shared.store();
-    let (image, manifest) = store.content().write_image(config, layers)?;
-    let (digest, id) = (image.digest, &manifest.config.digest);
+    let (store, tags) = (shared.store(), &shared.request.tags);
+    let platforms: Vec<_> = manifests.iter().map(|one| one.platform.clone()).collect();
+    let best = platform::choose(&Platform::host(), &platforms).unwrap_or(0);
+    let digest = manifests[best].digest.clone();
+    let manifest = store.content().manifest(&digest)?;
+    let id = &manifest.config.digest;
     if !store.has_manifest(&digest) {
         store.commit(
             &shared.ingest,
@@ -155,6 +167,7 @@ fn keep(
         if store.manifest_of(tag).as_ref() != Some(&digest) {
             store.tag(id.as_str(), tag)?;
         }
+        store.set_index(tag, index)?;
     }
     store.find(id.as_str())
 }

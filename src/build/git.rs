@@ -2,7 +2,7 @@
 //!
 //! Only a `git` at a trusted place is run, with an environment of ours: no configuration of users, no
 //! hooks, no prompts, no protocol but the four that repositories are fetched by, and no word that could
-//! be an option. Submodules are not fetched. What was checked out is foreign: it is read like any other
+//! be an option. The same holds for submodules. What was checked out is foreign: it is read like any other
 //! context, and a subdirectory is looked up inside of it.
 
 use std::path::{Path, PathBuf};
@@ -11,11 +11,14 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use orc_base::{Error, Kind, Result, fs};
+use orc_base::{Context, Error, Kind, Result, fs};
 use orc_host::proxy::Proxies;
 use orc_image::fetch::shown;
 use orc_linux::root::Root;
 use orc_spec::git::Repository;
+
+use crate::session;
+use crate::shared::Shared;
 
 /// Where a `git` may be.
 const PROGRAMS: [&str; 3] = ["/usr/bin/git", "/usr/local/bin/git", "/bin/git"];
@@ -23,17 +26,19 @@ const PATIENCE: Duration = Duration::from_secs(15 * 60);
 /// How much of what git says is shown.
 const MAX_WORDS: usize = 500;
 
-/// Checks out what `url` (`https://…/x.git#ref:directory`) names below `directory`, which is ours and
-/// empty, and says where it is.
+/// Checks out what `url` (`https://…/x.git#ref:directory`) names, with its submodules, into a temporary
+/// directory of the build, and returns its path.
 pub(crate) async fn check_out(
+    shared: &Shared,
     url: &str,
     commit: Option<&str>,
     keep_git_dir: bool,
-    directory: &Path,
-    proxies: &Proxies,
 ) -> Result<PathBuf> {
     let repository = parse(url)?;
-    let git = Git::new(directory, proxies.clone())?;
+    let directory = shared.place.directory("repository")?;
+    let mut git = Git::new(&directory, shared.http.config.proxies.clone())?;
+    let agent = session::ssh_agent(shared, "default").await?;
+    git.ssh_agent = agent.or_else(|| std::env::var_os("SSH_AUTH_SOCK").map(PathBuf::from));
     git.run(&["init", "--quiet"]).await?;
     let wanted = repository.reference.as_deref().unwrap_or("HEAD");
     let head = git.fetch(&repository.url, wanted).await?;
@@ -46,8 +51,12 @@ pub(crate) async fn check_out(
     }
     git.run(&["checkout", "--quiet", "--detach", &head]).await?;
     let root = Root::open(&git.tree)?;
+    let submodules = git.check_out_submodules(&repository.url).await;
+    let submodules = submodules.context(|| "fetch submodules")?;
     if !keep_git_dir {
-        root.remove_all(".git")?;
+        for path in submodules.split_terminator('\0').chain(["."]) {
+            root.remove_all(Path::new(path).join(".git"))?;
+        }
     }
     let Some(inside) = &repository.path else {
         return Ok(git.tree);
@@ -80,6 +89,20 @@ fn parse(text: &str) -> Result<Repository> {
     Ok(repository)
 }
 
+/// Splits an HTTP URL into one without credentials, and a configuration option that adds them to all
+/// URLs of that server.
+fn without_credentials(url: &str) -> (String, Option<String>) {
+    let split = url.split_once("://").and_then(|(scheme, rest)| {
+        let (authority, path) = rest.split_once('/')?;
+        let (_, host) = authority.rsplit_once('@')?;
+        let authority = authority.replace('=', "%3D");
+        let option = format!("url.{scheme}://{authority}/.insteadOf={scheme}://{host}/");
+        let bare = format!("{scheme}://{host}/{path}");
+        scheme.starts_with("http").then_some((bare, Some(option)))
+    });
+    split.unwrap_or_else(|| (url.to_owned(), None))
+}
+
 struct Git {
     program: &'static Path,
     /// Where the files go.
@@ -87,6 +110,7 @@ struct Git {
     /// An empty home.
     home: PathBuf,
     proxies: Proxies,
+    ssh_agent: Option<PathBuf>,
 }
 
 impl Git {
@@ -106,6 +130,7 @@ impl Git {
             tree,
             home,
             proxies,
+            ssh_agent: None,
         })
     }
 
@@ -124,6 +149,30 @@ impl Git {
         let all = "+refs/*:refs/remotes/all/*";
         self.run(&[&quiet[..], &["--", url, all]].concat()).await?;
         self.commit(reference).await
+    }
+
+    /// Checks out all submodules recursively, and returns their paths, each followed by a NUL.
+    async fn check_out_submodules(&self, url: &str) -> Result<String> {
+        if self.tree.join(".gitmodules").symlink_metadata().is_err() {
+            return Ok(String::new());
+        }
+        // Relative URLs start at the origin. It is stored in `.git`, which can end up in the image.
+        let (origin, rewrite) = without_credentials(url);
+        self.run(&["remote", "add", "origin", &origin]).await?;
+        let mut update = Vec::new();
+        update.extend(rewrite.iter().flat_map(|option| ["-c", option.as_str()]));
+        update.extend(["submodule", "--quiet", "update", "--init", "--recursive"]);
+        let shallow = [&update[..], &["--depth=1"]].concat();
+        if self.run(&shallow).await.is_err() {
+            // Not every server hands out a single commit. A shallow clone would stay shallow.
+            let reset = ["submodule", "--quiet", "deinit", "--all", "--force"];
+            self.run(&reset).await?;
+            fs::remove_dir_all(&self.tree.join(".git/modules"))?;
+            self.run(&update).await?;
+        }
+        let print = r#"printf '%s\0' "$displaypath""#;
+        self.run(&["submodule", "--quiet", "foreach", "--recursive", print])
+            .await
     }
 
     async fn commit(&self, name: &str) -> Result<String> {
@@ -159,7 +208,7 @@ impl Git {
             .env("no_proxy", no_proxy.trim_end_matches(','))
             .stdin(Stdio::null())
             .kill_on_drop(true);
-        if let Some(socket) = std::env::var_os("SSH_AUTH_SOCK") {
+        if let Some(socket) = &self.ssh_agent {
             command.env("SSH_AUTH_SOCK", socket);
         }
         let output = tokio::time::timeout(PATIENCE, command.output()).await;
@@ -179,6 +228,19 @@ impl Git {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_origin_has_no_credentials() {
+        let (origin, option) = without_credentials("https://me:a=b@example.com/x.git");
+        assert_eq!(origin, "https://example.com/x.git");
+        assert_eq!(
+            option.unwrap(),
+            "url.https://me:a%3Db@example.com/.insteadOf=https://example.com/"
+        );
+        for url in ["ssh://git@example.com/x.git", "git@example.com:x.git"] {
+            assert_eq!(without_credentials(url), (url.to_owned(), None));
+        }
+    }
 
     #[test]
     fn rejects_hosts_that_decode_to_options() {

@@ -66,6 +66,18 @@ pub enum Op {
     },
 }
 
+impl Op {
+    /// The step whose file system this one changes.
+    pub(crate) fn parent(&self) -> Option<StepId> {
+        match self {
+            Self::Source(_) => None,
+            Self::Run(run) => run.parent,
+            Self::Copy(copy) => copy.parent,
+            Self::MakeDirectory { parent, .. } => *parent,
+        }
+    }
+}
+
 /// A file system from outside.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Source {

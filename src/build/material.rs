@@ -79,12 +79,9 @@ impl Material {
                 checksum,
                 keep_git_dir,
             } => {
-                let directory = shared.place.directory("repository")?;
-                let proxies = &shared.http.config.proxies;
-                let tree =
-                    git::check_out(url, checksum.as_deref(), *keep_git_dir, &directory, proxies)
-                        .await
-                        .context(|| format!("fetch {}", fetch::shown(url)))?;
+                let tree = git::check_out(shared, url, checksum.as_deref(), *keep_git_dir)
+                    .await
+                    .context(|| format!("fetch {}", fetch::shown(url)))?;
                 Ok(Self {
                     view: context(&tree)?,
                     paths: vec!["/".into()],

@@ -28,6 +28,7 @@ use crate::graph::{InlineFile, Mount};
 use crate::key::KeyHasher;
 use crate::runner::StepMount;
 use crate::select::Select;
+use crate::session;
 use crate::shared::{Shared, lock};
 use crate::stack::{Writable, stack};
 use crate::step_copy::Tree;
@@ -243,8 +244,8 @@ impl Mounts {
                 target: target.clone(),
                 size_bytes: *size_bytes,
             }),
-            Mount::Secret { .. } => self.secret(shared, mount)?,
-            Mount::Ssh { .. } => self.agent(shared, mount)?,
+            Mount::Secret { .. } => self.secret(shared, mount).await?,
+            Mount::Ssh { .. } => self.agent(shared, mount).await?,
         }
         Ok(())
     }
@@ -257,7 +258,7 @@ impl Mounts {
         });
     }
 
-    fn secret(&mut self, shared: &Shared, mount: &Mount) -> Result<()> {
+    async fn secret(&mut self, shared: &Shared, mount: &Mount) -> Result<()> {
         let Mount::Secret {
             id,
             target,
@@ -269,8 +270,7 @@ impl Mounts {
         else {
             return Ok(());
         };
-        let secrets = &shared.request.spec.secrets;
-        let Some(secret) = secrets.iter().find(|secret| secret.id == *id) else {
+        let Some(secret) = shared.request.secret(id).await? else {
             return match required {
                 true => Err(Error::not_found(format!(
                     "required but not provided: add --secret id={id},src=…"
@@ -279,7 +279,7 @@ impl Mounts {
             };
         };
         if let Some(name) = env {
-            let value = std::str::from_utf8(&secret.value).ok();
+            let value = std::str::from_utf8(&secret).ok();
             let value = value.filter(|value| !value.contains('\0')).ok_or_else(|| {
                 Error::invalid("an environment variable must be UTF-8 text without NUL bytes; mount the secret as a file")
             })?;
@@ -288,13 +288,13 @@ impl Mounts {
         if let Some(target) = target {
             let path =
                 secret_place(shared)?.join(orc_base::id::hex(&orc_base::id::random_bytes::<8>()));
-            write(&path, &secret.value, *mode, *owner)?;
+            write(&path, &secret, *mode, *owner)?;
             self.bind(path, target, true);
         }
         Ok(())
     }
 
-    fn agent(&mut self, shared: &Shared, mount: &Mount) -> Result<()> {
+    async fn agent(&mut self, shared: &Shared, mount: &Mount) -> Result<()> {
         let Mount::Ssh {
             id,
             target,
@@ -305,7 +305,7 @@ impl Mounts {
         else {
             return Ok(());
         };
-        let Some(given) = shared.request.spec.ssh.iter().find(|agent| agent.id == *id) else {
+        let Some(socket) = session::ssh_agent(shared, id).await? else {
             return match required {
                 true => Err(Error::not_found(format!(
                     "required but not provided: add --ssh {id}"
@@ -314,7 +314,7 @@ impl Mounts {
             };
         };
         self.mounts.push(StepMount::Agent {
-            socket: given.socket.clone(),
+            socket,
             target: target.clone(),
             mode: *mode,
             owner: *owner,

@@ -1,16 +1,24 @@
 //! A validated build request, and the receiver of a build's events.
 
+use std::sync::Arc;
+
 use orc_base::{Error, Result};
+use orc_host::build_session::BuildSession;
+use orc_host::image::Credentials;
 use orc_host::image_build::{BuildEvent, BuildSpec, MAX_SECRET};
 use orc_image::oci::platform::Platform;
 use orc_spec::reference::Reference;
 
-/// A [`BuildSpec`] with its tags and platform parsed and the size of its secrets checked.
-#[derive(Debug)]
+/// The most platforms of one build.
+const MAX_PLATFORMS: usize = 32;
+
+/// A [`BuildSpec`] with its tags and platforms parsed and the size of its secrets checked.
+#[derive(Debug, Clone)]
 pub struct Request {
     pub(crate) spec: BuildSpec,
     pub(crate) tags: Vec<Reference>,
-    pub(crate) platform: Option<Platform>,
+    pub(crate) platforms: Vec<Platform>,
+    pub(crate) session: Option<Arc<dyn BuildSession>>,
 }
 
 impl Request {
@@ -19,8 +27,22 @@ impl Request {
     pub fn new(spec: BuildSpec) -> Result<Self> {
         let tags = spec.tags.iter().map(|tag| Reference::parse(tag));
         let tags = tags.collect::<Result<_>>()?;
-        let platform = spec.platform.as_deref().filter(|text| !text.is_empty());
-        let platform = platform.map(str::parse).transpose()?;
+        let mut platforms = Vec::new();
+        for text in spec
+            .platform
+            .iter()
+            .flat_map(|list| list.split_terminator(','))
+        {
+            let platform: Platform = text.trim().parse()?;
+            if !platforms.contains(&platform) {
+                platforms.push(platform);
+            }
+            if platforms.len() > MAX_PLATFORMS {
+                return Err(Error::exhausted(format!(
+                    "too many platforms (limit {MAX_PLATFORMS})"
+                )));
+            }
+        }
         if let Some(secret) = spec.secrets.iter().find(|s| s.value.len() > MAX_SECRET) {
             return Err(Error::exhausted(format!(
                 "secret {} is too large: {} bytes, the limit is {MAX_SECRET}",
@@ -31,8 +53,33 @@ impl Request {
         Ok(Self {
             spec,
             tags,
-            platform,
+            platforms,
+            session: None,
         })
+    }
+
+    /// Lets the build ask its client for what the spec does not contain.
+    #[must_use]
+    pub fn with_session(self, session: Option<Arc<dyn BuildSession>>) -> Self {
+        Self { session, ..self }
+    }
+
+    /// The credentials for a registry, from the spec or from the session.
+    pub(crate) async fn credentials(&self, registry: &str) -> Option<Credentials> {
+        match self.spec.credentials.get(registry) {
+            Some(credentials) => Some(credentials.clone()),
+            None => self.session.as_ref()?.credentials(registry).await,
+        }
+    }
+
+    /// The value of a secret, from the spec or from the session.
+    pub(crate) async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>> {
+        let given = self.spec.secrets.iter().find(|secret| secret.id == id);
+        match (given, &self.session) {
+            (Some(secret), _) => Ok(Some(secret.value.clone())),
+            (None, Some(session)) => session.secret(id).await,
+            (None, None) => Ok(None),
+        }
     }
 
     /// The tags that the image will get.
@@ -69,7 +116,9 @@ mod tests {
         };
         let valid = request("app", "", MAX_SECRET).unwrap();
         assert_eq!(valid.tags[0].familiar(), "app:latest");
-        assert_eq!(valid.platform, None);
+        assert!(valid.platforms.is_empty());
+        let several = request("app", "linux/amd64,linux/386,linux/x86_64", 0).unwrap();
+        assert_eq!(several.platforms.len(), 2);
         for (invalid, kind) in [
             (request("a b", "", 0), Kind::Invalid),
             (request("app", "a/b/c/d", 0), Kind::Invalid),

@@ -34,7 +34,7 @@ pub(crate) struct Shared {
     /// Nothing that is found or made goes away while it is held.
     pub(crate) ingest: Ingest,
     /// Where directories are made.
-    pub(crate) place: WorkDir,
+    pub(crate) place: Arc<WorkDir>,
     /// An empty directory.
     pub(crate) empty: PathBuf,
     /// Runs programs.
@@ -51,6 +51,8 @@ pub(crate) struct Shared {
     pub(crate) blobs: Blobs,
     /// How layers are packed.
     pub(crate) packing: Packing,
+    /// The requested platform. A multi-platform build has one [`Shared`] for each.
+    pub(crate) target: Option<Platform>,
     /// What is built for, once that is known.
     pub(crate) platform: OnceLock<Platform>,
     /// The number of the plan's first step for people: others may have come before.

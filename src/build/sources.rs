@@ -13,11 +13,12 @@ use orc_host::image::Progress;
 use orc_host::image_build::{BuildEvent, BuildStep, StepState};
 use orc_image::archive::pipe::blocking;
 use orc_image::oci::config::ConfigFile;
-use orc_image::oci::manifest::Manifest;
+use orc_image::oci::manifest::{self, Descriptor, MAX_DOCUMENT_BYTES, Manifest};
 use orc_image::oci::platform::Platform;
 use orc_image::progress::ProgressSink;
 use orc_image::transfer::pull::{self, PullOptions};
 use orc_image::unpack::unpacker;
+use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
 use crate::contexts::{self, Opened};
@@ -81,9 +82,12 @@ pub(crate) async fn find(
             jobs.push(async move {
                 let resolved = resolve(shared, &source, own).await;
                 if let (Some(step), Err(error)) = (own, &resolved) {
-                    let why = error.to_string();
-                    let exit_code = None;
-                    shared.state(step, StepState::Failed { why, exit_code });
+                    let failed = StepState::Failed {
+                        why: error.to_string(),
+                        exit_code: None,
+                        command: Vec::new(),
+                    };
+                    shared.state(step, failed);
                 }
                 resolved
                     .map(|resolved| (source, resolved))
@@ -134,10 +138,12 @@ async fn resolve(shared: &Arc<Shared>, source: &Source, step: Option<usize>) -> 
             let given = given
                 .ok_or_else(|| Error::not_found(format!("build context `{name}` not found")))?;
             let opened = contexts::open(shared, given, None).await;
-            let platform = shared.request.platform.clone();
-            let platform = platform.unwrap_or_else(Platform::host);
+            let platform = shared.target.clone().unwrap_or_else(Platform::host);
             match opened.context(|| format!("build context `{name}`"))? {
-                Opened::Image(name) => image(shared, &name, &platform, step).await,
+                Opened::Image(name) => match Digest::parse(&name) {
+                    Ok(digest) => build_result(shared, digest, &platform),
+                    Err(_) => image(shared, &name, &platform, step).await,
+                },
                 Opened::Layout { path, version } => {
                     let taken = layout(shared, &path, &version, &platform).await;
                     taken.context(|| format!("build context `{name}`"))
@@ -169,10 +175,9 @@ async fn image(
     {
         return Ok(resolved);
     }
-    let credentials = &shared.request.spec.credentials;
     let pull = PullOptions {
         platform: Some(platform.clone()),
-        credentials: credentials.get(reference.registry()).cloned(),
+        credentials: shared.request.credentials(reference.registry()).await,
     };
     let state = |state| {
         if let Some(step) = step {
@@ -181,11 +186,27 @@ async fn image(
     };
     state(StepState::Running);
     let progress = Pulling { shared, step };
+    // A tag names one platform, and must not change with each platform of the build.
+    if shared.request.platforms.len() > 1 && *platform != Platform::host() {
+        let pulled = pull::pull_layers(&shared.http, &shared.ingest, &reference, &pull, &progress);
+        let image = pulled.await?;
+        state(StepState::Done);
+        return Ok(known(shared, &image.manifest, image.config));
+    }
     let pulled = pull::pull(&shared.http, shared.store(), &reference, &pull, &progress).await;
     pulled?;
     state(StepState::Done);
     here(shared, &reference, platform)
         .ok_or_else(|| Error::conflict(format!("image {name} was removed during the build")))
+}
+
+/// The result of another build that its session still holds, by the digest of its manifest or index.
+fn build_result(shared: &Shared, digest: Digest, platform: &Platform) -> Result<Resolved> {
+    let content = shared.store().content();
+    let read = |digest: &Digest| content.read(digest, MAX_DOCUMENT_BYTES);
+    let (_, parts) = manifest::resolve(&Descriptor::new("", digest, 0), platform, read)?;
+    let config = content.config(&parts.config.digest)?;
+    Ok(known(shared, &parts, config))
 }
 
 struct Pulling<'a> {
@@ -251,7 +272,7 @@ async fn layout(
     let (parts, config) = blocking(move || {
         let layout = Layout::open(&path)?;
         let parts = layout.manifest(&version, &platform)?;
-        orc_image::oci::manifest::require_image(&parts)?;
+        manifest::require_image(&parts)?;
         let config = layout.config(&parts)?;
         if config.diff_ids.len() != parts.layers.len() {
             return Err(Error::invalid(

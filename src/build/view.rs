@@ -75,6 +75,11 @@ impl View {
         &self.root
     }
 
+    /// The rules of the ignore file, if there is one.
+    pub(crate) fn ignore(&self) -> Option<&Ignore> {
+        self.ignore.as_ref()
+    }
+
     /// Finds what `path` leads to, through links inside the root.
     pub(crate) fn find(&self, path: &Path) -> Result<Found> {
         let missing = || Error::not_found(format!("/{}: not found", relative(path).display()));

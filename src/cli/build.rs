@@ -44,6 +44,7 @@ impl Build {
         if outputs.iter().any(is_push) && spec.tags.is_empty() {
             return Err(Error::invalid("cannot push an image without a tag: use `--tag`").into());
         }
+        check_platforms(&spec, &outputs)?;
         let host = session.host().await?;
         let tags = spec.tags.clone();
         let check = spec.check;
@@ -52,7 +53,16 @@ impl Build {
         } else {
             self.progress
         };
-        let built = progress::build(&*host, BuildRequest { spec, archive }, mode).await?;
+        let built = progress::build(
+            &*host,
+            BuildRequest {
+                spec,
+                archive,
+                session: None,
+            },
+            mode,
+        )
+        .await?;
         let Some(image) = built.image else {
             return Ok(checked(check, built.warnings));
         };
@@ -67,7 +77,10 @@ impl Build {
         }
         if outputs.iter().any(is_files) && !outputs.iter().any(is_image) && tags.is_empty() {
             // Only its files were wanted. Somebody may have named or used it meanwhile.
-            let _ = host.remove_image(&image, false).await;
+            let found = host.inspect_image(&image).await;
+            if found.is_ok_and(|found| found.tags.is_empty()) {
+                let _ = host.remove_image(&image, false).await;
+            }
             return Ok(OK);
         }
         match mode {
@@ -87,17 +100,6 @@ impl Build {
                     "`--call {other}` is not supported: use build or check"
                 )));
             }
-        }
-        if self
-            .platform
-            .iter()
-            .flat_map(|list| list.split(','))
-            .count()
-            > 1
-        {
-            return Err(Error::unsupported(
-                "multi-platform builds are not supported: build one platform at a time",
-            ));
         }
         let wanted = |text: &Option<String>| {
             text.as_deref()
@@ -164,7 +166,7 @@ impl Build {
             tags: self.tag.clone(),
             args: input::build_args(&self.build_arg)?,
             labels: env::pairs("label", &self.label)?,
-            platform: self.platform.first().cloned(),
+            platform: (!self.platform.is_empty()).then(|| self.platform.join(",")),
             pull: self.pull,
             no_cache: self.no_cache,
             no_cache_filter: self.no_cache_filter.clone(),
@@ -204,10 +206,27 @@ impl Build {
             },
             allow: self.allow.clone(),
             compression: parse::compression(&self.output)?,
+            cache_only: false,
             credentials: BTreeMap::new(),
             check: self.check || self.call.as_deref().is_some_and(|call| call != "build"),
         })
     }
+}
+
+/// Outputs are exported from the image store, where only a tag leads to the other platforms.
+fn check_platforms(spec: &BuildSpec, outputs: &[Output]) -> Result<()> {
+    if !spec.platform.iter().any(|list| list.contains(',')) {
+        return Ok(());
+    }
+    outputs.iter().try_for_each(|output| match output {
+        Output::Local(_) | Output::Tar(_) => Err(Error::unsupported(
+            "`--output type=local` and `type=tar` take one platform: run a build for each",
+        )),
+        Output::Archive(_) if spec.tags.is_empty() => Err(Error::invalid(
+            "cannot export a multi-platform image without a tag: use `--tag`",
+        )),
+        _ => Ok(()),
+    })
 }
 
 fn further_names(output: &Output) -> Vec<String> {

@@ -465,6 +465,7 @@ impl<'a> Step<'a> {
         let request = BuildRequest {
             spec: build.whole()?,
             archive: None,
+            session: None,
         };
         let mut events = self.world.host.build_image(request).await?;
         while let Some(event) = events.next().await {

@@ -7,6 +7,7 @@
 //! adds them only for a client that asks with `orc=1`, so Docker's own clients never see one.
 
 mod body;
+pub mod buildkit;
 pub mod client;
 mod convert;
 pub mod inspect;

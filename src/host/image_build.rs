@@ -6,10 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use orc_base::Time;
 use serde::{Deserialize, Serialize};
 
+use crate::build_session::BuildSession;
 use crate::container::{Resources, Ulimit};
 use crate::image::Credentials;
 use crate::stream::{Bytes, Output, Stream};
@@ -32,7 +34,8 @@ pub struct BuildSpec {
     pub args: BTreeMap<String, String>,
     /// Labels of the image, over those of the Dockerfile.
     pub labels: BTreeMap<String, String>,
-    /// What to build for, `linux/amd64`; this machine when absent.
+    /// The target platform, or several separated by commas: `linux/amd64,linux/arm64`. The default is
+    /// the host's.
     pub platform: Option<String>,
     /// Whether base images are asked for anew.
     pub pull: bool,
@@ -48,7 +51,7 @@ pub struct BuildSpec {
     pub secrets: Vec<Secret>,
     /// What `RUN --mount=type=ssh` may have.
     pub ssh: Vec<SshAgent>,
-    /// The network of `RUN` steps: `default`, `none` or `host`.
+    /// The network of `RUN` steps: `default`, `none`, `host`, or the name of a network.
     pub network: Option<String>,
     /// Further lines of `/etc/hosts` in `RUN` steps: name and address.
     pub extra_hosts: Vec<(String, String)>,
@@ -62,6 +65,9 @@ pub struct BuildSpec {
     pub allow: Vec<String>,
     /// How the new layers are compressed: `gzip`, `zstd` or `uncompressed`.
     pub compression: Option<String>,
+    /// Add no image to the store: the result goes only to the build cache and the session.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cache_only: bool,
     /// Accounts by registry host.
     pub credentials: BTreeMap<String, Credentials>,
     /// Only look for what is wrong or will surprise: nothing is run, and no image made.
@@ -83,6 +89,8 @@ pub enum ContextSource {
     },
     /// The tar archive that comes with the request.
     Archive,
+    /// The directory of this name in the request's session.
+    Session(String),
     /// `https://…/x.git#ref:subdirectory`, `https://…/x.tar.gz`, `git@…`.
     Remote(String),
     /// The files of an image.
@@ -101,6 +109,13 @@ pub enum ContextSource {
 pub enum DockerfileSource {
     /// A path in the context.
     Path(String),
+    /// In a directory of the request's session.
+    Session {
+        /// The name of the directory.
+        directory: String,
+        /// The path in it.
+        path: String,
+    },
     /// Not in the context.
     Text {
         /// What it is called in messages.
@@ -152,6 +167,8 @@ pub struct BuildRequest {
     pub spec: BuildSpec,
     /// The archive of [`ContextSource::Archive`].
     pub archive: Option<Stream<Bytes>>,
+    /// The client, if it speaks BuildKit's protocol.
+    pub session: Option<Arc<dyn BuildSession>>,
 }
 
 /// What happens in a build, in order. When it fails, an error is the last item of the stream, after
@@ -200,7 +217,8 @@ pub enum BuildEvent {
     },
     /// Something that will surprise the author of the Dockerfile: `Dockerfile:3: …`.
     Warning(String),
-    /// The last event: the image is here and has its names. A check ends without it.
+    /// The last event: the image is here and has its names. A check and a cache-only build end
+    /// without it.
     Built {
         /// Its id, `sha256:…`.
         image: String,
@@ -235,6 +253,9 @@ pub enum StepState {
         why: String,
         /// How its program ended, when there was one.
         exit_code: Option<i32>,
+        /// That program with its arguments.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        command: Vec<String>,
     },
     /// Another step failed first.
     Cancelled,

@@ -8,6 +8,7 @@
 mod api;
 pub mod archive;
 pub mod block_io;
+pub mod build_session;
 pub mod cluster;
 pub mod container;
 #[cfg(feature = "fake")]

@@ -302,6 +302,7 @@ pub(crate) mod tests {
             why: "process \"/bin/sh -c make all\" did not complete successfully: exit code: 2"
                 .into(),
             exit_code: Some(2),
+            command: Vec::new(),
         }
     }
 

@@ -539,7 +539,7 @@ fn dockers_client_builds() {
         "printf 'FROM example/busybox:1\\nRUN exit 7\\n' | DOCKER_BUILDKIT=0 docker build -",
     );
     assert_eq!(failed.code, 7, "the code of the program: {failed}");
-    assert!(failed.stderr.contains("exit code: 7"), "{failed}");
+    assert!(failed.stderr.contains("non-zero code: 7"), "{failed}");
     let history = lab.docker("history --no-trunc classic").ok();
     assert!(history.contains("echo building"), "{history}");
 }

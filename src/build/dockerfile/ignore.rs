@@ -110,6 +110,15 @@ impl Ignore {
             .any(|pattern| matches!(path, "" | ".") || pattern.glob.may_match_below(path))
     }
 
+    /// The cleaned patterns in order, with `!` before an exception.
+    pub(crate) fn patterns(&self) -> Vec<String> {
+        let line = |pattern: &Pattern| {
+            let prefix = if pattern.takes_back { "!" } else { "" };
+            format!("{prefix}{}", pattern.text)
+        };
+        self.patterns.iter().map(line).collect()
+    }
+
     /// Whether nothing is left out.
     pub fn is_empty(&self) -> bool {
         self.patterns.is_empty()

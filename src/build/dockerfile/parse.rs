@@ -61,6 +61,13 @@ impl Dockerfile {
     }
 }
 
+/// The frontend that the `syntax` directive names, unless it is Docker's. The rest of `text` need not be
+/// a Dockerfile.
+pub(crate) fn custom_frontend(text: &str) -> Option<String> {
+    let syntax = lines::split(text).directives.syntax;
+    syntax.filter(|syntax| !style::is_dockerfile_frontend(syntax))
+}
+
 /// Reads one instruction that stands alone: a trigger of a base image, a change of a config.
 pub fn instruction(text: &str) -> Result<Instruction> {
     if text.len() > MAX_BYTES {

@@ -57,15 +57,23 @@ fn locations(dockerfile: &Dockerfile) -> impl Iterator<Item = &Location> {
     })
 }
 
+/// Whether the value of a `syntax` directive names Docker's own frontend, on any registry or mirror.
+pub(crate) fn is_dockerfile_frontend(syntax: &str) -> bool {
+    let reference = syntax.split_whitespace().next().unwrap_or_default();
+    let (name, _, _) = orc_spec::reference::split(reference);
+    let mut components = name.rsplit('/');
+    matches!(
+        (components.next(), components.next()),
+        (Some("dockerfile" | "dockerfile-upstream"), Some("docker"))
+    )
+}
+
 /// Frontends are not loaded: what is not Docker's may be another language.
 fn syntax(dockerfile: &Dockerfile, warnings: &mut Vec<Warning>) {
     let Some(syntax) = &dockerfile.directives.syntax else {
         return;
     };
-    let name = syntax.split_whitespace().next().unwrap_or_default();
-    let name = name.strip_prefix("docker.io/").unwrap_or(name);
-    let name = name.split([':', '@']).next().unwrap_or_default();
-    if !matches!(name, "docker/dockerfile" | "docker/dockerfile-upstream") {
+    if !is_dockerfile_frontend(syntax) {
         let message = format!(
             "Custom frontend {syntax} is ignored; the file is parsed as a standard Dockerfile"
         );

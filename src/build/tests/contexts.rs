@@ -85,7 +85,7 @@ async fn archives_with_and_without_compression() {
         assert_eq!(bed.line(&image, "x/f"), "644 0:0 = f");
     }
     for (bytes, words) in [
-        (tar[..700].to_vec(), "truncated"),
+        (tar[..520].to_vec(), "truncated"),
         (Vec::new(), "empty"),
         (b"no archive at all".to_vec(), ""),
     ] {

@@ -7,4 +7,5 @@ mod escapes;
 mod keys;
 mod life;
 mod run;
+mod session;
 mod support;

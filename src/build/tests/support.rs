@@ -56,7 +56,7 @@ pub(super) fn bed() -> Bed {
 
 /// An image store with its builder.
 #[derive(Clone)]
-pub(super) struct TestStore(Images, Builder);
+pub(super) struct TestStore(Images, pub(super) Builder);
 
 pub(super) fn open(path: &Path) -> TestStore {
     let images = Images::open_with(path, RegistryConfig::default(), Durability::Process).unwrap();

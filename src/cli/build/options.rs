@@ -25,7 +25,7 @@ pub(crate) struct Build {
     /// Additional build context: NAME=PATH, NAME=URL or NAME=docker-image://IMAGE
     #[arg(long, value_name = "NAME=WHERE", help_heading = "Build")]
     pub(crate) build_context: Vec<String>,
-    /// Target platform, such as linux/amd64
+    /// Target platforms, such as linux/amd64,linux/arm64
     #[arg(long, value_name = "OS/ARCH", help_heading = "Build")]
     pub(crate) platform: Vec<String>,
     /// Always pull base images
@@ -84,7 +84,7 @@ pub(crate) struct Build {
     #[arg(long, value_name = "FILE", help_heading = "Image")]
     pub(crate) metadata_file: Option<String>,
 
-    /// Network mode for RUN steps: default, none or host
+    /// Network mode for RUN steps: default, none, host, or a network name
     #[arg(long, value_name = "MODE", help_heading = "Steps")]
     pub(crate) network: Option<String>,
     /// Add an /etc/hosts entry in RUN steps

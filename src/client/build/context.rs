@@ -282,7 +282,7 @@ mod tests {
     fn text(source: &DockerfileSource) -> &str {
         match source {
             DockerfileSource::Text { text, .. } => text,
-            DockerfileSource::Path(path) => panic!("a path: {path}"),
+            other => panic!("a path: {other:?}"),
         }
     }
 

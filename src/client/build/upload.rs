@@ -177,6 +177,9 @@ fn read_ignore(context: &Path, dockerfile: Option<&mut DockerfileSource>) -> Res
             let rules = read(&ignore::names(&name))?;
             (name, text, rules)
         }
+        DockerfileSource::Session { .. } => {
+            return Err(Error::invalid("a BuildKit session cannot be uploaded"));
+        }
         DockerfileSource::Text { name, text, ignore } => {
             let rules = ignore.map_or_else(|| read(&ignore::names("Dockerfile")), Ok)?;
             (name, text, rules)

@@ -126,6 +126,7 @@ mod tests {
                 state: StepState::Failed {
                     why: "exit code: 7".into(),
                     exit_code: Some(7),
+                    command: Vec::new(),
                 },
                 time: orc_base::Time::from_secs(5),
             },

@@ -24,6 +24,8 @@ pub(crate) struct Log {
     /// Only the id at the end.
     quiet: bool,
     exit_code: Option<i32>,
+    /// The program that failed.
+    command: Vec<String>,
 }
 
 impl Log {
@@ -45,10 +47,13 @@ impl Log {
                 Vec::new()
             }
             BuildEvent::Step {
-                state: StepState::Failed { exit_code, .. },
+                state:
+                    StepState::Failed {
+                        exit_code, command, ..
+                    },
                 ..
             } => {
-                self.exit_code = exit_code;
+                (self.exit_code, self.command) = (exit_code, command);
                 Vec::new()
             }
             _ if self.quiet => Vec::new(),
@@ -117,6 +122,13 @@ impl Log {
 
     /// The line that ends a build that failed.
     pub(crate) fn failure(&self, error: &Error) -> Message {
+        let exited = self.exit_code.map(|code| {
+            let command = self.command.join(" ");
+            Error::invalid(format!(
+                "The command '{command}' returned a non-zero code: {code}"
+            ))
+        });
+        let error = exited.as_ref().unwrap_or(error);
         let mut message = progress::plain(progress::failure(error));
         let code = self.exit_code.and_then(|code| u16::try_from(code).ok());
         if let (Some(code), Some(detail)) = (code, &mut message.error_detail) {
@@ -229,13 +241,14 @@ mod tests {
         let failed = StepState::Failed {
             why: "exit code: 7".into(),
             exit_code: Some(7),
+            command: ["/bin/sh", "-c", "exit 7"].map(String::from).into(),
         };
         log.lines(steps());
         log.lines(state(2, failed));
         let line = log.failure(&Error::invalid("exit code: 7"));
         assert_eq!(
             serde_json::to_string(&line).unwrap(),
-            r#"{"errorDetail":{"code":7,"message":"exit code: 7"},"error":"exit code: 7"}"#
+            r#"{"errorDetail":{"code":7,"message":"The command '/bin/sh -c exit 7' returned a non-zero code: 7"},"error":"The command '/bin/sh -c exit 7' returned a non-zero code: 7"}"#
         );
     }
 }

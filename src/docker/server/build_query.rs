@@ -51,11 +51,6 @@ pub(crate) fn from_query(query: &Query) -> Result<BuildSpec> {
 }
 
 fn refuse(query: &Query) -> Result<()> {
-    if query.get("version") == Some("2") {
-        return Err(Error::unsupported(
-            "the BuildKit protocol is not supported: set DOCKER_BUILDKIT=0 (and COMPOSE_BAKE=false for docker compose), or use `orc build`, which has all of BuildKit's features",
-        ));
-    }
     for (name, instead) in [
         ("squash", "use a multi-stage build instead"),
         ("cgroupparent", "orc manages the build cgroups"),
@@ -67,6 +62,7 @@ fn refuse(query: &Query) -> Result<()> {
     ] {
         let set = match name {
             "squash" => query.flag(name),
+            "outputs" if query.get("version") == Some("2") => false,
             _ => query.get(name).is_some_and(|text| text != "null"),
         };
         if set {
@@ -86,10 +82,10 @@ fn refuse(query: &Query) -> Result<()> {
 fn network(mode: &str) -> Result<Option<String>> {
     match mode {
         "default" | "bridge" => Ok(None),
-        "none" | "host" => Ok(Some(mode.into())),
-        other => Err(Error::unsupported(format!(
-            "`networkmode`: {other} is not supported for builds: use default, none or host"
+        other if other.starts_with("container:") => Err(Error::unsupported(format!(
+            "`networkmode`: {other} is not supported for builds: use default, none, host or the name of a network"
         ))),
+        other => Ok(Some(other.into())),
     }
 }
 
@@ -113,7 +109,7 @@ fn words(query: &Query, name: &str) -> Vec<String> {
 }
 
 /// A parameter that is JSON; absent and `null` are nothing.
-fn json<T: DeserializeOwned + Default>(query: &Query, name: &str) -> Result<T> {
+pub(crate) fn json<T: DeserializeOwned + Default>(query: &Query, name: &str) -> Result<T> {
     let Some(text) = query.get(name) else {
         return Ok(T::default());
     };
@@ -167,7 +163,6 @@ mod tests {
     #[test]
     fn what_is_not_done_is_refused_by_name() {
         for (query, named) in [
-            ("version=2", "DOCKER_BUILDKIT=0"),
             ("squash=1", "squash"),
             ("cgroupparent=x", "cgroupparent"),
             ("securityopt=x", "securityopt"),

@@ -1,6 +1,4 @@
 //! Images that are built: Docker's classic builder, and orc's own line, which can say more.
-//!
-//! BuildKit's protocol is not spoken: `/_ping` tells clients so, and a build by it is refused.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -10,9 +8,9 @@ use orc_host::stream::Stream;
 
 use crate::convert::build_log::Log;
 use crate::convert::{build, path};
-use crate::server::build_query;
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply, line};
+use crate::server::{build_query, buildkit};
 use crate::wire::build::BUILD;
 
 /// The longest line that says what to build: secrets are in it.
@@ -22,13 +20,27 @@ const MAX_SPEC: usize = 16 << 20;
 pub(crate) async fn classic(call: Call) -> Result<Reply> {
     let mut spec = build_query::from_query(&call.query)?;
     spec.credentials = build::accounts(call.header("x-registry-config").unwrap_or_default())?;
+    if call.query.get("version") == Some("2") {
+        return buildkit::build(call, spec);
+    }
+    // Unlike BuildKit, the classic builder leaves `.git` in a repository that is the context.
+    if let ContextSource::Remote(_) = spec.context {
+        let keep = spec.args.entry("BUILDKIT_CONTEXT_KEEP_GIT_DIR".into());
+        keep.or_insert_with(|| "1".into());
+    }
     let mut log = Log::new(spec.tags.clone(), call.query.flag("q"));
     let host = call.host.clone();
     let archive = match spec.context {
         ContextSource::Archive => Some(call.into_stream()),
         _ => None,
     };
-    let mut events = host.build_image(BuildRequest { spec, archive }).await?;
+    let mut events = host
+        .build_image(BuildRequest {
+            spec,
+            archive,
+            session: None,
+        })
+        .await?;
     // What is wrong with the Dockerfile has a status of its own.
     let first = match events.next().await {
         Some(Err(error)) if build::is_refusal(&error) => return Err(error),
@@ -60,7 +72,13 @@ pub(crate) async fn own(call: Call) -> Result<Reply> {
         true => Some(rest),
         false => None,
     };
-    let events = host.build_image(BuildRequest { spec, archive }).await?;
+    let events = host
+        .build_image(BuildRequest {
+            spec,
+            archive,
+            session: None,
+        })
+        .await?;
     Ok(reply::stream("application/json", lines(events)))
 }
 

@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 use crate::body;
+use crate::buildkit::BuildKit;
 use crate::convert::path;
 use crate::convert::unsupported::printable;
 use crate::server::elsewhere::Elsewhere;
@@ -42,6 +43,8 @@ pub(crate) struct Call {
     pub(crate) elsewhere: Arc<Elsewhere>,
     /// What the daemon stores for the CLI.
     pub(crate) storage: Option<Arc<dyn Storage>>,
+    /// BuildKit's API.
+    pub(crate) buildkit: Option<Arc<dyn BuildKit>>,
     /// The data of this machine's volumes.
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
     /// The time.

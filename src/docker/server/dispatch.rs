@@ -14,6 +14,7 @@ use orc_host::volume::VolumeData;
 use tokio::task::JoinHandle;
 
 use crate::body;
+use crate::buildkit::BuildKit;
 use crate::convert::info::{API_VERSION, MIN_API_VERSION, version_text};
 use crate::convert::registry::{PROXY_HEADER, proxies_from_header};
 use crate::server::call::Call;
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) elsewhere: Arc<Elsewhere>,
     pub(crate) storage: Option<Arc<dyn Storage>>,
+    pub(crate) buildkit: Option<Arc<dyn BuildKit>>,
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
     pub(crate) clock: Arc<dyn Clock>,
     /// The header `Server`.
@@ -80,6 +82,7 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
         .headers()
         .get(UPGRADE)
         .is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"tcp"));
+    let wants_connection = wants_connection || matches!(route.pattern, "/grpc" | "/session");
     let upgrade = wants_connection.then(|| hyper::upgrade::on(&mut request));
     let (parts, body) = request.into_parts();
     let call = Call {
@@ -87,6 +90,7 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
         membership: shared.membership.clone(),
         elsewhere: shared.elsewhere.clone(),
         storage: shared.storage.clone(),
+        buildkit: shared.buildkit.clone(),
         volume_data: shared.volume_data.clone(),
         clock: shared.clock.clone(),
         name,

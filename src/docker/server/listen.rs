@@ -17,6 +17,7 @@ use orc_host::volume::VolumeData;
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 
+use crate::buildkit::BuildKit;
 use crate::server::dispatch::{self, Shared};
 use crate::server::elsewhere::Elsewhere;
 use crate::storage::Storage;
@@ -40,6 +41,8 @@ pub struct Options {
     pub clock: Arc<dyn Clock>,
     /// Without it, the routes of [`Storage`] answer 501.
     pub storage: Option<Arc<dyn Storage>>,
+    /// Without it, the routes of [`BuildKit`] answer 501.
+    pub buildkit: Option<Arc<dyn BuildKit>>,
     /// Without it, the routes of [`VolumeData`] answer 501.
     pub volume_data: Option<Arc<dyn VolumeData>>,
 }
@@ -51,6 +54,7 @@ impl Default for Options {
             grace: Duration::from_secs(2),
             clock: Arc::new(SystemClock),
             storage: None,
+            buildkit: None,
             volume_data: None,
         }
     }
@@ -73,6 +77,7 @@ pub async fn serve(
         membership,
         clock: options.clock,
         storage: options.storage,
+        buildkit: options.buildkit,
         volume_data: options.volume_data,
         server,
     });

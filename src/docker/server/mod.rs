@@ -6,6 +6,7 @@
 pub mod alone;
 pub(crate) mod archive;
 pub(crate) mod build_query;
+pub(crate) mod buildkit;
 pub(crate) mod builds;
 pub(crate) mod call;
 pub(crate) mod cluster_volumes;

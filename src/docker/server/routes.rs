@@ -2,6 +2,7 @@
 //!
 //! The first row that fits is taken, so fixed addresses stand before those with a name in them.
 
+use crate::server::buildkit;
 use crate::server::route::Route;
 use crate::server::sources::{Configs, Secrets};
 use crate::server::{
@@ -91,9 +92,9 @@ pub(crate) static ROUTES: [Route; 133] = table! {
     POST "/build" builds::classic;
     POST "/orc/build" builds::own;
     POST "/build/prune" disk::prune_builds;
-    POST "/build/cancel" system::no_build;
-    POST "/session" system::no_build;
-    POST "/grpc" system::no_build;
+    POST "/build/cancel" buildkit::cancel;
+    POST "/session" buildkit::session;
+    POST "/grpc" buildkit::control;
 
     GET "/networks" networks::list;
     POST "/networks/create" networks::create;

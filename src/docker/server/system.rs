@@ -20,7 +20,8 @@ pub(crate) async fn ping(call: Call) -> Result<Reply> {
         HeaderValue::from_static("no-cache, no-store, must-revalidate"),
     );
     headers.insert(PRAGMA, HeaderValue::from_static("no-cache"));
-    // There is no BuildKit here: a client builds with what there is.
+    // buildx and Docker's CLI since 23.0 use BuildKit regardless. With 2, older CLIs would need
+    // `remote=upload-request`; the classic endpoint gives them the same builder.
     headers.insert("builder-version", HeaderValue::from_static("1"));
     let state = call.membership.state().await;
     let word = state.as_ref().map_or("error", cluster::header);
@@ -79,11 +80,4 @@ pub(crate) async fn unsupported(_call: Call) -> Result<Reply> {
 /// `GET /plugins`
 pub(crate) async fn plugins(_call: Call) -> Result<Reply> {
     reply::ok(&[(); 0])
-}
-
-/// Builds.
-pub(crate) async fn no_build(_call: Call) -> Result<Reply> {
-    Err(Error::unsupported(
-        "the BuildKit protocol is not supported: set DOCKER_BUILDKIT=0 (and COMPOSE_BAKE=false for docker compose), or use `orc build`",
-    ))
 }

@@ -28,7 +28,11 @@ const CLIPPED: &[u8] = b"[output clipped: it came faster than it was read]\n";
 
 /// Builds an image.
 pub(crate) fn build(core: &Arc<Core>, request: BuildRequest) -> Result<Stream<BuildEvent>> {
-    let BuildRequest { spec, archive } = request;
+    let BuildRequest {
+        spec,
+        archive,
+        session,
+    } = request;
     let settings = Settings {
         extra_hosts: spec.extra_hosts.clone(),
         shm_bytes: spec.shm_bytes,
@@ -36,7 +40,14 @@ pub(crate) fn build(core: &Arc<Core>, request: BuildRequest) -> Result<Stream<Bu
         resources: spec.resources.clone(),
     };
     settings.check()?;
-    let request = Request::new(spec)?;
+    let predefined = ["", "default", "bridge", "none", "host"];
+    let network = spec.network.clone();
+    let network = network.filter(|name| !predefined.contains(&name.as_str()));
+    if let Some(name) = &network {
+        core.networks.find(name)?;
+    }
+    let steps = Arc::new(Steps::new(core.clone(), settings, network));
+    let request = Request::new(spec)?.with_session(session);
     let archive = archive.map(|tar| Box::new(reader(tar)) as ContextArchive);
     let (events, received) = mpsc::unbounded_channel();
     let sender = Arc::new(EventSender {
@@ -46,7 +57,7 @@ pub(crate) fn build(core: &Arc<Core>, request: BuildRequest) -> Result<Stream<Bu
     });
     let waiting = sender.waiting.clone();
     let images = core.request_images();
-    let build = run(core.clone(), images, request, archive, settings, sender);
+    let build = run(core.clone(), images, request, archive, steps, sender);
     core.builds.spawn(build);
     Ok(Box::pin(stream::unfold(
         (received, waiting),
@@ -63,12 +74,11 @@ async fn run(
     images: Images,
     request: Request,
     archive: Option<ContextArchive>,
-    settings: Settings,
+    steps: Arc<Steps>,
     sender: Arc<EventSender>,
 ) {
     let tags = request.tags().to_vec();
     let ending = core.builds.ending();
-    let steps = Arc::new(Steps::new(core.clone(), settings));
     let built = tokio::select! {
         built = core.builder.build(&images, request, archive, steps.clone(), sender.clone()) => built,
         () = sender.events.closed() => {
@@ -83,7 +93,7 @@ async fn run(
     steps.settled().await;
     match built {
         Err(error) => sender.send(Err(error)),
-        // A check.
+        // A check or a cache-only build.
         Ok(None) => {}
         Ok(Some(image)) => {
             for tag in tags {

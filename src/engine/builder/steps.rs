@@ -16,6 +16,7 @@ use orc_build::graph::Network;
 use orc_build::runner::{RunStep, StepMount, StepOutput, StepRunner};
 use orc_host::container::{ContainerSpec, NetworkMode, Resources, Ulimit};
 use orc_host::image::ImageConfig;
+use orc_host::network::EndpointSpec;
 use orc_net::model::{AttachRequest, Sandbox};
 use orc_runtime::Monitor;
 use orc_runtime::log::{LogReader, Stream};
@@ -81,6 +82,8 @@ impl Settings {
 pub(crate) struct Steps {
     core: Arc<Core>,
     settings: Settings,
+    /// Replaces the default network. Unlike the settings, it is not part of cache keys.
+    network: Option<String>,
     /// How many steps are not cleaned up yet.
     under_way: Arc<watch::Sender<usize>>,
     cancelled: watch::Sender<bool>,
@@ -88,10 +91,11 @@ pub(crate) struct Steps {
 
 impl Steps {
     /// For one build.
-    pub(crate) fn new(core: Arc<Core>, settings: Settings) -> Self {
+    pub(crate) fn new(core: Arc<Core>, settings: Settings, network: Option<String>) -> Self {
         Self {
             core,
             settings,
+            network,
             under_way: Arc::new(watch::channel(0).0),
             cancelled: watch::channel(false).0,
         }
@@ -135,7 +139,7 @@ impl StepRunner for Steps {
         let (waiting, gone) = oneshot::channel::<()>();
         let run = Run {
             core: self.core.clone(),
-            record: record(step, &self.settings, &self.core)?,
+            record: record(step, self)?,
             step: step.clone(),
             pieces,
         };
@@ -168,7 +172,16 @@ impl StepRunner for Steps {
 }
 
 /// A step as the record of a container, which is never written: one way to confine programs.
-fn record(step: &RunStep, settings: &Settings, core: &Core) -> Result<ContainerRecord> {
+fn record(step: &RunStep, steps: &Steps) -> Result<ContainerRecord> {
+    let (settings, core) = (&steps.settings, &steps.core);
+    let network = steps
+        .network
+        .iter()
+        .filter(|_| step.network == Network::Default);
+    let networks = network.map(|name| EndpointSpec {
+        network: name.clone(),
+        ..EndpointSpec::default()
+    });
     let mut env: BTreeMap<&str, &String> = BTreeMap::new();
     let mut names = Vec::with_capacity(step.env.len());
     for entry in &step.env {
@@ -191,6 +204,7 @@ fn record(step: &RunStep, settings: &Settings, core: &Core) -> Result<ContainerR
             Network::None => NetworkMode::None,
             Network::Host => NetworkMode::Host,
         },
+        networks: networks.collect(),
         ..ContainerSpec::default()
     });
     Ok(ContainerRecord {

@@ -24,6 +24,7 @@ fn request(bench: &Bench, what: &str, instructions: &str) -> BuildRequest {
     BuildRequest {
         spec,
         archive: None,
+        session: None,
     }
 }
 

@@ -26,7 +26,7 @@ struct Instruction {
 
 /// Builds: all that happens is known before the stream is given out.
 pub(crate) async fn build(host: &FakeHost, request: BuildRequest) -> Result<Stream<BuildEvent>> {
-    let BuildRequest { spec, archive } = request;
+    let BuildRequest { spec, archive, .. } = request;
     if let Some(mut archive) = archive {
         while let Some(bytes) = archive.next().await {
             bytes?;
@@ -34,7 +34,9 @@ pub(crate) async fn build(host: &FakeHost, request: BuildRequest) -> Result<Stre
     }
     let (name, text) = match &spec.dockerfile {
         DockerfileSource::Text { name, text, .. } => (name.clone(), text.clone()),
-        DockerfileSource::Path(path) => (path.clone(), "FROM scratch\n".into()),
+        DockerfileSource::Path(path) | DockerfileSource::Session { path, .. } => {
+            (path.clone(), "FROM scratch\n".into())
+        }
     };
     let instructions = parse(&name, &text)?;
     host.lock()
@@ -47,7 +49,7 @@ pub(crate) async fn build(host: &FakeHost, request: BuildRequest) -> Result<Stre
     let failed = run(host, &spec, &instructions, &mut events);
     match failed {
         Err(error) => events.push(Err(error)),
-        Ok(_) if spec.check => {}
+        Ok(_) if spec.check || spec.cache_only => {}
         Ok(config) => events.push(Ok(finish(host, &spec, config))),
     }
     Ok(Box::pin(stream::iter(events)))
@@ -126,6 +128,7 @@ fn run(
                 let failed = StepState::Failed {
                     why: why.clone(),
                     exit_code,
+                    command: ["/bin/sh", "-c", rest].map(String::from).into(),
                 };
                 events.push(state(step, failed));
                 return Err(Error::invalid(why));

@@ -1,0 +1,93 @@
+//! Opens the main context of a build, and reads the Dockerfile and the ignore file that applies to it.
+
+use std::sync::Arc;
+
+use orc_base::{Context, Error, Result, error};
+use orc_host::image_build::{BuildEvent, DockerfileSource};
+use orc_linux::root::Root;
+
+use crate::contexts::{self, ContextArchive, Opened};
+use crate::dockerfile::ast::Dockerfile;
+use crate::dockerfile::ignore::{self, Ignore};
+use crate::dockerfile::parse;
+use crate::session;
+use crate::shared::Shared;
+use crate::view::View;
+
+const DEFAULT_NAME: &str = "Dockerfile";
+
+/// What all platforms of a build start from.
+pub(crate) struct Input {
+    pub(crate) dockerfile: Dockerfile,
+    pub(crate) ignore: Ignore,
+    pub(crate) context: Arc<View>,
+}
+
+/// Reads the input and reports the Dockerfile.
+pub(crate) async fn read(shared: &Arc<Shared>, archive: Option<ContextArchive>) -> Result<Input> {
+    let spec = &shared.request.spec;
+    let (main, downloaded) = match contexts::open(shared, &spec.context, archive).await? {
+        Opened::Directory(root) => (root, None),
+        Opened::Dockerfile(text) => (Root::open(&shared.empty)?, Some(text)),
+        Opened::Image(_) | Opened::Layout { .. } => {
+            return Err(Error::invalid(
+                "the main build context must be a directory, an archive or a Git repository; pass an image as a named context",
+            ));
+        }
+    };
+    let mut in_context = DEFAULT_NAME;
+    let (name, bytes, beside) = match (&spec.dockerfile, downloaded) {
+        (DockerfileSource::Text { name, text, ignore }, _) => {
+            (name.as_str(), text.clone().into_bytes(), ignore.clone())
+        }
+        (DockerfileSource::Session { directory, path }, _) => {
+            let [beside, _] = ignore::names(path);
+            let files = [path.as_str(), beside.as_str()];
+            let root = session::fetch_files(shared, directory, &files).await?;
+            let bytes = contexts::dockerfile(&root, path)?;
+            let beside = contexts::ignore_file(&root, &[beside])?;
+            (path.as_str(), bytes, beside)
+        }
+        (DockerfileSource::Path(_), Some(bytes)) => (DEFAULT_NAME, bytes, None),
+        (DockerfileSource::Path(path), None) => {
+            if !path.is_empty() {
+                in_context = path.as_str();
+            }
+            (in_context, contexts::dockerfile(&main, in_context)?, None)
+        }
+    };
+    let text = String::from_utf8_lossy(&bytes).into_owned();
+    if shared.request.session.is_some() {
+        check_frontend(spec.args.get("BUILDKIT_SYNTAX"), &text)?;
+    }
+    let dockerfile = Dockerfile::parse(name, &bytes)?;
+    let ignore = match beside {
+        Some(text) => Some(text),
+        None => contexts::ignore_file(&main, &ignore::names(in_context))?,
+    };
+    let ignore = ignore.map(|text| Ignore::parse(&text)).transpose();
+    let ignore = ignore.context(|| "read the ignore file")?;
+    let ignore = ignore.unwrap_or_default();
+    let name = name.to_owned();
+    shared.events.report(BuildEvent::Dockerfile { name, text });
+    Ok(Input {
+        dockerfile,
+        context: Arc::new(View::of_context(main, Some(ignore.clone()))),
+        ignore,
+    })
+}
+
+/// A BuildKit client expects the named frontend to run. For other clients it is only a warning.
+fn check_frontend(argument: Option<&String>, dockerfile: &str) -> Result<()> {
+    let frontend = match argument {
+        Some(frontend) => parse::custom_frontend(&format!("# syntax={frontend}\n")),
+        None => parse::custom_frontend(dockerfile),
+    };
+    let Some(frontend) = frontend else {
+        return Ok(());
+    };
+    Err(Error::unsupported(format!(
+        "custom frontend `{}` is not supported: orc builds only Dockerfiles (docker/dockerfile)",
+        error::excerpt(&frontend)
+    )))
+}

@@ -1,0 +1,119 @@
+//! Fetches directories and SSH agents from the client of a build.
+//!
+//! A directory is transferred once the plan is known, so only the paths that steps read are requested.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use orc_base::{Context, Error, Result};
+use orc_host::build_session::{FileFilter, TransferProgress};
+use orc_linux::root::Root;
+
+use crate::dockerfile::paths;
+use crate::graph::{CopyFrom, Mount, Op, Plan, StepId};
+use crate::shared::Shared;
+
+/// Above this number of paths the whole directory is requested: they travel in HTTP headers.
+const MAX_PATHS: usize = 1000;
+
+/// Copies files of the client's directory `name` into a new temporary directory.
+pub(crate) async fn fetch(
+    shared: &Shared,
+    name: &str,
+    filter: &FileFilter,
+    progress: &TransferProgress<'_>,
+) -> Result<Root> {
+    let session = shared.request.session.as_ref();
+    let session = session.ok_or_else(|| Error::invalid("the build has no BuildKit session"))?;
+    let directory = shared.place.directory("transfer")?;
+    let copied = session.copy_directory(name, filter, &directory, progress);
+    copied
+        .await
+        .context(|| format!("transfer `{name}` from the client"))?;
+    Root::open(&directory)
+}
+
+/// [`fetch`] of single files, which need not exist.
+pub(crate) async fn fetch_files(shared: &Shared, name: &str, files: &[&str]) -> Result<Root> {
+    let filter = FileFilter {
+        paths: relative(files.iter().map(|file| escape(file))),
+        excludes: Vec::new(),
+    };
+    fetch(shared, name, &filter, &|_| ()).await
+}
+
+/// The socket of the SSH agent `id`, from the request or from the session.
+pub(crate) async fn ssh_agent(shared: &Shared, id: &str) -> Result<Option<PathBuf>> {
+    let request = &shared.request;
+    if let Some(agent) = request.spec.ssh.iter().find(|agent| agent.id == id) {
+        return Ok(Some(agent.socket.clone()));
+    }
+    match &request.session {
+        Some(session) => session.ssh_agent(id, &shared.place.directory("ssh")?).await,
+        None => Ok(None),
+    }
+}
+
+/// The [`FileFilter::paths`] that cover what the plan reads from the result of the step `source`.
+pub(crate) fn paths_read(plan: &Plan, source: StepId) -> Vec<String> {
+    if plan.result == Some(source)
+        || plan
+            .steps
+            .iter()
+            .any(|step| step.op.parent() == Some(source))
+    {
+        return Vec::new();
+    }
+    let mut read = Vec::new();
+    for step in &plan.steps {
+        match &step.op {
+            Op::Copy(copy) => {
+                for from in &copy.from {
+                    if let CopyFrom::Tree { step, paths } = from
+                        && *step == source
+                    {
+                        read.extend(paths.iter().cloned());
+                    }
+                }
+            }
+            Op::Run(run) => read.extend(run.mounts.iter().filter_map(|mount| match mount {
+                Mount::Bind {
+                    from, source: path, ..
+                }
+                | Mount::Cache {
+                    from, source: path, ..
+                } if *from == Some(source) => Some(escape(path)),
+                _ => None,
+            })),
+            Op::Source(_) | Op::MakeDirectory { .. } => {}
+        }
+    }
+    relative(read.into_iter())
+}
+
+/// A pattern that matches only `path`.
+fn escape(path: &str) -> String {
+    let mut pattern = String::new();
+    for c in path.chars() {
+        if "*?[]\\".contains(c) {
+            pattern.push('\\');
+        }
+        pattern.push(c);
+    }
+    pattern
+}
+
+/// Cleans and deduplicates patterns. Returns none, which means everything, if one of them is the root or
+/// cannot be expressed: clients read them like lines of an ignore file.
+fn relative(patterns: impl Iterator<Item = String>) -> Vec<String> {
+    let patterns: BTreeSet<String> = patterns
+        .map(|pattern| paths::absolute("/", &pattern)[1..].to_owned())
+        .collect();
+    let expressible =
+        |one: &String| !one.is_empty() && !one.starts_with('!') && one.trim() == one.as_str();
+    if patterns.len() <= MAX_PATHS && patterns.iter().all(expressible) {
+        patterns.into_iter().collect()
+    } else {
+        Vec::new()
+    }
+}

@@ -1,0 +1,168 @@
+//! Builds whose files and secrets come from a session, and builds for several platforms.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use async_trait::async_trait;
+use orc_base::Result;
+use orc_host::build_session::{BuildResult, BuildSession, FileFilter, TransferProgress};
+use orc_host::image::Credentials;
+use orc_host::image_build::{BuildSpec, ContextSource, DockerfileSource};
+use orc_image::oci::platform::Platform;
+use orc_spec::reference::Reference;
+
+use super::support::{Bed, bed};
+use crate::request::Request;
+use crate::shared::lock;
+
+/// Every directory has the same files, and it sends all of them.
+#[derive(Default)]
+struct FakeSession {
+    dockerfile: String,
+    requests: Mutex<Vec<String>>,
+    result: Mutex<Option<BuildResult>>,
+}
+
+#[async_trait]
+impl BuildSession for FakeSession {
+    async fn copy_directory(
+        &self,
+        name: &str,
+        filter: &FileFilter,
+        destination: &Path,
+        _: &TransferProgress<'_>,
+    ) -> Result<()> {
+        let FileFilter { paths, excludes } = filter;
+        lock(&self.requests).push(format!("{name} {paths:?} {excludes:?}"));
+        std::fs::write(destination.join("Dockerfile"), &self.dockerfile)?;
+        std::fs::write(destination.join(".dockerignore"), "/*.log\n!a.log")?;
+        for name in ["a.log", "b.log", "[id]"] {
+            std::fs::write(destination.join(name), name)?;
+        }
+        Ok(())
+    }
+
+    async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>> {
+        Ok(Some(format!("value of {id}").into()))
+    }
+
+    async fn ssh_agent(&self, _: &str, _: &Path) -> Result<Option<PathBuf>> {
+        Ok(None)
+    }
+
+    async fn credentials(&self, _: &str) -> Option<Credentials> {
+        None
+    }
+
+    fn deliver(&self, result: BuildResult) {
+        *lock(&self.result) = Some(result);
+    }
+}
+
+async fn build_in_session(bed: &Bed, dockerfile: &str) -> Result<Arc<FakeSession>> {
+    let session = Arc::new(FakeSession {
+        dockerfile: dockerfile.into(),
+        ..FakeSession::default()
+    });
+    let request = Request::new(BuildSpec {
+        context: ContextSource::Session("context".into()),
+        contexts: [("extra".into(), ContextSource::Session("extra".into()))].into(),
+        dockerfile: DockerfileSource::Session {
+            directory: "dockerfile".into(),
+            path: "Dockerfile".into(),
+        },
+        cache_only: true,
+        ..BuildSpec::default()
+    })?;
+    let request = request.with_session(Some(session.clone()));
+    let (runner, events) = (bed.runner.clone(), bed.events.clone());
+    let image = bed
+        .images
+        .1
+        .build(&bed.images, request, None, runner, events);
+    assert!(image.await?.is_none());
+    Ok(session)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_what_steps_read_is_requested() {
+    let bed = bed();
+    let dockerfile = "FROM scratch AS unused\nCOPY unused /\n\
+        FROM scratch\nENV KIND=log\nCOPY ./*.$KIND /\nCOPY --from=extra . /extra\n\
+        RUN --mount=source=[id],target=/m --mount=type=secret,id=s show /run/secrets/s";
+    let session = build_in_session(&bed, dockerfile).await.unwrap();
+    let mut requests = lock(&session.requests).clone();
+    requests.sort();
+    let expected = [
+        r#"context ["*.log", "\\[id\\]"] ["*.log", "!a.log"]"#,
+        r#"context [".dockerignore"] []"#,
+        r#"dockerfile ["Dockerfile", "Dockerfile.dockerignore"] []"#,
+        r#"extra [".dockerignore"] []"#,
+        r#"extra [] ["*.log", "!a.log"]"#,
+    ];
+    assert_eq!(requests, expected);
+    assert!(bed.output().contains("value of s"), "{}", bed.output());
+
+    // The result is in no image, but another build can use it while the session holds it.
+    assert!(bed.images.list().unwrap().is_empty());
+    let digest = lock(&session.result).as_ref().unwrap().digest.clone();
+    let mut child = bed.options("FROM parent");
+    child
+        .contexts
+        .insert("parent".into(), ContextSource::Image(digest));
+    let image = bed.run(child).await.unwrap();
+    assert_eq!(bed.line(&image, "a.log"), "644 0:0 = a.log");
+    assert!(!bed.tree(&image).contains("b.log"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_custom_frontend_is_refused() {
+    let bed = bed();
+    let mirrored = "# syntax=mirror.example:5000/docker/dockerfile:1\nFROM scratch";
+    assert!(build_in_session(&bed, mirrored).await.is_ok());
+    let custom = build_in_session(&bed, "# syntax=example/yaml\nkey: value").await;
+    let error = custom.err().unwrap().to_string();
+    assert!(error.contains("custom frontend `example/yaml`"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tag_keeps_all_platforms_until_it_moves() {
+    let bed = bed();
+    let host = Platform::host();
+    bed.put(&host.architecture, "native")
+        .put("sparc64", "foreign");
+    let mut spec = bed.options("FROM scratch\nARG TARGETARCH\nCOPY $TARGETARCH /file");
+    spec.tags = vec!["app".into()];
+    spec.platform = Some(format!("linux/sparc64,{host}"));
+    let image = bed.run(spec.clone()).await.unwrap();
+    assert_eq!(bed.line(&image, "file"), "644 0:0 = native");
+    assert_eq!(bed.images.list().unwrap().len(), 1);
+
+    let store = bed.images.store();
+    let [app, copy] = ["app", "copy"].map(|name| Reference::parse(name).unwrap());
+    let index = store.index_of(&app).unwrap();
+    // The index, and a manifest, a config and a layer for each platform.
+    assert_eq!(index.blobs.len(), 7);
+    store.tag("app", &copy).unwrap();
+    spec.platform = None;
+    bed.run(spec.clone()).await.unwrap();
+    assert_eq!(store.index_of(&app), None);
+
+    // Opening the store collects garbage.
+    let reopened = super::support::open(&bed.dir.path().join("store"));
+    assert_eq!(reopened.store().index_of(&copy).as_ref(), Some(&index));
+    assert!(
+        index
+            .blobs
+            .keys()
+            .all(|blob| store.content().contains(blob))
+    );
+
+    let mut foreign = bed.options("FROM scratch\nRUN say hello");
+    foreign.platform = Some(format!("{host},linux/sparc64"));
+    let error = bed.run(foreign).await.unwrap_err().to_string();
+    assert!(
+        error.contains("cannot run linux/sparc64 binaries"),
+        "{error}"
+    );
+}

@@ -1,0 +1,245 @@
+//! gRPC on a connection that is already open, as server and as client.
+//!
+//! Every method is treated as a bidirectional stream of encoded messages, which is the same on the wire.
+//! That way tonic's generic code is instantiated once.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::{Buf, BufMut, Bytes};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt};
+use hyper::body::Incoming;
+use hyper::client::conn::http2::SendRequest;
+use hyper::http::uri::PathAndQuery;
+use hyper::{HeaderMap, Request, Response, Uri};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use orc_base::{Error, Kind, Result};
+use orc_docker::buildkit::Connection;
+use orc_host::stream::Stream;
+use prost::Message;
+use tokio::sync::mpsc;
+use tonic::body::Body;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Status, Streaming};
+
+/// As in BuildKit.
+const MAX_MESSAGE_BYTES: usize = 16 << 20;
+/// `bake` keeps three calls open for each target, and targets wait for each other.
+const MAX_STREAMS: u32 = 4096;
+
+/// The encoded messages that a server receives or sends.
+pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;
+
+/// Drives a connection until it ends.
+pub(crate) type Driver = BoxFuture<'static, Result<()>>;
+
+/// A call that a server received.
+pub(crate) struct Call {
+    /// `/package.Service/Method`
+    pub(crate) method: String,
+    pub(crate) headers: HeaderMap,
+    pub(crate) messages: Messages,
+}
+
+impl Call {
+    /// The next message of the request.
+    pub(crate) async fn message<M: Message + Default>(&mut self) -> Result<M, Status> {
+        let bytes = self.messages.try_next().await?;
+        let bytes = bytes.ok_or_else(|| Status::invalid_argument("missing request message"))?;
+        M::decode(bytes).map_err(|error| Status::invalid_argument(error.to_string()))
+    }
+}
+
+/// Answers calls. The future is dropped when the client cancels.
+pub(crate) type Handler =
+    Arc<dyn Fn(Call) -> BoxFuture<'static, Result<Messages, Status>> + Send + Sync>;
+
+/// Serves calls until the connection ends.
+pub(crate) fn serve(connection: Box<dyn Connection>, handler: Handler) -> Driver {
+    let service = hyper::service::service_fn(move |request| answer(handler.clone(), request));
+    let served = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
+        .max_concurrent_streams(MAX_STREAMS)
+        .serve_connection(TokioIo::new(connection), service);
+    Box::pin(served.map_err(|error| lost(&error)))
+}
+
+fn lost(error: &hyper::Error) -> Error {
+    Error::unavailable(error.to_string())
+}
+
+fn answer(
+    handler: Handler,
+    request: Request<Incoming>,
+) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+    Box::pin(async move {
+        let method = Method(handler, request.uri().path().to_owned());
+        let mut grpc = tonic::server::Grpc::new(Raw).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        Ok(grpc.streaming(method, request).await)
+    })
+}
+
+struct Method(Handler, String);
+
+impl tonic::server::StreamingService<Bytes> for Method {
+    type Response = Bytes;
+    type ResponseStream = Messages;
+    type Future = BoxFuture<'static, Result<tonic::Response<Messages>, Status>>;
+
+    fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
+        let (metadata, _, messages) = request.into_parts();
+        let response = (self.0)(Call {
+            method: self.1.clone(),
+            headers: metadata.into_headers(),
+            messages: messages.boxed(),
+        });
+        Box::pin(async move { response.await.map(tonic::Response::new) })
+    }
+}
+
+/// The client side of a connection.
+#[derive(Clone)]
+pub(crate) struct Channel(SendRequest<Body>);
+
+impl Channel {
+    pub(crate) fn connect(
+        connection: Box<dyn Connection>,
+    ) -> BoxFuture<'static, Result<(Self, Driver)>> {
+        let io = TokioIo::new(connection);
+        let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io);
+        let connected = handshake.map_ok(|(sender, connection)| {
+            let driver: Driver = Box::pin(connection.map_err(|error| lost(&error)));
+            (Self(sender), driver)
+        });
+        Box::pin(connected.map_err(|error| lost(&error)))
+    }
+
+    /// Calls a method once the returned stream is polled. From then on `requests` are sent in the
+    /// background.
+    pub(crate) fn call(
+        &self,
+        method: &'static str,
+        headers: HeaderMap,
+        requests: BoxStream<'static, Bytes>,
+    ) -> Stream<Bytes> {
+        let origin = Uri::from_static("http://localhost");
+        let mut grpc = tonic::client::Grpc::with_origin(self.clone(), origin)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES);
+        let mut request = tonic::Request::new(Requests(requests));
+        *request.metadata_mut() = MetadataMap::from_headers(headers);
+        let responses = stream::once(async move {
+            let response = grpc.streaming(request, PathAndQuery::from_static(method), Raw);
+            response.await.map(tonic::Response::into_inner)
+        });
+        Box::pin(responses.try_flatten().map_err(|status| error(&status)))
+    }
+
+    /// Calls a method with one request and one response.
+    pub(crate) async fn unary(
+        &self,
+        method: &'static str,
+        headers: HeaderMap,
+        request: Bytes,
+    ) -> Result<Bytes> {
+        let mut responses = self.call(method, headers, stream::iter([request]).boxed());
+        let response = responses.try_next().await?;
+        response.ok_or_else(|| Error::invalid(format!("{method} returned no message")))
+    }
+}
+
+/// A named type, because rustc cannot prove that a future which holds the boxed stream itself is `Send`.
+struct Requests(BoxStream<'static, Bytes>);
+
+impl futures_util::Stream for Requests {
+    type Item = Bytes;
+
+    fn poll_next(mut self: std::pin::Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        self.0.poll_next_unpin(cx)
+    }
+}
+
+impl tonic::client::GrpcService<Body> for Channel {
+    type ResponseBody = Incoming;
+    type Error = hyper::Error;
+    type Future = BoxFuture<'static, hyper::Result<Response<Incoming>>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<hyper::Result<()>> {
+        self.0.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        Box::pin(self.0.send_request(request))
+    }
+}
+
+/// The codec that leaves messages encoded.
+struct Raw;
+
+impl Codec for Raw {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Raw {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message);
+        Ok(())
+    }
+}
+
+impl Decoder for Raw {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+    }
+}
+
+pub(crate) fn encode(message: &impl Message) -> Bytes {
+    message.encode_to_vec().into()
+}
+
+pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M> {
+    M::decode(bytes).map_err(|error| Error::invalid(format!("invalid gRPC message: {error}")))
+}
+
+/// The response of a unary method.
+pub(crate) fn reply(message: &impl Message) -> Messages {
+    stream::iter([Ok(encode(message))]).boxed()
+}
+
+/// What a queue delivers, until all its senders are dropped.
+pub(crate) fn queued(mut queue: mpsc::Receiver<Bytes>) -> BoxStream<'static, Bytes> {
+    stream::poll_fn(move |cx| queue.poll_recv(cx)).boxed()
+}
+
+/// Always `Unknown`, as in BuildKit: buildx prints other codes, and derives exit codes from them.
+pub(crate) fn status(error: impl std::fmt::Display) -> Status {
+    Status::unknown(error.to_string())
+}
+
+fn error(status: &Status) -> Error {
+    let kind = match status.code() {
+        Code::NotFound => Kind::NotFound,
+        Code::Unimplemented => Kind::Unsupported,
+        _ => Kind::Unavailable,
+    };
+    Error::new(kind, status.message())
+}

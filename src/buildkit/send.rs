@@ -1,0 +1,170 @@
+//! Sends directories with fsutil's protocol, which `receive` describes.
+
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use orc_base::{Error, Result};
+use orc_host::stream::Stream;
+use orc_image::archive::pipe::blocking;
+use orc_image::pack::walk::{self, Met, Next, Visitor};
+use orc_linux::root::Root;
+use rustix::fs::{FileType, Mode, OFlags};
+use tokio::io::AsyncReadExt;
+use tokio::sync::mpsc;
+
+use crate::file_mode;
+use crate::grpc::{decode, encode, queued};
+use crate::proto::session::{PACKET_DATA, PACKET_ERR, PACKET_FIN, PACKET_REQ, Packet, Stat};
+
+const CHUNK_BYTES: usize = 256 << 10;
+const QUEUED_PACKETS: usize = 8;
+
+/// Takes the outgoing packets and returns the incoming ones.
+pub(crate) type Transport = Box<dyn FnOnce(BoxStream<'static, Bytes>) -> Stream<Bytes> + Send>;
+
+/// Sends all that is below `root`, inside the directory `prefix` unless that is empty.
+pub(crate) async fn send(root: OwnedFd, prefix: PathBuf, call: Transport) -> Result<()> {
+    let listing = Arc::new(blocking(move || Listing::of(root, prefix)).await?);
+    let (outgoing, queue) = mpsc::channel(QUEUED_PACKETS);
+    let listed = listing.clone();
+    // A packet without an entry ends the list.
+    let stats = stream::iter(0..=listing.stats.len()).map(move |id| {
+        encode(&Packet {
+            stat: listed.stats.get(id).cloned(),
+            ..Packet::default()
+        })
+    });
+    let mut incoming = call(stats.chain(queued(queue)).boxed());
+    while let Some(message) = incoming.try_next().await? {
+        let request: Packet = decode(message)?;
+        match request.kind {
+            PACKET_REQ => listing.send_file(request.id, &outgoing).await?,
+            PACKET_FIN => {
+                // A receiver that has already left needs no confirmation.
+                let _ = outgoing.send(encode(&request)).await;
+                drop(outgoing);
+                return incoming.try_next().await.map(drop);
+            }
+            PACKET_ERR => return Err(Error::unavailable(String::from_utf8_lossy(&request.data))),
+            kind => return Err(Error::invalid(format!("unexpected packet of type {kind}"))),
+        }
+    }
+    Err(Error::unavailable("the client ended the transfer early"))
+}
+
+/// The entries of a tree, in the order that the protocol requires: parents first, then by name.
+struct Listing {
+    root: Root,
+    prefix: PathBuf,
+    stats: Vec<Stat>,
+}
+
+struct Collector<'a> {
+    prefix: &'a Path,
+    stats: Vec<Stat>,
+    /// The first path of each file with several links, by device and inode.
+    links: HashMap<(u64, u64), Vec<u8>>,
+}
+
+impl Listing {
+    fn of(root: OwnedFd, prefix: PathBuf) -> Result<Self> {
+        let mut collector = Collector {
+            prefix: &prefix,
+            stats: Vec::new(),
+            links: HashMap::new(),
+        };
+        if !prefix.as_os_str().is_empty() {
+            let top = describe(&prefix, &rustix::fs::fstat(&root)?);
+            collector.stats.extend(top);
+        }
+        walk::walk(root.as_fd(), &mut collector)?;
+        let stats = collector.stats;
+        Ok(Self {
+            root: Root::from_fd(root),
+            prefix,
+            stats,
+        })
+    }
+
+    async fn send_file(&self, id: u32, outgoing: &mpsc::Sender<Bytes>) -> Result<()> {
+        let is_file = |stat: &&Stat| {
+            matches!(
+                file_mode::from_go(stat.mode),
+                Some((FileType::RegularFile, _))
+            )
+        };
+        let stat = self.stats.get(id as usize).filter(is_file);
+        let stat = stat.ok_or_else(|| Error::invalid(format!("request for unknown file {id}")))?;
+        let path = Path::new(OsStr::from_bytes(&stat.path));
+        let path = path.strip_prefix(&self.prefix).unwrap_or(path);
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW;
+        let file = std::fs::File::from(self.root.open_at(path, flags, Mode::empty())?);
+        let mut file = tokio::fs::File::from_std(file);
+        let capacity = usize::try_from(stat.size)
+            .unwrap_or(0)
+            .clamp(1, CHUNK_BYTES);
+        loop {
+            let mut data = BytesMut::with_capacity(capacity);
+            let count = file.read_buf(&mut data).await?;
+            let packet = Packet {
+                kind: PACKET_DATA,
+                stat: None,
+                id,
+                data: data.freeze(),
+            };
+            // If the receiver has left, the incoming stream has the reason.
+            if outgoing.send(encode(&packet)).await.is_err() || count == 0 {
+                return Ok(());
+            }
+        }
+    }
+}
+
+impl Visitor for Collector<'_> {
+    fn meet(&mut self, met: &Met<'_>) -> Result<Next> {
+        let Some(mut stat) = describe(&self.prefix.join(met.path), met.stat) else {
+            return Ok(Next::Pass);
+        };
+        match met.kind() {
+            FileType::Symlink => {
+                let target = rustix::fs::readlinkat(met.parent, met.name, Vec::new())?;
+                stat.linkname = target.into_bytes();
+            }
+            FileType::RegularFile if met.stat.st_nlink > 1 => {
+                let first = self.links.entry((met.stat.st_dev, met.stat.st_ino));
+                let first = first.or_insert_with(|| stat.path.clone());
+                if *first != stat.path {
+                    stat.linkname.clone_from(first);
+                }
+            }
+            _ => {}
+        }
+        self.stats.push(stat);
+        Ok(Next::Enter)
+    }
+}
+
+/// Describes a file, without the target of a link. Returns `None` for a socket.
+pub(crate) fn describe(path: &Path, stat: &rustix::fs::Stat) -> Option<Stat> {
+    let nanos = i64::try_from(stat.st_mtime_nsec).unwrap_or(0);
+    Some(Stat {
+        path: path.as_os_str().as_bytes().to_vec(),
+        mode: file_mode::to_go(stat.st_mode)?,
+        uid: stat.st_uid,
+        gid: stat.st_gid,
+        size: stat.st_size,
+        mod_time: orc_base::Time::from_secs(stat.st_mtime)
+            .nanos()
+            .saturating_add(nanos),
+        devmajor: rustix::fs::major(stat.st_rdev).into(),
+        devminor: rustix::fs::minor(stat.st_rdev).into(),
+        ..Stat::default()
+    })
+}

@@ -1,0 +1,47 @@
+//! Describes the host as BuildKit's only worker.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use orc_host::Host;
+use orc_image::oci::emulation;
+
+use crate::proto::control::{BuildkitVersion, Platform, WorkerRecord};
+
+/// The release of BuildKit whose API is implemented.
+const API_RELEASE: &str = "v0.25.0";
+const LABEL_PREFIX: &str = "org.mobyproject.buildkit.worker";
+
+pub(crate) fn version() -> BuildkitVersion {
+    BuildkitVersion {
+        package: "orc".into(),
+        version: format!("{API_RELEASE}+orc"),
+    }
+}
+
+pub(crate) async fn describe(host: &dyn Host) -> WorkerRecord {
+    // Only with this label does buildx allow several platforms, cache exports and image archives. It then
+    // also leaves pushing to the exporter.
+    let mut labels = BTreeMap::from([(format!("{LABEL_PREFIX}.snapshotter"), "overlayfs".into())]);
+    if let Ok(bridge) = host.inspect_network("bridge").await
+        && let Some(gateway) =
+            (bridge.spec.ipam.iter()).find_map(|pool| pool.gateway.filter(IpAddr::is_ipv4))
+    {
+        labels.insert(
+            format!("{LABEL_PREFIX}.moby.host-gateway-ip"),
+            gateway.to_string(),
+        );
+    }
+    let platforms = emulation::executable_platforms().into_iter();
+    let platforms = platforms.map(|platform| Platform {
+        architecture: platform.architecture,
+        os: platform.os,
+        variant: platform.variant,
+    });
+    WorkerRecord {
+        id: "orc".into(),
+        labels,
+        platforms: platforms.collect(),
+        buildkit_version: Some(version()),
+    }
+}

@@ -1,0 +1,53 @@
+//! What the server needs from an implementation of BuildKit's API.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use orc_base::Result;
+use orc_host::image_build::BuildRequest;
+use orc_host::stream::{Bytes, Stream};
+use serde::Deserialize;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// A connection after its upgrade to HTTP/2.
+pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+/// An element of the `outputs` parameter of `POST /build`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct Output {
+    /// The exporter, such as `local`.
+    #[serde(rename = "Type", alias = "type")]
+    pub kind: String,
+    /// Its options.
+    #[serde(rename = "Attrs", alias = "attrs", default)]
+    pub attributes: Option<BTreeMap<String, String>>,
+}
+
+/// What `POST /build?version=2` reports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Report {
+    /// An encoded `moby.buildkit.v1.StatusResponse`.
+    Trace(Bytes),
+    /// The ID of the image.
+    Image(String),
+}
+
+/// The routes `/grpc`, `/session` and `/build?version=2`.
+#[async_trait]
+pub trait BuildKit: Send + Sync {
+    /// Serves gRPC calls until the client disconnects.
+    async fn serve_control(&self, connection: Box<dyn Connection>) -> Result<()>;
+
+    /// Makes the client's gRPC services available to builds until it disconnects.
+    async fn serve_session(&self, id: String, connection: Box<dyn Connection>) -> Result<()>;
+
+    /// Runs a build with the session of that ID, if any. Dropping the stream cancels the build.
+    fn build(
+        &self,
+        request: BuildRequest,
+        session: Option<&str>,
+        outputs: Vec<Output>,
+    ) -> Result<Stream<Report>>;
+}
