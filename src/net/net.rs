@@ -328,6 +328,20 @@ impl Net {
         blocking(move || overlay::route_inside(&path, &endpoint, cluster)).await
     }
 
+    /// Writes sysctls, given as paths below `/proc/sys/net`, in the network namespace of a container.
+    pub async fn set_sysctls(&self, container: &Id, settings: Vec<(PathBuf, String)>) -> Result<()> {
+        let namespace = self.namespace_path(container);
+        blocking(move || {
+            netns::inside(netns::open(&namespace)?.as_fd(), || {
+                settings.iter().try_for_each(|(path, value)| {
+                    let path = std::path::Path::new("/proc/sys/net").join(path);
+                    std::fs::write(&path, value).context(|| format!("write {}", path.display()))
+                })
+            })
+        })
+        .await
+    }
+
     /// Opens the TCP port on which this node listens for other nodes in the host's firewall, or closes it.
     pub async fn set_cluster_port(&self, port: Option<u16>) -> Result<()> {
         self.worker

@@ -58,6 +58,8 @@ fn endpoint(service: &Service, container: &str, options: ServiceNetwork) -> Resu
     let mut seen = BTreeSet::new();
     aliases.retain(|alias| seen.insert(alias.clone()));
     let link_local = options.link_local_ips.iter();
+    let mut driver_options = options.driver_opts;
+    let interface = driver_options.remove(INTERFACE);
     Ok(EndpointSpec {
         aliases,
         ipv4: options
@@ -75,9 +77,8 @@ fn endpoint(service: &Service, container: &str, options: ServiceNetwork) -> Resu
             .collect::<Result<_>>()?,
         mac: options.mac_address,
         gateway_priority: options.gw_priority,
-        interface: options
-            .interface_name
-            .or_else(|| options.driver_opts.get(INTERFACE).cloned()),
+        interface: options.interface_name.or(interface),
+        driver_options,
         ..EndpointSpec::default()
     })
 }

@@ -27,7 +27,7 @@ use crate::container::lifecycle::Event;
 use crate::container::supervise::supervise;
 use crate::container::{inspect, restart_marker};
 use crate::core::{Core, blocking};
-use crate::network::{endpoints, links, overlays};
+use crate::network::{endpoints, links, overlays, sysctls};
 use crate::sandbox::namespaces;
 use crate::state::records::{ContainerRecord, StateRecord};
 use crate::stdio::log_config;
@@ -307,6 +307,9 @@ async fn network(
             let request = request(record, namespace.clone())?;
             let sandbox = core.net.attach(request).await?;
             cell.set_sandbox(Some(sandbox));
+            for place in &record.places {
+                sysctls::apply(core, &record.id, place).await?;
+            }
             overlays::joined(core, record).await?;
             Namespace::Path(namespace)
         }

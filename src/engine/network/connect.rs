@@ -11,7 +11,7 @@ use crate::container::cell::Cell;
 use crate::container::resource_events;
 use crate::container::start::{request, write_files};
 use crate::core::{Core, blocking};
-use crate::network::{endpoints, overlays};
+use crate::network::{endpoints, overlays, sysctls};
 use crate::state::records::{Attachment, ContainerRecord};
 
 /// Joins a container to one more network.
@@ -64,7 +64,11 @@ pub(crate) async fn connect(
             .context(|| format!("connect {} to network {}", record.name, place.network_name))?;
     }
     record.places.push(place.clone());
-    if let Err(error) = keep(core, cell, record, runs).await {
+    let finish = async {
+        sysctls::apply(core, cell.id(), &place).await?;
+        keep(core, cell, record, runs).await
+    };
+    if let Err(error) = finish.await {
         if needs_interface {
             let _ = core.net.disconnect(cell.id(), &place.network).await;
         }

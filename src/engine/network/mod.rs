@@ -7,3 +7,4 @@ pub(crate) mod endpoints;
 pub(crate) mod links;
 pub(crate) mod networks;
 pub(crate) mod overlays;
+pub(crate) mod sysctls;

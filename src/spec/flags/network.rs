@@ -60,6 +60,17 @@ fn endpoint(text: &str) -> Result<EndpointSpec> {
                 "ip6" => endpoint.ipv6 = Some(ipv6(value)?),
                 "link-local-ip" => endpoint.link_local.push(address(value)?),
                 "mac-address" => endpoint.mac = Some(value.to_owned()),
+                "driver-opt" => {
+                    let (option, value) = value
+                        .split_once('=')
+                        .ok_or_else(|| fail(format!("driver option `{value}` has no value")))?;
+                    let (option, value) = (option.trim(), value.trim().to_owned());
+                    if option == "com.docker.network.endpoint.ifname" {
+                        endpoint.interface = Some(value);
+                    } else {
+                        endpoint.driver_options.insert(option.to_owned(), value);
+                    }
+                }
                 "gw-priority" => {
                     endpoint.gateway_priority = value
                         .parse()
