@@ -66,9 +66,10 @@ start_engine() {
 
 # step NUMBER: runs one command of a scenario in the current shell.
 step() {
+    local step_path=/run/compat/$1
     # shellcheck source=/dev/null
-    . "/run/compat/$1.sh" </dev/null >"/run/compat/$1.stdout" 2>"/run/compat/$1.stderr" 3>&1
-    echo $? >"/run/compat/$1.status"
+    . "$step_path.sh" </dev/null >"$step_path.stdout" 2>"$step_path.stderr" 3>&1
+    echo $? >"$step_path.status"
 }
 
 # Images and a Swarm, with what is in it, stay for the next scenarios of the file.

@@ -5,7 +5,7 @@
 
 pub(crate) mod overlays;
 mod slices;
-mod table;
+pub(crate) mod table;
 
 use std::sync::Arc;
 
