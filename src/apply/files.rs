@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Error, Result, fs};
+use orc_base::{Context, Error, Result, fs, text};
 use orc_compose::yaml::documents::{self, Document};
 
 /// More of a file is not read.
@@ -45,7 +45,7 @@ async fn read_one(name: &str, recursive: bool) -> Result<Vec<(String, String)>> 
     }
     if name.starts_with("http://") || name.starts_with("https://") {
         let bytes = orc_image::download::download(name, MAX_BYTES).await?;
-        return Ok(vec![(name.to_owned(), text(name, bytes)?)]);
+        return Ok(vec![(name.to_owned(), text::decode(name, &bytes)?)]);
     }
     let path = Path::new(name);
     let mut files = Vec::new();
@@ -68,7 +68,7 @@ async fn read_one(name: &str, recursive: bool) -> Result<Vec<(String, String)>> 
     }
     let read = |path: PathBuf| {
         let name = path.display().to_string();
-        let text = text(&name, fs::read_limited(&path, MAX_BYTES)?)?;
+        let text = text::decode(&name, &fs::read_limited(&path, MAX_BYTES)?)?;
         Ok((name, text))
     };
     files.into_iter().map(read).collect()
@@ -110,10 +110,6 @@ fn stdin() -> Result<String> {
             "standard input exceeds {} MiB",
             MAX_BYTES >> 20
         ))),
-        false => text("standard input", bytes),
+        false => text::decode("standard input", &bytes),
     }
-}
-
-fn text(name: &str, bytes: Vec<u8>) -> Result<String> {
-    orc_base::text::decode(name, &bytes)
 }

@@ -229,7 +229,7 @@ impl InspectFlags {
 /// Prints the pages of `--pretty`, and then the errors.
 pub(crate) fn show_pages(pages: impl IntoIterator<Item = Result<String>>) -> Outcome {
     report(pages, |pages| {
-        pages.iter().for_each(|page| show(&format!("{page}\n")))
+        pages.iter().for_each(|page| show(&format!("{page}\n")));
     })
 }
 

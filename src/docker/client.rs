@@ -824,7 +824,6 @@ impl orc_host::Networks for Client {
         let body = wire::network::ConnectBody {
             container: container.into(),
             endpoint_config: Some(endpoint::spec_to_wire(spec)),
-            ..Default::default()
         };
         let address = Address::of("/networks/{}/connect", &spec.network);
         Ask::post(address)

@@ -329,7 +329,11 @@ impl Net {
     }
 
     /// Writes sysctls, given as paths below `/proc/sys/net`, in the network namespace of a container.
-    pub async fn set_sysctls(&self, container: &Id, settings: Vec<(PathBuf, String)>) -> Result<()> {
+    pub async fn set_sysctls(
+        &self,
+        container: &Id,
+        settings: Vec<(PathBuf, String)>,
+    ) -> Result<()> {
         let namespace = self.namespace_path(container);
         blocking(move || {
             netns::inside(netns::open(&namespace)?.as_fd(), || {

@@ -10,7 +10,6 @@ use orc_client::exit::{OK, Outcome};
 use orc_client::image::{self, follow};
 use orc_host::Host;
 use orc_host::image::{ImportSource, ImportTar};
-use orc_image::oci::platform::Platform;
 use orc_spec::reference::Reference;
 use orc_ui::progress::Mode;
 use orc_ui::{escape, out, terminal};

@@ -44,7 +44,7 @@ pub async fn resolve(
         return from_input(file, input).await;
     }
     let dockerfile = match file {
-        Some("-") => Some(text_of("Dockerfile", read_dockerfile(input).await?)?),
+        Some("-") => Some(text_of("Dockerfile", &read_dockerfile(input).await?)?),
         _ => None,
     };
     if is_remote_context(context) {
@@ -137,7 +137,7 @@ async fn from_input(
     text.extend(read_dockerfile(input).await?);
     Ok(BuildInput {
         context: ContextSource::Empty,
-        dockerfile: text_of("Dockerfile", text)?,
+        dockerfile: text_of("Dockerfile", &text)?,
         archive: None,
     })
 }
@@ -176,7 +176,7 @@ fn named(root: &Path, file: &str, directory: &Path) -> Result<DockerfileSource> 
         return Ok(DockerfileSource::Path(inside.into()));
     }
     let bytes = fs::read_limited(&real, MAX_FILE)?;
-    let DockerfileSource::Text { name, text, .. } = text_of(file, bytes)? else {
+    let DockerfileSource::Text { name, text, .. } = text_of(file, &bytes)? else {
         return Err(Error::internal("unexpected Dockerfile source type"));
     };
     Ok(DockerfileSource::Text {
@@ -240,8 +240,8 @@ fn suggestions(directory: &Path) -> String {
     }
 }
 
-fn text_of(name: &str, bytes: Vec<u8>) -> Result<DockerfileSource> {
-    let text = orc_base::text::decode(name, &bytes)?;
+fn text_of(name: &str, bytes: &[u8]) -> Result<DockerfileSource> {
+    let text = orc_base::text::decode(name, bytes)?;
     if text.trim().is_empty() {
         return Err(Error::invalid(format!("Dockerfile {name} is empty")));
     }

@@ -53,7 +53,7 @@ impl Files for Disk {
         file.take(MAX_FILE_BYTES + 1)
             .read_to_end(&mut bytes)
             .context(|| format!("read {}", path.display()))?;
-        decode(path, bytes)
+        decode(path, &bytes)
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the file that may")]
@@ -71,7 +71,7 @@ impl Files for Disk {
 }
 
 /// Checks size and encoding of a file's content, and drops a byte order mark.
-pub(crate) fn decode(path: &Path, bytes: Vec<u8>) -> Result<String> {
+pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<String> {
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(Error::exhausted(format!(
             "{} is larger than {} MiB",
@@ -79,7 +79,7 @@ pub(crate) fn decode(path: &Path, bytes: Vec<u8>) -> Result<String> {
             MAX_FILE_BYTES >> 20
         )));
     }
-    orc_base::text::decode(&path.to_string_lossy(), &bytes)
+    orc_base::text::decode(&path.to_string_lossy(), bytes)
 }
 
 /// At most `most` bytes of a file.
@@ -222,12 +222,9 @@ mod tests {
 
     #[test]
     fn refuses_what_is_no_text() {
-        assert!(decode(Path::new("x"), vec![0xff, 0xff]).is_err());
-        assert!(decode(Path::new("x"), vec![b'a'; MAX_FILE_BYTES as usize + 1]).is_err());
-        assert_eq!(
-            decode(Path::new("x"), b"\xef\xbb\xbfa".to_vec()).unwrap(),
-            "a"
-        );
+        assert!(decode(Path::new("x"), &[0xff, 0xff]).is_err());
+        assert!(decode(Path::new("x"), &vec![b'a'; MAX_FILE_BYTES as usize + 1]).is_err());
+        assert_eq!(decode(Path::new("x"), b"\xef\xbb\xbfa").unwrap(), "a");
     }
 
     #[test]

@@ -11,15 +11,25 @@ use crate::state::records::Attachment;
 /// The settings of an endpoint whose interface is `interface`, as paths below `/proc/sys/net`.
 fn parse(spec: &EndpointSpec, interface: &str) -> Result<Vec<(PathBuf, String)>> {
     let is_word = |part: &str| {
-        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        !part.is_empty()
+            && part
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     };
     let setting = |text: &str| -> Option<(PathBuf, String)> {
         let (key, value) = text.trim().split_once('=')?;
-        let ["net", family, group, placeholder, name] = key.split('.').collect::<Vec<_>>()[..] else {
+        let ["net", family, group, placeholder, name] = key.split('.').collect::<Vec<_>>()[..]
+        else {
             return None;
         };
-        let is_valid = placeholder.eq_ignore_ascii_case("IFNAME") && [family, group, name].into_iter().all(is_word);
-        is_valid.then(|| ([family, group, interface, name].iter().collect(), value.to_owned()))
+        let is_valid = placeholder.eq_ignore_ascii_case("IFNAME")
+            && [family, group, name].into_iter().all(is_word);
+        is_valid.then(|| {
+            (
+                [family, group, interface, name].iter().collect(),
+                value.to_owned(),
+            )
+        })
     };
     let texts = spec.driver_options.get(ENDPOINT_SYSCTLS).into_iter();
     texts
@@ -41,7 +51,9 @@ pub(crate) async fn apply(core: &Core, container: &Id, place: &Attachment) -> Re
         return Ok(());
     }
     let sandbox = core.net.sandbox(container);
-    let endpoint = sandbox.as_ref().and_then(|sandbox| sandbox.endpoint(&place.network));
+    let endpoint = sandbox
+        .as_ref()
+        .and_then(|sandbox| sandbox.endpoint(&place.network));
     let Some(endpoint) = endpoint else {
         return Ok(());
     };
@@ -57,14 +69,19 @@ mod tests {
     fn only_settings_of_the_interface_are_accepted() {
         let parsed = |text: &str| {
             let mut spec = EndpointSpec::default();
-            spec.driver_options.insert(ENDPOINT_SYSCTLS.into(), text.into());
+            spec.driver_options
+                .insert(ENDPOINT_SYSCTLS.into(), text.into());
             parse(&spec, "eth1")
         };
         assert_eq!(
             parsed("net.ipv6.conf.ifname.accept_ra=2").unwrap(),
             [(PathBuf::from("ipv6/conf/eth1/accept_ra"), "2".to_owned())]
         );
-        for text in ["net.ipv4.conf.all.forwarding=1", "net./a.conf.IFNAME.b=1", "net.ipv4.conf.IFNAME.b"] {
+        for text in [
+            "net.ipv4.conf.all.forwarding=1",
+            "net./a.conf.IFNAME.b=1",
+            "net.ipv4.conf.IFNAME.b",
+        ] {
             assert!(parsed(text).is_err(), "{text}");
         }
     }

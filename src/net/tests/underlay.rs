@@ -39,7 +39,7 @@ fn a_created_parent_is_deleted_with_its_last_network() {
     on_a_machine(|lab| {
         let first = lab.network_with("first", |spec| spec.underlay = underlay(None));
         let second = lab.network_with("second", |spec| {
-            spec.underlay = underlay(Some(&first.bridge))
+            spec.underlay = underlay(Some(&first.bridge));
         });
         let exists = || {
             Routes::open()

@@ -30,7 +30,7 @@ pub(super) fn create<'a>(
             other => match other.split_once('=') {
                 Some((key, value)) => parameters.push((key, value.to_owned())),
                 None => {
-                    fsconfig_set_flag(&context, other).context(|| format!("set option {other}"))?
+                    fsconfig_set_flag(&context, other).context(|| format!("set option {other}"))?;
                 }
             },
         }

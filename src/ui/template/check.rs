@@ -32,7 +32,7 @@ impl Checker {
                 Node::List(list) => self.list(list)?,
                 Node::Action(action) => self.pipeline(&action.pipe)?,
                 Node::Template(call) => {
-                    call.pipe.iter().try_for_each(|pipe| self.pipeline(pipe))?
+                    call.pipe.iter().try_for_each(|pipe| self.pipeline(pipe))?;
                 }
                 Node::If(branch) | Node::With(branch) | Node::Range(branch) => {
                     let outer = self.variables.len();

@@ -201,7 +201,7 @@ impl PluginVolumes {
         for _ in 0..MOUNT_RETRIES {
             match self.try_mount(name, user) {
                 Err(error) if error.kind() == Kind::Unavailable => {
-                    std::thread::sleep(MOUNT_RETRY_DELAY)
+                    std::thread::sleep(MOUNT_RETRY_DELAY);
                 }
                 other => return other,
             }
