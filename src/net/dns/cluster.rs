@@ -45,6 +45,8 @@ pub(crate) struct Cluster {
     /// What other names end in, and is itself none.
     between: HashSet<String>,
     networks: BTreeMap<String, BTreeMap<String, Vec<Ipv4Addr>>>,
+    /// The names of services within their namespaces.
+    short: HashSet<String>,
 }
 
 impl Cluster {
@@ -58,6 +60,7 @@ impl Cluster {
             aliases: HashMap::new(),
             between: HashSet::from([domain]),
             networks: names.networks.clone(),
+            short: HashSet::new(),
         };
         for service in &names.services {
             cluster.add(service);
@@ -80,6 +83,7 @@ impl Cluster {
             name, namespace, ..
         } = service;
         let own = format!("{name}.{namespace}.svc{}", self.domain).to_ascii_lowercase();
+        self.short.insert(name.to_ascii_lowercase());
         let swarm = format!("{namespace}_{name}").to_ascii_lowercase();
         let addresses = match &service.target {
             NameTarget::Addresses(addresses) => addresses.as_slice(),
@@ -186,9 +190,12 @@ impl Cluster {
     }
 
     /// The addresses of a name on an overlay network. The name may end in the cluster's domain, the last entry
-    /// of a task's search list, because some `nslookup`s never try a short name as it is.
+    /// of a task's search list, because some `nslookup`s never try a short name as it is. They print the answers
+    /// for all entries, so this excludes the names of services, which the first entry finds.
     pub(crate) fn on_network(&self, network: &str, name: &str) -> Option<Vec<IpAddr>> {
-        let name = name.strip_suffix(&self.domain).unwrap_or(name);
+        let is_service = |short: &str| self.short.contains(short.trim_start_matches("tasks."));
+        let short = name.strip_suffix(&self.domain);
+        let name = short.filter(|short| !is_service(short)).unwrap_or(name);
         let addresses = self.networks.get(network)?.get(name)?;
         Some(addresses.iter().copied().map(IpAddr::V4).collect())
     }
