@@ -143,7 +143,6 @@ wire! {
 wire! {
     Mount {
         r#type: String,
-        #[serde(skip_serializing_if = "is_zero")]
         source: String,
         target: String,
         #[serde(skip_serializing_if = "is_zero")]
@@ -195,7 +194,6 @@ wire! {
 wire! {
     DriverConfig {
         name: String,
-        #[serde(skip_serializing_if = "is_zero")]
         options: BTreeMap<String, String>,
     }
 }
