@@ -245,7 +245,7 @@ impl Mount {
     /// Sets the driver if this is a volume.
     pub fn with_volume_driver(mut self, name: &str) -> Self {
         if let Self::Volume { driver, .. } = &mut self {
-            *driver = crate::volume::plugin_name(name).to_owned();
+            *driver = crate::volume_driver::plugin_name(name).to_owned();
         }
         self
     }

@@ -37,6 +37,7 @@ pub mod system_mounts;
 pub mod unused;
 pub mod update;
 pub mod volume;
+mod volume_driver;
 
 pub use crate::api::{
     Containers, Execs, Files, Host, Images, Networks, Registries, Sandboxes, System, Volumes,

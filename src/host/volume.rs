@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::container::Content;
 use crate::stream::{Bytes, Stream};
+pub use crate::volume_driver::{LOCAL, plugin_name};
 
 /// A volume to make.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -52,14 +53,6 @@ impl Volume {
     pub fn owns_data(&self) -> bool {
         self.driver == LOCAL && self.options.is_empty()
     }
-}
-
-/// The built-in volume driver.
-pub const LOCAL: &str = "local";
-
-/// The plugin that a driver name refers to; empty for the built-in driver.
-pub fn plugin_name(driver: &str) -> &str {
-    if driver == LOCAL { "" } else { driver }
 }
 
 /// An option of [`VolumeSpec`], a word of `o`: the file system of the volume stays mounted until the volume is
