@@ -148,7 +148,7 @@ fn volumes_and_use_are_listed() {
             "orc compose stats -a --no-stream --format '{{.Name}} {{.CPUPerc}}'",
         )
         .ok();
-    assert!(all.contains("listing-b-1 --"), "{all}");
+    assert!(all.contains("listing-b-1 0.00%"), "{all}");
     let one = lab
         .orc_line("stats --no-stream --format {{.PIDs}} listing-a-1")
         .ok();
@@ -333,10 +333,8 @@ fn images_are_pinned_pushed_and_the_project_published() {
         )
         .ok();
     let lock: serde_json::Value = serde_json::from_str(&lock).expect("JSON");
-    assert_eq!(
-        lock["services"]["app"]["image"],
-        digests.lines().next().expect("an image")
-    );
+    let pinned = digests.lines().next().expect("an image");
+    assert_eq!(lock["services"]["app"]["image"], pinned);
     assert_eq!(
         lock["services"]["app"]
             .as_object()
@@ -388,7 +386,7 @@ fn images_are_pinned_pushed_and_the_project_published() {
     let document =
         std::fs::read_to_string(registry.blob(layer["digest"].as_str().expect("a digest")))
             .expect("the document");
-    for kept in ["${PORT:-80}", "./here", digests.trim()] {
+    for kept in ["${PORT:-80}", "./here", pinned] {
         assert!(document.contains(kept), "{kept} is not in\n{document}");
     }
     let refused = lab.sh(

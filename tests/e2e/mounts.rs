@@ -180,7 +180,10 @@ volumes:
     lab.sh(&project, "orc down -v").ok();
     before.is_back(&lab);
 
-    let none = lab.orc_line("volume create --opt type=nosuchfs --opt device=:/x none");
+    // As in Docker, the type is checked when the volume is mounted.
+    lab.orc_line("volume create --opt type=nosuchfs --opt device=:/x none")
+        .ok();
+    let none = lab.orc_line("run --rm -v none:/x example/busybox:1 true");
     let none = none.refused();
     assert!(none.contains("nosuchfs"), "{none}");
 }

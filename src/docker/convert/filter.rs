@@ -431,7 +431,8 @@ mod tests {
             let error = containers(filters, false, None).unwrap_err().to_string();
             assert!(error.contains(named), "{error}");
         }
-        assert!(events(Filters::parse(r#"{"x":["y"]}"#).unwrap(), None, None).is_err());
+        // As in Docker, events are the exception.
+        assert!(events(Filters::parse(r#"{"x":["y"]}"#).unwrap(), None, None).is_ok());
     }
 
     #[test]

@@ -209,7 +209,7 @@ async fn docker_runs_services() {
         "front",
         "Replicas:\t3",
         "64MiB",
-        "/run/secrets/thing",
+        "Secrets:\n Target:\tthing",
         "PublishedPort = 8080",
     ] {
         assert!(pretty.contains(part), "{part}: {pretty}");
@@ -279,10 +279,10 @@ async fn docker_scales_a_service_without_changing_its_tasks() {
     server.cluster.create_service(&spec).await.unwrap();
     docker.ok(&["service", "scale", "-d", "web=2"]).await;
     spec.mode = ServiceMode::Replicated(2);
-    assert_eq!(
-        server.cluster.inspect_service("web").await.unwrap().spec,
-        spec
-    );
+    let mut scaled = server.cluster.inspect_service("web").await.unwrap().spec;
+    // This only records how the client spelled its request.
+    scaled.task.verbatim.clear();
+    assert_eq!(scaled, spec);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -512,11 +512,9 @@ async fn docker_sees_networks_of_both() {
     let client = server.client().await;
     let own = orc_host::Networks::list_networks(&client).await.unwrap();
     assert!(own.iter().all(|network| network.spec.name != "there"));
-    assert!(
-        orc_host::Networks::inspect_network(&client, "there")
-            .await
-            .is_err()
-    );
+    // An external network is looked up by name, and may be an overlay.
+    let there = orc_host::Networks::inspect_network(&client, "there").await;
+    assert_eq!(there.unwrap().spec.driver, "overlay");
     let line = ["network", "create", "-d", "overlay"];
     let sealed = [&line[..], &["--opt", "encrypted", "sealed"]].concat();
     docker.refused(&sealed, 1, "encrypted").await;

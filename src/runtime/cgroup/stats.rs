@@ -152,7 +152,16 @@ mod tests {
                 ("pids.max", "max\n"),
             ],
         );
-        assert_eq!(v1, v2);
+        // Only `memory.stat` is passed on as the kernel has it.
+        assert_eq!(v2.memory_counters["anon"], 1);
+        let memory_counters = v1.memory_counters.clone();
+        assert_eq!(
+            v1,
+            Stats {
+                memory_counters,
+                ..v2
+            }
+        );
         assert_eq!(
             (v1.cpu_ns, v1.memory_bytes, v1.pids, v1.pids_max),
             (Some(30_000), Some(4096), Some(2), None)
