@@ -203,10 +203,9 @@ pub(crate) async fn pause(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
     let _turn = cell.turn.lock().await;
     // Decided first, so that a container that is paused is not touched.
     let actions = step_freezer(core, cell, Event::Pause)?;
-    let group = core.runtime.cgroup(&core.cgroup_of(cell.id()))?;
-    if let Err(error) = blocking(move || group.freeze()).await {
+    if let Err(error) = set_frozen(core, cell, true).await {
         let _ = cell.step(Event::Unpause, core.now());
-        return Err(freezer_error(cell, error));
+        return Err(error);
     }
     cell.save_or_warn(&core.store, Durability::Process);
     crate::container::actions::perform(core, cell, actions).await;
@@ -221,9 +220,7 @@ pub(crate) async fn unpause(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
 
 async fn thaw(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
     let actions = step_freezer(core, cell, Event::Unpause)?;
-    let group = core.runtime.cgroup(&core.cgroup_of(cell.id()))?;
-    let thawed = blocking(move || group.thaw()).await;
-    thawed.map_err(|error| freezer_error(cell, error))?;
+    set_frozen(core, cell, false).await?;
     cell.save_or_warn(&core.store, Durability::Process);
     crate::container::actions::perform(core, cell, actions).await;
     Ok(())
@@ -242,13 +239,21 @@ fn step_freezer(core: &Core, cell: &Cell, event: Event) -> Result<Vec<Action>> {
     })
 }
 
-/// The cgroup disappears if the container exits while it is being frozen or thawed.
-fn freezer_error(cell: &Cell, error: Error) -> Error {
-    if cell.phase().is_running() {
-        error.within(format!("container {}", cell.record().name))
-    } else {
-        not_running(cell)
-    }
+/// If the container exits meanwhile, its cgroup can disappear before the daemon hears of the exit.
+async fn set_frozen(core: &Core, cell: &Cell, frozen: bool) -> Result<()> {
+    let group = core.runtime.cgroup(&core.cgroup_of(cell.id()))?;
+    let (exited, name) = (not_running(cell), cell.record().name.clone());
+    blocking(move || {
+        let result = if frozen { group.freeze() } else { group.thaw() };
+        result.map_err(|error| {
+            if group.processes().unwrap_or_default().is_empty() {
+                exited
+            } else {
+                error.within(format!("container {name}"))
+            }
+        })
+    })
+    .await
 }
 
 fn not_running(cell: &Cell) -> Error {
