@@ -15,6 +15,7 @@
 //! at any instant leaves the image there or absent, and garbage only until the next sweep. What an
 //! interrupted download left is kept for [`RESUME_WITHIN`].
 
+mod artifacts;
 mod cache;
 pub mod cache_mount;
 pub mod cache_records;

@@ -23,7 +23,7 @@ use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
 use crate::archive::pipe::blocking;
-use crate::oci::manifest::{Document, MAX_DOCUMENT_BYTES, OCI_INDEX};
+use crate::oci::manifest::{Document, MAX_DOCUMENT_BYTES, OCI_INDEX, require_image};
 use crate::serve::lease::Lease;
 use crate::serve::options::InUse;
 use crate::serve::page;
@@ -32,7 +32,7 @@ use crate::serve::refusal::Refusal;
 use crate::serve::reply::{self, Reply};
 use crate::serve::route::{self, Route, Version};
 use crate::serve::uploads::{Uploads, progress};
-use crate::serve::{intake, names};
+use crate::serve::{artifacts, intake, names};
 use crate::store::Store;
 
 /// The header with the digest of what is answered.
@@ -164,9 +164,9 @@ impl Handler {
                 self.upload_status(&repository, &id).await
             }
             Route::Uploads(_) | Route::Upload(..) => Err(Refusal::upload_unknown()),
-            // Nothing that is kept here refers to anything: the store keeps images only.
-            Route::Referrers(_) => {
-                let index = json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": []});
+            Route::Referrers(repository, digest) => {
+                let (store, own) = (self.store.clone(), names::own(&repository)?);
+                let index = blocking(move || artifacts::referrers(&store, &own, &digest)).await?;
                 let reply = reply::whole(StatusCode::OK, index.to_string());
                 Ok(reply::with(reply, CONTENT_TYPE.as_str(), OCI_INDEX))
             }
@@ -208,13 +208,17 @@ impl Handler {
         call: &Call,
     ) -> Result<Reply, Refusal> {
         let digest = match version {
-            Version::Digest(digest) => self
-                .store
-                .has_manifest(digest)
-                .then(|| digest.clone())
-                .ok_or_else(|| {
-                    Refusal::manifest(format!("manifest {repository}@{digest} not found"))
-                })?,
+            Version::Digest(digest)
+                if self.store.has_manifest(digest)
+                    || artifacts::has_manifest(&self.store, digest) =>
+            {
+                digest.clone()
+            }
+            Version::Digest(digest) => {
+                return Err(Refusal::manifest(format!(
+                    "manifest {repository}@{digest} not found"
+                )));
+            }
             Version::Tag(tag) => self.tagged(repository, tag, call.parameter("ns"))?,
         };
         let content = self.store.content().clone();
@@ -409,10 +413,21 @@ impl Handler {
                 )));
             }
         };
-        let manifest = intake::read(&bytes, media_type.as_deref())?;
-        let digest = intake::keep(ingest, reference, bytes, manifest).await?;
+        let mut reply = reply::empty(StatusCode::CREATED);
+        let digest = match intake::read(&bytes, media_type.as_deref())? {
+            Document::Manifest(manifest) if require_image(&manifest).is_ok() => {
+                intake::keep(ingest, reference, bytes, manifest).await?
+            }
+            document => {
+                let json = serde_json::from_slice(&bytes).unwrap_or_default();
+                if let Some(subject) = artifacts::subject(&json) {
+                    reply = reply::with(reply, "oci-subject", subject.as_str());
+                }
+                blocking(move || Ok(artifacts::keep(&ingest, &reference, &bytes, document)))
+                    .await??
+            }
+        };
         let location = format!("/v2/{repository}/manifests/{digest}");
-        let reply = reply::empty(StatusCode::CREATED);
         let reply = reply::with(reply, LOCATION.as_str(), &location);
         Ok(reply::with(reply, DIGEST, digest.as_str()))
     }
@@ -434,6 +449,7 @@ impl Handler {
         let removed = blocking(move || {
             let mut removed = 0;
             for name in names {
+                removed += usize::from(store.remove_artifact(&name)?);
                 match store.remove(&name.to_string(), false, &*in_use) {
                     Ok(_) => removed += 1,
                     Err(error) if error.kind() == Kind::NotFound => {}

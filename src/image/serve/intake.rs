@@ -8,7 +8,7 @@ use orc_base::{Context, Kind};
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
-use crate::oci::manifest::{self, Descriptor, Document, Manifest};
+use crate::oci::manifest::{Descriptor, Document, Manifest};
 use crate::serve::refusal::Refusal;
 use crate::store::content::Content;
 use crate::store::{Commit, Ingest};
@@ -18,21 +18,9 @@ use crate::unpack::unpacker::unpack_blob;
 const PARALLEL: usize = 3;
 
 /// Reads a manifest that somebody pushed. `media_type` is what its sender calls it.
-pub(super) fn read(bytes: &[u8], media_type: Option<&str>) -> Result<Manifest, Refusal> {
+pub(super) fn read(bytes: &[u8], media_type: Option<&str>) -> Result<Document, Refusal> {
     let announced: Vec<&str> = media_type.into_iter().collect();
-    let document = Document::parse(bytes, &announced)
-        .map_err(|error| Refusal::manifest_invalid(error.to_string()))?;
-    match document {
-        Document::Manifest(manifest) => {
-            manifest::require_image(&manifest)?;
-            Ok(manifest)
-        }
-        Document::Index(_) => Err(Refusal::new(
-            StatusCode::BAD_REQUEST,
-            "UNSUPPORTED",
-            "this registry stores only single-platform images: push the image manifest, not the index",
-        )),
-    }
+    Document::parse(bytes, &announced).map_err(|error| Refusal::manifest_invalid(error.to_string()))
 }
 
 /// Makes an image of the manifest, under `reference`.
@@ -80,7 +68,7 @@ pub(super) async fn keep(
 }
 
 /// Whether a blob of the manifest was sent before it.
-fn check(content: &Content, blob: &Descriptor) -> Result<(), Refusal> {
+pub(super) fn check(content: &Content, blob: &Descriptor) -> Result<(), Refusal> {
     let unknown = |why: String| Refusal::new(StatusCode::BAD_REQUEST, "MANIFEST_BLOB_UNKNOWN", why);
     match content.size(&blob.digest) {
         Ok(size) if size == blob.size => Ok(()),

@@ -9,6 +9,7 @@
 //! What it does not do: indexes of several platforms (the store keeps one image a name), and accounts;
 //! who may come is decided by loopback or by a client certificate.
 
+mod artifacts;
 mod handler;
 pub mod options;
 pub mod server;

@@ -27,7 +27,7 @@ pub(super) enum Route {
     /// An upload that goes on.
     Upload(String, String),
     /// What refers to a manifest.
-    Referrers(String),
+    Referrers(String, Digest),
 }
 
 /// Which manifest of a repository.
@@ -72,8 +72,7 @@ pub(super) fn read(path: &str) -> Result<Route, Refusal> {
         return Ok(Route::Manifest(name.clone(), version(&name, last)?));
     }
     if let Some(name) = before.strip_suffix("/referrers") {
-        digest(last)?;
-        return Ok(Route::Referrers(repository(name)?));
+        return Ok(Route::Referrers(repository(name)?, digest(last)?));
     }
     Err(Refusal::name("unknown API path"))
 }
@@ -150,7 +149,7 @@ mod tests {
             ),
             (
                 format!("/v2/a/referrers/{digest}"),
-                Route::Referrers("a".into()),
+                Route::Referrers("a".into(), digest.clone()),
             ),
         ] {
             assert_eq!(read(&path), Ok(expected), "{path}");

@@ -26,6 +26,9 @@ const MIN_SHORT: usize = 1;
 pub(crate) struct Catalog {
     version: u32,
     images: BTreeMap<Digest, Record>,
+    /// Indexes and artifacts that were pushed to the built-in registry.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    artifacts: BTreeMap<Reference, StoredIndex>,
 }
 
 /// One image.
@@ -179,6 +182,7 @@ impl Default for Catalog {
         Self {
             version: VERSION,
             images: BTreeMap::new(),
+            artifacts: BTreeMap::new(),
         }
     }
 }
@@ -267,7 +271,24 @@ impl Catalog {
     /// The manifest that a tag stands for.
     pub(crate) fn manifest_of(&self, tag: &Reference) -> Option<&Digest> {
         let mut images = self.images.values();
-        images.find_map(|record| record.references.get(tag))
+        let image = images.find_map(|record| record.references.get(tag));
+        image.or_else(|| Some(&self.artifacts.get(tag)?.descriptor.digest))
+    }
+
+    pub(crate) fn artifacts(&self) -> &BTreeMap<Reference, StoredIndex> {
+        &self.artifacts
+    }
+
+    /// Gives a name to an artifact, or with `None` removes it. Returns whether an artifact had the name.
+    pub(crate) fn set_artifact(&mut self, name: &Reference, artifact: Option<StoredIndex>) -> bool {
+        let Some(artifact) = artifact else {
+            return self.artifacts.remove(name).is_some();
+        };
+        for record in self.images.values_mut() {
+            record.references.remove(name);
+            record.indexes.remove(name);
+        }
+        self.artifacts.insert(name.clone(), artifact).is_some()
     }
 
     /// The index of a tag that names a multi-platform image.
@@ -287,11 +308,12 @@ impl Catalog {
         }
     }
 
-    /// All tags of all images.
+    /// All tags of images and artifacts.
     pub(crate) fn tags(&self) -> impl Iterator<Item = &Reference> {
         self.images
             .values()
             .flat_map(|record| record.references.keys())
+            .chain(self.artifacts.keys().filter(|name| name.digest().is_none()))
     }
 
     /// Whether this is the manifest of some image.
@@ -306,7 +328,10 @@ impl Catalog {
             let mut manifests = record.manifests.iter();
             manifests.any(|(manifest, layers)| manifest == digest || layers.contains(digest))
         };
-        self.images.contains_key(digest) || self.images.values().any(in_record)
+        let mut artifacts = self.artifacts.values();
+        self.images.contains_key(digest)
+            || self.images.values().any(in_record)
+            || artifacts.any(|artifact| artifact.blobs.contains_key(digest))
     }
 
     /// The blobs and the layers that some image needs.
@@ -320,6 +345,8 @@ impl Catalog {
             blobs.extend(indexes.flat_map(|index| index.blobs.keys().cloned()));
             layers.extend(record.layers.iter().map(|layer| layer.diff_id.clone()));
         }
+        let artifacts = self.artifacts.values();
+        blobs.extend(artifacts.flat_map(|artifact| artifact.blobs.keys().cloned()));
         (blobs, layers)
     }
 
@@ -363,6 +390,7 @@ impl Catalog {
             )));
         }
         self.record(id)?;
+        self.artifacts.remove(reference);
         let previous = self.tagged(reference).cloned();
         if let Some(record) = previous.as_ref().and_then(|old| self.images.get_mut(old)) {
             record.references.remove(reference);

@@ -14,7 +14,7 @@ use crate::archive::layout::{Index, Named};
 use crate::oci::manifest::{Descriptor, OCI_INDEX};
 use crate::store::content::Content;
 
-/// An image index in the content store.
+/// An image index, or the manifest of an artifact, in the content store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredIndex {
     /// The index itself.

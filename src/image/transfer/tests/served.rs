@@ -7,12 +7,12 @@ use orc_base::Kind;
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 use reqwest::{Client, Method, Response};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::image::Image;
-use crate::oci::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
+use crate::oci::manifest::{DOCKER_MANIFEST, Descriptor, OCI_INDEX, OCI_MANIFEST};
 use crate::progress::Silent;
 use crate::serve::options::ServeOptions;
 use crate::serve::server::Server;
@@ -416,6 +416,8 @@ async fn bad_pushes_leave_nothing() {
     let missing = String::from_utf8(missing)
         .unwrap()
         .replace(served.fixture.layers[0].hex(), Digest::of(b"?").hex());
+    let absent = Descriptor::of(OCI_MANIFEST, b"absent");
+    let index = json!({"schemaVersion": 2, "manifests": [absent]}).to_string();
     let large = vec![b' '; 5 << 20];
     for (body, kind, refused) in [
         (
@@ -425,11 +427,7 @@ async fn bad_pushes_leave_nothing() {
         ),
         (b"{}", OCI_MANIFEST, (400, "MANIFEST_INVALID")),
         (b"<html>", "text/html", (400, "MANIFEST_INVALID")),
-        (
-            br#"{"schemaVersion":2,"manifests":[]}"#,
-            crate::oci::manifest::OCI_INDEX,
-            (400, "UNSUPPORTED"),
-        ),
+        (index.as_bytes(), OCI_INDEX, (400, "MANIFEST_BLOB_UNKNOWN")),
         (
             served.fixture.manifests["latest"].1.as_slice(),
             DOCKER_MANIFEST,
@@ -457,6 +455,54 @@ async fn bad_pushes_leave_nothing() {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     assert_eq!(served.bench.files(), before);
+}
+
+/// The expected values are those of the distribution specification 1.1, "Pushing Manifests with Subject" and "Listing Referrers".
+#[tokio::test]
+async fn artifacts_and_indexes_are_served_until_they_are_deleted() {
+    let served = Served::new(true).await;
+    let empty = Descriptor::of("application/vnd.oci.empty.v1+json", b"{}");
+    let upload = format!("{}?digest={}", served.upload().await, empty.digest);
+    assert_eq!(served.ask("PUT", &upload, &[], b"{}").await.status(), 201);
+    let subject = Descriptor::of(OCI_MANIFEST, b"subject");
+    let manifest = json!({
+        "schemaVersion": 2, "mediaType": OCI_MANIFEST, "artifactType": "application/example",
+        "config": empty, "layers": [empty], "subject": subject, "annotations": {"a": "b"},
+    })
+    .to_string();
+    let entry = Descriptor::of(OCI_MANIFEST, manifest.as_bytes());
+    let index =
+        json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": [entry]}).to_string();
+    let put = async |path: &str, kind: &str, body: &str| {
+        let headers = [("content-type", kind)];
+        let answer = served.ask("PUT", path, &headers, body.as_bytes()).await;
+        assert_eq!(answer.status(), 201);
+        answer
+    };
+    let text = async |path: &str| served.get(path).await.text().await.unwrap();
+
+    let answer = put("/v2/x/manifests/one", OCI_MANIFEST, &manifest).await;
+    assert_eq!(header(&answer, "oci-subject"), subject.digest.as_str());
+    put("/v2/x/manifests/all", OCI_INDEX, &index).await;
+    assert_eq!(text("/v2/x/manifests/all").await, index);
+    assert_eq!(
+        text("/v2/x/tags/list").await,
+        r#"{"name":"x","tags":["all","one"]}"#
+    );
+    let referrers = text(&format!("/v2/x/referrers/{}", subject.digest)).await;
+    assert_eq!(
+        serde_json::from_str::<Value>(&referrers).unwrap()["manifests"],
+        json!([{
+            "mediaType": OCI_MANIFEST, "digest": entry.digest, "size": entry.size,
+            "artifactType": "application/example", "annotations": {"a": "b"},
+        }])
+    );
+
+    let by_digest = format!("/v2/x/manifests/{}", entry.digest);
+    served.ask("DELETE", "/v2/x/manifests/one", &[], b"").await;
+    assert_eq!(text(&by_digest).await, manifest, "the index keeps it");
+    served.ask("DELETE", "/v2/x/manifests/all", &[], b"").await;
+    assert_eq!(served.refuses("GET", &by_digest, b"").await.0, 404);
 }
 
 #[tokio::test]

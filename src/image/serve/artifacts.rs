@@ -1,0 +1,89 @@
+//! Pushed manifests that are no single image, and the referrers API over them.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use orc_base::Result;
+use orc_spec::digest::Digest;
+use orc_spec::reference::Reference;
+
+use crate::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, OCI_INDEX};
+use crate::serve::intake;
+use crate::serve::refusal::Refusal;
+use crate::store::index::StoredIndex;
+use crate::store::{Ingest, Store};
+
+/// Stores a manifest or an index under `name`, if everything that it lists was pushed before. Blocks.
+pub(super) fn keep(
+    ingest: &Ingest,
+    name: &Reference,
+    bytes: &[u8],
+    document: Document,
+) -> Result<Digest, Refusal> {
+    let content = ingest.store().content();
+    let descriptor = Descriptor::of(document.media_type(), bytes);
+    let digest = descriptor.digest.clone();
+    let mut blobs = BTreeMap::from([(digest.clone(), descriptor.size)]);
+    let mut pending = vec![document];
+    while let Some(document) = pending.pop() {
+        let (parts, is_index) = match document {
+            Document::Manifest(one) => ([vec![one.config], one.layers].concat(), false),
+            Document::Index(index) => (index.manifests, true),
+        };
+        for part in parts {
+            intake::check(content, &part)?;
+            if blobs.insert(part.digest.clone(), part.size).is_none() && is_index {
+                let bytes = content.read(&part.digest, MAX_DOCUMENT_BYTES)?;
+                pending.push(intake::read(&bytes, Some(&part.media_type))?);
+            }
+        }
+    }
+    content.write_whole(&digest, bytes)?;
+    let artifact = StoredIndex { descriptor, blobs };
+    ingest.store().commit_artifact(ingest, name, artifact)?;
+    Ok(digest)
+}
+
+/// Whether an artifact is or lists the manifest `digest`.
+pub(super) fn has_manifest(store: &Store, digest: &Digest) -> bool {
+    let is_document = || {
+        let bytes = store.content().read(digest, MAX_DOCUMENT_BYTES);
+        bytes.is_ok_and(|bytes| Document::parse(&bytes, &[]).is_ok())
+    };
+    let mut artifacts = store.artifacts().into_values();
+    artifacts.any(|artifact| artifact.blobs.contains_key(digest)) && is_document()
+}
+
+/// The digest in the `subject` of a manifest.
+pub(super) fn subject(manifest: &Value) -> Option<Digest> {
+    Digest::parse(manifest["subject"]["digest"].as_str()?).ok()
+}
+
+/// The index of the artifacts in `repository` whose subject is `digest`. Blocks.
+pub(super) fn referrers(store: &Store, repository: &Reference, digest: &Digest) -> Result<Value> {
+    let mut found = BTreeMap::new();
+    for (name, StoredIndex { descriptor, .. }) in store.artifacts() {
+        if name.name() != repository.name() {
+            continue;
+        }
+        let bytes = store
+            .content()
+            .read(&descriptor.digest, MAX_DOCUMENT_BYTES)?;
+        let manifest: Value = serde_json::from_slice(&bytes)?;
+        if subject(&manifest).as_ref() != Some(digest) {
+            continue;
+        }
+        let mut entry = serde_json::to_value(&descriptor)?;
+        let kind = manifest.get("artifactType");
+        if let Some(kind) = kind.or_else(|| manifest.pointer("/config/mediaType")) {
+            entry["artifactType"] = kind.clone();
+        }
+        if let Some(annotations) = manifest.get("annotations") {
+            entry["annotations"] = annotations.clone();
+        }
+        found.insert(descriptor.digest, entry);
+    }
+    let manifests: Vec<Value> = found.into_values().collect();
+    Ok(json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests}))
+}
