@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::Future;
+use std::io::{self, Cursor};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,10 @@ use orc_base::{Clock, Result, server};
 use orc_host::Host;
 use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
+use rustix::net::{RecvFlags, recv};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest};
 use tokio::net::{UnixListener, UnixStream};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::buildkit::BuildKit;
@@ -27,6 +31,8 @@ const MAX_CONNECTIONS: usize = 4096;
 /// The longest head of a request, and how many headers it may have.
 const MAX_HEAD: usize = 64 * 1024;
 const MAX_HEADERS: usize = 100;
+/// How much of the first request line is checked for unescaped characters.
+const PEEK_BYTES: usize = 8 * 1024;
 /// How long a client may take to send a head; also how long an idle connection is kept.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -90,7 +96,46 @@ pub async fn serve(
 }
 
 async fn connection(
-    stream: UnixStream,
+    mut stream: UnixStream,
+    shared: Arc<Shared>,
+    stop: CancellationToken,
+) -> hyper::Result<()> {
+    let line = timeout(HEAD_TIMEOUT, take_unescaped_line(&mut stream));
+    match stop.run_until_cancelled(line).await {
+        Some(Ok(Ok(None))) => serve_http(stream, shared, stop).await,
+        Some(Ok(Ok(Some(line)))) => {
+            let (reader, writer) = stream.into_split();
+            let stream = tokio::io::join(Cursor::new(line).chain(reader), writer);
+            serve_http(stream, shared, stop).await
+        }
+        Some(Ok(Err(_)) | Err(_)) | None => Ok(()),
+    }
+}
+
+/// If the first request line has characters that Go's server accepts and hyper does not, reads it and
+/// returns it with those percent-encoded. Scripts send them with curl, as in `?filters={"label":["a"]}`.
+async fn take_unescaped_line(stream: &mut UnixStream) -> io::Result<Option<Vec<u8>>> {
+    let mut start = vec![0; PEEK_BYTES];
+    let peek = || Ok(recv(&*stream, &mut start[..], RecvFlags::PEEK)?.0);
+    let received = stream.async_io(Interest::READABLE, peek).await?;
+    let line = start[..received].split(|byte| *byte == b'\n').next();
+    let line = line.unwrap_or_default();
+    let (length, mut escaped) = (line.len(), Vec::new());
+    for byte in line {
+        match byte {
+            b'"' | b'<' | b'>' => escaped.extend(format!("%{byte:02X}").bytes()),
+            _ => escaped.push(*byte),
+        }
+    }
+    if escaped.len() == length {
+        return Ok(None);
+    }
+    stream.read_exact(&mut start[..length]).await?;
+    Ok(Some(escaped))
+}
+
+async fn serve_http(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     shared: Arc<Shared>,
     stop: CancellationToken,
 ) -> hyper::Result<()> {
