@@ -27,16 +27,9 @@ pub(crate) fn proxies_from_header(header: &str) -> Result<Proxies> {
 }
 
 /// The registry and the account of a login.
-pub(crate) fn login(request: wire::registry::LoginRequest) -> Result<(String, Credentials)> {
+pub(crate) fn login(request: wire::image::Auth) -> Result<(String, Credentials)> {
     let registry = server(&request.serveraddress);
-    let auth = wire::image::Auth {
-        username: request.username,
-        password: request.password,
-        identitytoken: request.identitytoken,
-        registrytoken: request.registrytoken,
-        auth: request.auth,
-    };
-    match image::account(auth, "request body")? {
+    match image::account(request, "request body")? {
         Some(credentials) => Ok((registry, credentials)),
         None => Err(Error::invalid(
             "login requires `username` and `password`, or `identitytoken`",
@@ -45,17 +38,14 @@ pub(crate) fn login(request: wire::registry::LoginRequest) -> Result<(String, Cr
 }
 
 /// The other way.
-pub(crate) fn login_to_wire(
-    registry: &str,
-    credentials: &Credentials,
-) -> wire::registry::LoginRequest {
-    wire::registry::LoginRequest {
+pub(crate) fn login_to_wire(registry: &str, credentials: &Credentials) -> wire::image::Auth {
+    wire::image::Auth {
         username: credentials.username.clone(),
         password: credentials.password.clone(),
         identitytoken: credentials.identity_token.clone(),
         registrytoken: credentials.registry_token.clone(),
         serveraddress: registry.to_owned(),
-        ..wire::registry::LoginRequest::default()
+        ..wire::image::Auth::default()
     }
 }
 
@@ -139,7 +129,7 @@ mod tests {
         };
         let (registry, back) = login(login_to_wire("x.example", &credentials)).unwrap();
         assert_eq!((registry.as_str(), back), ("x.example", credentials));
-        let none = login(wire::registry::LoginRequest::default());
+        let none = login(wire::image::Auth::default());
         assert!(none.unwrap_err().to_string().contains("`username`"));
     }
 }

@@ -117,7 +117,7 @@ wire! {
     }
 }
 
-// The header `X-Registry-Auth`; these members are written in small letters.
+// The header `X-Registry-Auth` and the body of `POST /auth`; these members are written in small letters.
 wire! {
     Auth {
         #[serde(rename = "username", skip_serializing_if = "is_zero")]
@@ -130,5 +130,7 @@ wire! {
         registrytoken: String,
         #[serde(rename = "auth", skip_serializing_if = "is_zero")]
         auth: String,
+        #[serde(rename = "serveraddress", skip_serializing_if = "is_zero")]
+        serveraddress: String,
     }
 }

@@ -4,26 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::json::is_zero;
 
-// The body of `POST /auth`; these members are written in small letters.
-wire! {
-    LoginRequest {
-        #[serde(rename = "username")]
-        username: String,
-        #[serde(rename = "password")]
-        password: String,
-        #[serde(rename = "email", skip_serializing_if = "is_zero")]
-        email: String,
-        #[serde(rename = "serveraddress")]
-        serveraddress: String,
-        #[serde(rename = "identitytoken", skip_serializing_if = "is_zero")]
-        identitytoken: String,
-        #[serde(rename = "registrytoken", skip_serializing_if = "is_zero")]
-        registrytoken: String,
-        #[serde(rename = "auth", skip_serializing_if = "is_zero")]
-        auth: String,
-    }
-}
-
 wire! {
     LoginReply {
         status: String,
