@@ -19,7 +19,7 @@ use rustix::mount::{
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::namespaces;
-use crate::rootfs::mount::{NODEV, NOEXEC, NOSUID, RDONLY, clone_of, mounted, set_attributes};
+use crate::rootfs::mount::{NODEV, NOSUID, RDONLY, clone_of, mounted, set_attributes};
 use crate::rootfs::{Copied, overlay};
 use crate::sys::linux::Alone;
 
@@ -106,7 +106,7 @@ fn memory() -> Result<OwnedFd> {
         Err(errno) => return Err(errno).context(|| "set noswap"),
     }
     let options = [("mode", "700".into()), ("size", MAX_COPIES.to_string())];
-    mounted(&context, &options, NOSUID | NODEV | NOEXEC)
+    mounted(&context, &options, NOSUID | NODEV)
 }
 
 fn copy(memory: &Root, file: &Copied) -> Result<OwnedFd> {
@@ -126,7 +126,8 @@ fn copy(memory: &Root, file: &Copied) -> Result<OwnedFd> {
     drop(written);
     let place = memory.open_at(&name, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty())?;
     let copy = clone_of(place.as_fd(), false)?;
-    set_attributes(copy.as_fd(), RDONLY | NOSUID | NODEV | NOEXEC, false)?;
+    // Not `noexec`: a config may be a script.
+    set_attributes(copy.as_fd(), RDONLY | NOSUID | NODEV, false)?;
     Ok(copy)
 }
 
