@@ -9,7 +9,8 @@ use crate::error::{Error, Result};
 
 /// A name from outside that is safe in paths, firewall comments and DNS tables.
 ///
-/// Docker's rule, `[a-zA-Z0-9][a-zA-Z0-9_.-]*`, with a length of 1 to 255 bytes. It never
+/// It matches `[a-zA-Z0-9_][a-zA-Z0-9_.-]*` and has 1 to 255 bytes. Docker allows a leading `_` only for
+/// networks, where `${PREFIX}_name` produces one. It never
 /// contains a slash and is never `.` or `..`, nor taken for an option.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -29,7 +30,7 @@ impl FromStr for Name {
         let mut bytes = text.bytes();
         let first = bytes
             .next()
-            .is_some_and(|byte| byte.is_ascii_alphanumeric());
+            .is_some_and(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         let rest =
             bytes.all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-'));
         if first && rest && text.len() <= 255 {
@@ -41,7 +42,7 @@ impl FromStr for Name {
             .flat_map(char::escape_default)
             .collect();
         Err(Error::invalid(format!(
-            "invalid name `{shown}`: use at most 255 letters, digits, `_`, `.` and `-`, starting with a letter or digit"
+            "invalid name `{shown}`: use at most 255 letters, digits, `_`, `.` and `-`, not starting with `.` or `-`"
         )))
     }
 }

@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use clap::{Args, Subcommand};
 use orc_base::{Error, Kind, Result};
 use orc_client::exit::{OK, Outcome};
-use orc_host::network::{AddressPool, EndpointSpec, Network, NetworkSpec, options_of};
+use orc_host::network::{
+    AddressPool, ENDPOINT_INTERFACE, EndpointSpec, Network, NetworkSpec, options_of,
+};
 use orc_spec::flags::{env, filter, network};
 use orc_ui::out;
 use orc_ui::views::describe;
@@ -326,7 +328,7 @@ impl Connect {
         let mut driver_options = env::pairs("driver option", &self.driver_opt)?;
         let endpoint = EndpointSpec {
             network: self.network,
-            interface: driver_options.remove("com.docker.network.endpoint.ifname"),
+            interface: driver_options.remove(ENDPOINT_INTERFACE),
             driver_options,
             aliases: self.alias,
             ipv4: self.ip.as_deref().map(network::ipv4).transpose()?,

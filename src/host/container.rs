@@ -15,6 +15,9 @@ use crate::network::{Endpoint, EndpointSpec, Port, PortBinding, PublishedPort};
 use crate::stream::TerminalSize;
 use crate::system_mounts::SystemMounts;
 
+/// The label of a container that only exposes its image's files, and so gets no `/.dockerenv` or `/etc/mtab`.
+pub const IMAGE_VIEW_LABEL: &str = "orc.dev/image-view";
+
 /// A container to make. `None` and empty values mean the image's or the machine's default.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -24,6 +24,8 @@ pub const OPTIONS: [&str; 9] = [
 pub const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
 /// The endpoint option with comma-separated sysctls of the interface.
 pub const ENDPOINT_SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
+/// The driver option that names the interface of an endpoint.
+pub const ENDPOINT_INTERFACE: &str = "com.docker.network.endpoint.ifname";
 
 /// The options that have an effect with `driver`.
 pub fn options_of(driver: &str) -> &'static [&'static str] {

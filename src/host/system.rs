@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 /// What machine and which orc this is.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Info {
+    /// Identifies the engine among others, as a UUID.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub id: String,
     /// The host name.
     pub name: String,
     /// orc's version.
@@ -31,6 +34,9 @@ pub struct Info {
     /// The volume plugins that have been activated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_plugins: Vec<String>,
+    /// The directories with CDI specs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cdi_spec_dirs: Vec<String>,
     /// Containers by state.
     pub running: usize,
     /// Frozen containers.

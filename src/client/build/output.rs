@@ -5,7 +5,7 @@ use std::path::Path;
 use futures_util::TryStreamExt;
 use orc_base::{Context, Result};
 use orc_host::Host;
-use orc_host::container::{ContainerSpec, NetworkMode};
+use orc_host::container::{ContainerSpec, IMAGE_VIEW_LABEL, NetworkMode};
 use orc_host::stream::{Bytes, Stream};
 use orc_image::archive::files::{self, Files};
 use orc_linux::root::Root;
@@ -63,6 +63,7 @@ async fn container(host: &dyn Host, image: &str) -> Result<String> {
         entrypoint: Some(Vec::new()),
         command: Some(vec!["-".into()]),
         network_mode: NetworkMode::None,
+        labels: [(IMAGE_VIEW_LABEL.into(), String::new())].into(),
         ..ContainerSpec::default()
     };
     Ok(host.create_container(None, &spec).await?.id)

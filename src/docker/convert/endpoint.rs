@@ -5,14 +5,13 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use orc_base::{Context, Error, Result};
-use orc_host::network::{ENDPOINT_SYSCTLS, Endpoint, EndpointSpec, Ipv6Endpoint, Link};
+use orc_host::network::{
+    ENDPOINT_INTERFACE, ENDPOINT_SYSCTLS, Endpoint, EndpointSpec, Ipv6Endpoint, Link,
+};
 
 use crate::convert::namespace::DEFAULT_NETWORK;
 use crate::convert::resources;
 use crate::wire::network::{EndpointIpam, EndpointSettings};
-
-/// The driver option that names the interface inside.
-const INTERFACE: &str = "com.docker.network.endpoint.ifname";
 
 /// What is asked for, without the network's name.
 pub(crate) fn spec_to_wire(spec: &EndpointSpec) -> EndpointSettings {
@@ -33,7 +32,7 @@ pub(crate) fn spec_to_wire(spec: &EndpointSpec) -> EndpointSettings {
         driver_opts: spec
             .interface
             .iter()
-            .map(|name| (INTERFACE.to_owned(), name.clone()))
+            .map(|name| (ENDPOINT_INTERFACE.to_owned(), name.clone()))
             .chain(spec.driver_options.clone())
             .collect(),
         gw_priority: spec.gateway_priority,
@@ -51,7 +50,7 @@ pub(crate) fn spec_from_wire(
     let none = EndpointIpam::default();
     let ipam = settings.ipam_config.as_ref().unwrap_or(&none);
     let mut driver_options = settings.driver_opts.clone();
-    let interface = driver_options.remove(INTERFACE);
+    let interface = driver_options.remove(ENDPOINT_INTERFACE);
     for option in driver_options.keys().filter(|key| *key != ENDPOINT_SYSCTLS) {
         warnings.push(format!(
             "{}: driver option `{option}` is not supported and was ignored",

@@ -24,6 +24,8 @@ pub(crate) fn version_text((major, minor): (u32, u32)) -> String {
 
 mapping! {
     Info => wire::Info {
+        id => id,
+        cdi_spec_dirs => cdi_spec_dirs,
         name => name,
         version => server_version,
         kernel => kernel_version,
@@ -67,7 +69,6 @@ pub(crate) fn to_wire(info: &Info, now: Time) -> wire::Info {
 
 /// What is the same on every machine.
 const CONSTANTS: &str = r#"{
-    "ID": "orc",
     "Driver": "overlayfs",
     "DriverStatus": [],
     "Plugins": {"Volume": ["local"], "Network": ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"], "Authorization": null, "Log": ["fluentd", "journald", "json-file", "local", "none", "syslog"]},
@@ -194,6 +195,8 @@ mod tests {
     #[test]
     fn info_comes_back() {
         let info = Info {
+            id: "0b6d4f0e-6f0c-4a53-9c3e-1f2a3b4c5d6e".into(),
+            cdi_spec_dirs: vec!["/etc/cdi".into()],
             name: "box".into(),
             version: "0.1.0".into(),
             kernel: "6.18.0".into(),

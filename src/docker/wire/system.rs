@@ -38,6 +38,10 @@ wire! {
 wire! {
     /// What is computed; the constant rest is in `convert::info`.
     Info {
+        #[serde(rename = "ID")]
+        id: String,
+        #[serde(rename = "CDISpecDirs")]
+        cdi_spec_dirs: Vec<String>,
         name: String,
         server_version: String,
         kernel_version: String,

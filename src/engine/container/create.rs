@@ -8,9 +8,12 @@ use std::sync::Arc;
 use orc_base::failpoint::failpoint;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Id, Name, Result};
-use orc_host::container::{ContainerSpec, Created, GivenFile, Mount, NamespaceMode, NetworkMode};
+use orc_host::container::{
+    ContainerSpec, Created, GivenFile, IMAGE_VIEW_LABEL, Mount, NamespaceMode, NetworkMode,
+};
 use orc_host::volume::VolumeSpec;
 use orc_image::image::Image;
+use orc_image::oci::platform::Platform;
 
 use crate::config::effective::effective;
 use crate::config::translate::machine_warnings;
@@ -37,8 +40,7 @@ pub(crate) async fn create(
     let mut warnings = validate(&spec)?;
     warnings.extend(machine_warnings(&spec, &core.machine));
     warnings.extend(limits::warnings(core, &spec)?);
-    let image = core.images.find(&spec.image)?;
-    check_platform(&spec, &image)?;
+    let image = select_image(core, &spec)?;
     check_others(core, &spec)?;
     let seat = spec.sandbox.as_deref();
     let seat = seat.map(|name| core.sandboxes.enter(name)).transpose()?;
@@ -93,18 +95,32 @@ pub(crate) async fn create(
     })
 }
 
-fn check_platform(spec: &ContainerSpec, image: &Image) -> Result<()> {
-    let Some(wanted) = spec.platform.as_deref().filter(|text| !text.is_empty()) else {
-        return Ok(());
+/// The image for the requested platform, or else for the host's.
+///
+/// A tag names the variant that was pulled last. The others keep the digest of the index that they share
+/// with it, and are found by that.
+fn select_image(core: &Core, spec: &ContainerSpec) -> Result<Image> {
+    let named = core.images.find(&spec.image)?;
+    let requested = spec.platform.as_deref().filter(|text| !text.is_empty());
+    let wanted = requested.map_or_else(|| Ok(Platform::host()), str::parse)?;
+    let platform = |image: &Image| Platform::new(&image.os, &image.architecture, &image.variant);
+    if wanted.accepts(&platform(&named)) {
+        return Ok(named);
+    }
+    let id = spec.image.trim_start_matches("sha256:");
+    let is_variant = |other: &Image| {
+        let mut digests = other.repo_digests.iter();
+        !named.id.hex().starts_with(id) && digests.any(|one| named.repo_digests.contains(one))
     };
-    let wanted: orc_image::oci::platform::Platform = wanted.parse()?;
-    let found =
-        orc_image::oci::platform::Platform::new(&image.os, &image.architecture, &image.variant);
-    match wanted.accepts(&found) {
-        true => Ok(()),
-        false => Err(Error::not_found(format!(
-            "image {} was found but its platform ({found}) does not match the specified platform ({wanted})",
-            spec.image
+    let variants = core.images.list()?.into_iter().filter(is_variant);
+    let variants = variants.filter(|image| wanted.accepts(&platform(image)));
+    match variants.max_by_key(|image| image.created) {
+        Some(image) => Ok(image),
+        None if requested.is_none() => Ok(named),
+        None => Err(Error::not_found(format!(
+            "image {} was found but its platform ({}) does not match the specified platform ({wanted})",
+            spec.image,
+            platform(&named)
         ))),
     }
 }
@@ -136,8 +152,10 @@ async fn make(
     secret_files::keep(&core.store, &record.id, files)?;
     failpoint("create", "intent");
     let snapshot = core.images.create_snapshot(&record.id, &image.id)?;
-    orc_image::store::init_files::create(&snapshot.upper, &snapshot.lowers)
-        .context(|| "create /.dockerenv and /etc/mtab")?;
+    if !record.spec.labels.contains_key(IMAGE_VIEW_LABEL) {
+        orc_image::store::init_files::create(&snapshot.upper, &snapshot.lowers)
+            .context(|| "create /.dockerenv and /etc/mtab")?;
+    }
     failpoint("create", "snapshot");
     create_volumes(core, record).await?;
     failpoint("create", "volumes");

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use orc_host::container::{Container, ContainerFilter, Details, NamespaceMode, NetworkMode};
+use orc_image::image::Image;
 
 use crate::config::mounts;
 use crate::container::cell::Cell;
@@ -81,8 +82,29 @@ fn details(core: &Core, record: &ContainerRecord, runs: bool, has_run: bool) -> 
     }
 }
 
+/// The IDs of an image and of the images that were built or committed on top of it.
+fn with_descendants(core: &Core, name: &str) -> Vec<String> {
+    let Ok(base) = core.images.find(name) else {
+        return Vec::new();
+    };
+    let descends = |image: &Image| {
+        image.history.len() > base.history.len()
+            && image.history.starts_with(&base.history)
+            && image.layers.starts_with(&base.layers)
+    };
+    let images = core.images.list().unwrap_or_default().into_iter();
+    images
+        .filter(|image| image.id == base.id || descends(image))
+        .map(|image| image.id.to_string())
+        .collect()
+}
+
 /// The containers that a filter wants, newest first.
 pub(crate) fn list(core: &Core, filter: &ContainerFilter) -> Vec<Container> {
+    let mut filter = filter.clone();
+    for name in filter.images.clone() {
+        filter.images.extend(with_descendants(core, &name));
+    }
     let mut cells: Vec<Arc<Cell>> = core.containers.all();
     cells.sort_by_key(|cell| Reverse(cell.record().created));
     cells

@@ -101,7 +101,7 @@ fn remove_volumes(core: &Core, record: &crate::state::records::ContainerRecord) 
 /// Gives a container another name.
 pub(crate) async fn rename(core: &Arc<Core>, cell: &Arc<Cell>, new: &str) -> Result<()> {
     let new: Name = new.trim_start_matches('/').parse()?;
-    let _turn = cell.turn.lock().await;
+    let turn = cell.turn.lock().await;
     let mut record = (*cell.record()).clone();
     let old = std::mem::replace(&mut record.name, new.clone());
     if old == new {
@@ -119,11 +119,12 @@ pub(crate) async fn rename(core: &Arc<Core>, cell: &Arc<Cell>, new: &str) -> Res
     failpoint("rename", "recorded");
     core.containers.release(&old);
     // What it is called on its networks changes at once; until the next start at the latest.
-    if let Err(error) = renamed_on_networks(core, cell, new).await {
+    if let Err(error) = renamed_on_networks(core, cell, new.clone()).await {
         tracing::warn!(%error, container = %old, "cannot update the container's name on its networks; other containers still resolve the old name");
     }
     core.say(cell, "rename", &[("oldName", format!("/{old}"))]);
-    Ok(())
+    drop(turn);
+    crate::network::links::follow_rename(core, &old, &new).await
 }
 
 async fn renamed_on_networks(core: &Arc<Core>, cell: &Arc<Cell>, new: Name) -> Result<()> {

@@ -6,12 +6,12 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use orc_base::{Error, Result};
+use orc_base::{Error, Name, Result};
 use orc_host::network::{Link, Port, Protocol};
 
 use crate::config::effective::merge_env;
 use crate::container::cell::Cell;
-use crate::core::Core;
+use crate::core::{Core, blocking};
 use crate::network::networks::DEFAULT;
 use crate::state::records::{Attachment, ContainerRecord};
 
@@ -88,6 +88,31 @@ pub(crate) fn dependents(core: &Core, peer: &Cell) -> Vec<Arc<Cell>> {
         is_linked && cell.phase().is_running()
     });
     cells
+}
+
+/// Points the links to a renamed container at its new name.
+pub(crate) async fn follow_rename(core: &Arc<Core>, old: &Name, new: &Name) -> Result<()> {
+    let is_stale = |link: &Link| link.peer == old.as_str();
+    for cell in core.containers.all() {
+        if !links(&cell.record()).iter().any(is_stale) {
+            continue;
+        }
+        let _turn = cell.turn.lock().await;
+        if core.find(cell.id().as_str()).is_err() {
+            continue;
+        }
+        let mut record = (*cell.record()).clone();
+        let places = record.places.iter_mut();
+        places
+            .filter(|place| place.network_name == DEFAULT)
+            .flat_map(|place| &mut place.spec.links)
+            .filter(|link| is_stale(link))
+            .for_each(|link| link.peer = new.to_string());
+        let (inner, saved) = (core.clone(), record.clone());
+        blocking(move || inner.store.save_container(&saved)).await?;
+        cell.set_record(record);
+    }
+    Ok(())
 }
 
 /// The lines of `/etc/hosts` for a container's links.

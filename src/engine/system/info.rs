@@ -4,6 +4,7 @@ use std::path::Path;
 
 use orc_host::container::{NamespaceMode, NetworkMode};
 use orc_host::system::Info;
+use orc_spec::digest::Digest;
 
 use crate::config::translate::Machine;
 use crate::container::lifecycle::Phase;
@@ -18,7 +19,10 @@ const SYS_RESOURCE: u32 = 24;
 pub(crate) fn info(core: &Core) -> Info {
     let name = rustix::system::uname();
     let text = |text: &std::ffi::CStr| text.to_string_lossy().into_owned();
+    let cdi_spec_dirs = core.cdi_spec_dirs.iter();
     let mut info = Info {
+        id: engine_id(core.store.dirs().data()),
+        cdi_spec_dirs: cdi_spec_dirs.map(|dir| dir.display().to_string()).collect(),
         name: text(name.nodename()),
         version: env!("CARGO_PKG_VERSION").into(),
         kernel: text(name.release()),
@@ -47,6 +51,18 @@ pub(crate) fn info(core: &Core) -> Info {
         }
     }
     info
+}
+
+/// Portainer and monitoring agents tell engines apart by this. The machine ID is confidential, hence the hash.
+fn engine_id(data_root: &Path) -> String {
+    let mut machine = read("/etc/machine-id");
+    if machine.trim().is_empty() {
+        machine = machine_name();
+    }
+    let digest = Digest::of(format!("orc {machine} {}", data_root.display()).as_bytes());
+    [0..8, 8..12, 12..16, 16..20, 20..32]
+        .map(|digits| &digest.hex()[digits])
+        .join("-")
 }
 
 /// The host name: with the machine's UTS namespace or network, the machine's.

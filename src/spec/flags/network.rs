@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use orc_base::{Error, Result};
 use orc_host::container::NetworkMode;
-use orc_host::network::{EndpointSpec, Link};
+use orc_host::network::{ENDPOINT_INTERFACE, EndpointSpec, Link};
 
 use crate::flags::csv::{self, BareQuote};
 
@@ -65,7 +65,7 @@ fn endpoint(text: &str) -> Result<EndpointSpec> {
                         .split_once('=')
                         .ok_or_else(|| fail(format!("driver option `{value}` has no value")))?;
                     let (option, value) = (option.trim(), value.trim().to_owned());
-                    if option == "com.docker.network.endpoint.ifname" {
+                    if option == ENDPOINT_INTERFACE {
                         endpoint.interface = Some(value);
                     } else {
                         endpoint.driver_options.insert(option.to_owned(), value);
