@@ -41,6 +41,8 @@ pub struct Overrides {
     pub ssh: Vec<(String, Option<PathBuf>)>,
     /// Only look for what is wrong.
     pub check: bool,
+    /// Build a multi-platform image if `platforms` has several entries.
+    pub all_platforms: bool,
 }
 
 impl ImageBuild {

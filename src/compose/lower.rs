@@ -22,6 +22,7 @@ use orc_host::image::Healthcheck;
 use orc_host::network::{AddressPool, NetworkSpec};
 use orc_host::system_mounts::SystemMounts;
 use orc_host::volume::VolumeSpec;
+use orc_spec::flags::written::RunFlags;
 
 use crate::model::Project;
 use crate::model::resources::{Network, Volume};
@@ -63,7 +64,7 @@ fn lower(project: &Project, service: &Service, at: &Circumstances<'_>) -> Result
         true => (ports::bindings(service)?, ports::exposed(service)?),
         false => Default::default(),
     };
-    let spec = ContainerSpec {
+    let mut spec = ContainerSpec {
         labels: container_labels(project, service, at),
         exposed_ports,
         volumes_from: mounts::volumes_from(service, at.first_container)?,
@@ -91,6 +92,14 @@ fn lower(project: &Project, service: &Service, at: &Circumstances<'_>) -> Result
         cgroup_parent: service.cgroup_parent.clone(),
         ..own
     };
+    let written = RunFlags {
+        attach: [false, true, true],
+        volumes: &mounts::short_forms(project, service),
+        tmpfs: &service.tmpfs,
+        security_opt: &service.security_opt,
+        ipc: (service.ipc.as_deref().filter(|mode| !mode.contains(':'))).unwrap_or_default(),
+    };
+    written.record(&mut spec)?;
     Ok(spec)
 }
 

@@ -150,7 +150,7 @@ pub fn one_off(
             )
         }
     };
-    let image = observed.image(&service.image_name(&project.name));
+    let image = observed.image_of(project, service);
     let mut spec = lower::container(
         project,
         service,

@@ -10,7 +10,6 @@ mod body;
 pub mod buildkit;
 pub mod client;
 mod convert;
-pub mod run_flags;
 pub mod server;
 pub mod storage;
 mod stream;

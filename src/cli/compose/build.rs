@@ -142,6 +142,7 @@ impl Build {
         let directory = input::current_dir()?;
         let ssh = self.ssh.iter().map(|text| parse::ssh(text, &directory));
         Ok(Overrides {
+            all_platforms: true,
             args: input::build_args(&self.build_arg)?,
             no_cache: self.no_cache,
             pull: self.pull,

@@ -6,10 +6,10 @@ use orc_client::attach::{self, AttachOptions};
 use orc_client::cluster::task_container;
 use orc_client::exit::{OK, Outcome};
 use orc_client::input;
+use orc_client::settings;
 use orc_host::exec::ExecSpec;
 use orc_host::stream::Begin;
 use orc_project::containers;
-use orc_spec::flags::detach::DetachKeys;
 use orc_ui::terminal;
 
 use crate::cli::project::ProjectFlags;
@@ -91,7 +91,7 @@ impl Exec {
             privileged: self.privileged,
             ..ExecSpec::default()
         };
-        attach::exec(&*host, &id, spec, self.detach, DetachKeys::default()).await
+        attach::exec(&*host, &id, spec, self.detach, settings::detach_keys(None)?).await
     }
 }
 
@@ -120,7 +120,7 @@ impl Attach {
         let host = session.host().await?;
         let project = flags.load_existing(&[])?;
         let container = containers::replica(&*host, &project, &self.service, self.index).await?;
-        let keys = DetachKeys::or_default(self.detach_keys.as_deref())?;
+        let keys = settings::detach_keys(self.detach_keys.as_deref())?;
         let how = AttachOptions {
             stdin: !self.no_stdin,
             sig_proxy: self.sig_proxy,

@@ -7,8 +7,8 @@ use orc_client::exit::{DAEMON, OK, OrExit, Outcome};
 use orc_client::settings;
 use orc_client::stdio::{self, StdioOptions};
 use orc_client::{attach, container, input, ufw};
-use orc_docker::run_flags::RunFlags;
 use orc_host::container::ContainerSpec;
+use orc_spec::flags::written::RunFlags;
 use orc_ui::out;
 
 use crate::cli::container::flags::CreateFlags;

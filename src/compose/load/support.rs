@@ -7,10 +7,9 @@
 use std::path::Path;
 
 use orc_host::cluster::OVERLAY;
-use orc_host::network::options_of;
+use orc_host::network::{ENDPOINT_INTERFACE, options_of};
 
 use crate::load::files::{Files, Found};
-use crate::lower::endpoints::INTERFACE;
 use crate::lower::has_log_driver;
 use crate::model::{Finding, Severity, Subject};
 use crate::provider::call::check_name;
@@ -154,15 +153,6 @@ fn build(report: &mut Report, node: &Node, trail: &Trail<'_>) {
         && !matches!(isolation.text(), Some("" | "default"))
     {
         report.refuse(isolation, &trail.key("isolation"), "not supported");
-    }
-    if let Some(platforms) = node.get("platforms")
-        && platforms.list().unwrap_or_default().len() > 1
-    {
-        report.warn(
-            platforms,
-            &trail.key("platforms"),
-            "only the service's platform, or the host's, is built",
-        );
     }
     if let Some(privileged) = node.get("privileged")
         && privileged.value == Value::Bool(true)
@@ -363,7 +353,12 @@ fn places(report: &mut Report, node: &Node, trail: &Trail<'_>) {
     let section = trail.key("networks");
     let places = node.get("networks").and_then(Node::map);
     for (name, entry) in places.into_iter().flat_map(Map::iter) {
-        options(report, &entry.node, &section.key(name), &[INTERFACE]);
+        options(
+            report,
+            &entry.node,
+            &section.key(name),
+            &[ENDPOINT_INTERFACE],
+        );
     }
 }
 
@@ -542,6 +537,10 @@ fn sources(report: &mut Report, tree: &Node, files: &dyn Files) {
                 let Some(file) = tree.at(&[section, name, "file"]) else {
                     continue;
                 };
+                let external = tree.at(&[section, name, "external"]);
+                if external.is_some_and(|node| node.value == Value::Bool(true)) {
+                    continue;
+                }
                 let path = file.text().unwrap_or_default();
                 // A directory can be bound, but not copied with another owner or mode.
                 let is_copied = ["uid", "gid", "mode"]

@@ -58,14 +58,10 @@ fn one_source(node: &Node, trail: &Trail<'_>, mistakes: &mut Diagnostics) -> Res
         .into_iter()
         .filter(|key| node.get(key).is_some())
         .collect();
-    let external = is_true(node.get("external"));
-    let elsewhere = external || node.get("driver").is_some();
+    let elsewhere = is_true(node.get("external")) || node.get("driver").is_some();
     let text = match given[..] {
         [] if elsewhere => return Ok(()),
         [] => "one of file|environment|content|external must be set".to_owned(),
-        [key] if external => {
-            format!("conflicting parameters \"external\" and \"{key}\" specified")
-        }
         [_] => return Ok(()),
         _ => format!("{} attributes are mutually exclusive", given.join("|")),
     };

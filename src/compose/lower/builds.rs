@@ -60,7 +60,7 @@ fn lower(
         tags,
         args,
         labels: label_set,
-        platform: platform(service, build),
+        platform: platform(service, build, over),
         pull: build.pull || over.pull,
         no_cache: build.no_cache || over.no_cache,
         no_cache_filter: build.no_cache_filter.clone(),
@@ -218,9 +218,10 @@ fn network(build: &Build) -> Result<Option<String>> {
     }
 }
 
-/// The service's own; of several in `platforms` this machine's is built.
-fn platform(service: &Service, build: &Build) -> Option<String> {
+/// `build` makes all of `platforms`. Commands that run the image need only the service's, or the host's.
+fn platform(service: &Service, build: &Build, over: &Overrides) -> Option<String> {
     match (&service.platform, build.platforms.as_slice()) {
+        (_, all @ [_, _, ..]) if over.all_platforms => Some(all.join(",")),
         (Some(platform), _) => Some(platform.clone()),
         (None, [only]) => Some(only.clone()),
         (None, _) => None,

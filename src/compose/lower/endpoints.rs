@@ -6,15 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::Result;
-use orc_host::network::{EndpointSpec, Link};
+use orc_host::network::{ENDPOINT_INTERFACE, EndpointSpec, Link};
 
 use crate::lower::network_name;
 use crate::model::Project;
 use crate::model::service::{Service, ServiceNetwork};
 use crate::spec::notation;
-
-/// The option of an endpoint that names the interface inside.
-pub(crate) const INTERFACE: &str = "com.docker.network.endpoint.ifname";
 
 /// The networks it joins, the one with the highest priority first.
 pub(crate) fn endpoints(
@@ -59,7 +56,7 @@ fn endpoint(service: &Service, container: &str, options: ServiceNetwork) -> Resu
     aliases.retain(|alias| seen.insert(alias.clone()));
     let link_local = options.link_local_ips.iter();
     let mut driver_options = options.driver_opts;
-    let interface = driver_options.remove(INTERFACE);
+    let interface = driver_options.remove(ENDPOINT_INTERFACE);
     Ok(EndpointSpec {
         aliases,
         ipv4: options

@@ -22,6 +22,29 @@ pub(crate) fn mounts(project: &Project, service: &Service) -> Result<Vec<Mount>>
         .collect()
 }
 
+/// The mounts that Docker Compose sends as `SOURCE:TARGET:OPTIONS`, because they need no long form.
+pub(crate) fn short_forms(project: &Project, service: &Service) -> Vec<String> {
+    let short_form = |volume: &ServiceVolume| {
+        let source = volume.source.clone().filter(|source| !source.is_empty())?;
+        let bind = volume.bind.clone().unwrap_or_default();
+        let options = volume.volume.clone().unwrap_or_default();
+        let is_long = bind.create_host_path == Some(false)
+            || bind.propagation.is_some()
+            || bind.recursive.is_some()
+            || options.nocopy
+            || options.subpath.is_some()
+            || !options.labels.is_empty();
+        let source = match volume.kind.as_str() {
+            "bind" if !is_long => source,
+            "volume" if !is_long => volume_name(project, &source),
+            _ => return None,
+        };
+        let access = if volume.read_only { "ro" } else { "rw" };
+        Some(format!("{source}:{}:{access}", volume.target))
+    };
+    service.volumes.iter().filter_map(short_form).collect()
+}
+
 fn mount(project: &Project, volume: &ServiceVolume) -> Result<Mount> {
     let source = volume.source.as_deref().filter(|source| !source.is_empty());
     match volume.kind.as_str() {

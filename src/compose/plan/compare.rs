@@ -28,7 +28,11 @@ pub(crate) fn divergence(
     if given::knows_all(project, service) && inputs != wanted {
         return Some("secret, config, seccomp profile or provider variable changed");
     }
-    let image = observed.image(&service.image_name(&project.name));
+    let name = service.image_name(&project.name);
+    let image = observed
+        .image(&container.image_id)
+        .and_then(|current| observed.variant(&name, &current.architecture))
+        .or_else(|| observed.image(&name));
     if image.is_some_and(|image| image.id != container.image_id) {
         return Some("image changed");
     }

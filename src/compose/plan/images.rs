@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
-use orc_host::image::Image;
 use orc_spec::reference;
 
 use crate::image_build::Overrides;
@@ -66,7 +65,7 @@ pub(super) fn pull(project: &Project, observed: &Observed, options: &Pull) -> Re
             match reason_to_skip(service, image, observed, options.policy)? {
                 Some(reason) => plan.skipped.push((image.clone(), reason)),
                 None if seen.insert(image.clone()) => {
-                    add(&mut plan, service, image, "requested");
+                    add(&mut plan, project, service, image, "requested");
                 }
                 None => {}
             }
@@ -126,8 +125,7 @@ pub(super) fn provide(
     if let Some(step) = builds.steps.get(&image) {
         return Ok(Some(*step));
     }
-    let local = observed.image(&image);
-    let there = local.is_some_and(|local| !has_wrong_platform(project, service, local));
+    let there = observed.image_of(project, service).is_some();
     if let Some(cause) = build_each_time(service, options).filter(|_| !options.refreshed) {
         return builds.add(plan, service, cause);
     }
@@ -158,24 +156,6 @@ pub(super) fn provide(
     }
 }
 
-/// Whether the local image has another architecture than `platform` asks for, and no other service
-/// would lose its variant if the name were moved to the right one.
-fn has_wrong_platform(project: &Project, service: &Service, local: &Image) -> bool {
-    let name = service.image_name(&project.name);
-    let mut users = project
-        .services
-        .values()
-        .filter(|one| one.image_name(&project.name) == name);
-    let platform = service.platform.as_deref().unwrap_or_default();
-    let wanted = match platform.split('/').nth(1) {
-        Some("x86_64" | "x86-64") => "amd64",
-        Some("aarch64") => "arm64",
-        Some(architecture) => architecture,
-        None => return false,
-    };
-    wanted != local.architecture && users.all(|one| one.platform == service.platform)
-}
-
 /// Pulls a service's image. If that fails, a service with a `build` section for the image builds it.
 fn pull_or_build(
     plan: &mut Plan,
@@ -193,7 +173,7 @@ fn pull_or_build(
     if let Some(builder) = builder.filter(|_| options.build != BuildPolicy::Never) {
         return builds.add_after_pull(plan, builder, cause);
     }
-    let step = add(plan, service, &image, cause);
+    let step = add(plan, builds.project, service, &image, cause);
     builds.steps.insert(image, step);
     Ok(Some(step))
 }
@@ -233,20 +213,29 @@ pub(super) fn provide_further(
                 service.name
             )));
         }
-        let step = add(plan, service, image, cause);
+        let step = add(plan, project, service, image, cause);
         builds.steps.insert(image.to_owned(), step);
         steps.push(step);
     }
     Ok(steps)
 }
 
-fn add(plan: &mut Plan, service: &Service, image: &str, cause: &str) -> usize {
-    let action = Action::PullImage {
-        image: image.to_owned(),
-        platform: service.platform.clone(),
-        or_build: None,
-    };
-    plan.add(Some(&service.name), action, cause, Vec::new())
+/// Pulls an image for each platform that the project uses it on, and returns the last step. The host's
+/// platform comes last, because the tag names the variant that was pulled last.
+fn add(plan: &mut Plan, project: &Project, service: &Service, image: &str, cause: &str) -> usize {
+    let users = project.services.values();
+    let users = users.filter(|one| one.image.as_deref() == Some(image));
+    let platforms: BTreeSet<_> = users.chain([service]).map(|one| &one.platform).collect();
+    let mut after = Vec::new();
+    for platform in platforms.into_iter().rev() {
+        let action = Action::PullImage {
+            image: image.to_owned(),
+            platform: platform.clone(),
+            or_build: None,
+        };
+        after = vec![plan.add(Some(&service.name), action, cause, after)];
+    }
+    after[0]
 }
 
 /// What to do about the image of a service now, and why it would be fetched although it is there.

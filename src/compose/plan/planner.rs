@@ -34,6 +34,7 @@ static NO_OVERRIDES: Overrides = Overrides {
     memory_bytes: None,
     ssh: Vec::new(),
     check: false,
+    all_platforms: false,
 };
 
 /// A plan of `up` that is being made: what is known by now, and the steps there are.
@@ -357,7 +358,7 @@ impl<'a> Planner<'a> {
         mut after: Vec<usize>,
         cause: &str,
     ) -> Result<usize> {
-        let image = self.observed.image(&service.image_name(&self.project.name));
+        let image = self.observed.image_of(self.project, service);
         let pulled = self
             .builds
             .steps

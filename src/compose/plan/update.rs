@@ -49,7 +49,7 @@ impl<'a> Planner<'a> {
         if total == 0 || !self.options.start {
             return Ok(None);
         }
-        let image = self.observed.image(&service.image_name(&self.project.name));
+        let image = self.observed.image_of(self.project, service);
         let course = rolling::course(service, image, total, self.options.back)?;
         let Some(mut course) = course else {
             return Ok(None);

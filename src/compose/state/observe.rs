@@ -13,7 +13,7 @@ use orc_host::volume::Volume;
 use orc_spec::reference;
 
 use crate::model::Project;
-use crate::model::service::{Condition, Dependency};
+use crate::model::service::{Condition, Dependency, Service};
 use crate::provider::call::Program;
 use crate::state::labels;
 
@@ -79,6 +79,34 @@ impl Observed {
             .iter()
             .filter(|_| is_id)
             .find(|image| image.id.trim_start_matches("sha256:").starts_with(digits))
+    }
+
+    /// The variant of an image for an architecture. A tag names one variant, and the others share a
+    /// digest with that one.
+    pub(crate) fn variant(&self, name: &str, architecture: &str) -> Option<&Image> {
+        let named = self.image(name)?;
+        if named.architecture == architecture {
+            return Some(named);
+        }
+        let images = self.images.iter();
+        images
+            .filter(|image| image.architecture == architecture)
+            .filter(|image| image.digests.iter().any(|one| named.digests.contains(one)))
+            .max_by_key(|image| image.created)
+    }
+
+    /// The local image of a service, if there is one for its `platform`.
+    pub(crate) fn image_of(&self, project: &Project, service: &Service) -> Option<&Image> {
+        let name = service.image_name(&project.name);
+        let platform = service.platform.as_deref().unwrap_or_default();
+        match platform.split('/').nth(1) {
+            Some("x86_64" | "x86-64") => self.variant(&name, "amd64"),
+            Some("aarch64") => self.variant(&name, "arm64"),
+            Some("i386") => self.variant(&name, "386"),
+            Some("armhf" | "armel") => self.variant(&name, "arm"),
+            Some(architecture) => self.variant(&name, architecture),
+            None => self.image(&name),
+        }
     }
 
     /// The containers of one service, one-offs not among them, in order of their number.

@@ -112,11 +112,6 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "",
     ),
     (
-        "build.platforms: [linux/amd64, linux/arm64]",
-        "build: {context: /, platforms: [linux/amd64, linux/arm64]}",
-        "",
-    ),
-    (
         "build.privileged: true",
         "build: {context: /, privileged: true}",
         "",

@@ -55,8 +55,21 @@ fn edit(text: &str, error: &ScanError) -> Option<(Range<usize>, &'static str)> {
             let backslash = at + escaped_apostrophe(rest)?;
             Some((backslash..backslash + 1, ""))
         }
-        _ => None,
+        _ => {
+            let line_end = at + rest.find('\n').unwrap_or(rest.len());
+            alias_key(&text[..line_end]).map(|colon| (colon..colon, " "))
+        }
     }
+}
+
+/// The offset of the colon of the last `*alias:` that starts a line. In YAML 1.2 it is part of the name.
+fn alias_key(text: &str) -> Option<usize> {
+    text.rmatch_indices('*').find_map(|(star, _)| {
+        let indent = text[..star].rsplit('\n').next()?;
+        let word = text[star..].split_whitespace().next()?;
+        let starts_line = indent.trim_matches([' ', '-']).is_empty();
+        (starts_line && word.ends_with(':')).then(|| star + word.len() - 1)
+    })
 }
 
 /// The offset of the first `\'` in the double-quoted scalar that `text` starts with.

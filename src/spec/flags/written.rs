@@ -1,9 +1,21 @@
-//! Records how the flags of `run` and `create` were written, so that `inspect` shows them as it does for Docker's CLI.
+//! Records how the options of a container were written, so that `inspect` shows them as it does for Docker's clients.
+
+use std::collections::BTreeMap;
 
 use orc_base::Result;
 use orc_host::container::{ContainerSpec, Mount};
+use serde::Serialize;
 
-use crate::wire::verbatim::Verbatim;
+/// The members of [`ContainerSpec::verbatim`] that orc's own clients set.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Verbatim<'a> {
+    attach: [bool; 3],
+    binds: Vec<String>,
+    tmpfs: BTreeMap<String, String>,
+    security_opt: Vec<String>,
+    ipc_mode: &'a str,
+}
 
 /// The flags that a [`ContainerSpec`] holds only in normalized form.
 pub struct RunFlags<'a> {
@@ -48,8 +60,7 @@ impl RunFlags<'_> {
             binds: self.volumes.iter().filter_map(bind).collect(),
             tmpfs: self.tmpfs.iter().map(tmpfs).collect(),
             security_opt: self.security_opt.iter().filter_map(security).collect(),
-            ipc_mode: self.ipc.to_owned(),
-            ..Verbatim::default()
+            ipc_mode: self.ipc,
         };
         spec.verbatim = Some(serde_json::to_string(&verbatim)?);
         Ok(())
