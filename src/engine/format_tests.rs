@@ -25,3 +25,11 @@ fn released_records_decode() {
     assert_round_trip::<ClusterNetwork>("records/cluster-network.json");
     assert_round_trip::<BTreeMap<String, Time>>("records/pulled.json");
 }
+
+#[test]
+fn optional_members_decode() {
+    assert_round_trip::<ContainerRecord>("../optional-members/container.json");
+    assert_round_trip::<NetworkRecord>("../optional-members/network.json");
+    assert_round_trip::<VolumeRecord>("../optional-members/volume.json");
+    assert_round_trip::<ClusterNetwork>("../optional-members/cluster-network.json");
+}

@@ -11,3 +11,8 @@ fn released_records_decode() {
     assert_round_trip::<crate::store::cache_records::Records>("records/build-cache.json");
     assert_round_trip::<crate::store::layers::Facts>("records/layer-facts.json");
 }
+
+#[test]
+fn optional_members_decode() {
+    assert_round_trip::<crate::store::catalog::Catalog>("../optional-members/images.json");
+}
