@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 
 use orc_base::{Error, Result};
 use orc_host::container::{
-    ContainerSpec, LogConfig, NamespaceMode, NetworkMode, RestartPolicy, RestartTiming, Ulimit,
+    ContainerSpec, LATE_BINDS_LABEL, LogConfig, NamespaceMode, NetworkMode, RestartPolicy,
+    RestartTiming, Ulimit,
 };
 use orc_host::device_request::NVIDIA_RUNTIME;
 use orc_host::image::Healthcheck;
@@ -24,9 +25,9 @@ use orc_host::system_mounts::SystemMounts;
 use orc_host::volume::VolumeSpec;
 use orc_spec::flags::written::RunFlags;
 
-use crate::model::Project;
 use crate::model::resources::{Network, Volume};
 use crate::model::service::{DeployRestart, Service, Ulimit as Limit};
+use crate::model::{Project, Severity, Subject};
 use crate::provider::given;
 use crate::state::digest;
 use crate::state::labels;
@@ -283,6 +284,12 @@ fn container_labels(
         })
         .collect();
     let mut all = service.labels.clone();
+    if project.findings.iter().any(|finding| {
+        finding.severity == Severity::MissingAtStart
+            && matches!(&finding.subject, Subject::Service(name) if *name == service.name)
+    }) {
+        all.insert(LATE_BINDS_LABEL.into(), String::new());
+    }
     all.extend([
         (labels::PROJECT.into(), project.name.clone()),
         (labels::SERVICE.into(), service.name.clone()),

@@ -105,6 +105,8 @@ pub enum Severity {
     Unsupported,
     /// The service is refused: the file asks for what is not there.
     Missing,
+    /// A bind mount lacks its file. The containers can be created, but not started.
+    MissingAtStart,
 }
 
 impl Project {

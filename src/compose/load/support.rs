@@ -460,13 +460,19 @@ fn bind(report: &mut Report, item: &Node, trail: &Trail<'_>, files: &dyn Files) 
         .at(&["bind", "create_host_path"])
         .map(|node| &node.value)
         != Some(&Value::Bool(false));
-    let why = match (may_create, looks_like_file(path)) {
+    let (severity, why) = match (may_create, looks_like_file(path)) {
         (true, false) => return,
-        (false, _) => "create it or remove `create_host_path: false`",
-        (true, true) => "it looks like a file name, so no directory is created: create it first",
+        (false, _) => (
+            Severity::Missing,
+            "create it or remove `create_host_path: false`",
+        ),
+        (true, true) => (
+            Severity::MissingAtStart,
+            "it looks like a file name, so no directory is created: create it first",
+        ),
     };
     report.add(
-        Severity::Missing,
+        severity,
         item,
         trail,
         &format!("bind source path does not exist: {source}: {why}"),

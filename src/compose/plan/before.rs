@@ -29,7 +29,7 @@ pub(crate) fn before_one_off(
     scope.remove(&service.name);
     let mut planner = Planner::new(project, observed, options, scope)?;
     let mut refusals = Refusals::default();
-    refuse::findings(project, &own, &mut planner.plan, &mut refusals);
+    refuse::findings(project, &own, true, &mut planner.plan, &mut refusals);
     refusals.end()?;
     planner.fetch()?;
     planner.image(service)?;

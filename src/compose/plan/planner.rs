@@ -81,7 +81,7 @@ impl<'a> Planner<'a> {
         ));
         let mut plan = Plan::default();
         let mut refusals = Refusals::default();
-        refuse::findings(project, &scope, &mut plan, &mut refusals);
+        refuse::findings(project, &scope, options.start, &mut plan, &mut refusals);
         for name in options.scale.keys() {
             let Some(service) = project.service(name) else {
                 return Err(project.no_such_service(name));

@@ -53,6 +53,7 @@ impl Refusals {
 pub(crate) fn findings(
     project: &Project,
     scope: &BTreeSet<String>,
+    starts: bool,
     plan: &mut Plan,
     refusals: &mut Refusals,
 ) {
@@ -64,7 +65,9 @@ pub(crate) fn findings(
             Subject::Network(key) => services().any(|service| service.networks.contains_key(key)),
             Subject::Volume(key) => services().any(|service| mounts_volume(service, key)),
         };
-        if concerns {
+        if concerns && !starts && finding.severity == Severity::MissingAtStart {
+            plan.warn(&finding.text);
+        } else if concerns {
             heed(finding, plan, refusals);
         }
     }
@@ -92,7 +95,7 @@ fn heed(finding: &Finding, plan: &mut Plan, refusals: &mut Refusals) {
     match finding.severity {
         Severity::Warning => plan.warn(&finding.text),
         Severity::Unsupported => refusals.add(Error::unsupported(&finding.text)),
-        Severity::Missing => refusals.add(Error::invalid(&finding.text)),
+        Severity::Missing | Severity::MissingAtStart => refusals.add(Error::invalid(&finding.text)),
     }
 }
 

@@ -125,7 +125,9 @@ fn findings(project: &Project, stack: &mut Stack) -> Vec<Error> {
         match finding.severity {
             Severity::Warning => stack.warnings.push(finding.text.clone()),
             Severity::Unsupported => refusals.push(Error::unsupported(&finding.text)),
-            Severity::Missing => refusals.push(Error::invalid(&finding.text)),
+            Severity::Missing | Severity::MissingAtStart => {
+                refusals.push(Error::invalid(&finding.text));
+            }
         }
     }
     refusals

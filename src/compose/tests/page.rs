@@ -436,7 +436,7 @@ fn sentence(finding: &Finding) -> String {
         Severity::Warning if text.starts_with("ignored: ") => ("ignored", "ignored: "),
         Severity::Warning => ("warning", ""),
         Severity::Unsupported => ("rejected", "not supported: "),
-        Severity::Missing => ("rejected", ""),
+        Severity::Missing | Severity::MissingAtStart => ("rejected", ""),
     };
     let text = text.strip_prefix(prefix).unwrap_or(text);
     match text {

@@ -9,7 +9,8 @@ use orc_base::failpoint::failpoint;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Id, Name, Result};
 use orc_host::container::{
-    ContainerSpec, Created, GivenFile, IMAGE_VIEW_LABEL, Mount, NamespaceMode, NetworkMode,
+    ContainerSpec, Created, GivenFile, IMAGE_VIEW_LABEL, LATE_BINDS_LABEL, Mount, NamespaceMode,
+    NetworkMode,
 };
 use orc_host::volume::VolumeSpec;
 use orc_image::image::Image;
@@ -58,7 +59,9 @@ pub(crate) async fn create(
     let places = overlays::places(core, &spec).await?;
     let image_id = |name: &str| Ok(core.images.find(name)?.id.to_string());
     let plan = mounts::plan(&spec, &effective, inherited, &image_id)?;
-    mounts::check_sources(&plan.mounts, &core.socket)?;
+    if !spec.labels.contains_key(LATE_BINDS_LABEL) {
+        mounts::check_sources(&plan.mounts, &core.socket)?;
+    }
     warnings.extend(crate::config::api_socket::warnings(
         &plan.mounts,
         &core.socket,
