@@ -306,6 +306,34 @@ fn services_find_each_other() {
     assert_eq!(logs, "3\nfound-\nfound-\n");
 }
 
+/// Docker's manual describes this in "Use an overlay network for standalone containers".
+#[test]
+fn containers_of_a_worker_join_attachable_overlays() {
+    let cluster = CLUSTER.get();
+    let network = "docker network create -d overlay --attachable joined";
+    cluster.line(network).ok();
+    let serve = format!("--network joined --stop-signal KILL {BUSYBOX} httpd -f -h /etc");
+    let service = "docker service create -d -q --name joined-task --hostname task --constraint node.hostname==n5";
+    cluster.line(&format!("{service} {serve}")).ok();
+    cluster.import("n4");
+    for node in ["n1", "n4"] {
+        let run = format!("docker run -d --name joined-{node} --hostname {node} {serve}");
+        cluster.line_on(node, &run).ok();
+    }
+    for (node, peer) in [("n4", "task"), ("n4", "n1"), ("n1", "n4")] {
+        let get =
+            format!("docker exec joined-{node} timeout 2 wget -qO- http://joined-{peer}/hostname");
+        until(&get, || {
+            (cluster.line_on(node, &get).stdout == format!("{peer}\n")).then_some(())
+        });
+    }
+    for node in ["n1", "n4"] {
+        let remove = format!("docker rm -f joined-{node}");
+        cluster.line_on(node, &remove).ok();
+    }
+    cluster.line("docker service rm joined-task").ok();
+}
+
 #[test]
 fn jobs_end_and_global_services_are_everywhere() {
     let cluster = CLUSTER.get();
