@@ -1,6 +1,6 @@
 #!/bin/bash
-# Runs all tests, once `make test` has built them. The end-to-end tests often wait, so the unit tests and
-# Docker's recorded scenarios run beside them.
+# Runs all tests, once `make test` has built them. The end-to-end tests often wait, so all the others
+# run beside them.
 # The output ends with the skipped tests and with the details of every failure.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
@@ -20,13 +20,14 @@ lane() {
 rm -rf "$logs" && mkdir -p "$logs" || exit
 status=0
 {
+    # The crates' integration tests (every test target but `orc`) compare the mount table before and after.
+    # They come first, so that their mount namespace has no copy of another test's mounts.
+    lane integration "$(nproc)" unshare --mount "${cargo_test[@]}" --test '[!o]*' || status=1
     lane unit "$(nproc)" "${cargo_test[@]}" --lib --bins || status=1
     lane compat "$(nproc)" "$target/debug/compat" orc tests/compat/scenarios/*.txt && exit "$status"
 } &
-lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc -- e2e:: --skip="$alone" || status=1
+lane e2e $(($(nproc) + 3)) "${cargo_test[@]}" --test orc -- --skip="$alone" || status=1
 wait $! || status=1
-# The crates' integration tests compare the mount table before and after, so nothing may run beside them.
-lane integration $(($(nproc) + 2)) "${cargo_test[@]}" --test '*' -- --skip=e2e:: || status=1
 lane alone 1 "${cargo_test[@]}" --test orc -- "$alone" || status=1
 
 grep --no-filename --only-matching 'SKIPPED .*' "$logs"/*.log

@@ -122,6 +122,8 @@ impl Lab {
             )
             .env("DOCKER_CONFIG", self.path().join("docker-config"))
             .env("XDG_CACHE_HOME", self.path().join("user-cache"))
+            // Garbage collection is a quarter of the CPU time of a `kubectl` or `docker` command.
+            .env("GOGC", "1000")
             .env_remove("RUST_BACKTRACE")
             .env_remove("REGISTRY")
             .current_dir(self.path())
@@ -404,6 +406,7 @@ pub(crate) fn run(command: &mut Command) -> Ran {
 pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
+        let probed = Instant::now();
         if let Some(found) = look() {
             return found;
         }
@@ -411,7 +414,9 @@ pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
             start.elapsed() < Duration::from_secs(60),
             "never came true: {what}"
         );
-        std::thread::sleep(Duration::from_millis(50));
+        // Most probes start processes. Without a longer pause they take the CPU from what they wait for.
+        let pause = probed.elapsed() * 3;
+        std::thread::sleep(pause.clamp(Duration::from_millis(50), Duration::from_millis(800)));
     }
 }
 
