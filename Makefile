@@ -2,8 +2,9 @@
 # `make demo` shows it, `make test` proves it. Both want root and a Debian with Rust.
 
 CARGO ?= cargo
-# Selected end-to-end tests, with the features of `make test` so that nothing is compiled twice.
-E2E = $(CARGO) test --workspace --all-features --locked --test orc --
+# All test targets build with this and with the same features, so that nothing is compiled twice.
+LINTED = RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/clippy.sh
+E2E = $(LINTED) $(CARGO) test --workspace --all-features --locked --test orc --
 # What building and testing need beyond Rust; `deps` installs only what is missing.
 BUILD_PACKAGES = gcc libc6-dev
 DEMO_PACKAGES = $(BUILD_PACKAGES) busybox-static mmdebstrap curl
@@ -76,13 +77,12 @@ demo: deps-demo ## Runs compose-examples/counter and visits on this machine, and
 target/debug/orc:
 	$(CARGO) build --locked --bin orc
 
-test: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/tests/clippy.sh
 test: deps-test format ## Lints and all tests, as CI runs them
 	$(MAKE) --no-print-directory --jobs=2 images all-targets
-	CARGO=$(CARGO) tests/run.sh
+	$(LINTED) CARGO=$(CARGO) tests/run.sh
 
 all-targets:
-	$(CARGO) build --workspace --all-targets --all-features --locked
+	$(LINTED) $(CARGO) build --workspace --all-targets --all-features --locked
 
 quick: check unit ## Format, lints and unit tests
 
@@ -97,7 +97,7 @@ check: format ## Format and lints
 	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
 
 unit: ## Unit tests of all crates
-	$(CARGO) test --workspace --all-features --locked --lib --bins
+	$(LINTED) $(CARGO) test --workspace --all-features --locked --lib --bins
 
 e2e: deps-test images ## End-to-end tests; FILTER=NAME selects some
 	$(E2E) $(FILTER)
@@ -106,9 +106,8 @@ e2e: deps-test images ## End-to-end tests; FILTER=NAME selects some
 SETUPS ?= docker,engine,orc
 FILES ?= $(wildcard $(addprefix tests/compat/,scenarios/*.txt scenarios/slow/*.txt clients/*.txt))
 
-compat: deps-test images ## Compares orc with a real dockerd, Compose and buildx, and tests it with third-party clients
+compat: deps-test images all-targets ## Compares orc with a real dockerd, Compose and buildx, and tests it with third-party clients
 	tests/compat/reference.sh target/compat/root
-	$(CARGO) build --locked --bin orc --bin compat
 	$(or $(CARGO_TARGET_DIR),target)/debug/compat $(SETUPS) $(FILES)
 
 corpus: deps-test images ## All hostile archives through all readers, and all mutated ones through three
@@ -173,7 +172,7 @@ VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client postgresql-cli
 vm: deps-test images dist ## Tests the packages on Debian 12 in QEMU, with systemd, cgroup v2, ufw and dockerd
 	$(call install,$(VM_PACKAGES))
 	tests/vm/disk.sh target/vm/base
-	ORC=$(ORC) tests/vm/run.sh $(VM_STAGES)
+	$(LINTED) ORC=$(ORC) tests/vm/run.sh $(VM_STAGES)
 
 # etcd is only what the store is measured beside: in runlevel 1 no package starts it.
 deps-bench: deps-test
