@@ -1,4 +1,4 @@
-//! The table of messages, read once from `messages.txt`.
+//! The table of messages, read once from `messages.txt`, which `tools/kube-tables` writes.
 //!
 //! One line a message: its name, then `number:name:type` for each field. Types are `s` text, `i` whole
 //! number, `b` true or false, `f` fraction, `bytes`, `@name` another message, and those of `scalar`;

@@ -1,0 +1,237 @@
+//! Writes the tables of protobuf messages and of merge rules, from the Go types of the Kubernetes API.
+//!
+//! `kube-tables API APIMACHINERY`, from the root of the repository. The arguments are checkouts of kubernetes/api
+//! and kubernetes/apimachinery, at the release that the `k8s-openapi` feature in `Cargo.toml` names.
+
+mod go;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::fs;
+use std::path::Path;
+
+use go::{Declaration, Field, Types};
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// The API groups that orc serves, all at version `v1`.
+const GROUPS: &str = "apps authentication authorization autoscaling batch coordination core discovery events policy rbac storage";
+
+fn main() -> Result<()> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [api, apimachinery] = &arguments[..] else {
+        return Err("usage: kube-tables API APIMACHINERY".into());
+    };
+    let mut types = Types::new();
+    let mut read = |group: &str, directory: &Path| -> Result<()> {
+        let path = directory.join("v1/types.go");
+        let source =
+            fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        go::parse(&format!("{group}.v1"), &source, &mut types);
+        Ok(())
+    };
+    read("meta", &Path::new(apimachinery).join("pkg/apis/meta"))?;
+    for group in GROUPS.split(' ') {
+        read(group, &Path::new(api).join(group))?;
+    }
+    let messages = messages(&types)?;
+    let lines = messages
+        .iter()
+        .map(|(name, fields)| format!("{name}{fields}\n"));
+    fs::write(
+        "src/apiserver/protobuf/messages.txt",
+        lines.collect::<String>(),
+    )?;
+    let rules = messages.keys().map(|name| merge_rules(&types, name));
+    fs::write(
+        "src/kube/schema/lists.txt",
+        rules.collect::<Result<String>>()?,
+    )?;
+    Ok(())
+}
+
+fn fields<'t>(types: &'t Types, name: &str) -> &'t [Field] {
+    match types.get(name) {
+        Some(Declaration::Struct { fields, .. }) => fields,
+        _ => &[],
+    }
+}
+
+fn package(name: &str) -> &str {
+    name.rsplit_once('.').map_or(name, |(package, _)| package)
+}
+
+/// The fields of every kind and of all that kinds are made of, by message.
+fn messages(types: &Types) -> Result<BTreeMap<String, String>> {
+    let is_kind = |name: &&String| {
+        let has = |go_type: &str| {
+            fields(types, name)
+                .iter()
+                .any(|field| field.go_type == go_type)
+        };
+        has("metav1.TypeMeta") && has("metav1.ObjectMeta")
+    };
+    let mut pending: BTreeSet<String> = types.keys().filter(is_kind).cloned().collect();
+    pending.insert("meta.v1.DeleteOptions".to_owned());
+    let mut messages = BTreeMap::new();
+    while let Some(name) = pending.pop_first() {
+        let mut line = String::new();
+        for field in fields(types, &name) {
+            let Some(number) = field.tag("protobuf").split(',').nth(1) else {
+                continue;
+            };
+            let shape = shape(types, package(&name), &field.go_type)?;
+            let inner = shape.trim_matches(['[', ']', '{', '}']).strip_prefix('@');
+            pending.extend(
+                inner
+                    .filter(|inner| *inner != name && !messages.contains_key(*inner))
+                    .map(str::to_owned),
+            );
+            let json = Some(field.json_name()).filter(|json| !json.is_empty());
+            line += &format!(" {number}:{}:{shape}", json.unwrap_or("+"));
+        }
+        messages.insert(name, line);
+    }
+    Ok(messages)
+}
+
+/// A Go type of `package` in the notation of `messages.txt`.
+fn shape(types: &Types, package: &str, go_type: &str) -> Result<String> {
+    if let Some(target) = go_type.strip_prefix('*') {
+        let shape = shape(types, package, target)?;
+        let is_scalar = matches!(shape.as_str(), "s" | "i" | "b" | "f");
+        return Ok(if is_scalar { shape + "?" } else { shape });
+    }
+    if let Some(item) = go_type.strip_prefix("[]").filter(|item| *item != "byte") {
+        return Ok(format!("[{}]", shape(types, package, item)?));
+    }
+    if let Some((_, value)) = go_type
+        .strip_prefix("map[")
+        .and_then(|rest| rest.split_once(']'))
+    {
+        // A map cannot hold a list, so protobuf wraps it in a message.
+        return Ok(format!(
+            "{{{}}}",
+            shape(types, package, value)?.replace("[s]", "items")
+        ));
+    }
+    let name = match go_type.split_once('.') {
+        Some(("metav1", name)) => format!("meta.v1.{name}"),
+        Some(("v1" | "corev1", name)) => format!("core.v1.{name}"),
+        Some(_) => go_type.to_owned(),
+        None => format!("{package}.{go_type}"),
+    };
+    let scalar = match (go_type, name.as_str()) {
+        ("string" | "types.UID", _) => "s",
+        ("int32" | "int64", _) => "i",
+        ("bool", _) => "b",
+        ("float64", _) => "f",
+        ("[]byte", _) => "bytes",
+        (_, "meta.v1.Time") => "time",
+        (_, "meta.v1.MicroTime") => "micro",
+        (_, "meta.v1.Duration") => "duration",
+        (_, "meta.v1.FieldsV1" | "runtime.RawExtension") => "raw",
+        (_, "resource.Quantity") => "quantity",
+        (_, "intstr.IntOrString") => "intstr",
+        _ => {
+            return match types.get(&name) {
+                Some(Declaration::Alias(target)) => shape(types, self::package(&name), target),
+                Some(Declaration::Struct { .. }) => Ok(format!("@{name}")),
+                None => Err(format!("unknown type {go_type} in {package}").into()),
+            };
+        }
+    };
+    Ok(scalar.to_owned())
+}
+
+/// The lines of `lists.txt` for a struct. Lists that are replaced as a whole, and maps that are merged by key, have none.
+fn merge_rules(types: &Types, name: &str) -> Result<String> {
+    let definition = match name.strip_prefix("meta.") {
+        Some(rest) => format!("io.k8s.apimachinery.pkg.apis.meta.{rest}"),
+        None => format!("io.k8s.api.{name}"),
+    };
+    let mut lines = String::new();
+    if matches!(
+        types.get(name),
+        Some(Declaration::Struct { atomic: true, .. })
+    ) {
+        lines += &format!("{definition} - atomic - -\n");
+    }
+    let mut owners = vec![name.to_owned()];
+    while let Some(owner) = owners.pop() {
+        for field in fields(types, &owner)
+            .iter()
+            .filter(|field| !field.tag("protobuf").is_empty())
+        {
+            let shape = shape(types, package(&owner), &field.go_type)?;
+            if field.json_name().is_empty() {
+                owners.extend(shape.strip_prefix('@').map(str::to_owned));
+            } else if let Some(rule) = merge_rule(field, shape.starts_with('[')) {
+                lines += &format!("{definition} {} {rule}\n", field.json_name());
+            }
+        }
+    }
+    Ok(lines)
+}
+
+fn merge_rule(field: &Field, is_list: bool) -> Option<String> {
+    let strategy = field.tag("patchStrategy");
+    let patch = match field.tag("patchMergeKey") {
+        _ if !strategy.contains("merge") => "-",
+        "" => "set",
+        key => key,
+    };
+    let retain = if strategy.contains("retainKeys") {
+        "retain"
+    } else {
+        "-"
+    };
+    let is_atomic = |marker| field.markers(marker) == ["atomic"];
+    let apply = match field.markers("listType")[..] {
+        ["map"] => field.markers("listMapKey").join(","),
+        ["set"] => "set".to_owned(),
+        _ if is_list && patch == "-" => return None,
+        _ if is_list || is_atomic("mapType") || is_atomic("structType") => "atomic".to_owned(),
+        _ if retain == "-" => return None,
+        _ => "-".to_owned(),
+    };
+    Some(format!("{apply} {patch} {retain}"))
+}
+
+#[test]
+fn reads_tags_markers_and_inlined_structs() {
+    let source = r#"
+        type Name string
+        // +structType=atomic
+        type Port struct {
+            Name *Name `json:"name,omitempty" protobuf:"bytes,1,opt,name=name"`
+        }
+        type Common struct {
+            // +listType=map
+            // +listMapKey=port
+            // +listMapKey=protocol
+            Ports []Port `json:"ports" patchStrategy:"merge,retainKeys" patchMergeKey:"port" protobuf:"bytes,6,rep"`
+            Args []string `json:"args" protobuf:"bytes,7,rep"`
+        }
+        type Thing struct {
+            metav1.TypeMeta `json:",inline"`
+            metav1.ObjectMeta `json:"metadata" protobuf:"bytes,1,opt"`
+            Common `json:",inline" protobuf:"bytes,2,opt"`
+        }"#;
+    let mut types = Types::new();
+    go::parse("meta.v1", "type ObjectMeta struct{}", &mut types);
+    go::parse("x.v1", source, &mut types);
+    let messages = messages(&types).expect("known types");
+    assert_eq!(
+        messages["x.v1.Thing"],
+        " 1:metadata:@meta.v1.ObjectMeta 2:+:@x.v1.Common"
+    );
+    assert_eq!(messages["x.v1.Common"], " 6:ports:[@x.v1.Port] 7:args:[s]");
+    assert_eq!(messages["x.v1.Port"], " 1:name:s?");
+    let rules = |name| merge_rules(&types, name).expect("known types");
+    assert_eq!(
+        rules("x.v1.Thing"),
+        "io.k8s.api.x.v1.Thing ports port,protocol port retain\n"
+    );
+    assert_eq!(rules("x.v1.Port"), "io.k8s.api.x.v1.Port - atomic - -\n");
+}
