@@ -1,4 +1,4 @@
-//! What every cluster begins with: its first namespaces, and the service by which pods find the API.
+//! What every cluster begins with: its first namespaces, roles and storage class, and the service by which pods find the API.
 //!
 //! Safe to run at every start and on every member: what is there is left as it is. The endpoints of the
 //! service are written by whoever knows where the API listens; what new namespaces get is a controller's.
@@ -6,8 +6,10 @@
 use orc_base::Time;
 use serde_json::json;
 
+use crate::auth::default_roles::{self, CLUSTER_ADMIN};
 use crate::local::Settings;
-use orc_kube::kinds::{LEASE, NAMESPACE, SERVICE};
+use orc_kube::kinds::{self, CLUSTER_ROLE, LEASE, NAMESPACE, STORAGE_CLASS};
+use orc_kube::volume_keys::{IS_DEFAULT_CLASS, LOCAL_PROVISIONER};
 use orc_kube::{Object, microseconds};
 use orc_kube::{Objects, Patch, Scope, Target, WriteOptions};
 use orc_kube::{Reason, Result};
@@ -19,9 +21,14 @@ const LEADER: &str = "orc-leader";
 
 /// Makes what is not there yet. `port` is where the API listens.
 pub async fn begin(objects: &dyn Objects, settings: &Settings, port: u16) -> Result<()> {
+    if !exists(objects, &Target::new(&CLUSTER_ROLE, "", CLUSTER_ADMIN)).await? {
+        first_start(objects).await?;
+    }
     for name in NAMESPACE.lasting {
-        let namespace = Object::new("v1", "Namespace", "", name);
-        make(objects, &Scope::all(&NAMESPACE), namespace).await?;
+        make(objects, Object::new("v1", "Namespace", "", name)).await?;
+    }
+    for object in default_roles::others() {
+        make(objects, object).await?;
     }
     let mut service = Object::new("v1", "Service", "default", "kubernetes");
     service.set(
@@ -35,13 +42,41 @@ pub async fn begin(objects: &dyn Objects, settings: &Settings, port: u16) -> Res
             "ports": [{ "name": "https", "port": 443, "targetPort": port }],
         }),
     );
-    make(objects, &Scope::inside(&SERVICE, "default"), service).await
+    make(objects, service).await
+}
+
+/// Creates what an administrator may delete for good. `cluster-admin` comes last and records that this is done.
+async fn first_start(objects: &dyn Objects) -> Result<()> {
+    // A new cluster has no namespaces yet.
+    if exists(objects, &Target::new(&NAMESPACE, "", "default")).await? {
+        for object in default_roles::legacy() {
+            make(objects, object).await?;
+        }
+    }
+    let mut class = Object::new(
+        &STORAGE_CLASS.api_version(),
+        STORAGE_CLASS.kind,
+        "",
+        "local",
+    );
+    class.set(&["metadata", "annotations", IS_DEFAULT_CLASS], "true");
+    class.set(&["provisioner"], LOCAL_PROVISIONER);
+    class.set(&["volumeBindingMode"], "WaitForFirstConsumer");
+    make(objects, class).await?;
+    make(objects, default_roles::cluster_admin()).await
+}
+
+async fn exists(objects: &dyn Objects, target: &Target) -> Result<bool> {
+    match objects.get(target, "").await {
+        Err(status) if status.reason() == Reason::NotFound => Ok(false),
+        found => found.map(|_| true),
+    }
 }
 
 /// Says who leads, where Kubernetes' users look. The managers' election decides it, and nobody asks this lease.
 pub async fn lead(objects: &dyn Objects, node: &str, now: Time) -> Result<()> {
     let lease = Object::new("coordination.k8s.io/v1", "Lease", SYSTEM, LEADER);
-    make(objects, &Scope::inside(&LEASE, SYSTEM), lease).await?;
+    make(objects, lease).await?;
     let target = Target::new(&LEASE, SYSTEM, LEADER);
     let before = objects.get(&target, "").await?;
     if before.text(&["spec", "holderIdentity"]) == node {
@@ -59,13 +94,14 @@ pub async fn lead(objects: &dyn Objects, node: &str, now: Time) -> Result<()> {
     Ok(())
 }
 
-async fn make(objects: &dyn Objects, scope: &Scope, object: Object) -> Result<()> {
-    let target = Target::new(scope.kind, &scope.namespace, object.name());
-    if objects.get(&target, "").await.is_ok() {
+async fn make(objects: &dyn Objects, object: Object) -> Result<()> {
+    let kind = kinds::by_kind(object.api_version(), object.kind()).expect("a built-in kind");
+    if exists(objects, &Target::of(kind, &object)).await? {
         return Ok(());
     }
+    let scope = Scope::inside(kind, object.namespace());
     let made = objects
-        .create(scope, object, &WriteOptions::by("orc"))
+        .create(&scope, object, &WriteOptions::by("orc"))
         .await;
     match made {
         Err(status) if status.reason() != Reason::AlreadyExists => Err(status),
@@ -81,8 +117,12 @@ mod tests {
     use orc_store::MemoryStore;
 
     use super::*;
+    use crate::auth::decision::Attributes;
+    use crate::auth::rbac::Policy;
     use crate::local::LocalObjects;
-    use orc_kube::ListOptions;
+    use orc_kube::kinds::{CLUSTER_ROLE_BINDING, SERVICE};
+    use orc_kube::user::User;
+    use orc_kube::{DeleteOptions, ListOptions};
 
     #[tokio::test]
     async fn begins_once() {
@@ -100,5 +140,64 @@ mod tests {
         let target = Target::new(&SERVICE, "default", "kubernetes");
         let service = objects.get(&target, "").await.unwrap();
         assert_eq!(service.text(&["spec", "clusterIP"]), "10.96.0.1");
+    }
+
+    #[tokio::test]
+    async fn only_an_upgraded_cluster_lets_service_accounts_read_their_namespace() {
+        let settings = Settings::default();
+        let cluster = || {
+            LocalObjects::new(
+                Arc::new(MemoryStore::default()),
+                Arc::new(FakeClock::default()),
+                settings.clone(),
+            )
+        };
+        let may_list = async |objects: &LocalObjects, resource: &str, namespace: &str| {
+            let wanted = Attributes {
+                verb: "list".into(),
+                resource: resource.into(),
+                namespace: namespace.into(),
+                ..Attributes::default()
+            };
+            let robot = User::service_account("default", "robot", "1");
+            Policy::local(objects)
+                .allows(&robot, &wanted)
+                .await
+                .unwrap()
+        };
+        let new = cluster();
+        begin(&new, &settings, 6443).await.unwrap();
+        assert!(!may_list(&new, "pods", "default").await);
+
+        let old = cluster();
+        make(&old, Object::new("v1", "Namespace", "", "default"))
+            .await
+            .unwrap();
+        assert!(
+            may_list(&old, "pods", "default").await,
+            "before a new leader has run"
+        );
+        begin(&old, &settings, 6443).await.unwrap();
+        assert!(may_list(&old, "pods", "default").await);
+        for (resource, namespace) in [
+            ("secrets", "default"),
+            ("pods", "kube-system"),
+            ("pods", ""),
+        ] {
+            assert!(
+                !may_list(&old, resource, namespace).await,
+                "{resource} in {namespace:?}"
+            );
+        }
+        let binding = Target::new(
+            &CLUSTER_ROLE_BINDING,
+            "",
+            "orc:service-accounts-read-own-namespace",
+        );
+        old.delete(&binding, &DeleteOptions::default())
+            .await
+            .unwrap();
+        begin(&old, &settings, 6443).await.unwrap();
+        assert!(!may_list(&old, "pods", "default").await);
     }
 }

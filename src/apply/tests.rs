@@ -215,7 +215,7 @@ services: {web: {image: nginx}}
     assert_eq!(
         mistakes(text),
         [
-            "a.yaml:11:18: kind: unknown kind Confg in v1; supported kinds: ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, Event, Job, Lease, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicaSet, ReplicationController, Secret, Service, ServiceAccount",
+            "a.yaml:11:18: kind: unknown kind Confg in v1; supported kinds: ClusterRole, ClusterRoleBinding, ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, Event, Job, Lease, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicaSet, ReplicationController, Role, RoleBinding, Secret, Service, ServiceAccount, StatefulSet, StorageClass",
             "a.yaml:13:34: kind: Deployment requires `apiVersion: apps/v1`, not extensions/v1beta1",
             "a.yaml:17:35: metadata.name: a name is required: objects with generated names cannot be reapplied",
             "a.yaml:21:1: services: this is a Compose file: deploy it to the cluster with `orc stack deploy -c FILE NAME`",

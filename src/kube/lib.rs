@@ -25,6 +25,8 @@ pub mod selector;
 mod status;
 mod stored;
 pub mod streams;
+pub mod user;
+pub mod volume_keys;
 
 pub use claim::{Claim, Pool, Want};
 pub use draft::examine;

@@ -19,6 +19,8 @@ pub enum NameRule {
     Label,
     /// A label that begins with a letter.
     Label1035,
+    /// Anything that can be a segment of a path, such as `system:basic-user`.
+    PathSegment,
 }
 
 impl NameRule {
@@ -28,6 +30,7 @@ impl NameRule {
             Self::Subdomain => subdomain(name),
             Self::Label => label(name),
             Self::Label1035 => label_1035(name),
+            Self::PathSegment => path_segment(name),
         }
     }
 }

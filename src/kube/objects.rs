@@ -218,6 +218,8 @@ pub struct WriteOptions {
     pub force: bool,
     /// `fieldValidation`.
     pub validation: FieldValidation,
+    /// Who asks, for admission. The server sets it; `None` is the control plane itself.
+    pub user: Option<crate::user::User>,
 }
 
 impl WriteOptions {

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use orc_base::{Clock, Error, Result};
 
 use crate::auth::jwt::{Bound, Claims, Keys};
-use crate::auth::user::User;
 use orc_kube::Reason;
 use orc_kube::kinds;
 use orc_kube::pki::identity::ADMINISTRATORS;
 use orc_kube::pki::peer::Peer;
 use orc_kube::pki::trust::Gate;
+use orc_kube::user::User;
 use orc_kube::{Objects, Target};
 
 /// What somebody shows.

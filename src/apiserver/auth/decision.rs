@@ -46,9 +46,16 @@ pub(crate) enum Question {
         /// The node.
         node: String,
     },
+    /// The node has the data of a local PersistentVolume.
+    VolumeIsLocalTo {
+        /// The volume's name.
+        volume: String,
+        /// The node.
+        node: String,
+    },
     /// A pod on the node uses the object.
     IsUsedOn {
-        /// `secrets`, `configmaps` or `serviceaccounts`.
+        /// `secrets`, `configmaps`, `persistentvolumeclaims` or `serviceaccounts`.
         resource: String,
         /// The object's namespace.
         namespace: String,

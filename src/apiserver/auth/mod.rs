@@ -8,8 +8,10 @@
 
 pub mod authenticator;
 pub mod jwt;
-pub mod user;
 
 pub(crate) mod decision;
+pub(crate) mod default_roles;
 pub(crate) mod node;
+pub(crate) mod policy_rule;
+pub(crate) mod rbac;
 pub(crate) mod rules;

@@ -35,7 +35,7 @@ pub(crate) fn decide(node: &str, wanted: &Attributes) -> Decision {
         // A path says no name of what is made: `guard` looks at the object's.
         ("", "nodes", "") => yes_if(reads || wanted.verb == "create" || own && changes),
         ("", "nodes", "status") => yes_if(own && (wanted.verb == "get" || changes)),
-        ("", "services" | "endpoints" | "namespaces", "") => yes_if(reads),
+        ("", "services" | "endpoints" | "namespaces" | "persistentvolumes", "") => yes_if(reads),
         ("discovery.k8s.io", "endpointslices", "") => yes_if(reads),
         ("coordination.k8s.io", "leases", "") => yes_if(
             wanted.namespace == "kube-node-lease"
@@ -53,7 +53,15 @@ pub(crate) fn decide(node: &str, wanted: &Attributes) -> Decision {
         {
             Decision::Allow("nodes may list overlay networks")
         }
-        ("", "secrets" | "configmaps", "") if reads => used(node, wanted),
+        ("", "secrets" | "configmaps" | "persistentvolumeclaims", "") if reads => {
+            used(node, wanted)
+        }
+        ("", "persistentvolumes", "status") if changes => {
+            Decision::Ask(Question::VolumeIsLocalTo {
+                volume: wanted.name.clone(),
+                node: node.to_owned(),
+            })
+        }
         ("", "serviceaccounts", "token") if wanted.verb == "create" => used(node, wanted),
         ("", "serviceaccounts", "") if wanted.verb == "get" => used(node, wanted),
         ("authentication.k8s.io", "tokenreviews", "")
@@ -118,6 +126,7 @@ pub(crate) fn uses(pod: &Object, node: &str, resource: &str, name: &str) -> bool
             let keys = ["secretRef", "secretKeyRef", "imagePullSecrets", "secret"];
             names(spec, &keys, "secretName", name)
         }
+        "persistentvolumeclaims" => names(spec, &["persistentVolumeClaim"], "claimName", name),
         "configmaps" => names(
             spec,
             &["configMapRef", "configMapKeyRef", "configMap"],

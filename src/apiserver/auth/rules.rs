@@ -1,12 +1,12 @@
-//! The table of who may do what.
+//! The fixed rights, which need no role.
 //!
 //! Pure, and asked with the very request that is then carried out. What a machine may do can depend on the
-//! objects; then the answer is a question to `node`. Nobody may do what no row says.
+//! objects; then the answer is a question to `node`. What no row allows is left to `rbac`.
 
 use crate::auth::decision::{Attributes, Decision};
 use crate::auth::node;
-use crate::auth::user::{AUTHENTICATED, User};
 use orc_kube::pki::identity::{ADMINISTRATORS, NODE_PREFIX, NODES};
+use orc_kube::user::{AUTHENTICATED, User};
 
 /// Verbs that change nothing.
 const READ: &[&str] = &["get", "list", "watch"];
@@ -47,14 +47,6 @@ pub(crate) fn decide(user: &User, wanted: &Attributes) -> Decision {
         && let Some(node) = user.name.strip_prefix(NODE_PREFIX)
     {
         return node::decide(node, wanted);
-    }
-    if let Some(namespace) = user.service_account_namespace()
-        && reads
-        && namespace == wanted.namespace
-        && wanted.subresource.is_empty()
-        && wanted.resource != "secrets"
-    {
-        return Decision::Allow("service accounts have read access to their own namespace");
     }
     Decision::Deny
 }
@@ -184,21 +176,6 @@ mod tests {
              no list pods default
              yes create selfsubjectaccessreviews.authorization.k8s.io -
              no create tokenreviews.authentication.k8s.io -",
-        );
-    }
-
-    #[test]
-    fn a_service_account_reads_its_namespace_but_no_secrets() {
-        check(
-            &User::service_account("default", "robot", "1"),
-            "yes list pods default
-             yes watch deployments.apps default
-             no list pods other
-             no list pods -
-             no get secrets default s
-             no get pods/log default web
-             no create pods default
-             no get nodes - n1",
         );
     }
 

@@ -3,6 +3,7 @@
 //! Reads are in `read`, changes that are followed in `watch`; every write is first a plan (`plan`: pure
 //! but for what it looks up), then one transaction of the store, made again when another came before.
 
+mod admission;
 mod allocate;
 mod cache;
 mod commit;
@@ -11,7 +12,6 @@ mod keys;
 mod owners;
 mod plan;
 mod read;
-mod service_account;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -183,6 +183,7 @@ impl LocalObjects {
         options: &WriteOptions,
     ) -> std::result::Result<Vec<Plan>, Refused> {
         let planner = Planner {
+            objects: self,
             store: &*self.store,
             settings: &self.settings,
             decoded: &self.decoded,

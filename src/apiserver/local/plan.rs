@@ -7,20 +7,20 @@ use orc_base::Time;
 use orc_store::{Change, Entry, Guard, Key, Read, Store};
 use serde_json::{Value, json};
 
+use crate::local::admission;
 use crate::local::allocate;
 use crate::local::cache::Decoded;
 use crate::local::delete;
 use crate::local::delete::Removal;
 use crate::local::keys;
 use crate::local::owners;
-use crate::local::service_account;
 use crate::local::settings::Settings;
 use crate::patch::{self, managed};
 use crate::scale;
 use orc_kube::draft;
 use orc_kube::field::{Cause, Causes, Path};
 use orc_kube::kind::{ObjectKind, Subresource};
-use orc_kube::kinds::{NAMESPACE, POD, SERVICE_ACCOUNT};
+use orc_kube::kinds::{NAMESPACE, POD};
 use orc_kube::meta;
 use orc_kube::schema;
 use orc_kube::{DeleteOptions, Patch, Scope, Target, Write, WriteOptions};
@@ -46,6 +46,7 @@ pub(crate) struct Plan {
 
 /// What plans are made with.
 pub(crate) struct Planner<'p> {
+    pub(crate) objects: &'p dyn orc_kube::Objects,
     pub(crate) store: &'p dyn Store,
     pub(crate) settings: &'p Settings,
     pub(crate) decoded: &'p Decoded,
@@ -124,12 +125,12 @@ impl Planner<'_> {
         warnings: Vec<String>,
     ) -> Result<Plan> {
         let namespace = self.namespace_guard(kind, &object).await?;
-        if kind == &POD {
-            self.give_token(&mut object).await?;
-        }
+        let admission = self.admission(kind, None);
+        admission.mutate(&mut object).await?;
         allocate::give(self.store, self.settings, kind, &mut object).await?;
         bounded(kind, &object)?;
         draft::validated(kind, &object, None)?;
+        admission.validate(&object).await?;
         let key = keys::key(kind, object.namespace(), object.name())?;
         let (mut guards, claimed) =
             allocate::change(self.store, self.settings, kind, None, Some(&object)).await?;
@@ -150,15 +151,18 @@ impl Planner<'_> {
         })
     }
 
-    async fn give_token(&self, pod: &mut Object) -> Result<()> {
-        let name = pod.text(&["spec", "serviceAccountName"]);
-        let target = Target::new(&SERVICE_ACCOUNT, pod.namespace(), name);
-        let account = self.current(&target).await?;
-        let account = account.map(|current| current.object);
-        if service_account::is_wanted(pod, account.as_ref()) {
-            service_account::mount(pod);
+    fn admission<'a>(
+        &'a self,
+        kind: &'static ObjectKind,
+        old: Option<&'a Object>,
+    ) -> admission::Request<'a> {
+        let (user, objects) = (self.options.user.as_ref(), self.objects);
+        admission::Request {
+            kind,
+            old,
+            user,
+            objects,
         }
-        Ok(())
     }
 
     /// The namespace of a new object must be there, and stay as it is until the object is written.
@@ -327,11 +331,14 @@ impl Planner<'_> {
         warnings: Vec<String>,
     ) -> Result<Plan> {
         let (kind, old) = (target.kind, &current.object);
+        let admission = self.admission(kind, Some(old));
+        admission.mutate(&mut new).await?;
         (kind.default)(&mut new);
         self.prepared(target, old, &mut new);
         allocate::give(self.store, self.settings, kind, &mut new).await?;
         bounded(kind, &new)?;
         draft::validated(kind, &new, Some(old))?;
+        admission.validate(&new).await?;
         owners::check(self.store, kind, &new, old).await?;
         let unchanged = new == *old;
         let gone = delete::is_due(kind, &new);

@@ -1,11 +1,12 @@
-//! Whether somebody may do it: the table of `auth`, and the objects where it depends on them.
+//! Whether somebody may do it: the fixed rights, a node's relation to an object, and then RBAC.
 
 use crate::auth::decision::{Attributes, Decision, Question};
-use crate::auth::user::User;
+use crate::auth::rbac::Policy;
 use crate::auth::{node, rules};
 use orc_kube::Object;
-use orc_kube::kinds::{LEASE, NODE, POD};
+use orc_kube::kinds::{LEASE, NODE, PERSISTENT_VOLUME, POD};
 use orc_kube::selector::FieldSelector;
+use orc_kube::user::User;
 use orc_kube::{ListOptions, Objects, Patch, Scope, Target, WriteOptions};
 use orc_kube::{Reason, Result, Status};
 
@@ -20,7 +21,10 @@ pub(super) async fn check(
         Decision::Ask(question) if holds(objects, &question).await? => {
             Some("nodes may access resources related to their pods")
         }
-        Decision::Ask(_) | Decision::Deny => None,
+        Decision::Ask(_) | Decision::Deny => {
+            let allowed = Policy::local(objects).allows(user, wanted).await?;
+            allowed.then_some("RBAC: allowed by a role binding")
+        }
     };
     allowed.ok_or_else(|| forbidden(wanted, &rules::refusal(user, wanted)))
 }
@@ -50,6 +54,16 @@ async fn holds(objects: &dyn Objects, question: &Question) -> Result<bool> {
             Err(status) if status.reason() == Reason::NotFound => Ok(false),
             Err(status) => Err(status),
         },
+        Question::VolumeIsLocalTo { volume, node } => {
+            match objects
+                .get(&Target::new(&PERSISTENT_VOLUME, "", volume), "")
+                .await
+            {
+                Ok(volume) => Ok(volume.label(orc_kube::volume_keys::NODE) == Some(node)),
+                Err(status) if status.reason() == Reason::NotFound => Ok(false),
+                Err(status) => Err(status),
+            }
+        }
         Question::IsUsedOn {
             resource,
             namespace,

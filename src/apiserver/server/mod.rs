@@ -8,6 +8,7 @@
 
 pub mod audit;
 mod authorize;
+mod impersonation;
 pub mod kubeconfig;
 pub mod listen;
 mod negotiate;

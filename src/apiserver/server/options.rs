@@ -80,6 +80,7 @@ pub(super) fn write(query: &Query, agent: &str) -> Result<WriteOptions> {
         }
     };
     Ok(WriteOptions {
+        user: None,
         dry_run: dry_run(query.all("dryRun"))?,
         manager,
         force: query.flag("force")?,

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::auth::decision::Attributes;
 use crate::auth::jwt::{Binding, Bound, Claims, DEFAULT_LIFE, MIN_LIFE};
-use crate::auth::user::User;
+use crate::auth::rbac::Policy;
 use crate::server::authorize;
 use crate::server::body;
 use crate::server::resources::{REVIEWS, Review};
@@ -17,6 +17,7 @@ use crate::server::response::{self, Reply};
 use crate::server::state::{Call, State};
 use orc_kube::Target;
 use orc_kube::kinds::{POD, SECRET, SERVICE_ACCOUNT};
+use orc_kube::user::User;
 use orc_kube::{Object, seconds};
 use orc_kube::{Reason, Result, Status};
 
@@ -52,7 +53,15 @@ pub(super) async fn answer(
         "SelfSubjectReview" => json!({ "userInfo": call.user.to_json() }),
         "TokenReview" => token(service, &object).await?,
         "SelfSubjectAccessReview" => access(service, &call.user, &object).await?,
-        "SelfSubjectRulesReview" => rules(&call.user, &object),
+        "SelfSubjectRulesReview" => rules(service, &call.user, &object).await?,
+        "LocalSubjectAccessReview"
+            if object.text(&["spec", "resourceAttributes", "namespace"])
+                != call.resource.namespace =>
+        {
+            return Err(Status::bad_request(
+                "spec.resourceAttributes.namespace must match the namespace of the request",
+            ));
+        }
         _ => access(service, &user_of(&object), &object).await?,
     };
     object.set(&["status"], status);
@@ -120,33 +129,29 @@ async fn access(service: &State, user: &User, object: &Object) -> Result<Value> 
     }
 }
 
-/// What `kubectl auth can-i --list` shows: the rows that need no object to be looked at.
-fn rules(user: &User, object: &Object) -> Value {
-    let all = ["*"];
-    let paths = json!([{ "verbs": ["get"], "nonResourceURLs": ["/api", "/api/*", "/apis", "/apis/*", "/healthz", "/livez", "/openapi", "/openapi/*", "/readyz", "/version"] }]);
+/// What `kubectl auth can-i --list` shows.
+async fn rules(service: &State, user: &User, object: &Object) -> Result<Value> {
+    let paths = json!({ "verbs": ["get"], "nonResourceURLs": ["/api", "/api/*", "/apis", "/apis/*", "/healthz", "/livez", "/openapi", "/openapi/*", "/readyz", "/version"] });
     let own = json!({
         "verbs": ["create"],
         "apiGroups": ["authentication.k8s.io", "authorization.k8s.io"],
         "resources": ["selfsubjectreviews", "selfsubjectaccessreviews", "selfsubjectrulesreviews"],
     });
-    if user.is_in(orc_kube::pki::identity::ADMINISTRATORS) {
-        return json!({
-            "resourceRules": [{ "verbs": all, "apiGroups": all, "resources": all }],
-            "nonResourceRules": [{ "verbs": all, "nonResourceURLs": all }],
-            "incomplete": false,
-        });
-    }
-    let mut resource_rules = vec![own];
-    if user.service_account_namespace() == Some(object.text(&["spec", "namespace"])) {
-        let read = orc_kube::kinds::KINDS
-            .iter()
-            .filter(|kind| kind.namespaced && kind.plural != "secrets");
-        resource_rules.extend(read.map(|kind| {
-            json!({ "verbs": ["get", "list", "watch"], "apiGroups": [kind.group], "resources": [kind.plural] })
-        }));
+    let (mut resources, mut paths) = (vec![own], vec![paths]);
+    let namespace = object.text(&["spec", "namespace"]);
+    for rule in Policy::local(service.objects())
+        .rules(user, namespace)
+        .await?
+    {
+        let list = if rule.urls.is_empty() {
+            &mut resources
+        } else {
+            &mut paths
+        };
+        list.push(json!(rule));
     }
     let incomplete = user.is_in(orc_kube::pki::identity::NODES);
-    json!({ "resourceRules": resource_rules, "nonResourceRules": paths, "incomplete": incomplete })
+    Ok(json!({ "resourceRules": resources, "nonResourceRules": paths, "incomplete": incomplete }))
 }
 
 /// `POST …/serviceaccounts/NAME/token`.

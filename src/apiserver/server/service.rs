@@ -4,18 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::body::Body;
-use hyper::header::{
-    ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, ORIGIN, USER_AGENT,
-};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, ORIGIN, USER_AGENT};
 use hyper::http::request;
 use hyper::{Method, Request};
 
 use crate::auth::authenticator::{Credential, Token};
 use crate::auth::decision::Attributes;
-use crate::auth::user::User;
 use crate::metrics::Asked;
 use crate::openapi::documents::{Documents, PROTOBUF, V2_PROTOBUF};
 use crate::server::audit::Line;
+use crate::server::impersonation::Impersonation;
 use crate::server::negotiate::{self, Form};
 use crate::server::request::{self as asked, Query, RequestTarget, Resource, not_found};
 use crate::server::response::{self, Reply};
@@ -23,6 +21,7 @@ use crate::server::state::{Call, Parts, State};
 use crate::server::{authorize, body, discovery, reviews, upgrade, verbs, watch};
 use orc_kube::pki::peer::Peer;
 use orc_kube::selector::FieldSelector;
+use orc_kube::user::User;
 use orc_kube::{Reason, Result, Status};
 
 /// The API, whatever carries it.
@@ -73,11 +72,20 @@ impl Service {
             .contains_key(hyper::header::UPGRADE)
             .then(|| hyper::upgrade::on(&mut request));
         let (head, body) = request.into_parts();
-        refuse_strangers(&head.headers)?;
         let place = asked::place(head.uri.path())?;
         let query = Query::parse(head.uri.query().unwrap_or_default())?;
         let credential = credential(&head.headers, peer)?;
-        let user = self.state.user(&credential).await?;
+        refuse_browsers(&head.headers, &credential)?;
+        let sender = self.state.user(&credential).await?;
+        let impersonation = Impersonation::read(&head.headers)?;
+        let (user, audited) = match &impersonation {
+            Some(asked) => {
+                let user = asked.assume(self.state.objects(), &sender).await?;
+                let audited = format!("{} as {}", sender.name, user.name);
+                (user, audited)
+            }
+            None => (sender.clone(), sender.name),
+        };
         let resource = match place {
             RequestTarget::Other(parts) => {
                 return self.other(&head, &user, &parts, &query).await;
@@ -87,7 +95,7 @@ impl Service {
         let verb = asked::verb(&head.method, &resource, &query)?;
         let wanted = attributes(verb, &resource, &query)?;
         let line = |code| Line {
-            user: user.name.clone(),
+            user: audited.clone(),
             verb: verb.to_owned(),
             resource: named(&resource),
             namespace: resource.namespace.clone(),
@@ -108,6 +116,7 @@ impl Service {
         let call = Call {
             user,
             credential,
+            impersonation,
             wanted,
             resource,
             verb,
@@ -262,16 +271,13 @@ impl Service {
     }
 }
 
-/// 403 for browsers, which act for pages that are not the user's, and for those who want to act as
-/// somebody else: passed over in silence, they would act as themselves.
-fn refuse_strangers(headers: &HeaderMap) -> Result<()> {
-    let refuse = |why: &str| Err(Status::new(Reason::Forbidden, why));
-    if headers.contains_key(ORIGIN) {
-        return refuse("browser requests are not allowed: the request has an Origin header");
-    }
-    let acts_as = |name: &HeaderName| name.as_str().starts_with("impersonate-");
-    if headers.keys().any(acts_as) {
-        return refuse("impersonation (`--as`) is not supported");
+/// A web page must not probe the API through its visitor's browser. WebSocket libraries send `Origin` too, but with credentials.
+fn refuse_browsers(headers: &HeaderMap, credential: &Credential) -> Result<()> {
+    if headers.contains_key(ORIGIN) && matches!(credential, Credential::Nothing) {
+        return Err(Status::new(
+            Reason::Forbidden,
+            "anonymous requests with an Origin header are not allowed",
+        ));
     }
     Ok(())
 }
@@ -301,8 +307,11 @@ fn is_node_figures(resource: &Resource) -> bool {
 
 fn attributes(verb: &str, resource: &Resource, query: &Query) -> Result<Attributes> {
     let fields = FieldSelector::parse(query.text("fieldSelector"))?;
+    // A WebSocket starts with GET, but a role that only reads must not run commands.
+    let is_stream = resource.plural == "pods"
+        && matches!(resource.below.as_str(), "attach" | "exec" | "portforward");
     Ok(Attributes {
-        verb: verb.to_owned(),
+        verb: if is_stream { "create" } else { verb }.to_owned(),
         group: resource.group.clone(),
         resource: resource.plural.clone(),
         subresource: resource.below.clone(),
@@ -336,7 +345,7 @@ fn named(resource: &Resource) -> String {
 }
 
 /// A header's text, all of its lines; empty when there is none.
-fn header(headers: &HeaderMap, name: &HeaderName) -> String {
+fn header(headers: &HeaderMap, name: &hyper::header::HeaderName) -> String {
     let lines = headers.get_all(name).into_iter();
     let lines: Vec<&str> = lines.filter_map(|line| line.to_str().ok()).collect();
     lines.join(",")

@@ -11,13 +11,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::auth::authenticator::{Authenticator, Credential};
 use crate::auth::decision::Attributes;
-use crate::auth::user::User;
 use crate::server::audit::{Line, Sink};
 use crate::server::authorize;
+use crate::server::impersonation::Impersonation;
 use crate::server::negotiate::Form;
 use crate::server::request::{Query, Resource};
 use orc_kube::Objects;
 use orc_kube::streams::NodeStreams;
+use orc_kube::user::User;
 use orc_kube::{Reason, Result, Status};
 
 /// Logs, execs and port-forwards at once, at most.
@@ -58,6 +59,7 @@ pub struct Parts {
 pub(super) struct Call {
     pub(super) user: User,
     pub(super) credential: Credential,
+    pub(super) impersonation: Option<Impersonation>,
     pub(super) wanted: Attributes,
     pub(super) resource: Resource,
     pub(super) verb: &'static str,
@@ -124,8 +126,16 @@ impl State {
     pub(super) async fn is_still_allowed(&self, call: &Call) -> bool {
         match self.user(&call.credential).await {
             Ok(user) => {
-                let checked = authorize::check(self.objects(), &user, &call.wanted).await;
-                !checked.is_err_and(|status| status.reason() == Reason::Forbidden)
+                let checked = async {
+                    let user = match &call.impersonation {
+                        Some(asked) => asked.assume(self.objects(), &user).await?,
+                        None => user,
+                    };
+                    authorize::check(self.objects(), &user, &call.wanted).await
+                };
+                !checked
+                    .await
+                    .is_err_and(|status| status.reason() == Reason::Forbidden)
             }
             // Only a clear no ends what was begun.
             Err(status) => status.reason() != Reason::Unauthorized,

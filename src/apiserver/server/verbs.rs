@@ -60,6 +60,12 @@ impl Request<'_> {
         Target::new(self.kind, &resource.namespace, &resource.name)
     }
 
+    fn write_options(&self) -> Result<orc_kube::WriteOptions> {
+        let mut options = options::write(&self.call.query, &self.call.agent)?;
+        options.user = Some(self.call.user.clone());
+        Ok(options)
+    }
+
     fn scope(&self) -> Scope {
         Scope::inside(self.kind, &self.call.resource.namespace)
     }
@@ -95,7 +101,7 @@ impl Request<'_> {
     }
 
     async fn create(&self, body: &Bytes) -> Result<Reply> {
-        let options = options::write(&self.call.query, &self.call.agent)?;
+        let options = self.write_options()?;
         let object = self.object(body)?;
         // A node that makes its Node: the path has no name yet.
         let target = Target::new(self.kind, object.namespace(), object.name());
@@ -110,7 +116,7 @@ impl Request<'_> {
     }
 
     async fn update(&self, target: Target, body: &Bytes) -> Result<Reply> {
-        let options = options::write(&self.call.query, &self.call.agent)?;
+        let options = self.write_options()?;
         let mut object = match target.subresource {
             Some(Subresource::Scale) => self.plain(body, "autoscaling/v1", "Scale")?,
             _ => self.object(body)?,
@@ -126,6 +132,9 @@ impl Request<'_> {
             _ => {}
         }
         self.check_write(&target, NodeWrite::Whole(&object)).await?;
+        if self.kind.create_on_update {
+            self.check_creation(&target).await?;
+        }
         let written = self
             .service
             .objects()
@@ -135,7 +144,7 @@ impl Request<'_> {
     }
 
     async fn patch(&self, target: Target, body: &Bytes) -> Result<Reply> {
-        let options = options::write(&self.call.query, &self.call.agent)?;
+        let options = self.write_options()?;
         let patch = body::patch(&self.call.content_type, body)?;
         let applies = matches!(patch, Patch::Apply(_));
         if applies && self.call.query.text("fieldManager").is_empty() {
@@ -149,6 +158,9 @@ impl Request<'_> {
             ));
         }
         self.check_write(&target, NodeWrite::Patch(&patch)).await?;
+        if applies {
+            self.check_creation(&target).await?;
+        }
         let written = self
             .service
             .objects()
@@ -183,7 +195,7 @@ impl Request<'_> {
     }
 
     async fn bind(&self, body: &Bytes) -> Result<Reply> {
-        let options = options::write(&self.call.query, &self.call.agent)?;
+        let options = self.write_options()?;
         let binding = self.plain(body, "v1", "Binding")?;
         let kind = binding.text(&["target", "kind"]);
         let node = binding.text(&["target", "name"]);
@@ -213,6 +225,17 @@ impl Request<'_> {
             .delete(&self.target(), &options)
             .await?;
         Ok(response::json(201, &done()))
+    }
+
+    /// An update or apply that creates its object also needs the verb `create`.
+    async fn check_creation(&self, target: &Target) -> Result<()> {
+        let objects = self.service.objects();
+        let mut wanted = self.call.wanted.clone();
+        wanted.verb = "create".to_owned();
+        match authorize::check(objects, &self.call.user, &wanted).await {
+            Err(refusal) if objects.get(target, "").await.is_err() => Err(refusal),
+            _ => Ok(()),
+        }
     }
 
     async fn check_write(&self, target: &Target, write: NodeWrite<'_>) -> Result<()> {

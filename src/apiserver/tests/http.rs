@@ -153,20 +153,24 @@ async fn nobody_learns_more_than_that_it_lives() {
 }
 
 #[tokio::test]
-async fn browsers_and_who_would_act_as_somebody_else_are_refused() {
+async fn origin_and_impersonation_headers() {
     let server = server().await;
-    for (name, value) in [
-        ("origin", "https://example.com"),
-        ("impersonate-user", "jane"),
-        ("impersonate-group", "system:nodes"),
-        ("impersonate-extra-x", "y"),
+    for (name, value, peer, expected) in [
+        ("origin", "https://example.com", Some(admin()), 200),
+        ("impersonate-user", "jane", Some(admin()), 403),
+        ("impersonate-group", "system:nodes", Some(admin()), 400),
+        ("impersonate-user", "jane", None, 403),
     ] {
         let mut asked = request(Method::GET, CONFIG_MAPS, "", "");
         asked.headers_mut().insert(name, value.parse().unwrap());
-        let (code, answer) = server.ask(asked, Some(admin())).await;
-        assert_eq!(code, 403, "{name}: {answer}");
+        let (code, answer) = server.ask(asked, peer).await;
+        assert_eq!(code, expected, "{name}: {answer}");
     }
-    assert_eq!(server.get(CONFIG_MAPS).await.0, 200);
+    let mut anonymous = request(Method::GET, "/version", "", "");
+    anonymous
+        .headers_mut()
+        .insert("origin", "null".parse().unwrap());
+    assert_eq!(server.ask(anonymous, None).await.0, 403);
 }
 
 #[tokio::test]

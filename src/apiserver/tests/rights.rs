@@ -14,15 +14,22 @@ fn administrators_ask_who_they_are() {
             "{who}"
         );
         assert_eq!(k.ok("auth can-i delete nodes").await, "yes\n");
+        k.ok("create clusterrole all --verb * --resource *.*").await;
+        k.ok("create clusterrolebinding all --clusterrole all --group system:masters")
+            .await;
         assert!(k.ok("auth can-i --list").await.contains("*.*"));
     });
 }
 
 #[test]
-fn a_service_account_reads_its_namespace_until_it_is_gone() {
-    let name = "rights::a_service_account_reads_its_namespace_until_it_is_gone";
+fn a_service_account_has_its_role_until_it_is_gone() {
+    let name = "rights::a_service_account_has_its_role_until_it_is_gone";
     alone(name, |k| async move {
         k.ok("create serviceaccount robot").await;
+        k.ok("create role reader --verb get,list --resource pods,configmaps")
+            .await;
+        k.ok("create rolebinding reader --role reader --serviceaccount default:robot")
+            .await;
         let token = k.ok("create token robot --duration=20m").await;
         k.token("robot", token.trim());
         let who = k.run_as("robot", "auth whoami", "").await;

@@ -14,12 +14,15 @@ mod node;
 mod pod;
 mod pod_defaults;
 mod pod_spec;
+mod rbac;
 mod replica_set;
 mod replication_controller;
 mod revision;
 mod service;
 mod service_account;
+mod stateful_set;
 mod storage;
+mod storage_class;
 mod workload;
 
 use crate::kind::ObjectKind;
@@ -35,13 +38,16 @@ pub use lease::LEASE;
 pub use namespace::NAMESPACE;
 pub use node::NODE;
 pub use pod::POD;
+pub use rbac::{CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, ROLE_BINDING};
 pub use replica_set::REPLICA_SET;
 pub use replication_controller::REPLICATION_CONTROLLER;
 pub use revision::CONTROLLER_REVISION;
 pub use service::SERVICE;
 pub use service::VIRTUAL_IP;
 pub use service_account::SERVICE_ACCOUNT;
+pub use stateful_set::STATEFUL_SET;
 pub use storage::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
+pub use storage_class::STORAGE_CLASS;
 
 /// All kinds, in the order in which discovery names them.
 pub static KINDS: &[&ObjectKind] = &[
@@ -61,10 +67,16 @@ pub static KINDS: &[&ObjectKind] = &[
     &DAEMON_SET,
     &DEPLOYMENT,
     &REPLICA_SET,
+    &STATEFUL_SET,
     &JOB,
     &LEASE,
     &ENDPOINT_SLICE,
     &EVENT,
+    &CLUSTER_ROLE_BINDING,
+    &CLUSTER_ROLE,
+    &ROLE_BINDING,
+    &ROLE,
+    &STORAGE_CLASS,
 ];
 
 /// The kind behind a path of the API.

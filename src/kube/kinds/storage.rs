@@ -1,9 +1,10 @@
 //! Persistent volumes and their claims.
 
 use k8s_openapi::api::core::v1 as api;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::field::{Causes, Path};
+use crate::json::items;
 use crate::kind::{ObjectKind, Subresource};
 use crate::kinds::cells::{AGE, NAME, text, text_column, wide};
 use crate::kinds::checks::{immutable, one_of};
@@ -55,7 +56,8 @@ pub static PERSISTENT_VOLUME: ObjectKind = ObjectKind {
     },
     prepare_create: |volume| volume.set(&["status"], json!({ "phase": "Pending" })),
     validate: |volume, causes| {
-        validate(volume, &["spec", "capacity", "storage"], causes);
+        let spec = volume.at(&["spec"]).unwrap_or(&Value::Null);
+        validate(spec, "/capacity/storage", &Path::new("spec"), causes);
         let policy = volume.text(&RECLAIM_POLICY).into();
         let path = Path::new(&RECLAIM_POLICY.join("."));
         one_of(&policy, &["Delete", "Recycle", "Retain"], &path, causes);
@@ -101,7 +103,8 @@ pub static PERSISTENT_VOLUME_CLAIM: ObjectKind = ObjectKind {
     default: |claim| claim.set_default(&["spec", "volumeMode"], "Filesystem"),
     prepare_create: |claim| claim.set(&["status"], json!({ "phase": "Pending" })),
     validate: |claim, causes| {
-        validate(claim, &["spec", "resources", "requests", "storage"], causes);
+        let spec = claim.at(&["spec"]).unwrap_or(&Value::Null);
+        validate_claim(spec, &Path::new("spec"), causes);
     },
     validate_update: |new, old, causes| {
         for field in [
@@ -110,7 +113,8 @@ pub static PERSISTENT_VOLUME_CLAIM: ObjectKind = ObjectKind {
             "volumeMode",
             "volumeName",
         ] {
-            if old.at(&["spec", field]).is_some() {
+            let value = old.at(&["spec", field]);
+            if value.is_some_and(|value| field != "volumeName" || value != "") {
                 immutable(new, old, &["spec", field], causes);
             }
         }
@@ -134,23 +138,34 @@ fn access_modes(object: &Object, part: &str) -> String {
     Vec::from_iter(present.map(|(_, short)| *short)).join(",")
 }
 
-fn validate(object: &Object, size: &[&str], causes: &mut Causes) {
-    let path = Path::new("spec").child("accessModes");
-    let modes = object.list(&["spec", "accessModes"]);
+pub(super) fn validate_claim(spec: &Value, path: &Path, causes: &mut Causes) {
+    validate(spec, "/resources/requests/storage", path, causes);
+}
+
+/// `size` is a JSON pointer into `spec`.
+fn validate(spec: &Value, size: &str, path: &Path, causes: &mut Causes) {
+    let modes = items(spec, "accessModes");
     if modes.is_empty() {
-        causes.required(&path, "at least 1 access mode is required");
+        causes.required(
+            &path.child("accessModes"),
+            "at least 1 access mode is required",
+        );
     }
     for mode in modes {
-        one_of(mode, &ACCESS_MODES.map(|(name, _)| name), &path, causes);
+        one_of(
+            mode,
+            &ACCESS_MODES.map(|(name, _)| name),
+            &path.child("accessModes"),
+            causes,
+        );
     }
-    if object.at(size).is_none() {
-        causes.required(&Path::new(&size.join(".")), "");
+    if spec.pointer(size).is_none() {
+        causes.required(&path.child(&size[1..].replace('/', ".")), "");
     }
-    let mode = object.text(&["spec", "volumeMode"]).into();
     one_of(
-        &mode,
+        &spec["volumeMode"],
         &["Block", "Filesystem"],
-        &Path::new("spec.volumeMode"),
+        &path.child("volumeMode"),
         causes,
     );
 }

@@ -106,6 +106,25 @@ fn examples() -> Vec<Value> {
     examples.push(json!({
         "apiVersion": "apps/v1", "kind": "ControllerRevision", "metadata": { "name": "x" }, "revision": 3, "data": {},
     }));
+    examples.push(object(
+        "apps/v1",
+        "StatefulSet",
+        json!({ "selector": selector(), "template": template() }),
+    ));
+    let (role, subjects) = (
+        json!({ "kind": "ClusterRole", "name": "view" }),
+        json!([{ "kind": "User", "name": "jane" }]),
+    );
+    for kind in ["ClusterRole", "Role", "ClusterRoleBinding", "RoleBinding"] {
+        let mut example = json!({ "apiVersion": "rbac.authorization.k8s.io/v1", "kind": kind, "metadata": { "name": "x:y" } });
+        if kind.ends_with("Binding") {
+            (example["roleRef"], example["subjects"]) = (role.clone(), subjects.clone());
+        }
+        examples.push(example);
+    }
+    examples.push(json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": { "name": "x" }, "provisioner": "example.com/x",
+    }));
     examples
 }
 
@@ -159,10 +178,16 @@ controllerrevisions.apps: x | <none> | 3 | 10s
 daemonsets.apps: x | 0 | 0 | 0 | 0 | 0 | <none> | 10s | c | x:1 | app=x
 deployments.apps: x | 0/1 | 0 | 0 | 10s | c | x:1 | app=x
 replicasets.apps: x | 1 | 0 | 0 | 10s | c | x:1 | app=x
+statefulsets.apps: x | 0/1 | 10s | c | x:1
 jobs.batch: x | Running | 0/1 |  | 10s | c | x:1 | batch.kubernetes.io/controller-uid=UID
 leases.coordination.k8s.io: x | n1 | 10s
 endpointslices.discovery.k8s.io: x | IPv4 | 80 | 10.0.0.1,10.0.0.2,10.0.0.3 + 2 more... | 10s
 events.events.k8s.io: 10s |  |  | pod/p |  |  |  | 10s | 1 | x
+clusterrolebindings.rbac.authorization.k8s.io: x:y | ClusterRole/view | 10s | jane |  | 
+clusterroles.rbac.authorization.k8s.io: x:y | 2001-09-09T01:46:40Z
+rolebindings.rbac.authorization.k8s.io: x:y | ClusterRole/view | 10s | jane |  | 
+roles.rbac.authorization.k8s.io: x:y | 2001-09-09T01:46:40Z
+storageclasses.storage.k8s.io: x | example.com/x | Delete | Immediate | false | 10s
 "
     );
 }

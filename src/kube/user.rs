@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use orc_kube::pki::identity::{NODE_PREFIX, NODES};
+use crate::pki::identity::{NODE_PREFIX, NODES};
 
 /// The group of everybody who is known.
 pub const AUTHENTICATED: &str = "system:authenticated";
@@ -29,7 +29,7 @@ pub struct User {
 
 impl User {
     /// The name of the machine that this is, if it is one.
-    pub(crate) fn node(&self) -> Option<&str> {
+    pub fn node(&self) -> Option<&str> {
         let name = self.name.strip_prefix(NODE_PREFIX);
         name.filter(|_| self.is_in(NODES))
     }
@@ -69,6 +69,11 @@ impl User {
         }
     }
 
+    /// The namespace and name in `system:serviceaccount:NAMESPACE:NAME`.
+    pub fn split_service_account(name: &str) -> Option<(&str, &str)> {
+        name.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')
+    }
+
     /// Whether it is in a group.
     pub fn is_in(&self, group: &str) -> bool {
         self.groups.iter().any(|own| own == group)
@@ -79,8 +84,7 @@ impl User {
         if !self.is_in(SERVICE_ACCOUNTS) {
             return None;
         }
-        let rest = self.name.strip_prefix(SERVICE_ACCOUNT_PREFIX)?;
-        Some(rest.split_once(':')?.0)
+        Some(Self::split_service_account(&self.name)?.0)
     }
 
     /// `UserInfo` of `authentication.k8s.io/v1`.

@@ -5,7 +5,11 @@
 
 use serde_json::{Value, json};
 
-use orc_kube::Object;
+use async_trait::async_trait;
+use orc_kube::kinds::{POD, SERVICE_ACCOUNT};
+use orc_kube::{Object, Reason, Result, Target};
+
+use crate::local::admission::{Plugin, Request};
 
 /// Where programs look for it.
 const PLACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -14,15 +18,47 @@ const VOLUME: &str = "kube-api-access";
 /// Seconds that a token lives; nodes renew it long before.
 const LIFE_S: i64 = 3607;
 
+pub(super) struct ServiceAccount;
+
+#[async_trait]
+impl Plugin for ServiceAccount {
+    fn handles(&self, request: &Request<'_>) -> bool {
+        request.creates(&POD)
+    }
+
+    async fn mutate(&self, request: &Request<'_>, pod: &mut Object) -> Result<()> {
+        if pod.text(&["spec", "serviceAccountName"]).is_empty() {
+            pod.set(&["spec", "serviceAccountName"], "default");
+            pod.set(&["spec", "serviceAccount"], "default");
+        }
+        let name = pod.text(&["spec", "serviceAccountName"]);
+        let target = Target::new(&SERVICE_ACCOUNT, pod.namespace(), name);
+        let account = match request.objects.get(&target, "").await {
+            Err(status) if status.reason() == Reason::NotFound => None,
+            found => Some(found?),
+        };
+        if is_wanted(pod, account.as_ref()) {
+            mount(pod);
+        }
+        let secrets = account
+            .as_ref()
+            .map_or(&[][..], |account| account.list(&["imagePullSecrets"]));
+        if !secrets.is_empty() && pod.list(&["spec", "imagePullSecrets"]).is_empty() {
+            pod.set(&["spec", "imagePullSecrets"], secrets.to_vec());
+        }
+        Ok(())
+    }
+}
+
 /// Whether the pod wants a token: its own word counts before its account's.
-pub(crate) fn is_wanted(pod: &Object, account: Option<&Object>) -> bool {
+fn is_wanted(pod: &Object, account: Option<&Object>) -> bool {
     let own = pod.at(&["spec", "automountServiceAccountToken"]);
     let theirs = account.and_then(|account| account.at(&["automountServiceAccountToken"]));
     own.or(theirs).and_then(Value::as_bool) != Some(false)
 }
 
 /// Mounts the token in every container that has nothing else there.
-pub(crate) fn mount(pod: &mut Object) {
+fn mount(pod: &mut Object) {
     let mut mounted = false;
     for sort in ["initContainers", "containers"] {
         let mut containers = pod.list(&["spec", sort]).to_vec();

@@ -1,0 +1,101 @@
+//! One rule of a role, and the requests that it allows.
+
+use orc_kube::Object;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::auth::decision::Attributes;
+
+/// A `PolicyRule`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Rule {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) api_groups: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) resources: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) resource_names: Vec<String>,
+    #[serde(rename = "nonResourceURLs", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) urls: Vec<String>,
+    pub(crate) verbs: Vec<String>,
+}
+
+impl Rule {
+    /// The rules of a role. A list that is `null` is empty.
+    pub(crate) fn of(role: &Object) -> Vec<Self> {
+        let read = |rule: &Value| {
+            let mut members = rule.as_object()?.clone();
+            members.retain(|_, list| !list.is_null());
+            Self::deserialize(Value::Object(members)).ok()
+        };
+        role.list(&["rules"]).iter().filter_map(read).collect()
+    }
+
+    /// A `*` in `wanted` is allowed only by a `*` in the rule, which is what the escalation check needs.
+    pub(crate) fn allows(&self, wanted: &Attributes) -> bool {
+        let has = |list: &[String], value: &str| list.iter().any(|one| one == "*" || one == value);
+        if !has(&self.verbs, &wanted.verb) {
+            return false;
+        }
+        if wanted.resource.is_empty() {
+            return self.urls.iter().any(|url| match url.strip_suffix('*') {
+                Some(prefix) => wanted.path.starts_with(prefix),
+                None => *url == wanted.path,
+            });
+        }
+        let resource = match wanted.subresource.split('/').next().unwrap_or_default() {
+            "" => has(&self.resources, &wanted.resource),
+            below => [wanted.resource.as_str(), "*"]
+                .iter()
+                .any(|above| has(&self.resources, &format!("{above}/{below}"))),
+        };
+        let selected = wanted
+            .fields
+            .iter()
+            .find(|(field, _)| field == "metadata.name");
+        let name = match selected {
+            Some((_, name))
+                if wanted.name.is_empty() && matches!(wanted.verb.as_str(), "list" | "watch") =>
+            {
+                name
+            }
+            _ => &wanted.name,
+        };
+        resource
+            && has(&self.api_groups, &wanted.group)
+            && (self.resource_names.is_empty() || self.resource_names.contains(name))
+    }
+
+    /// Every single permission that the rule grants.
+    pub(crate) fn permissions(&self) -> impl Iterator<Item = Attributes> {
+        self.verbs.iter().flat_map(move |verb| {
+            let verb = move || Attributes {
+                verb: verb.clone(),
+                ..Attributes::default()
+            };
+            let paths = self.urls.iter().map(move |path| Attributes {
+                path: path.clone(),
+                ..verb()
+            });
+            let kinds = self.api_groups.iter().flat_map(move |group| {
+                self.resources.iter().map(move |resource| (group, resource))
+            });
+            paths.chain(kinds.flat_map(move |(group, resource)| {
+                let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
+                let any_name = self.resource_names.is_empty().then(String::new);
+                self.resource_names
+                    .iter()
+                    .cloned()
+                    .chain(any_name)
+                    .map(move |name| Attributes {
+                        group: group.clone(),
+                        resource: resource.to_owned(),
+                        subresource: subresource.to_owned(),
+                        name,
+                        ..verb()
+                    })
+            }))
+        })
+    }
+}

@@ -1,0 +1,114 @@
+//! Role-based access control: the rules that bindings grant to a user.
+
+use orc_kube::kinds::{CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, ROLE_BINDING};
+use orc_kube::user::User;
+use orc_kube::{ListOptions, Object, Objects, Reason, Result, Scope, Target};
+
+use crate::auth::decision::Attributes;
+use crate::auth::default_roles::{self, CLUSTER_ADMIN, OWN_NAMESPACE};
+use crate::auth::policy_rule::Rule;
+
+/// Reads roles and bindings.
+#[derive(Clone, Copy)]
+pub(crate) struct Policy<'o> {
+    objects: &'o dyn Objects,
+    version: &'static str,
+}
+
+impl<'o> Policy<'o> {
+    /// From this manager's copy of the store, which may lag by a heartbeat.
+    pub(crate) fn local(objects: &'o dyn Objects) -> Self {
+        Self {
+            objects,
+            version: "0",
+        }
+    }
+
+    /// With every acknowledged write.
+    pub(crate) fn latest(objects: &'o dyn Objects) -> Self {
+        Self {
+            objects,
+            version: "",
+        }
+    }
+
+    /// The rules of `user` in a namespace, or with an empty one in the whole cluster.
+    pub(crate) async fn rules(self, user: &User, namespace: &str) -> Result<Vec<Rule>> {
+        let options = ListOptions {
+            version: self.version.to_owned(),
+            ..ListOptions::default()
+        };
+        let mut bindings = self
+            .objects
+            .list(&Scope::all(&CLUSTER_ROLE_BINDING), &options)
+            .await?
+            .items;
+        let is_own_namespace = user.service_account_namespace() == Some(namespace);
+        bindings.retain(|binding| {
+            is_own_namespace || binding.annotation(OWN_NAMESPACE) != Some("true")
+        });
+        if !namespace.is_empty() {
+            let scope = Scope::inside(&ROLE_BINDING, namespace);
+            bindings.extend(self.objects.list(&scope, &options).await?.items);
+        }
+        let mut rules = Vec::new();
+        for binding in bindings.iter().filter(|binding| binds(binding, user)) {
+            rules.extend(self.role_of(binding).await?.iter().flat_map(Rule::of));
+        }
+        // During an upgrade, a leader of the previous release has not created the binding for these rights.
+        if is_own_namespace
+            && self
+                .get(&Target::new(&CLUSTER_ROLE, "", CLUSTER_ADMIN))
+                .await?
+                .is_none()
+        {
+            rules.extend(default_roles::legacy_rules());
+        }
+        Ok(rules)
+    }
+
+    pub(crate) async fn allows(self, user: &User, wanted: &Attributes) -> Result<bool> {
+        // A Namespace object counts as being in itself.
+        let is_namespace = wanted.group.is_empty()
+            && wanted.resource == "namespaces"
+            && wanted.namespace.is_empty();
+        let namespace = if is_namespace {
+            &wanted.name
+        } else {
+            &wanted.namespace
+        };
+        let rules = self.rules(user, namespace).await?;
+        Ok(rules.iter().any(|rule| rule.allows(wanted)))
+    }
+
+    pub(crate) async fn role_of(self, binding: &Object) -> Result<Option<Object>> {
+        let name = binding.text(&["roleRef", "name"]);
+        let target = match binding.text(&["roleRef", "kind"]) {
+            "Role" => Target::new(&ROLE, binding.namespace(), name),
+            _ => Target::new(&CLUSTER_ROLE, "", name),
+        };
+        self.get(&target).await
+    }
+
+    async fn get(self, target: &Target) -> Result<Option<Object>> {
+        match self.objects.get(target, self.version).await {
+            Err(status) if status.reason() == Reason::NotFound => Ok(None),
+            found => found.map(Some),
+        }
+    }
+}
+
+fn binds(binding: &Object, user: &User) -> bool {
+    binding.list(&["subjects"]).iter().any(|subject| {
+        let text = |field: &str| subject[field].as_str().filter(|text| !text.is_empty());
+        let name = text("name").unwrap_or_default();
+        match text("kind") {
+            Some("User") => user.name == name,
+            Some("Group") => user.is_in(name),
+            _ => {
+                User::split_service_account(&user.name)
+                    == Some((text("namespace").unwrap_or(binding.namespace()), name))
+            }
+        }
+    })
+}

@@ -1,0 +1,225 @@
+//! Roles and their bindings.
+
+use k8s_openapi::api::rbac::v1 as api;
+
+use crate::field::{Causes, Path};
+use crate::json::{self, fill_text, holds};
+use crate::kind::{Column, ObjectKind};
+use crate::kinds::cells::{AGE, NAME, text, text_column, wide};
+use crate::names::NameRule;
+use crate::object::Object;
+
+const GROUP: &str = "rbac.authorization.k8s.io";
+
+const ROLES: ObjectKind = ObjectKind {
+    group: GROUP,
+    names: NameRule::PathSegment,
+    create_on_update: true,
+    columns: &[
+        NAME,
+        text_column!(text, "Created At", ["metadata", "creationTimestamp"]),
+    ],
+    validate: validate_rules,
+    ..ObjectKind::BASE
+};
+
+const BINDING_COLUMNS: &[Column] = &[
+    NAME,
+    text("Role", |binding, _| {
+        format!(
+            "{}/{}",
+            binding.text(&["roleRef", "kind"]),
+            binding.text(&["roleRef", "name"])
+        )
+        .into()
+    }),
+    AGE,
+    wide("Users", |binding, _| subjects(binding, "User").into()),
+    wide("Groups", |binding, _| subjects(binding, "Group").into()),
+    wide("ServiceAccounts", |binding, _| {
+        subjects(binding, "ServiceAccount").into()
+    }),
+];
+
+const BINDINGS: ObjectKind = ObjectKind {
+    columns: BINDING_COLUMNS,
+    default: default_binding,
+    validate: validate_binding,
+    validate_update: |new, old, causes| {
+        if new.at(&["roleRef"]) != old.at(&["roleRef"]) {
+            let role = new.at(&["roleRef"]).cloned().unwrap_or_default();
+            causes.invalid(&Path::new("roleRef"), role, "cannot change roleRef");
+        }
+    },
+    ..ROLES
+};
+
+/// `roles.rbac.authorization.k8s.io`.
+pub static ROLE: ObjectKind = ObjectKind {
+    kind: "Role",
+    plural: "roles",
+    singular: "role",
+    place: "rbac.authorization.k8s.io/roles",
+    schema: |generator| generator.subschema_for::<api::Role>(),
+    ..ROLES
+};
+
+/// `clusterroles.rbac.authorization.k8s.io`.
+pub static CLUSTER_ROLE: ObjectKind = ObjectKind {
+    kind: "ClusterRole",
+    plural: "clusterroles",
+    singular: "clusterrole",
+    namespaced: false,
+    place: "rbac.authorization.k8s.io/clusterroles",
+    schema: |generator| generator.subschema_for::<api::ClusterRole>(),
+    // Its absence marks a cluster that has not been upgraded to RBAC yet.
+    lasting: &["cluster-admin"],
+    ..ROLES
+};
+
+/// `rolebindings.rbac.authorization.k8s.io`.
+pub static ROLE_BINDING: ObjectKind = ObjectKind {
+    kind: "RoleBinding",
+    plural: "rolebindings",
+    singular: "rolebinding",
+    place: "rbac.authorization.k8s.io/rolebindings",
+    schema: |generator| generator.subschema_for::<api::RoleBinding>(),
+    ..BINDINGS
+};
+
+/// `clusterrolebindings.rbac.authorization.k8s.io`.
+pub static CLUSTER_ROLE_BINDING: ObjectKind = ObjectKind {
+    kind: "ClusterRoleBinding",
+    plural: "clusterrolebindings",
+    singular: "clusterrolebinding",
+    namespaced: false,
+    place: "rbac.authorization.k8s.io/clusterrolebindings",
+    schema: |generator| generator.subschema_for::<api::ClusterRoleBinding>(),
+    ..BINDINGS
+};
+
+fn subjects(binding: &Object, kind: &str) -> String {
+    let subjects = binding
+        .list(&["subjects"])
+        .iter()
+        .filter(|subject| subject["kind"] == kind);
+    let names = subjects.map(|subject| match json::text(subject, "name") {
+        name if kind == "ServiceAccount" => format!("{}/{name}", json::text(subject, "namespace")),
+        name => name.to_owned(),
+    });
+    names.collect::<Vec<_>>().join(", ")
+}
+
+fn validate_rules(role: &Object, causes: &mut Causes) {
+    for (index, rule) in role.list(&["rules"]).iter().enumerate() {
+        let path = Path::new("rules").index(index);
+        if !holds(rule, "verbs") {
+            causes.required(
+                &path.child("verbs"),
+                "verbs must contain at least one value",
+            );
+        }
+        if holds(rule, "nonResourceURLs") {
+            let mut invalid = |why| {
+                causes.invalid(
+                    &path.child("nonResourceURLs"),
+                    rule["nonResourceURLs"].clone(),
+                    why,
+                );
+            };
+            if role.kind() == "Role" {
+                invalid("namespaced rules cannot apply to non-resource URLs");
+            }
+            if ["apiGroups", "resources", "resourceNames"]
+                .iter()
+                .any(|field| holds(rule, field))
+            {
+                invalid("rules cannot apply to both regular resources and non-resource URLs");
+            }
+            continue;
+        }
+        for (field, what) in [("apiGroups", "api group"), ("resources", "resource")] {
+            if !holds(rule, field) {
+                causes.required(
+                    &path.child(field),
+                    &format!("resource rules must supply at least one {what}"),
+                );
+            }
+        }
+    }
+}
+
+fn default_binding(binding: &mut Object) {
+    let members = binding.as_map_mut();
+    if let Some(role) = members.get_mut("roleRef") {
+        fill_text(role, "apiGroup", GROUP);
+    }
+    let subjects = members
+        .get_mut("subjects")
+        .and_then(|list| list.as_array_mut());
+    for subject in subjects
+        .into_iter()
+        .flatten()
+        .filter(|subject| subject["kind"] != "ServiceAccount")
+    {
+        fill_text(subject, "apiGroup", GROUP);
+    }
+}
+
+fn validate_binding(binding: &Object, causes: &mut Causes) {
+    let namespaced = binding.kind() == "RoleBinding";
+    let mut one_of = |path: Path, value: &str, values: &[&str]| {
+        if !values.contains(&value) {
+            causes.unsupported(&path, value, values);
+        }
+    };
+    let kinds: &[&str] = if namespaced {
+        &["Role", "ClusterRole"]
+    } else {
+        &["ClusterRole"]
+    };
+    one_of(
+        Path::new("roleRef.kind"),
+        binding.text(&["roleRef", "kind"]),
+        kinds,
+    );
+    one_of(
+        Path::new("roleRef.apiGroup"),
+        binding.text(&["roleRef", "apiGroup"]),
+        &[GROUP],
+    );
+    let subjects = binding.list(&["subjects"]).iter().enumerate();
+    let subjects: Vec<_> = subjects
+        .map(|(index, subject)| (Path::new("subjects").index(index), subject))
+        .collect();
+    for (path, subject) in &subjects {
+        let kind = json::text(subject, "kind");
+        let group = if kind == "ServiceAccount" { "" } else { GROUP };
+        one_of(
+            path.child("kind"),
+            kind,
+            &["ServiceAccount", "User", "Group"],
+        );
+        one_of(
+            path.child("apiGroup"),
+            json::text(subject, "apiGroup"),
+            &[group],
+        );
+    }
+    for (path, subject) in &subjects {
+        if !holds(subject, "name") {
+            causes.required(&path.child("name"), "");
+        }
+        if subject["kind"] == "ServiceAccount" && !namespaced && !holds(subject, "namespace") {
+            causes.required(&path.child("namespace"), "");
+        }
+    }
+    match binding.text(&["roleRef", "name"]) {
+        "" => causes.required(&Path::new("roleRef.name"), ""),
+        name => causes.check(
+            &Path::new("roleRef.name"),
+            name,
+            NameRule::PathSegment.check(name),
+        ),
+    }
+}

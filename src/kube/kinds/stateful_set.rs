@@ -1,0 +1,173 @@
+//! Stateful sets: pods with stable names and claims of their own.
+
+use k8s_openapi::api::apps::v1 as api;
+use serde_json::{Value, json};
+
+use crate::field::{Causes, Path};
+use crate::json::{fill, items_mut};
+use crate::kind::{ObjectKind, Subresource};
+use crate::kinds::cells::{AGE, CONTAINERS, IMAGES, NAME, text};
+use crate::kinds::checks::{not_negative, one_of, selector, share};
+use crate::kinds::replica_set::REPLICAS;
+use crate::kinds::{storage, workload};
+use crate::names::{self, NameRule};
+use crate::object::Object;
+
+const RETENTION: &str = "persistentVolumeClaimRetentionPolicy";
+
+/// `statefulsets.apps`.
+pub static STATEFUL_SET: ObjectKind = ObjectKind {
+    group: "apps",
+    kind: "StatefulSet",
+    plural: "statefulsets",
+    singular: "statefulset",
+    short_names: &["sts"],
+    categories: &["all"],
+    subresources: &[Subresource::Status, Subresource::Scale],
+    names: NameRule::Label,
+    has_generation: true,
+    place: "apps/statefulsets",
+    columns: &[
+        NAME,
+        text("Ready", |set, _| {
+            let count = |path| set.number(path).unwrap_or_default();
+            format!(
+                "{}/{}",
+                count(&["status", "readyReplicas"]),
+                count(&["spec", "replicas"])
+            )
+            .into()
+        }),
+        AGE,
+        CONTAINERS,
+        IMAGES,
+    ],
+    scale: REPLICAS.scale,
+    schema: |generator| generator.subschema_for::<api::StatefulSet>(),
+    default,
+    prepare_create: |set| {
+        set.set(
+            &["status"],
+            json!({ "replicas": 0, "availableReplicas": 0 }),
+        );
+    },
+    validate,
+    validate_update,
+    ..ObjectKind::BASE
+};
+
+fn default(set: &mut Object) {
+    workload::default(set);
+    let Some(spec) = set.as_map_mut().get_mut("spec") else {
+        return;
+    };
+    for claim in items_mut(spec, "volumeClaimTemplates")
+        .iter_mut()
+        .filter(|claim| claim.is_object())
+    {
+        claim["apiVersion"] = "v1".into();
+        claim["kind"] = "PersistentVolumeClaim".into();
+        claim["status"] = json!({ "phase": "Pending" });
+        fill(&mut claim["spec"], "volumeMode", "Filesystem");
+    }
+    set.set_default(&["spec", "replicas"], 1);
+    set.set_default(&["spec", "revisionHistoryLimit"], 10);
+    set.set_default(&["spec", "podManagementPolicy"], "OrderedReady");
+    set.set_default(&["spec", RETENTION, "whenDeleted"], "Retain");
+    set.set_default(&["spec", RETENTION, "whenScaled"], "Retain");
+    if set.text(&["spec", "updateStrategy", "type"]).is_empty() {
+        set.set(&["spec", "updateStrategy", "type"], "RollingUpdate");
+        set.set_default(&["spec", "updateStrategy", "rollingUpdate"], json!({}));
+    }
+    if set
+        .at(&["spec", "updateStrategy", "rollingUpdate"])
+        .is_some_and(Value::is_object)
+    {
+        set.set_default(&["spec", "updateStrategy", "rollingUpdate", "partition"], 0);
+    }
+}
+
+fn validate(set: &Object, causes: &mut Causes) {
+    let field = |path: &[&str]| {
+        (
+            set.at(path).unwrap_or(&Value::Null),
+            Path::new(&path.join(".")),
+        )
+    };
+    workload::counts(set, &["replicas", "minReadySeconds"], causes);
+    selector(set, causes);
+    for (path, values) in [
+        (
+            &["spec", "podManagementPolicy"][..],
+            ["OrderedReady", "Parallel"],
+        ),
+        (
+            &["spec", "updateStrategy", "type"],
+            ["OnDelete", "RollingUpdate"],
+        ),
+        (&["spec", RETENTION, "whenDeleted"], ["Retain", "Delete"]),
+        (&["spec", RETENTION, "whenScaled"], ["Retain", "Delete"]),
+    ] {
+        let (value, path) = field(path);
+        one_of(value, &values, &path, causes);
+    }
+    let (start, path) = field(&["spec", "ordinals", "start"]);
+    not_negative(start, &path, causes);
+    let (rolling, path) = field(&["spec", "updateStrategy", "rollingUpdate"]);
+    not_negative(&rolling["partition"], &path.child("partition"), causes);
+    share(
+        rolling.get("maxUnavailable"),
+        &path.child("maxUnavailable"),
+        causes,
+    );
+    if rolling.is_object() && set.text(&["spec", "updateStrategy", "type"]) == "OnDelete" {
+        causes.invalid(
+            &path,
+            rolling.clone(),
+            "only allowed for updateStrategy 'RollingUpdate'",
+        );
+    }
+    let service = set.text(&["spec", "serviceName"]);
+    if !service.is_empty() {
+        causes.check(
+            &Path::new("spec.serviceName"),
+            service,
+            names::label(service),
+        );
+    }
+    // Containers may mount the claims, which replace volumes of the same name.
+    let mut volumes = set.list(&["spec", "template", "spec", "volumes"]).to_vec();
+    for (index, claim) in set
+        .list(&["spec", "volumeClaimTemplates"])
+        .iter()
+        .enumerate()
+    {
+        let name = &claim["metadata"]["name"];
+        volumes.retain(|volume| volume["name"] != *name);
+        volumes.push(json!({ "name": name, "persistentVolumeClaim": { "claimName": name } }));
+        let path = Path::new("spec.volumeClaimTemplates").index(index);
+        storage::validate_claim(&claim["spec"], &path.child("spec"), causes);
+    }
+    let mut whole = set.clone();
+    whole.set(&["spec", "template", "spec", "volumes"], volumes);
+    workload::validate(&whole, &["Always"], causes);
+}
+
+fn validate_update(new: &Object, old: &Object, causes: &mut Causes) {
+    // Clients differ in the empty members that they send with a claim.
+    let claims = |set: &Object| -> Vec<Value> {
+        let claims = set.list(&["spec", "volumeClaimTemplates"]).iter();
+        claims
+            .map(|claim| json!([claim["metadata"]["name"], claim["spec"]]))
+            .collect()
+    };
+    let differs = |field: &&str| new.at(&["spec", field]) != old.at(&["spec", field]);
+    let service = |set: &Object| set.text(&["spec", "serviceName"]).to_owned();
+    if ["selector", "podManagementPolicy"].iter().any(differs)
+        || service(new) != service(old)
+        || claims(new) != claims(old)
+    {
+        let why = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden";
+        causes.forbidden(&Path::new("spec"), why);
+    }
+}

@@ -1,0 +1,68 @@
+//! Storage classes: who provisions the volume of a claim, and when.
+
+use k8s_openapi::api::storage::v1 as api;
+
+use crate::field::Path;
+use crate::kind::ObjectKind;
+use crate::kinds::cells::{AGE, NAME, text, text_column};
+use crate::kinds::checks::{immutable, one_of};
+use crate::volume_keys::IS_DEFAULT_CLASS;
+
+/// `storageclasses.storage.k8s.io`.
+pub static STORAGE_CLASS: ObjectKind = ObjectKind {
+    group: "storage.k8s.io",
+    kind: "StorageClass",
+    plural: "storageclasses",
+    singular: "storageclass",
+    short_names: &["sc"],
+    namespaced: false,
+    place: "storage.k8s.io/storageclasses",
+    columns: &[
+        crate::kind::Column {
+            cell: |class, _| match class.annotation(IS_DEFAULT_CLASS) {
+                Some("true") => format!("{} (default)", class.name()).into(),
+                _ => class.name().into(),
+            },
+            ..NAME
+        },
+        text_column!(text, "Provisioner", ["provisioner"]),
+        text_column!(text, "ReclaimPolicy", ["reclaimPolicy"]),
+        text_column!(text, "VolumeBindingMode", ["volumeBindingMode"]),
+        text("AllowVolumeExpansion", |class, _| {
+            class.flag(&["allowVolumeExpansion"]).to_string().into()
+        }),
+        AGE,
+    ],
+    schema: |generator| generator.subschema_for::<api::StorageClass>(),
+    default: |class| {
+        class.set_default(&["reclaimPolicy"], "Delete");
+        class.set_default(&["volumeBindingMode"], "Immediate");
+    },
+    validate: |class, causes| {
+        if class.text(&["provisioner"]).is_empty() {
+            causes.required(&Path::new("provisioner"), "");
+        }
+        for (field, values) in [
+            ("reclaimPolicy", ["Delete", "Retain"]),
+            ("volumeBindingMode", ["Immediate", "WaitForFirstConsumer"]),
+        ] {
+            one_of(
+                &class.text(&[field]).into(),
+                &values,
+                &Path::new(field),
+                causes,
+            );
+        }
+    },
+    validate_update: |new, old, causes| {
+        for field in [
+            "provisioner",
+            "parameters",
+            "reclaimPolicy",
+            "volumeBindingMode",
+        ] {
+            immutable(new, old, &[field], causes);
+        }
+    },
+    ..ObjectKind::BASE
+};
