@@ -21,11 +21,14 @@ pub(crate) fn readiness(object: &Object) -> Readiness {
     let seen = object.number(&["status", "observedGeneration"]);
     let late = || seen.unwrap_or_default() < object.generation();
     match object.kind() {
-        "Deployment" | "DaemonSet" | "ReplicaSet" | "ReplicationController" if late() => {
+        "Deployment" | "DaemonSet" | "StatefulSet" | "ReplicaSet" | "ReplicationController"
+            if late() =>
+        {
             Waiting("not yet observed by its controller".into())
         }
         "Deployment" => deployment(object),
         "DaemonSet" => daemon_set(object),
+        "StatefulSet" => stateful_set(object),
         "ReplicaSet" | "ReplicationController" => {
             let (ready, wanted) = (count(object, "readyReplicas"), wanted(object));
             enough(ready, wanted, "ready")
@@ -33,6 +36,18 @@ pub(crate) fn readiness(object: &Object) -> Readiness {
         "Job" => job(object),
         "Pod" => pod(object),
         _ => Ready,
+    }
+}
+
+fn stateful_set(set: &Object) -> Readiness {
+    let partition = set.number(&["spec", "updateStrategy", "rollingUpdate", "partition"]);
+    let to_update = match set.text(&["spec", "updateStrategy", "type"]) {
+        "OnDelete" => 0,
+        _ => wanted(set) - partition.unwrap_or(0),
+    };
+    match enough(count(set, "updatedReplicas"), to_update, "updated") {
+        Ready => enough(count(set, "availableReplicas"), wanted(set), "ready"),
+        waiting => waiting,
     }
 }
 

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use k8s_openapi::Resource as _;
-use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet};
+use k8s_openapi::api::apps::v1::{
+    ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet,
+};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
@@ -16,6 +18,8 @@ use k8s_openapi::api::core::v1::{
     ReplicationController, Service,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::rbac::v1::ClusterRole;
+use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use orc_base::{Context, Error, Result, Time};
 use serde::de::DeserializeOwned;
@@ -116,6 +120,12 @@ pub struct Cache {
     pub volumes: Table<PersistentVolume>,
     /// `PersistentVolumeClaim`s.
     pub claims: Table<PersistentVolumeClaim>,
+    /// `StatefulSet`s.
+    pub stateful_sets: Table<StatefulSet>,
+    /// `StorageClass`es.
+    pub classes: Table<StorageClass>,
+    /// `ClusterRole`s.
+    pub cluster_roles: Table<ClusterRole>,
     /// When each node was last seen alive, by the clock of whoever looks.
     pub heartbeats: HashMap<String, Time>,
     kinds: BTreeMap<(String, String), (Kind, bool)>,
@@ -302,6 +312,12 @@ impl Cache {
             put(&mut self.volumes, target, object)
         } else if kind == Kind::of::<PersistentVolumeClaim>() {
             put(&mut self.claims, target, object)
+        } else if kind == Kind::of::<StatefulSet>() {
+            put(&mut self.stateful_sets, target, object)
+        } else if kind == Kind::of::<StorageClass>() {
+            put(&mut self.classes, target, object)
+        } else if kind == Kind::of::<ClusterRole>() {
+            put(&mut self.cluster_roles, target, object)
         } else {
             Ok(())
         }

@@ -132,6 +132,18 @@ pub struct Decision {
     pub again: Option<Time>,
 }
 
+impl EventSpec {
+    pub(crate) fn warning(about: &Ref, object: &impl Facts, reason: &str, message: String) -> Self {
+        Self {
+            about: about.clone(),
+            uid: object.uid().to_owned(),
+            warning: true,
+            reason: reason.to_owned(),
+            message,
+        }
+    }
+}
+
 impl Decision {
     /// Adds an operation of one deed.
     pub(crate) fn push(&mut self, action: Action, cause: impl Into<String>) {

@@ -50,6 +50,9 @@ pub struct Info {
     /// What it is running out of. The Docker API does not carry this.
     #[serde(skip)]
     pub pressure: Pressure,
+    /// The size of the data root's file system. Only the node agent reads it, in process.
+    #[serde(skip)]
+    pub disk_bytes: u64,
 }
 
 /// The resources that a host is running out of.

@@ -12,6 +12,7 @@
 //! pods go on as they were wanted last. `life` decides, `carry` does, `status` tells, `lower` translates.
 
 mod attempt;
+mod claims;
 mod cluster;
 mod execute;
 mod images;

@@ -12,6 +12,8 @@ pub(crate) type TokenRequest = (String, i64);
 pub(crate) struct Projected {
     /// The volumes.
     pub(crate) volumes: BTreeSet<String>,
+    /// What the claims among them are bound to.
+    pub(crate) claims: crate::agent::lower::volumes::Claims,
     /// When to look again; never when nothing in them can change.
     pub(crate) next: Option<Time>,
     /// What each volume has, in short.

@@ -49,6 +49,10 @@ impl Agent {
         let tasks = Tasks::default();
         let changed = Arc::new(Notify::new());
         tasks.spawn("lease", node::lease::renew(shared.clone()));
+        tasks.spawn(
+            "released volumes",
+            crate::agent::claims::reclaim(shared.clone()),
+        );
         tasks.spawn("events", tell(shared.clone(), notes));
         // What runs is known before anything is decided.
         let (events, found) = loop {

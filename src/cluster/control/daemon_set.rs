@@ -11,7 +11,6 @@ use std::time::Duration;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Taint, Toleration};
 use orc_base::Time;
-use orc_kube::selector::Labels;
 use serde_json::{Value, json};
 
 use crate::cache::{Cache, Change};
@@ -19,16 +18,15 @@ use crate::control::Controller;
 use crate::control::claim::{claim, reference};
 use crate::control::conditions::difference;
 use crate::control::replica_set::owners_of;
+pub(crate) use crate::control::revisions::HASH;
+use crate::control::revisions::History;
 use crate::control::rollout::{bounds, resolve};
 use crate::control::{names, pods};
 use crate::object::Facts;
 use crate::operation::{Action, Decision};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::{meets_affinity, tolerated};
-use orc_swarm::keys::is_own;
 
-/// The label of pods that says of which template they are.
-pub(crate) const HASH: &str = "controller-revision-hash";
 /// How long a daemon that failed waits for its next try.
 const RETRY: Duration = Duration::from_secs(10);
 /// Taints that every daemon lives with: it serves the node in whatever state that is.
@@ -311,70 +309,19 @@ impl<'w> View<'w> {
         usize::try_from(self.rolling().1.max(1)).unwrap_or(1)
     }
 
-    /// Writes down the current template as the newest revision, and forgets the oldest.
     fn keep_history(&self, cache: &Cache, decision: &mut Decision) {
-        let revisions = cache.around::<ControllerRevision>(self.set.uid(), &self.me.namespace);
-        let mut own: Vec<_> = revisions
-            .filter_map(|r| cache.revisions.get(&r.namespace, &r.name))
-            .filter(|revision| revision.is_governed_by(self.set.uid()))
-            .collect();
-        own.sort_by_key(|revision| revision.revision);
-        let current = own
-            .iter()
-            .position(|r| r.labels().get(HASH) == Some(&self.hash));
-        let newest = own.last().map_or(0, |revision| revision.revision);
-        match current {
-            None => decision.push(self.new_revision(newest + 1), "new template"),
-            Some(at) if own[at].revision < newest => {
-                let target = Ref::to::<ControllerRevision>(&self.me.namespace, own[at].name());
-                let patch = json!({ "revision": newest + 1 });
-                decision.push(
-                    Action::patch(target, &**own[at], patch),
-                    "rolled back to this revision",
-                );
-            }
-            Some(_) => {}
-        }
-        let limit = usize::try_from(self.spec.revision_history_limit.unwrap_or(10)).unwrap_or(0);
-        let used = |hash: Option<&String>| {
-            let mut pods = self.nodes.values().flat_map(|there| &there.pods);
-            hash == Some(&self.hash) || pods.any(|pod| pod.labels().get(HASH) == hash)
+        let history = History {
+            me: self.me,
+            owner: self.set,
+            template: &self.spec.template,
+            hash: &self.hash,
+            limit: self.spec.revision_history_limit,
         };
-        let spent: Vec<_> = own.iter().filter(|r| !used(r.labels().get(HASH))).collect();
-        for revision in &spent[..spent.len().saturating_sub(limit)] {
-            let target = Ref::to::<ControllerRevision>(&self.me.namespace, revision.name());
-            let cause = format!("revision history limit is {limit}");
-            decision.push(Action::delete(target, &****revision), cause);
-        }
-    }
-
-    fn new_revision(&self, number: i64) -> Action {
-        let name = format!("{}-{}", names::cut(&self.me.name, 240), self.hash);
-        let target = Ref::to::<ControllerRevision>(&self.me.namespace, &name);
-        let mut template = json!(self.spec.template);
-        template["$patch"] = json!("replace");
-        let meta = self.spec.template.metadata.clone().unwrap_or_default();
-        let mut labels = meta.labels.unwrap_or_default();
-        labels.insert(HASH.to_owned(), self.hash.clone());
-        let own = self.set.annotations().iter();
-        let inherited: Labels = own
-            .filter(|(key, _)| !is_own(key))
-            .map(|(key, value)| (key.clone(), value.clone()))
-            .collect();
-        let object = json!({
-            "apiVersion": "apps/v1",
-            "kind": "ControllerRevision",
-            "metadata": {
-                "name": name,
-                "namespace": self.me.namespace,
-                "labels": labels,
-                "annotations": inherited,
-                "ownerReferences": [reference(self.me, self.set)],
-            },
-            "data": { "spec": { "template": template } },
-            "revision": number,
-        });
-        Action::Create { target, object }
+        let is_used = |revision: &ControllerRevision| {
+            let mut pods = self.nodes.values().flat_map(|there| &there.pods);
+            pods.any(|pod| pod.labels().get(HASH) == revision.labels().get(HASH))
+        };
+        history.keep(cache, is_used, decision);
     }
 
     fn report(&self, decision: &mut Decision) {

@@ -3,6 +3,7 @@
 //! A [`Controller`] is pure: the world and the time in, a [`Decision`] out. It remembers nothing, so it may be
 //! asked at any time, twice, or by another process after a crash. Who asks, and when, is the driver.
 
+pub mod binding;
 pub mod conditions;
 pub mod daemon_set;
 pub mod deployment;
@@ -13,14 +14,17 @@ pub mod node;
 pub mod owners;
 pub mod pod_gc;
 pub mod replica_set;
+pub mod role_aggregation;
 pub mod service;
 pub mod stack;
+pub mod stateful_set;
 pub mod update;
 pub mod volume;
 
 mod claim;
 mod names;
 pub(crate) mod pods;
+mod revisions;
 mod rollout;
 mod slots;
 

@@ -22,6 +22,7 @@ use serde_json::Value;
 
 use crate::cache::{Cache, Change};
 use crate::control::Controller;
+use crate::control::binding::Binding;
 use crate::control::daemon_set::DaemonSets;
 use crate::control::deployment::Deployments;
 use crate::control::job::Jobs;
@@ -30,8 +31,10 @@ use crate::control::node::Nodes;
 use crate::control::owners::Owners;
 use crate::control::pod_gc::PodGc;
 use crate::control::replica_set::ReplicaSets;
+use crate::control::role_aggregation::RoleAggregation;
 use crate::control::service::Services;
 use crate::control::stack::Stacks;
+use crate::control::stateful_set::StatefulSets;
 use crate::control::update::Updates;
 use crate::control::volume::Volumes;
 use crate::driver::execute::Carrier;
@@ -41,6 +44,7 @@ use crate::driver::timing::backoff;
 use crate::events::EventQueue;
 use crate::informer::{self, Informers};
 use crate::metrics;
+use crate::operation::{Action, EventSpec};
 use crate::reference::{Kind, Ref};
 
 /// What a cluster can choose.
@@ -168,6 +172,11 @@ impl Driver {
             self.queue.push((index, subject.clone()), again);
         }
         let name = rule.name();
+        let mut actions = decision
+            .operations
+            .iter()
+            .flat_map(|operation| &operation.actions);
+        let creates = actions.any(|action| matches!(action, Action::Create { .. }));
         let carrier = Carrier::new(&*self.objects, name);
         let outcome = carrier.carry(decision.operations).await;
         for written in outcome.written {
@@ -188,6 +197,16 @@ impl Driver {
                 metrics::RETRIES.with(&[("name", name)]).inc();
                 tracing::debug!(rule = name, %subject, %error, tries, "reconcile failed, will retry");
                 self.queue.hold(key, now.plus(backoff(tries)));
+                // Only the user can resolve a refusal by admission or validation.
+                let is_refusal = matches!(
+                    error.kind(),
+                    orc_base::Kind::Denied | orc_base::Kind::Invalid
+                );
+                if let Some(seen) = self.cache.seen(subject).filter(|_| is_refusal && creates) {
+                    let note =
+                        EventSpec::warning(subject, &**seen, "FailedCreate", error.to_string());
+                    self.notes.push(name, note, now);
+                }
             }
         }
     }
@@ -300,13 +319,16 @@ fn rules(settings: &Settings) -> Vec<Box<dyn Controller>> {
     vec![
         // First, so that a failover sees the volumes that it adopts.
         Box::new(Volumes),
+        Box::new(Binding),
         Box::new(settings.nodes.clone()),
         Box::new(Services),
         Box::new(Deployments),
         Box::new(ReplicaSets::RULE),
         Box::new(ReplicaSets::OF_CONTROLLERS),
         Box::new(DaemonSets),
+        Box::new(StatefulSets),
         Box::new(Jobs),
+        Box::new(RoleAggregation),
         Box::new(Updates),
         Box::new(settings.pod_gc.clone()),
         Box::new(settings.namespaces.clone()),

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use orc_base::Time;
 use serde_json::json;
 
@@ -20,7 +20,7 @@ use crate::object::Facts;
 use crate::operation::{Action, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
 use crate::sched::{Assignments, Demand, decide};
-use crate::volume::placement;
+use crate::volume::{claims, placement};
 
 /// The scheduler's name.
 pub(crate) const NAME: &str = "default-scheduler";
@@ -78,7 +78,7 @@ impl Placing {
                 None => self.book.remove_node(&target.name),
             }
             self.wake(now);
-        } else if target.kind == Kind::of::<PersistentVolume>() {
+        } else if claims::is_storage(target.kind) {
             self.wake(now);
         } else if target.kind == Kind::of::<Namespace>() {
             let labels = change.after.as_ref().map(|seen| seen.labels());

@@ -18,5 +18,6 @@ pub mod why;
 pub use assignments::Assignments;
 pub use decide::{Chosen, Placement, decide};
 pub use demand::Demand;
+pub(crate) use refusal::CLAIM_PREFIX;
 pub use refusal::Refusal;
 pub use resources::Resources;

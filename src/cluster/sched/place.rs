@@ -3,8 +3,7 @@
 use k8s_openapi::api::core::v1::{Node, PodSpec};
 
 use crate::object::Facts;
-use crate::sched::filter::term_met;
-pub(crate) use crate::sched::filter::tolerated;
+pub(crate) use crate::sched::filter::{term_met, tolerated};
 
 /// Whether a node has the labels that a pod's selector and required affinity ask for.
 pub(crate) fn meets_affinity(spec: &PodSpec, node: &Node) -> bool {

@@ -5,6 +5,9 @@
 
 use orc_base::units::format_bytes_binary;
 
+/// How the name of a volume starts that a pod gets through a PersistentVolumeClaim.
+pub(crate) const CLAIM_PREFIX: &str = "of claim ";
+
 /// One reason.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
@@ -129,6 +132,9 @@ impl Refusal {
     /// The smallest change on `node` or of the pod that would lift it.
     pub fn remedy(&self, node: &str) -> String {
         match self {
+            Self::Volume { volume, nodes } if volume.starts_with(CLAIM_PREFIX) => {
+                format!("room on {nodes}")
+            }
             Self::Volume { volume, .. } => format!("`orc volume move {volume} {node}`"),
             Self::Drained => format!("`orc node update --availability active {node}`"),
             Self::Taint(taint) => format!("a toleration for {taint}"),

@@ -14,6 +14,7 @@ mod sched;
 mod service;
 mod sim;
 mod state;
+mod stateful;
 mod swarm;
 mod why;
 

@@ -7,13 +7,17 @@
 use std::time::Duration;
 
 use k8s_openapi::Resource;
-use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet};
+use k8s_openapi::api::apps::v1::{
+    ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet,
+};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Endpoints, Namespace, Node, Pod, ReplicationController, Service, ServiceAccount,
+    ConfigMap, Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod,
+    ReplicationController, Service, ServiceAccount,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::storage::v1::StorageClass;
 use orc_base::Time;
 use serde_json::{Value, json};
 
@@ -24,7 +28,7 @@ use crate::reference::{Kind, Ref};
 /// When every test takes place.
 pub(super) const NOW: &str = "2026-01-01T00:10:00Z";
 
-const KINDS: [(&str, Kind, bool); 15] = [
+const KINDS: [(&str, Kind, bool); 19] = [
     ("ns", of::<Namespace>(), false),
     ("node", of::<Node>(), false),
     ("pod", of::<Pod>(), true),
@@ -32,6 +36,10 @@ const KINDS: [(&str, Kind, bool); 15] = [
     ("rc", of::<ReplicationController>(), true),
     ("deploy", of::<Deployment>(), true),
     ("ds", of::<DaemonSet>(), true),
+    ("sts", of::<StatefulSet>(), true),
+    ("pv", of::<PersistentVolume>(), false),
+    ("pvc", of::<PersistentVolumeClaim>(), true),
+    ("sc", of::<StorageClass>(), false),
     ("rev", of::<ControllerRevision>(), true),
     ("job", of::<Job>(), true),
     ("svc", of::<Service>(), true),
@@ -107,7 +115,7 @@ fn shape(short: &str, name: &str, object: &mut Value) {
         "spec": { "containers": [{ "name": "main", "image": "web:1" }] },
     });
     match short {
-        "deploy" | "ds" | "rs" => {
+        "deploy" | "ds" | "rs" | "sts" => {
             object["spec"] = json!({ "selector": { "matchLabels": labels }, "template": template });
             object["metadata"]["labels"] = labels;
         }
@@ -119,6 +127,11 @@ fn shape(short: &str, name: &str, object: &mut Value) {
                 json!({ "addressType": "IPv4", "endpoints": [], "metadata": object["metadata"] });
         }
         "rev" => object["revision"] = json!(1),
+        "pv" | "pvc" => {
+            let size = json!({ "storage": "1Gi" });
+            object["spec"] = json!({ "accessModes": ["ReadWriteOnce"], "capacity": size, "resources": { "requests": size } });
+        }
+        "sc" => object["provisioner"] = json!(name),
         _ => {}
     }
 }

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::Node;
 use orc_host::swarm::STACK;
 use orc_host::swarm::volumes::is_local;
 use orc_host::volume::Volume;
+use orc_kube::volume_keys::LOCAL_PROVISIONER;
 use serde::{Deserialize, Serialize};
 
 use crate::agent::marks::UID;
@@ -36,7 +37,7 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    /// Leaves out anonymous volumes, those of pods, and network file systems.
+    /// Leaves out anonymous volumes, those of pods and claims, and network file systems.
     pub fn of(volumes: &[Volume]) -> Self {
         Self::default().next(volumes, false)
     }
@@ -51,7 +52,10 @@ impl Inventory {
             missing.remove(&volume.name);
         }
         let named = volumes.iter().filter(|volume| {
-            !volume.anonymous && !volume.labels.contains_key(UID) && is_local(&volume.options)
+            let is_of_pods = [UID, LOCAL_PROVISIONER]
+                .iter()
+                .any(|label| volume.labels.contains_key(*label));
+            !volume.anonymous && !is_of_pods && is_local(&volume.options)
         });
         let mut bytes: usize = missing.iter().map(|name| name.len() + 3).sum();
         let mut inventory = Self {

@@ -3,8 +3,10 @@
 //! Nodes report their volumes (`inventory`). Each volume on each node is a PersistentVolume (`record`),
 //! kept by `control::volume` and independent of any service. The scheduler keeps a task with the volumes
 //! that it mounts (`mounts`, `placement`). [`Volumes`] serves users' commands (`api`, `prepare`, `moving`).
+//! `claims` has the counterpart for the PersistentVolumeClaims of Kubernetes pods.
 
 mod api;
+pub(crate) mod claims;
 pub mod inventory;
 pub(crate) mod mounts;
 mod moving;

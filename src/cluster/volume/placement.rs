@@ -11,6 +11,7 @@ use crate::object::Facts;
 use crate::operation::Action;
 use crate::sched::Demand;
 use crate::sched::place::meets_affinity;
+use crate::volume::claims;
 use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::record::{self, NodeStatus, Phase, Record};
 use orc_swarm::keys::SLOT;
@@ -52,7 +53,7 @@ pub(crate) fn constrain(cache: &Cache, pod: &Pod, demand: &mut Demand) -> Result
             demand.volumes.push((used.volume, nodes));
         }
     }
-    Ok(())
+    claims::constrain(cache, pod, demand)
 }
 
 /// The node on which the task that this one replaces is still stopping. A database must not be opened
@@ -182,7 +183,9 @@ pub(crate) fn unsettled(cache: &Cache, pod: &Pod) -> Vec<String> {
         Sharing::Nodes(_) => true,
         Sharing::Service | Sharing::Slot => !is_bound(&used.volume),
     });
-    uses.map(|used| used.volume).collect()
+    uses.map(|used| used.volume)
+        .chain(claims::unsettled(cache, pod))
+        .collect()
 }
 
 /// Records that a pod's volumes are on the node that it is being bound to.

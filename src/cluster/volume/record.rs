@@ -23,7 +23,7 @@ use crate::volume::inventory::Inventory;
 use orc_swarm::keys::DRAINED;
 
 /// The driver and the storage class. The volume handle is the volume's name.
-const DRIVER: &str = "volumes.orc.dev";
+const DRIVER: &str = orc_kube::volume_keys::SERVICE_VOLUMES;
 /// Volume names are global, and a stack's namespace goes with its last service.
 pub(crate) const CLAIM_NAMESPACE: &str = "default";
 

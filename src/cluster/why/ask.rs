@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Event;
 use orc_base::{Error, Result};
 use orc_kube::kinds::{
-    CORE_EVENT, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, POD, REPLICA_SET,
-    REPLICATION_CONTROLLER,
+    CORE_EVENT, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM, POD, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET, STORAGE_CLASS,
 };
 use orc_kube::{ListOptions, ObjectKind, Objects, Scope};
 
@@ -16,7 +16,7 @@ use crate::why::explain::{answer, without_pods};
 use crate::why::find::{Wanted, find, workload};
 
 /// What decides about pods. Objects with secrets in them are not among it.
-const READ: [&ObjectKind; 9] = [
+const READ: [&ObjectKind; 12] = [
     &PERSISTENT_VOLUME,
     &NAMESPACE,
     &NODE,
@@ -25,6 +25,9 @@ const READ: [&ObjectKind; 9] = [
     &REPLICATION_CONTROLLER,
     &DEPLOYMENT,
     &DAEMON_SET,
+    &STATEFUL_SET,
+    &PERSISTENT_VOLUME_CLAIM,
+    &STORAGE_CLASS,
     &JOB,
 ];
 

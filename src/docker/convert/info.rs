@@ -41,7 +41,7 @@ mapping! {
         images => images,
         warnings => warnings,
     } except {
-        cgroup_version, proxies, volume_plugins, pressure,
+        cgroup_version, proxies, volume_plugins, pressure, disk_bytes,
     }
 }
 
@@ -197,6 +197,7 @@ mod tests {
         let info = Info {
             id: "0b6d4f0e-6f0c-4a53-9c3e-1f2a3b4c5d6e".into(),
             cdi_spec_dirs: vec!["/etc/cdi".into()],
+            disk_bytes: 0,
             name: "box".into(),
             version: "0.1.0".into(),
             kernel: "6.18.0".into(),

@@ -40,6 +40,8 @@ pub(crate) fn info(core: &Core) -> Info {
             .into_iter()
             .chain(core.networks.warning(&core.net))
             .collect(),
+        disk_bytes: rustix::fs::statvfs(core.store.dirs().data())
+            .map_or(0, |disk| disk.f_blocks * disk.f_frsize),
         pressure: crate::system::pressure::measure(core.store.dirs().data()),
         ..Info::default()
     };

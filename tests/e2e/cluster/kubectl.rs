@@ -50,6 +50,16 @@ fn deletes() {
 }
 
 #[test]
+fn grants_roles() {
+    plays(&CLUSTER.get(), "rbac");
+}
+
+#[test]
+fn keeps_state() {
+    plays(&CLUSTER.get(), "stateful");
+}
+
+#[test]
 fn describes() {
     plays(&CLUSTER.get(), "describe");
 }

@@ -135,7 +135,12 @@ pub(crate) async fn start(job: &Job, unit: &str, number: u32, wait: Duration) ->
     let (wish, unit) = job.unit(unit)?;
     let (sandbox, image) = (job.known.sandbox.as_ref()?, job.image(unit.name())?);
     let turn = job.shared.turns.acquire().await;
+    let furnished = job.known.memory.furnished.as_deref();
+    let claims = furnished
+        .map(|done| done.claims.clone())
+        .unwrap_or_default();
     let placed = Placed {
+        claims: &claims,
         sandbox: &sandbox.id,
         image,
         processes: processes(job, wish, unit),

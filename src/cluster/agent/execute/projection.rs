@@ -13,6 +13,7 @@ use orc_host::volume::{VolumeContent, VolumeFile, VolumeSpec};
 use orc_kube::Object;
 use serde_json::json;
 
+use crate::agent::claims;
 use crate::agent::execute::given::given;
 use crate::agent::execute::run::Job;
 use crate::agent::lower::content;
@@ -37,6 +38,17 @@ pub(crate) async fn furnish(job: &Job, wish: &DesiredPod) -> Result<Projected> {
         .collect();
     for volume in &all {
         let name = &volume.name;
+        if let Some(claim) = &volume.persistent_volume_claim {
+            if !done.claims.contains_key(name) {
+                let backing = claims::prepare(&job.shared.parts, wish, &claim.claim_name).await;
+                done.claims.insert(
+                    name.clone(),
+                    backing.context(|| format!("volume {name:?}"))?,
+                );
+            }
+            done.volumes.insert(name.clone());
+            continue;
+        }
         let made = match volumes::backing(wish, volume)? {
             Backing::Empty(options) if options.is_empty() => empty(job, wish, name).await,
             Backing::Files(options) => {
@@ -48,7 +60,10 @@ pub(crate) async fn furnish(job: &Job, wish: &DesiredPod) -> Result<Projected> {
             }
             Backing::Image(image) => fetch(job, volume, &image).await,
             // The machine makes these with the first container.
-            Backing::Empty(_) | Backing::Place { .. } | Backing::Remote(_) => Ok(()),
+            Backing::Empty(_)
+            | Backing::Place { .. }
+            | Backing::Remote(_)
+            | Backing::Persistent(_) => Ok(()),
         };
         made.context(|| format!("volume {name:?}"))?;
         done.volumes.insert(name.clone());

@@ -25,6 +25,8 @@ pub(crate) struct Placed<'p> {
     pub(crate) image: &'p Image,
     /// The container whose processes it sees, by its id.
     pub(crate) processes: Option<&'p str>,
+    /// What the pod's claims are bound to.
+    pub(crate) claims: &'p volumes::Claims,
     /// Its number and its wait.
     pub(crate) number: u32,
     /// How long to wait after its end.
@@ -54,7 +56,7 @@ pub(crate) fn container(
     let Mounts {
         mounts,
         directories,
-    } = volumes::mounts(wish, unit, &variables)?;
+    } = volumes::mounts(wish, unit, &variables, placed.claims)?;
     let mut warnings = Vec::new();
     let mark = Mark {
         unit: unit.name().to_owned(),

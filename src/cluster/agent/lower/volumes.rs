@@ -10,6 +10,7 @@ use orc_base::{Error, Result};
 use orc_host::container::{Mount, Submounts};
 use orc_host::volume::{Access, STAYS, VolumeSpec};
 use orc_kube::Quantity;
+use orc_kube::volume_keys::LOCAL_PROVISIONER;
 
 use crate::agent::lower::env::Variables;
 use crate::agent::lower::expand::expand;
@@ -38,7 +39,12 @@ pub(crate) enum Backing {
     Remote(Options),
     /// The files of an image.
     Image(String),
+    /// The named volume of a local PersistentVolume, which outlives the pod.
+    Persistent(String),
 }
+
+/// What the claims of a pod are bound to, by the name of the pod's volume.
+pub(crate) type Claims = BTreeMap<String, Backing>;
 
 /// The volumes that the containers of a pod mount.
 pub(crate) fn used(wish: &DesiredPod) -> impl Iterator<Item = &Volume> {
@@ -101,16 +107,10 @@ pub(crate) fn backing(wish: &DesiredPod, volume: &Volume) -> Result<Backing> {
         let reference = image.reference.clone().unwrap_or_default();
         return Ok(Backing::Image(reference));
     }
-    let name = &volume.name;
-    Err(Error::unsupported(match &volume.persistent_volume_claim {
-        Some(claim) => format!(
-            "volume {name}: persistentVolumeClaim {:?} cannot be mounted: pods do not support claims; use hostPath with a nodeSelector, or nfs",
-            claim.claim_name
-        ),
-        None => format!(
-            "volume {name}: unsupported volume type: use emptyDir, hostPath, configMap, secret, projected, downwardAPI, nfs or image"
-        ),
-    }))
+    Err(Error::unsupported(format!(
+        "volume {}: unsupported volume type: use emptyDir, hostPath, configMap, secret, projected, downwardAPI, persistentVolumeClaim, nfs or image",
+        volume.name
+    )))
 }
 
 fn empty_dir(wish: &DesiredPod, empty: &EmptyDirVolumeSource) -> Result<Options> {
@@ -177,6 +177,16 @@ pub(crate) fn spec(wish: &DesiredPod, volume: &str, options: Options) -> VolumeS
     }
 }
 
+/// The volume of the machine behind a local PersistentVolume.
+pub(crate) fn persistent(name: String) -> VolumeSpec {
+    let labels = [(LOCAL_PROVISIONER.to_owned(), String::new())].into();
+    VolumeSpec {
+        name,
+        labels,
+        ..VolumeSpec::default()
+    }
+}
+
 /// What a container mounts, and the directories that have to be there for it, by volume of the machine.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mounts {
@@ -187,7 +197,12 @@ pub(crate) struct Mounts {
 }
 
 /// What a container mounts.
-pub(crate) fn mounts(wish: &DesiredPod, unit: &Unit, variables: &Variables) -> Result<Mounts> {
+pub(crate) fn mounts(
+    wish: &DesiredPod,
+    unit: &Unit,
+    variables: &Variables,
+    claims: &Claims,
+) -> Result<Mounts> {
     let mut all = Mounts::default();
     for mount in mounts_of(unit) {
         let mut volumes = wish.spec().volumes.iter().flatten();
@@ -195,9 +210,22 @@ pub(crate) fn mounts(wish: &DesiredPod, unit: &Unit, variables: &Variables) -> R
         let volume = volume.ok_or_else(|| {
             Error::invalid(format!("volume {:?} not found in the pod", mount.name))
         })?;
-        let backing = backing(wish, volume)?;
+        let backing = claims
+            .get(&volume.name)
+            .cloned()
+            .map_or_else(|| backing(wish, volume), Ok)?;
         let subpath = subpath(mount, variables)?;
-        let mounted = one(wish, mount, backing, subpath, &mut all.directories)?;
+        let claim = volume.persistent_volume_claim.as_ref();
+        let read_only = mount.read_only == Some(true)
+            || claim.is_some_and(|claim| claim.read_only == Some(true));
+        let mounted = one(
+            wish,
+            mount,
+            read_only,
+            backing,
+            subpath,
+            &mut all.directories,
+        )?;
         all.mounts.push(mounted);
     }
     Ok(all)
@@ -206,13 +234,14 @@ pub(crate) fn mounts(wish: &DesiredPod, unit: &Unit, variables: &Variables) -> R
 fn one(
     wish: &DesiredPod,
     mount: &VolumeMount,
+    read_only: bool,
     backing: Backing,
     subpath: Option<String>,
     directories: &mut Vec<(VolumeSpec, String)>,
 ) -> Result<Mount> {
-    let read_only = mount.read_only == Some(true);
     let target = mount.mount_path.clone();
-    let (options, read_only, makes) = match backing {
+    let of_pod = |options| spec(wish, &mount.name, options);
+    let (spec, read_only, makes) = match backing {
         Backing::Image(image) => {
             return Ok(Mount::Image {
                 image,
@@ -233,12 +262,12 @@ fn one(
         // Through a volume, so that no link in it leads out of the place (hazard K4).
         Backing::Place { path, .. } => {
             let place = options(&[("type", "none"), ("o", "bind"), ("device", &path)]);
-            (place, read_only, true)
+            (of_pod(place), read_only, true)
         }
-        Backing::Files(options) => (options, true, false),
-        Backing::Empty(options) | Backing::Remote(options) => (options, read_only, true),
+        Backing::Files(options) => (of_pod(options), true, false),
+        Backing::Empty(options) | Backing::Remote(options) => (of_pod(options), read_only, true),
+        Backing::Persistent(name) => (persistent(name), read_only, true),
     };
-    let spec = spec(wish, &mount.name, options);
     if let Some(subpath) = subpath.as_ref().filter(|_| makes) {
         directories.push((spec.clone(), subpath.clone()));
     }
@@ -305,7 +334,7 @@ mod tests {
     fn lowered(volume: Value, mount: Value) -> String {
         let wish = pod(volume, mount);
         let variables = Variables::from([("POD".to_owned(), "p-1".to_owned())]);
-        let all = match mounts(&wish, &wish.units[0], &variables) {
+        let all = match mounts(&wish, &wish.units[0], &variables, &Claims::new()) {
             Ok(all) => all,
             Err(error) => return error.to_string(),
         };
@@ -367,9 +396,5 @@ mod tests {
         ] {
             assert_eq!(lowered(volume.clone(), mount), expected, "{volume}");
         }
-        let claim = json!({ "persistentVolumeClaim": { "claimName": "data" } });
-        assert!(
-            lowered(claim, json!({})).contains("persistentVolumeClaim \"data\" cannot be mounted")
-        );
     }
 }

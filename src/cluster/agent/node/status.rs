@@ -40,6 +40,7 @@ pub(crate) fn status(seen: &Seen, parts: &Parts, old: &Value, now: Time) -> Valu
     let info = &seen.info;
     let resources = json!({
         "cpu": info.cpus.to_string(),
+        "ephemeral-storage": format!("{}Ki", info.disk_bytes >> 10),
         "memory": format!("{}Ki", info.memory_bytes >> 10),
         "pods": parts.settings.max_pods.to_string(),
     });

@@ -21,6 +21,17 @@ fn postgres_keeps_its_rows() {
     session(&Cluster::new("postgres", 3, 1), &steps);
 }
 
+#[test]
+#[ignore = "run `make soak`"]
+fn postgres_keeps_its_rows_in_a_stateful_set() {
+    let root = env!("CARGO_MANIFEST_DIR");
+    let steps = format!(
+        "$ POSTGRES='{root}/target/vm/images/postgres.tar' EXAMPLE='{root}/kubernetes-examples/postgres.yaml'\n{}",
+        include_str!("postgres_stateful_set.txt")
+    );
+    session(&Cluster::new("stateful", 1, 2), &steps);
+}
+
 /// Kills the daemon that reaches each failpoint: the manager's, the source's or the target's. The
 /// service must come back with all that it wrote, and a second move must complete and leave nothing.
 fn interrupt_moves(failpoints: &[&str]) {

@@ -1,0 +1,156 @@
+//! The node's part in persistent volumes: it resolves the claims of its pods, and creates and deletes local data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::TryStreamExt as _;
+use k8s_openapi::api::core::v1::Volume;
+use orc_base::{Error, Kind, Result};
+use orc_host::volume::VolumeContent;
+use orc_kube::kinds::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
+use orc_kube::volume_keys::{DATA_DELETED, INITIALIZED, LOCAL_PROVISIONER, NODE};
+use orc_kube::{
+    LabelSelector, Object, Patch, Scope, Subresource, Target, WatchEvent, WatchOptions,
+    WriteOptions,
+};
+use serde_json::json;
+
+use crate::agent::lower::volumes::{self, Backing};
+use crate::agent::parts::Parts;
+use crate::agent::shared::Shared;
+use crate::agent::unit::DesiredPod;
+use crate::object::Facts;
+
+/// How long to wait after a failed watch or deletion.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// What a claim is bound to. A local volume is created on first use, and never again.
+pub(super) async fn prepare(parts: &Parts, wish: &DesiredPod, name: &str) -> Result<Backing> {
+    let target = Target::new(&PERSISTENT_VOLUME_CLAIM, wish.pod.namespace(), name);
+    let claim = parts.objects.get(&target, "").await?;
+    let unbound = || Error::conflict(format!("persistentvolumeclaim {name:?} is not bound"));
+    let bound = Some(claim.text(&["spec", "volumeName"])).filter(|name| !name.is_empty());
+    let volume = parts
+        .objects
+        .get(
+            &Target::new(&PERSISTENT_VOLUME, "", bound.ok_or_else(unbound)?),
+            "",
+        )
+        .await?;
+    // Anybody can name a volume in a claim. Only the volume's own reference grants access.
+    if volume.text(&["spec", "claimRef", "uid"]) != claim.uid() {
+        return Err(unbound());
+    }
+    if let Some(handle) = local_handle(&volume) {
+        create(parts, wish, &volume, handle).await?;
+        return Ok(Backing::Persistent(handle.to_owned()));
+    }
+    let path = volume.text(&["spec", "local", "path"]).to_owned();
+    if !path.is_empty() {
+        return Ok(Backing::Place {
+            path,
+            create: false,
+        });
+    }
+    let source = |kind| volume.at(&["spec", kind]);
+    if source("hostPath").or(source("nfs")).is_none() {
+        return Err(Error::unsupported(format!(
+            "persistentvolume {:?} has an unsupported type: use hostPath, local, nfs or a local storage class",
+            volume.name()
+        )));
+    }
+    let inline: Volume = serde_json::from_value(
+        json!({ "name": volume.name(), "hostPath": source("hostPath"), "nfs": source("nfs") }),
+    )?;
+    volumes::backing(wish, &inline)
+}
+
+fn local_handle(volume: &Object) -> Option<&str> {
+    let is_local = volume.text(&["spec", "csi", "driver"]) == LOCAL_PROVISIONER;
+    is_local.then(|| volume.text(&["spec", "csi", "volumeHandle"]))
+}
+
+async fn create(parts: &Parts, wish: &DesiredPod, volume: &Object, handle: &str) -> Result<()> {
+    if let Some(node) = volume.label(NODE).filter(|node| *node != parts.node) {
+        return Err(Error::conflict(format!(
+            "the data of persistentvolume {:?} is on node {node}",
+            volume.name()
+        )));
+    }
+    match parts.host.inspect_volume(handle).await {
+        Err(error) if error.kind() == Kind::NotFound => {}
+        other => return other.map(drop),
+    }
+    if volume.annotation(INITIALIZED).is_some() {
+        return Err(Error::not_found(format!(
+            "the data of persistentvolume {:?} is missing on node {}: restore it with `orc volume import {handle}`, or delete the claim to start empty",
+            volume.name(),
+            parts.node
+        )));
+    }
+    parts
+        .host
+        .create_volume(&volumes::persistent(handle.to_owned()))
+        .await?;
+    let content = VolumeContent {
+        access: Some(volumes::access(wish)),
+        ..VolumeContent::default()
+    };
+    parts.host.write_volume(handle, &content).await
+}
+
+/// Deletes the data of this node's released volumes whose reclaim policy is `Delete`. Never returns.
+pub(super) async fn reclaim(shared: Arc<Shared>) {
+    loop {
+        if let Err(error) = follow(&shared.parts).await {
+            tracing::debug!(%error, "cannot reclaim persistent volumes, will retry");
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+async fn follow(parts: &Parts) -> Result<()> {
+    let labels = LabelSelector::from_labels(&[(NODE, parts.node.as_str())].into());
+    let options = WatchOptions {
+        labels,
+        ..WatchOptions::default()
+    };
+    let mut watch = parts
+        .objects
+        .watch(&Scope::all(&PERSISTENT_VOLUME), &options)
+        .await?;
+    let is_due = |volume: &Object| {
+        volume.text(&["status", "phase"]) == "Released"
+            && volume.text(&["status", "reason"]) != DATA_DELETED
+            && volume.text(&["spec", "persistentVolumeReclaimPolicy"]) == "Delete"
+            && !volume.text(&["spec", "claimRef", "uid"]).is_empty()
+    };
+    while let Some(event) = watch.try_next().await? {
+        let (WatchEvent::Added(seen) | WatchEvent::Modified(seen)) = event else {
+            continue;
+        };
+        if !is_due(&seen) {
+            continue;
+        }
+        // The event may be older than a change of the policy.
+        let target = Target::of(&PERSISTENT_VOLUME, &seen);
+        let volume = parts.objects.get(&target, "").await?;
+        let Some(handle) = local_handle(&volume).filter(|_| is_due(&volume)) else {
+            continue;
+        };
+        match parts.host.remove_volume(handle, false).await {
+            Err(error) if error.kind() != Kind::NotFound => return Err(error),
+            _ => {}
+        }
+        let patch = Patch::Merge(json!({ "status": { "reason": DATA_DELETED } }));
+        parts
+            .objects
+            .patch(
+                &target.below(Subresource::Status),
+                &patch,
+                &WriteOptions::by("kubelet"),
+            )
+            .await?;
+    }
+    Ok(())
+}

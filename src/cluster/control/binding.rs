@@ -1,0 +1,345 @@
+//! Binds PersistentVolumeClaims to PersistentVolumes, provisions local volumes, and reclaims released ones.
+//!
+//! Both sides of a binding are written in one transaction. The data of a local volume is created and deleted by its
+//! node; the object goes only after the node has reported the deletion.
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::storage::v1::StorageClass;
+use orc_base::Time;
+use orc_kube::volume_keys::{
+    CLAIM_PROTECTION, DATA_DELETED, INITIALIZED, IS_DEFAULT_CLASS, LOCAL_PROVISIONER, NODE,
+    SERVICE_VOLUMES, VOLUME_PROTECTION,
+};
+use serde_json::{Value, json};
+
+use crate::cache::{Cache, Change};
+use crate::control::conditions::difference;
+use crate::control::{Controller, pods};
+use crate::object::Facts;
+use crate::operation::{Action, Decision, EventSpec, Operation};
+use crate::reference::{Kind, Ref};
+use crate::volume::claims::{self, is_bound, is_reserved_for};
+
+/// What external provisioners wait for.
+const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
+const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+
+/// The controller. Its subjects are claims and volumes.
+#[derive(Debug, Default)]
+pub struct Binding;
+
+impl Controller for Binding {
+    fn name(&self) -> &'static str {
+        "persistentvolume-controller"
+    }
+
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
+        let Ref {
+            kind,
+            namespace,
+            name,
+        } = &change.target;
+        let claims_where = |test: &dyn Fn(&PersistentVolumeClaim) -> bool| -> Vec<Ref> {
+            cache
+                .claims
+                .all()
+                .filter(|claim| test(claim))
+                .map(|claim| claim_ref(claim))
+                .collect()
+        };
+        let volumes_where = |test: &dyn Fn(&PersistentVolume) -> bool| -> Vec<Ref> {
+            cache
+                .volumes
+                .all()
+                .filter(|volume| test(volume))
+                .map(|volume| volume_ref(volume))
+                .collect()
+        };
+        let own = vec![change.target.clone()];
+        if *kind == Kind::of::<Pod>() {
+            let used = cache
+                .pods
+                .get(namespace, name)
+                .into_iter()
+                .flat_map(|pod| claims::of_pod(pod));
+            let leaving = cache
+                .claims
+                .inside(namespace)
+                .filter(|claim| claim.is_leaving());
+            let names = used.chain(leaving.map(|claim| claim.name()));
+            names
+                .map(|name| Ref::to::<PersistentVolumeClaim>(namespace, name))
+                .collect()
+        } else if *kind == Kind::of::<PersistentVolumeClaim>() {
+            [
+                own,
+                volumes_where(&|volume| {
+                    claimed_by(volume).is_some_and(|(claim, _)| claim == change.target)
+                }),
+            ]
+            .concat()
+        } else if *kind == Kind::of::<PersistentVolume>() {
+            [
+                own,
+                claims_where(&|claim| !is_bound(claim) || claims::volume_name(claim) == Some(name)),
+            ]
+            .concat()
+        } else if *kind == Kind::of::<StorageClass>() {
+            claims_where(&|claim| !is_bound(claim))
+        } else if *kind == Kind::of::<Node>() && change.after.is_none() {
+            volumes_where(&|volume| volume.labels().get(NODE) == Some(name))
+        } else {
+            Vec::new()
+        }
+    }
+
+    fn decide(&self, cache: &Cache, me: &Ref, _: Time) -> Decision {
+        let mut decision = Decision::default();
+        if me.kind == Kind::of::<PersistentVolume>() {
+            let volume = cache
+                .volumes
+                .get("", &me.name)
+                .filter(|volume| !is_of_service(volume));
+            if let Some((action, cause)) = volume.and_then(|volume| sync_volume(cache, volume)) {
+                decision.push(action, cause);
+            }
+        } else if let Some(claim) = cache.claims.get(&me.namespace, &me.name)
+            && claims::class_name(claim) != Some(SERVICE_VOLUMES)
+        {
+            decision.operations.extend(sync_claim(cache, claim));
+        }
+        decision
+    }
+}
+
+fn claim_ref(claim: &PersistentVolumeClaim) -> Ref {
+    Ref::to::<PersistentVolumeClaim>(claim.namespace(), claim.name())
+}
+
+fn volume_ref(volume: &PersistentVolume) -> Ref {
+    Ref::to::<PersistentVolume>("", volume.name())
+}
+
+fn is_of_service(volume: &PersistentVolume) -> bool {
+    volume
+        .spec
+        .as_ref()
+        .is_some_and(|spec| spec.storage_class_name.as_deref() == Some(SERVICE_VOLUMES))
+}
+
+/// The claim and its UID, if the volume is or was bound. A `claimRef` without a UID only reserves it.
+fn claimed_by(volume: &PersistentVolume) -> Option<(Ref, String)> {
+    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    let uid = claim.uid.clone().filter(|uid| !uid.is_empty())?;
+    Some((
+        Ref::to::<PersistentVolumeClaim>(claim.namespace.as_deref()?, claim.name.as_deref()?),
+        uid,
+    ))
+}
+
+fn without_finalizer(target: Ref, object: &impl Facts, finalizer: &str) -> Action {
+    let others: Vec<_> = object
+        .meta()
+        .finalizers
+        .iter()
+        .flatten()
+        .filter(|one| *one != finalizer)
+        .collect();
+    Action::patch(
+        target,
+        object,
+        json!({ "metadata": { "finalizers": others } }),
+    )
+}
+
+fn operation(actions: Vec<Action>, cause: &str) -> Operation {
+    Operation {
+        actions,
+        cause: cause.to_owned(),
+        note: None,
+    }
+}
+
+/// The next write for a claim.
+fn sync_claim(cache: &Cache, claim: &PersistentVolumeClaim) -> Option<Operation> {
+    let me = claim_ref(claim);
+    if claim.is_leaving() {
+        let is_free =
+            claim.has_finalizer(CLAIM_PROTECTION) && claims::users(cache, claim).next().is_none();
+        return is_free.then(|| {
+            operation(
+                vec![without_finalizer(me, claim, CLAIM_PROTECTION)],
+                "no pod uses the claim",
+            )
+        });
+    }
+    let volume = claims::volume_name(claim).and_then(|name| cache.volumes.get("", name));
+    let Some(volume) =
+        volume.filter(|volume| claimed_by(volume).is_some_and(|(_, uid)| uid == claim.uid()))
+    else {
+        if !is_bound(claim) {
+            return bind(cache, claim);
+        }
+        let note = EventSpec::warning(
+            &me,
+            claim,
+            "ClaimLost",
+            "the claim has lost its PersistentVolume".to_owned(),
+        );
+        let lost = operation(
+            vec![Action::status(me, claim, json!({ "phase": "Lost" }))],
+            "volume is gone",
+        );
+        return Some(Operation {
+            note: Some(note),
+            ..lost
+        });
+    };
+    let spec = volume.spec.as_ref()?;
+    let status =
+        json!({ "phase": "Bound", "accessModes": spec.access_modes, "capacity": spec.capacity });
+    if let Some(status) = difference(&claim.status, status) {
+        return Some(operation(
+            vec![Action::status(me, claim, status)],
+            "claim is bound",
+        ));
+    }
+    let has_run = |pod: &Pod| matches!(pods::phase(pod), "Running" | "Succeeded");
+    let is_new =
+        volume.labels().contains_key(NODE) && !volume.annotations().contains_key(INITIALIZED);
+    (is_new && claims::users(cache, claim).any(has_run)).then(|| {
+        let patch = json!({ "metadata": { "annotations": { INITIALIZED: "true" } } });
+        operation(
+            vec![Action::patch(volume_ref(volume), &**volume, patch)],
+            "a pod has used the volume",
+        )
+    })
+}
+
+/// Finds or provisions a volume for an unbound claim.
+fn bind(cache: &Cache, claim: &PersistentVolumeClaim) -> Option<Operation> {
+    let (me, class) = (claim_ref(claim), claims::class(cache, claim));
+    let node = claims::users(cache, claim).find_map(|pod| cache.nodes.get("", pods::node(pod)?));
+    let is_named = claims::volume_name(claim).is_some();
+    let is_early = class.is_some_and(claims::waits_for_pod) && node.is_none() && !is_named;
+    let usable = |volume: &&PersistentVolume| {
+        !is_of_service(volume)
+            && (is_reserved_for(volume, claim)
+                || !is_early && node.is_none_or(|node| claims::is_reachable(volume, node)))
+    };
+    let reference = json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "namespace": me.namespace, "name": me.name, "uid": claim.uid(),
+    });
+    let patch_claim = |patch: Value| Action::patch(me.clone(), claim, patch);
+    let name_volume = |name: &str| patch_claim(json!({ "spec": { "volumeName": name } }));
+    if let Some(volume) = claims::candidates(cache, claim).into_iter().find(usable) {
+        let reserve = Action::patch(
+            volume_ref(volume),
+            volume,
+            json!({ "spec": { "claimRef": reference } }),
+        );
+        return Some(operation(
+            vec![reserve, name_volume(volume.name())],
+            "volume matches the claim",
+        ));
+    }
+    if is_named || is_early {
+        return None;
+    }
+    if claims::class_name(claim).is_none() {
+        let defaults = cache.classes.all().filter(|class| {
+            class
+                .annotations()
+                .get(IS_DEFAULT_CLASS)
+                .is_some_and(|value| value == "true")
+        });
+        let patch = json!({ "spec": { "storageClassName": defaults.max_by_key(|class| class.created())?.name() } });
+        return Some(operation(
+            vec![patch_claim(patch)],
+            "a default class exists now",
+        ));
+    }
+    let class = class?;
+    if class.provisioner != LOCAL_PROVISIONER {
+        let annotations =
+            json!({ PROVISIONER: class.provisioner, SELECTED_NODE: node.map(|node| node.name()) });
+        let patch =
+            json!({ "metadata": { "annotations": difference(claim.annotations(), annotations)? } });
+        return Some(operation(
+            vec![patch_claim(patch)],
+            "waiting for an external provisioner",
+        ));
+    }
+    let (node, spec) = (
+        node.filter(|_| claims::unprovisionable(claim).is_none())?
+            .name(),
+        claim.spec.as_ref()?,
+    );
+    let target = Ref::to::<PersistentVolume>("", &format!("pvc-{}", claim.uid()));
+    let on_node =
+        json!({ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": [node] }] });
+    let object = json!({
+        "apiVersion": "v1",
+        "kind": "PersistentVolume",
+        "metadata": {
+            "name": target.name,
+            "labels": { NODE: node },
+            "annotations": { "pv.kubernetes.io/provisioned-by": LOCAL_PROVISIONER },
+        },
+        "spec": {
+            "accessModes": spec.access_modes,
+            "capacity": spec.resources.as_ref()?.requests,
+            "claimRef": reference,
+            "csi": { "driver": LOCAL_PROVISIONER, "volumeHandle": target.name },
+            "nodeAffinity": { "required": { "nodeSelectorTerms": [on_node] } },
+            "persistentVolumeReclaimPolicy": class.reclaim_policy,
+            "storageClassName": class.name(),
+        },
+    });
+    let name_volume = name_volume(&target.name);
+    Some(operation(
+        vec![Action::Create { target, object }, name_volume],
+        "first pod of the claim has a node",
+    ))
+}
+
+/// The next write for a volume.
+fn sync_volume(cache: &Cache, volume: &PersistentVolume) -> Option<(Action, &'static str)> {
+    let me = volume_ref(volume);
+    let claim = claimed_by(volume);
+    let phase = match &claim {
+        None => "Available",
+        Some((_, uid)) if cache.of_uid(uid).is_some() => "Bound",
+        Some(_) => "Released",
+    };
+    if let Some(status) = difference(&volume.status, json!({ "phase": phase })) {
+        // Releasing can delete data, so the cache's word that the claim is gone is not enough.
+        let gone = Vec::from_iter(claim.filter(|_| phase == "Released"));
+        let action = Box::new(Action::status(me, volume, status));
+        return Some((Action::Unless { gone, action }, "binding changed"));
+    }
+    let deletes = phase == "Released"
+        && volume
+            .spec
+            .as_ref()?
+            .persistent_volume_reclaim_policy
+            .as_deref()
+            == Some("Delete");
+    let node = volume.labels().get(NODE).filter(|_| deletes);
+    let is_deleted = volume.status.as_ref()?.reason.as_deref() == Some(DATA_DELETED);
+    if node.is_some() && is_deleted && !volume.is_leaving() {
+        return Some((Action::delete(me, volume), "its node has deleted the data"));
+    }
+    let awaits_node = !is_deleted && node.is_some_and(|node| cache.nodes.get("", node).is_some());
+    let is_free = volume.is_leaving()
+        && volume.has_finalizer(VOLUME_PROTECTION)
+        && phase != "Bound"
+        && !awaits_node;
+    is_free.then(|| {
+        (
+            without_finalizer(me, volume, VOLUME_PROTECTION),
+            "volume is not in use",
+        )
+    })
+}

@@ -1,0 +1,435 @@
+//! Stateful sets: one pod for each ordinal, with a stable name and claims of its own.
+//!
+//! A pod is replaced only after its object is gone, so two pods never have one identity. With `OrderedReady`
+//! the set takes one step at a time: it creates pods from the lowest ordinal up, and deletes them from the highest down.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetSpec};
+use k8s_openapi::api::core::v1::{
+    PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod, Volume,
+};
+use orc_base::Time;
+use serde_json::{Value, json};
+
+use crate::cache::{Cache, Change};
+use crate::control::Controller;
+use crate::control::claim::{claim, reference};
+use crate::control::conditions::difference;
+use crate::control::replica_set::owners_of;
+use crate::control::revisions::{self, HASH, History};
+use crate::control::rollout::resolve;
+use crate::control::{names, pods};
+use crate::object::Facts;
+use crate::operation::{Action, Decision};
+use crate::reference::{Kind, Ref};
+
+/// The most pods that one decision creates.
+const BURST: usize = 500;
+
+/// The controller.
+#[derive(Debug, Default)]
+pub struct StatefulSets;
+
+impl Controller for StatefulSets {
+    fn name(&self) -> &'static str {
+        "statefulset-controller"
+    }
+
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
+        let Ref {
+            kind,
+            namespace,
+            name,
+        } = &change.target;
+        if *kind == Kind::of::<StatefulSet>() {
+            vec![change.target.clone()]
+        } else if *kind == Kind::of::<ControllerRevision>() {
+            owners_of(change, Kind::of::<StatefulSet>())
+        } else if *kind == Kind::of::<Pod>() || *kind == Kind::of::<PersistentVolumeClaim>() {
+            // By name, because a pod or claim of another owner can be in the way.
+            let stem = name.rsplit_once('-').map_or("", |(stem, _)| stem);
+            let sets = cache
+                .stateful_sets
+                .inside(namespace)
+                .filter(|set| stem.ends_with(set.name()));
+            sets.map(|set| Ref::to::<StatefulSet>(namespace, set.name()))
+                .collect()
+        } else {
+            Vec::new()
+        }
+    }
+
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
+        let mut decision = Decision::default();
+        let set = cache.stateful_sets.get(&me.namespace, &me.name);
+        let Some((set, spec)) = set.and_then(|set| Some((&**set, set.spec.as_ref()?))) else {
+            return decision;
+        };
+        let around = cache.pods_around(set.uid(), &me.namespace);
+        let around = around.filter(|pod| ordinal(&me.name, pod).is_some());
+        let own = claim(me, set, &spec.selector, around, &mut decision);
+        let hash = names::hash_of(&spec.template, None).unwrap_or_default();
+        let history = History {
+            me,
+            owner: set,
+            template: &spec.template,
+            hash: &hash,
+            limit: spec.revision_history_limit,
+        };
+        let update = history.name();
+        let current = set
+            .status
+            .as_ref()
+            .and_then(|status| status.current_revision.as_deref());
+        let start = spec
+            .ordinals
+            .as_ref()
+            .and_then(|ordinals| ordinals.start)
+            .unwrap_or(0);
+        let view = View {
+            cache,
+            me,
+            set,
+            spec,
+            now,
+            wanted: start..start.saturating_add(spec.replicas.unwrap_or(1)),
+            pods: own
+                .iter()
+                .filter_map(|pod| Some((ordinal(&me.name, pod)?, &***pod)))
+                .collect(),
+            current: current
+                .filter(|name| cache.revisions.get(&me.namespace, name).is_some())
+                .unwrap_or(&update),
+            update: &update,
+        };
+        if !set.is_leaving() {
+            let is_used = |one: &ControllerRevision| {
+                one.name() == view.current || view.count(|pod| revision(pod) == one.name()) > 0
+            };
+            history.keep(cache, is_used, &mut decision);
+            view.apply_retention(&mut decision);
+            if view.scale_up(&mut decision) && view.scale_down(&mut decision) {
+                view.roll(&mut decision);
+            }
+        }
+        view.report(&mut decision);
+        decision
+    }
+}
+
+fn ordinal(set: &str, pod: &Pod) -> Option<i32> {
+    let digits = pod.name().strip_prefix(set)?.strip_prefix('-')?;
+    digits
+        .parse()
+        .ok()
+        .filter(|number: &i32| *number >= 0 && number.to_string() == digits)
+}
+
+fn revision(pod: &Pod) -> &str {
+    pod.labels().get(HASH).map_or("", String::as_str)
+}
+
+struct View<'w> {
+    cache: &'w Cache,
+    me: &'w Ref,
+    set: &'w StatefulSet,
+    spec: &'w StatefulSetSpec,
+    now: Time,
+    /// The ordinals that should have a pod.
+    wanted: Range<i32>,
+    pods: BTreeMap<i32, &'w Pod>,
+    /// The revision of the last completed rollout, and that of the template.
+    current: &'w str,
+    update: &'w str,
+}
+
+impl View<'_> {
+    fn is_ordered(&self) -> bool {
+        self.spec.pod_management_policy.as_deref() != Some("Parallel")
+    }
+
+    fn available_at(&self, pod: &Pod) -> Option<Time> {
+        pods::available_at(pod, self.spec.min_ready_seconds.unwrap_or(0))
+    }
+
+    fn is_available(&self, pod: &Pod) -> bool {
+        pods::is_active(pod) && self.available_at(pod).is_some_and(|at| at <= self.now)
+    }
+
+    fn count(&self, test: impl Fn(&Pod) -> bool) -> usize {
+        self.pods.values().filter(|pod| test(pod)).count()
+    }
+
+    /// The lowest ordinal that a rolling update replaces. `None` for `OnDelete`.
+    fn partition(&self) -> Option<i32> {
+        let strategy = self.spec.update_strategy.as_ref()?;
+        let partition = strategy
+            .rolling_update
+            .as_ref()
+            .and_then(|rolling| rolling.partition);
+        let first = self.wanted.start.saturating_add(partition.unwrap_or(0));
+        (strategy.type_.as_deref() != Some("OnDelete")).then_some(first)
+    }
+
+    /// Creates missing pods and replaces ended ones. Returns whether the next step may follow.
+    fn scale_up(&self, decision: &mut Decision) -> bool {
+        let mut missing = 0;
+        for ordinal in self.wanted.clone() {
+            match self.pods.get(&ordinal) {
+                None if missing == BURST => return false,
+                None => {
+                    missing += 1;
+                    if self.create_claims(ordinal, decision) {
+                        self.create_pod(ordinal, decision);
+                    }
+                }
+                Some(pod) if self.is_available(pod) => continue,
+                Some(pod) if pod.is_leaving() => {}
+                Some(pod) if pods::has_ended(pod) => self.delete(pod, "pod terminated", decision),
+                Some(_) => _ = self.create_claims(ordinal, decision),
+            }
+            if self.is_ordered() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Deletes the pods outside of the wanted ordinals. Returns whether the next step may follow.
+    fn scale_down(&self, decision: &mut Decision) -> bool {
+        let surplus = || {
+            self.pods
+                .iter()
+                .filter(|(ordinal, _)| !self.wanted.contains(ordinal))
+                .map(|(_, pod)| *pod)
+        };
+        let first_unavailable = surplus()
+            .find(|pod| !self.is_available(pod))
+            .map(Facts::name);
+        for pod in surplus().rev() {
+            let may_go = !self.is_ordered()
+                || self.is_available(pod)
+                || first_unavailable == Some(pod.name());
+            if may_go && !pod.is_leaving() {
+                self.delete(pod, "scaled down", decision);
+            }
+            if self.is_ordered() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Replaces outdated pods from the highest ordinal down to the partition, within `maxUnavailable`.
+    fn roll(&self, decision: &mut Decision) {
+        let Some(partition) = self.partition().filter(|first| *first < self.wanted.end) else {
+            return;
+        };
+        let rolling = self
+            .spec
+            .update_strategy
+            .as_ref()
+            .and_then(|strategy| strategy.rolling_update.as_ref());
+        let limit = rolling.and_then(|rolling| rolling.max_unavailable.as_ref());
+        let limit = limit
+            .map_or(1, |limit| {
+                resolve(limit, self.wanted.end - self.wanted.start, false)
+            })
+            .max(1);
+        let is_down = |ordinal: &i32| {
+            self.pods
+                .get(ordinal)
+                .is_none_or(|pod| !self.is_available(pod))
+        };
+        let mut spare =
+            (limit as usize).saturating_sub(self.wanted.clone().filter(is_down).count());
+        for (_, pod) in self.pods.range(partition..self.wanted.end).rev() {
+            let is_available = self.is_available(pod);
+            if revision(pod) != self.update && pods::is_active(pod) && (spare > 0 || !is_available)
+            {
+                spare -= usize::from(is_available);
+                self.delete(pod, "outdated template", decision);
+            }
+        }
+    }
+
+    fn delete(&self, pod: &Pod, cause: &str, decision: &mut Decision) {
+        decision.push(
+            Action::delete(Ref::to::<Pod>(pod.namespace(), pod.name()), pod),
+            cause,
+        );
+    }
+
+    /// The claim templates, each with the name of its claim for an ordinal.
+    fn claims(&self, ordinal: i32) -> impl Iterator<Item = (&PersistentVolumeClaim, Ref)> {
+        let templates = self.spec.volume_claim_templates.iter().flatten();
+        templates.map(move |template| {
+            let name = format!("{}-{}-{ordinal}", template.name(), self.me.name);
+            (
+                template,
+                Ref::to::<PersistentVolumeClaim>(&self.me.namespace, &name),
+            )
+        })
+    }
+
+    /// Creates the missing claims of an ordinal. Returns false while one of an earlier pod is still to be deleted.
+    fn create_claims(&self, ordinal: i32, decision: &mut Decision) -> bool {
+        let mut usable = true;
+        for (template, target) in self.claims(ordinal) {
+            if let Some(claim) = self.cache.claims.get(&target.namespace, &target.name) {
+                usable &= !claim.is_leaving()
+                    && claim.controller().is_none_or(|owner| owner.kind != "Pod");
+                continue;
+            }
+            let mut labels = template.labels().clone();
+            labels.extend(self.spec.selector.match_labels.clone().unwrap_or_default());
+            let object = json!({
+                "apiVersion": "v1",
+                "kind": "PersistentVolumeClaim",
+                "metadata": {
+                    "name": target.name,
+                    "namespace": target.namespace,
+                    "labels": labels,
+                    "annotations": template.annotations(),
+                    "ownerReferences": Vec::from_iter(self.claim_owner(ordinal)),
+                },
+                "spec": template.spec,
+            });
+            decision.push(Action::Create { target, object }, "claim is missing");
+        }
+        usable
+    }
+
+    /// Whose deletion takes the claims of an ordinal with it, by `persistentVolumeClaimRetentionPolicy`.
+    fn claim_owner(&self, ordinal: i32) -> Option<Value> {
+        let policy = self
+            .spec
+            .persistent_volume_claim_retention_policy
+            .as_ref()?;
+        let deletes = |when: &Option<String>| when.as_deref() == Some("Delete");
+        match self.pods.get(&ordinal) {
+            Some(pod) if !self.wanted.contains(&ordinal) && deletes(&policy.when_scaled) => Some(
+                reference(&Ref::to::<Pod>(pod.namespace(), pod.name()), *pod),
+            ),
+            _ => deletes(&policy.when_deleted).then(|| reference(self.me, self.set)),
+        }
+    }
+
+    /// Comes before any deletion of a pod, so that the garbage collector finds its claims.
+    fn apply_retention(&self, decision: &mut Decision) {
+        for claim in self.cache.claims.inside(&self.me.namespace) {
+            let ordinal = claim
+                .name()
+                .rsplit('-')
+                .next()
+                .and_then(|digits| digits.parse().ok());
+            let Some((ordinal, (_, target))) = ordinal.and_then(|ordinal| {
+                Some((
+                    ordinal,
+                    self.claims(ordinal)
+                        .find(|(_, target)| target.name == claim.name())?,
+                ))
+            }) else {
+                continue;
+            };
+            let pod = self.pods.get(&ordinal).map(|pod| pod.uid());
+            let is_ours = |uid: &str| uid == self.set.uid() || Some(uid) == pod;
+            let (owner, wanted) = (
+                claim.controller().map(|owner| owner.uid.as_str()),
+                self.claim_owner(ordinal),
+            );
+            if claim.is_leaving()
+                || !owner.is_none_or(is_ours)
+                || owner == wanted.as_ref().and_then(|one| one["uid"].as_str())
+            {
+                continue;
+            }
+            let others = claim
+                .meta()
+                .owner_references
+                .iter()
+                .flatten()
+                .filter(|one| !is_ours(&one.uid));
+            let owners: Vec<Value> = others.map(|one| json!(one)).chain(wanted).collect();
+            let patch = json!({ "metadata": { "ownerReferences": owners } });
+            decision.push(
+                Action::patch(target, &**claim, patch),
+                "claim retention policy",
+            );
+        }
+    }
+
+    fn create_pod(&self, ordinal: i32, decision: &mut Decision) {
+        let target = Ref::to::<Pod>(&self.me.namespace, &format!("{}-{ordinal}", self.me.name));
+        if self.cache.seen(&target).is_some() {
+            return;
+        }
+        let earlier = self.cache.revisions.get(&self.me.namespace, self.current);
+        let earlier = earlier.filter(|_| self.partition().is_some_and(|first| ordinal < first));
+        let (revision, mut template) =
+            match earlier.and_then(|earlier| revisions::template(earlier)) {
+                Some(template) => (self.current, template),
+                None => (self.update, self.spec.template.clone()),
+            };
+        let spec = template.spec.get_or_insert_default();
+        spec.hostname = Some(target.name.clone());
+        spec.subdomain = self
+            .spec
+            .service_name
+            .clone()
+            .filter(|name| !name.is_empty());
+        for (claim, target) in self.claims(ordinal) {
+            let volumes = spec.volumes.get_or_insert_default();
+            volumes.retain(|volume| volume.name != claim.name());
+            volumes.push(Volume {
+                name: claim.name().to_owned(),
+                persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
+                    claim_name: target.name,
+                    read_only: None,
+                }),
+                ..Volume::default()
+            });
+        }
+        let prefix = format!("{}-", self.me.name);
+        let mut object =
+            pods::from_template(&template, &target, &prefix, &reference(self.me, self.set));
+        let labels = &mut object["metadata"]["labels"];
+        labels[HASH] = revision.into();
+        labels["statefulset.kubernetes.io/pod-name"] = target.name.as_str().into();
+        labels["apps.kubernetes.io/pod-index"] = ordinal.to_string().into();
+        decision.push(Action::Create { target, object }, "pod is missing");
+    }
+
+    fn report(&self, decision: &mut Decision) {
+        let of_revision = |name: &str| self.count(|pod| !pod.is_leaving() && revision(pod) == name);
+        let (ready, updated) = (self.count(pods::is_ready), of_revision(self.update));
+        let is_complete = [self.pods.len(), ready, updated] == [self.wanted.len(); 3];
+        let current = if is_complete {
+            self.update
+        } else {
+            self.current
+        };
+        let status = json!({
+            "observedGeneration": self.set.generation(),
+            "replicas": self.pods.len(),
+            "readyReplicas": ready,
+            "availableReplicas": self.count(|pod| self.is_available(pod)),
+            "currentReplicas": of_revision(current),
+            "updatedReplicas": updated,
+            "currentRevision": current,
+            "updateRevision": self.update,
+        });
+        if let Some(status) = difference(&self.set.status, status) {
+            decision.push(
+                Action::status(self.me.clone(), self.set, status),
+                "pods changed",
+            );
+        }
+        let times = self.pods.values().filter_map(|pod| self.available_at(pod));
+        times
+            .filter(|at| *at > self.now)
+            .for_each(|at| decision.look_again(at));
+    }
+}

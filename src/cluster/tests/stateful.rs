@@ -1,0 +1,174 @@
+//! Decisions about stateful sets and their volumes. The expected steps are those of Kubernetes' manual.
+
+use super::now;
+use super::state::{cache, reference};
+use crate::control::Controller;
+use crate::control::binding::Binding;
+use crate::control::stateful_set::StatefulSets;
+use crate::operation::{Action, Part};
+use crate::volume::placement::demand;
+
+/// The writes other than those of revisions and of a set's status, as `create db-0`.
+fn steps(controller: &dyn Controller, subject: &str, state: &str) -> String {
+    let decision = controller.decide(&cache(state), &reference(subject), now());
+    let actions = decision
+        .operations
+        .iter()
+        .flat_map(|operation| &operation.actions);
+    let steps = actions.filter_map(|action| {
+        let verb = match action {
+            _ if matches!(
+                action.target().kind.name,
+                "ControllerRevision" | "StatefulSet"
+            ) =>
+            {
+                return None;
+            }
+            Action::Create { .. } => "create",
+            Action::Delete { .. } => "delete",
+            Action::Patch {
+                part: Part::Status, ..
+            }
+            | Action::Unless { .. } => "status",
+            _ => "patch",
+        };
+        Some(format!("{verb} {}", action.target().name))
+    });
+    steps.collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn pods_come_and_go_in_order() {
+    let parallel = "spec:podManagementPolicy=Parallel";
+    let rolling = "spec:updateStrategy.type=RollingUpdate";
+    let partition = "spec:updateStrategy.rollingUpdate.partition";
+    // A letter for each ordinal: ready, starting, terminating, failed, or no pod. All have an old revision.
+    for (set, pods, expected) in [
+        ("replicas=3".to_owned(), "", "create db-0"),
+        ("replicas=3".to_owned(), "s", ""),
+        ("replicas=3".to_owned(), "r-r", "create db-1"),
+        ("replicas=3".to_owned(), "rt", ""),
+        ("replicas=2".to_owned(), "fr", "delete db-0"),
+        (
+            format!("replicas=3 {parallel}"),
+            "s",
+            "create db-1, create db-2",
+        ),
+        (
+            "replicas=1 spec:ordinals.start=5".to_owned(),
+            "r",
+            "create db-5",
+        ),
+        ("replicas=1".to_owned(), "rrr", "delete db-2"),
+        ("replicas=1".to_owned(), "rrt", ""),
+        ("replicas=1".to_owned(), "srr", ""),
+        (
+            format!("replicas=1 {parallel}"),
+            "rrr",
+            "delete db-2, delete db-1",
+        ),
+        (format!("replicas=3 {rolling}"), "rrr", "delete db-2"),
+        (
+            format!("replicas=3 {rolling} spec:minReadySeconds=60"),
+            "rrr",
+            "",
+        ),
+        (format!("replicas=3 {rolling} {partition}=3"), "rrr", ""),
+        (
+            format!("replicas=3 {rolling} spec:updateStrategy.rollingUpdate.maxUnavailable=2"),
+            "rrr",
+            "delete db-2, delete db-1",
+        ),
+        (
+            format!("replicas=2 {rolling} {parallel}"),
+            "rs",
+            "delete db-1",
+        ),
+        (
+            "replicas=3 spec:updateStrategy.type=OnDelete".to_owned(),
+            "rrr",
+            "",
+        ),
+    ] {
+        let mut state = format!("sts default/db {set}");
+        for (ordinal, letter) in pods.char_indices().filter(|(_, letter)| *letter != '-') {
+            let status = match letter {
+                'r' => "phase=Running ready",
+                't' => "phase=Running ready leaving",
+                'f' => "phase=Failed",
+                _ => "phase=Pending",
+            };
+            state += &format!("\npod default/db-{ordinal} owner=sts/db label:app=db {status}");
+        }
+        assert_eq!(
+            steps(&StatefulSets, "sts default/db", &state),
+            expected,
+            "{set} {pods}"
+        );
+    }
+}
+
+const USER: &str =
+    r#"pod default/p spec:volumes=[{"name":"v","persistentVolumeClaim":{"claimName":"c"}}]"#;
+const LOCAL: &str =
+    "node n1\nnode n2\nsc local.orc.dev\npvc default/c spec:storageClassName=local.orc.dev";
+
+#[test]
+fn a_local_volume_waits_for_its_first_pod() {
+    let claim = |state: &str| steps(&Binding, "pvc default/c", state);
+    assert_eq!(claim(&format!("{LOCAL}\n{USER}")), "");
+    assert_eq!(
+        claim(&format!("{LOCAL}\n{USER} node=n2")),
+        "create pvc-pvc-c, patch c"
+    );
+    let nodes = |state: &str| {
+        let cache = cache(&format!("{state}\n{USER}"));
+        let demand = demand(&cache, cache.pods.get("default", "p").unwrap());
+        demand.map(|demand| {
+            demand
+                .volumes
+                .into_iter()
+                .flat_map(|(_, nodes)| nodes)
+                .collect::<Vec<_>>()
+                .join(" ")
+        })
+    };
+    assert_eq!(nodes(LOCAL), Ok(String::new()));
+    let on_n2 = r#"{"nodeSelectorTerms":[{"matchFields":[{"key":"metadata.name","operator":"In","values":["n2"]}]}]}"#;
+    let bound =
+        format!("{LOCAL} spec:volumeName=v phase=Bound\npv v spec:nodeAffinity.required={on_n2}");
+    assert_eq!(nodes(&bound), Ok("n2".to_owned()));
+    assert!(nodes("node n1").unwrap_err().contains("not found"));
+    assert!(
+        nodes(&format!(r#"{LOCAL} spec:accessModes=["ReadWriteMany"]"#))
+            .unwrap_err()
+            .contains("cannot be provisioned")
+    );
+}
+
+#[test]
+fn a_volume_goes_only_after_its_claim_and_its_data() {
+    let volume = r#"node n1
+        pv v label:orc.dev/node=n1 finalizer=kubernetes.io/pv-protection spec:claimRef={"namespace":"default","name":"c","uid":"pvc-c"} spec:persistentVolumeReclaimPolicy=Delete"#;
+    for (rest, expected) in [
+        ("phase=Bound leaving\npvc default/c", ""),
+        ("phase=Bound\npvc default/c uid=another", "status v"),
+        ("phase=Released", ""),
+        ("phase=Released leaving", ""),
+        ("phase=Released status:reason=DataDeleted", "delete v"),
+        (
+            "phase=Released status:reason=DataDeleted leaving",
+            "patch v",
+        ),
+        (
+            "phase=Released leaving spec:persistentVolumeReclaimPolicy=Retain",
+            "patch v",
+        ),
+    ] {
+        assert_eq!(
+            steps(&Binding, "pv v", &format!("{volume} {rest}")),
+            expected,
+            "{rest}"
+        );
+    }
+}
