@@ -5,6 +5,7 @@
 
 mod escalation;
 mod isolation;
+mod pod_security;
 mod service_account;
 mod storage;
 
@@ -17,6 +18,7 @@ const PLUGINS: &[&dyn Plugin] = &[
     &storage::DefaultStorageClass,
     &storage::StorageProtection,
     &isolation::Isolation,
+    &pod_security::PodSecurity,
     &escalation::RoleEscalation,
 ];
 

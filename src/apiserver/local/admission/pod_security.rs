@@ -1,0 +1,260 @@
+//! Pod Security admission: enforces the level that a namespace's label names, in its latest version.
+
+use async_trait::async_trait;
+use orc_kube::kinds::{NAMESPACE, POD};
+use orc_kube::{Object, Result, Target};
+use serde_json::Value;
+
+use crate::local::admission::{Plugin, Request};
+
+const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
+const LEVELS: [&str; 3] = ["privileged", "baseline", "restricted"];
+/// The annotation with Docker's container options, which nodes apply like the pod's own fields.
+const EXTRAS: &str = "orc.dev/extras";
+const HARMLESS_EXTRAS: &str =
+    "annotations anonymous_volumes command entrypoint env init labels platform stop_signal";
+const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
+const SYSCTLS: &str = "kernel.shm_rmid_forced net.ipv4.ip_local_port_range net.ipv4.ip_local_reserved_ports \
+    net.ipv4.ip_unprivileged_port_start net.ipv4.ping_group_range net.ipv4.tcp_fin_timeout net.ipv4.tcp_keepalive_intvl \
+    net.ipv4.tcp_keepalive_probes net.ipv4.tcp_keepalive_time net.ipv4.tcp_rmem net.ipv4.tcp_syncookies net.ipv4.tcp_wmem";
+const SELINUX_TYPES: &str = "container_t container_init_t container_kvm_t container_engine_t";
+const VOLUMES: &str = "name configMap csi downwardAPI emptyDir ephemeral image persistentVolumeClaim projected secret";
+const PROFILES: &str = "RuntimeDefault Localhost";
+const HANDLERS: [&str; 5] = [
+    "/livenessProbe",
+    "/readinessProbe",
+    "/startupProbe",
+    "/lifecycle/postStart",
+    "/lifecycle/preStop",
+];
+
+pub(super) struct PodSecurity;
+
+#[async_trait]
+impl Plugin for PodSecurity {
+    fn handles(&self, request: &Request<'_>) -> bool {
+        request.kind == &POD || request.kind == &NAMESPACE
+    }
+
+    async fn validate(&self, request: &Request<'_>, object: &Object) -> Result<()> {
+        if request.kind == &NAMESPACE {
+            let is_new = request
+                .old
+                .is_none_or(|old| old.label(ENFORCE) != object.label(ENFORCE));
+            return match object.label(ENFORCE) {
+                Some(level) if is_new && !LEVELS.contains(&level) => request.forbid(
+                    object,
+                    &format!("label {ENFORCE} must be one of {}", LEVELS.join(", ")),
+                ),
+                _ => Ok(()),
+            };
+        }
+        // A pod that is older than the label keeps running, and can still be updated in harmless ways.
+        let is_same = |old: &Object| {
+            old.annotation(EXTRAS) == object.annotation(EXTRAS)
+                && containers(old).eq(containers(object))
+        };
+        if request.old.is_some_and(is_same) {
+            return Ok(());
+        }
+        let namespace = request
+            .objects
+            .get(&Target::new(&NAMESPACE, "", object.namespace()), "")
+            .await?;
+        let level = match namespace.label(ENFORCE) {
+            None | Some("privileged") => return Ok(()),
+            Some("baseline") => "baseline",
+            Some(_) => "restricted",
+        };
+        let checks = baseline(object).into_iter();
+        let checks = checks.chain(
+            restricted(object)
+                .into_iter()
+                .filter(|_| level == "restricted"),
+        );
+        let violations: Vec<&str> = checks
+            .filter(|(_, violated)| *violated)
+            .map(|(name, _)| name)
+            .collect();
+        if violations.is_empty() {
+            return Ok(());
+        }
+        request.forbid(
+            object,
+            &format!(
+                "violates PodSecurity \"{level}:latest\": {}",
+                violations.join(", ")
+            ),
+        )
+    }
+}
+
+fn containers(pod: &Object) -> impl Iterator<Item = &Value> {
+    let lists = ["initContainers", "containers", "ephemeralContainers"];
+    lists.into_iter().flat_map(|list| pod.list(&["spec", list]))
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn keys(object: &Value) -> impl Iterator<Item = &str> {
+    let members = object.as_object().into_iter().flatten();
+    members
+        .filter(|(_, value)| !value.is_null())
+        .map(|(key, _)| key.as_str())
+}
+
+fn is_in(words: &str, word: &str) -> bool {
+    words.split_whitespace().any(|one| one == word)
+}
+
+/// Whether a value is a text that is neither empty nor one of `allowed`.
+fn is_other(value: &Value, allowed: &str) -> bool {
+    value
+        .as_str()
+        .is_some_and(|text| !text.is_empty() && !is_in(allowed, text))
+}
+
+/// Whether the extras of any container have a member other than `allowed`, or hooks, which may be privileged.
+fn exceeds(pod: &Object, allowed: impl Fn(&str) -> bool) -> bool {
+    pod.annotation(EXTRAS).is_some_and(|text| {
+        let Ok(extras @ Value::Object(_)) = serde_json::from_str(text) else {
+            return true;
+        };
+        let mut all = items(&extras["beside"]).chain([&extras]);
+        all.any(|one| {
+            !one.is_object() || !one["hooks"].is_null() || !keys(&one["container"]).all(&allowed)
+        })
+    })
+}
+
+/// The name of each check, and whether the pod violates it.
+fn baseline(pod: &Object) -> [(&'static str, bool); 12] {
+    let spec = pod.at(&["spec"]).unwrap_or(&Value::Null);
+    let contexts = || {
+        containers(pod)
+            .chain([spec])
+            .map(|one| &one["securityContext"])
+    };
+    let handlers = || {
+        containers(pod)
+            .flat_map(|container| HANDLERS.iter().filter_map(|path| container.pointer(path)))
+    };
+    let mut ports = containers(pod).flat_map(|container| items(&container["ports"]));
+    let mut added = contexts().flat_map(|context| items(&context["capabilities"]["add"]));
+    let is_custom = |label: &Value| {
+        is_other(&label["type"], SELINUX_TYPES)
+            || is_other(&label["user"], "")
+            || is_other(&label["role"], "")
+    };
+    [
+        (
+            "forbidden AppArmor profile",
+            contexts().any(|context| is_other(&context["appArmorProfile"]["type"], PROFILES)),
+        ),
+        (
+            "non-default capabilities",
+            added.any(|name| is_other(name, CAPABILITIES)),
+        ),
+        (
+            "host namespaces",
+            ["hostNetwork", "hostPID", "hostIPC"]
+                .iter()
+                .any(|field| spec[field] == true),
+        ),
+        (
+            "hostPath volumes",
+            items(&spec["volumes"]).any(|volume| !volume["hostPath"].is_null()),
+        ),
+        (
+            "hostPort",
+            ports.any(|port| port["hostPort"].as_i64().is_some_and(|number| number != 0)),
+        ),
+        (
+            "probe or lifecycle host",
+            handlers().any(|one| {
+                is_other(&one["httpGet"]["host"], "") || is_other(&one["tcpSocket"]["host"], "")
+            }),
+        ),
+        (
+            "privileged",
+            contexts().any(|context| context["privileged"] == true),
+        ),
+        (
+            "procMount",
+            contexts().any(|context| is_other(&context["procMount"], "Default")),
+        ),
+        (
+            "seLinuxOptions",
+            contexts().any(|context| is_custom(&context["seLinuxOptions"])),
+        ),
+        (
+            "seccompProfile",
+            contexts().any(|context| is_other(&context["seccompProfile"]["type"], PROFILES)),
+        ),
+        (
+            "forbidden sysctls",
+            items(&spec["securityContext"]["sysctls"]).any(|one| is_other(&one["name"], SYSCTLS)),
+        ),
+        (
+            "host access in orc.dev/extras",
+            exceeds(pod, |key| {
+                is_in(HARMLESS_EXTRAS, key) || is_in("user groups", key)
+            }),
+        ),
+    ]
+}
+
+fn restricted(pod: &Object) -> [(&'static str, bool); 7] {
+    let own = pod.at(&["spec", "securityContext"]).unwrap_or(&Value::Null);
+    let contexts = || containers(pod).map(|container| &container["securityContext"]);
+    let effective = |field: &'static str| {
+        contexts().map(move |context| {
+            if context[field].is_null() {
+                &own[field]
+            } else {
+                &context[field]
+            }
+        })
+    };
+    let is_confined = |capabilities: &Value| {
+        items(&capabilities["drop"]).any(|name| name == "ALL")
+            && items(&capabilities["add"]).all(|name| name == "NET_BIND_SERVICE")
+    };
+    [
+        (
+            "allowPrivilegeEscalation != false",
+            contexts().any(|context| context["allowPrivilegeEscalation"] != false),
+        ),
+        (
+            "unrestricted capabilities",
+            !contexts().all(|context| is_confined(&context["capabilities"])),
+        ),
+        (
+            "restricted volume types",
+            pod.list(&["spec", "volumes"])
+                .iter()
+                .flat_map(keys)
+                .any(|key| !is_in(VOLUMES, key)),
+        ),
+        (
+            "runAsNonRoot != true",
+            own["runAsNonRoot"] == false || effective("runAsNonRoot").any(|value| *value != true),
+        ),
+        (
+            "runAsUser=0",
+            contexts()
+                .chain([own])
+                .any(|context| context["runAsUser"] == 0),
+        ),
+        (
+            "seccompProfile",
+            effective("seccompProfile").any(Value::is_null),
+        ),
+        (
+            "user in orc.dev/extras",
+            exceeds(pod, |key| !is_in("user groups", key)),
+        ),
+    ]
+}
