@@ -23,11 +23,14 @@ status=0
     # The crates' integration tests (every test target but `orc`) compare the mount table before and after.
     # They come first, so that their mount namespace has no copy of another test's mounts.
     lane integration "$(nproc)" unshare --mount "${cargo_test[@]}" --test '[!o]*' || status=1
-    lane unit "$(nproc)" "${cargo_test[@]}" --lib --bins || status=1
-    lane compat "$(nproc)" "$target/debug/compat" orc tests/compat/scenarios/*.txt && exit "$status"
+    lane compat $((($(nproc) + 1) / 2)) "$target/debug/compat" orc tests/compat/scenarios/*.txt && exit "$status"
 } &
-lane e2e $(($(nproc) + 3)) "${cargo_test[@]}" --test orc -- --skip="$alone" || status=1
-wait $! || status=1
+scenarios=$!
+lane unit "$(nproc)" "${cargo_test[@]}" --lib --bins &
+unit=$!
+lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc -- --skip="$alone" || status=1
+wait $scenarios || status=1
+wait $unit || status=1
 lane alone 1 "${cargo_test[@]}" --test orc -- "$alone" || status=1
 
 grep --no-filename --only-matching 'SKIPPED .*' "$logs"/*.log
