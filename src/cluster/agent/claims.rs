@@ -14,6 +14,7 @@ use orc_kube::{
     WriteOptions,
 };
 use serde_json::json;
+use tokio::time::{Instant, timeout_at};
 
 use crate::agent::lower::volumes::{self, Backing};
 use crate::agent::parts::Parts;
@@ -119,38 +120,48 @@ async fn follow(parts: &Parts) -> Result<()> {
         .objects
         .watch(&Scope::all(&PERSISTENT_VOLUME), &options)
         .await?;
-    let is_due = |volume: &Object| {
-        volume.text(&["status", "phase"]) == "Released"
-            && volume.text(&["status", "reason"]) != DATA_DELETED
-            && volume.text(&["spec", "persistentVolumeReclaimPolicy"]) == "Delete"
-            && !volume.text(&["spec", "claimRef", "uid"]).is_empty()
-    };
-    while let Some(event) = watch.try_next().await? {
-        let (WatchEvent::Added(seen) | WatchEvent::Modified(seen)) = event else {
-            continue;
+    // After a failure the other volumes get their turn, and then a new watch lists the failed one again.
+    let mut restart = None;
+    loop {
+        let next = watch.try_next();
+        let event = match restart {
+            Some(at) => timeout_at(at, next).await.unwrap_or(Ok(None))?,
+            None => next.await?,
         };
-        if !is_due(&seen) {
-            continue;
+        match event {
+            None => return Ok(()),
+            Some(WatchEvent::Added(seen) | WatchEvent::Modified(seen)) if is_due(&seen) => {
+                if let Err(error) = delete_data(parts, &seen).await {
+                    tracing::warn!(%error, volume = seen.name(), "cannot delete a released volume, will retry");
+                    restart.get_or_insert(Instant::now() + RETRY);
+                }
+            }
+            Some(_) => {}
         }
-        // The event may be older than a change of the policy.
-        let target = Target::of(&PERSISTENT_VOLUME, &seen);
-        let volume = parts.objects.get(&target, "").await?;
-        let Some(handle) = local_handle(&volume).filter(|_| is_due(&volume)) else {
-            continue;
-        };
-        match parts.host.remove_volume(handle, false).await {
-            Err(error) if error.kind() != Kind::NotFound => return Err(error),
-            _ => {}
-        }
-        let patch = Patch::Merge(json!({ "status": { "reason": DATA_DELETED } }));
-        parts
-            .objects
-            .patch(
-                &target.below(Subresource::Status),
-                &patch,
-                &WriteOptions::by("kubelet"),
-            )
-            .await?;
     }
+}
+
+fn is_due(volume: &Object) -> bool {
+    volume.text(&["status", "phase"]) == "Released"
+        && volume.text(&["status", "reason"]) != DATA_DELETED
+        && volume.text(&["spec", "persistentVolumeReclaimPolicy"]) == "Delete"
+        && !volume.text(&["spec", "claimRef", "uid"]).is_empty()
+}
+
+async fn delete_data(parts: &Parts, seen: &Object) -> Result<()> {
+    // The event may be older than a change of the policy.
+    let target = Target::of(&PERSISTENT_VOLUME, seen);
+    let volume = parts.objects.get(&target, "").await?;
+    let Some(handle) = local_handle(&volume).filter(|_| is_due(&volume)) else {
+        return Ok(());
+    };
+    match parts.host.remove_volume(handle, false).await {
+        Err(error) if error.kind() != Kind::NotFound => return Err(error),
+        _ => {}
+    }
+    let patch = Patch::Merge(json!({ "status": { "reason": DATA_DELETED } }));
+    let status = target.below(Subresource::Status);
+    let options = WriteOptions::by("kubelet");
+    parts.objects.patch(&status, &patch, &options).await?;
     Ok(())
 }
