@@ -36,8 +36,8 @@ lane alone 1 "${cargo_test[@]}" --test orc -- "$alone" || status=1
 grep --no-filename --only-matching 'SKIPPED .*' "$logs"/*.log
 if [ "$status" != 0 ]; then
     sed --separate --quiet '/^failures:$/,/^test result:/p' "$logs"/*.log
-    # The engine's and the runtime's own harnesses print a panic just before the result.
-    grep --no-filename -A4 "^thread 'main' .*panicked" "$logs"/*.log | cut -c-1000
+    # The panics again, since the logs of a cluster's nodes follow them and CI keeps only the end of the output.
+    grep --no-filename -A4 "^thread '.*panicked" "$logs"/*.log | cut -c-1000
     grep --no-filename -E '\.\.\. FAILED|^error' "$logs"/*.log
 fi
 exit "$status"

@@ -55,22 +55,29 @@ fn leads_to_every_pod() {
 
     // Services: one after the other; always the same; only on this node; under another name.
     // Whenever another test changes a service, the turn begins with the first one again.
-    until("an even spread", || {
-        let found = ask("for i in 1 2 3 4 5 6 7 8 9 10; do ask web 80; done");
-        spread(&found).values().eq([&2; 5]).then_some(())
+    for name in ["web", "alias"] {
+        until("an even spread", || {
+            let found = ask(&format!("for i in 1 2 3 4 5; do ask {name} 80; done"));
+            spread(&found).values().eq([&1; 5]).then_some(())
+        });
+    }
+    // Each service has its own slices, which reach the nodes one after the other.
+    until("one endpoint for a client", || {
+        let found = ask("for i in 1 2 3 4 5; do ask sticky 80; done");
+        (found.starts_with('n') && spread(&found).len() == 1).then_some(())
     });
-    let found = ask("for i in 1 2 3 4 5; do ask sticky 80; done");
-    assert_eq!(spread(&found).len(), 1, "{found}");
-    let found = ask("for i in 1 2 3; do ask local 80; done");
-    assert_eq!(spread(&found), [("n4", 3)].into(), "{found}");
-    let found = ask("for i in 1 2 3 4 5; do ask alias 80; done");
-    assert_eq!(spread(&found).len(), 5, "{found}");
+    until("the local endpoint", || {
+        let found = ask("for i in 1 2 3; do ask local 80; done");
+        (spread(&found) == [("n4", 3)].into()).then_some(())
+    });
 
     // Names without an address of their own.
-    let found = ask("nslookup peers.pods-network.svc.cluster.local | grep -c 'Address: 10'");
-    assert_eq!(found, "5\n");
-    let found = ask("nslookup host.peers.pods-network.svc.cluster.local | grep -c 'Address: 10'");
-    assert_eq!(found, "5\n");
+    for name in ["peers", "host.peers"] {
+        let count = format!("nslookup {name}.pods-network.svc.cluster.local | grep -c 'Address: 10'");
+        until("all five addresses", || {
+            (ask(&format!("{count}; true")) == "5\n").then_some(())
+        });
+    }
 
     // What nobody answers is refused, not left to wait until `nc` has no patience any more.
     let found = ask("ask web 81; ask idle 80");
@@ -81,16 +88,17 @@ fn leads_to_every_pod() {
         |service: &str| space.field(&format!("service/{service}"), ".spec.ports[0].nodePort");
     let (anywhere, local) = (port("web"), port("local"));
     let url = |ip: &str, port: &str| format!("http://{ip}:{port}/cgi-bin/who");
-    let mut found = String::new();
+    let get = |ip: &str, port: &str| cluster.host().http(&url(ip, port)).stdout;
     for pod in &pods {
-        // Every node begins with the first one.
-        for _ in 0..2 {
-            found += &cluster.host().http(&url(pod[3], &anywhere)).ok();
-        }
-        let here = cluster.host().http(&url(pod[3], &local)).ok();
+        until("an endpoint on another node", || {
+            let found = get(pod[3], &anywhere);
+            (found.starts_with('n') && !found.starts_with(pod[0])).then_some(())
+        });
+        let here = until("an answer", || {
+            Some(get(pod[3], &local)).filter(|found| !found.is_empty())
+        });
         assert!(here.starts_with(&format!("{} 172.", pod[0])), "{here}");
     }
-    assert!(spread(&found).len() > 1, "{found}");
     // From a node itself, too.
     cluster
         .on(
