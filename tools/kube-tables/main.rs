@@ -1,7 +1,7 @@
 //! Writes the tables of protobuf messages and of merge rules, from the Go types of the Kubernetes API.
 //!
-//! `kube-tables API APIMACHINERY`, from the root of the repository. The arguments are checkouts of kubernetes/api
-//! and kubernetes/apimachinery, at the release that the `k8s-openapi` feature in `Cargo.toml` names.
+//! `kube-tables API APIMACHINERY APIEXTENSIONS`, from the root of the repository. The arguments are checkouts of kubernetes/api,
+//! kubernetes/apimachinery and kubernetes/apiextensions-apiserver, at the release that the `k8s-openapi` feature in `Cargo.toml` names.
 
 mod go;
 
@@ -15,24 +15,36 @@ use go::{Declaration, Field, Types};
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// The API groups that orc serves, all at version `v1`.
-const GROUPS: &str = "apps authentication authorization autoscaling batch coordination core discovery events policy rbac storage";
+const GROUPS: &str = "admissionregistration apps authentication authorization autoscaling autoscaling/v2 batch certificates coordination core discovery events flowcontrol networking node policy rbac resource scheduling storage";
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [api, apimachinery] = &arguments[..] else {
-        return Err("usage: kube-tables API APIMACHINERY".into());
+    let [api, apimachinery, apiextensions] = &arguments[..] else {
+        return Err("usage: kube-tables API APIMACHINERY APIEXTENSIONS".into());
     };
     let mut types = Types::new();
-    let mut read = |group: &str, directory: &Path| -> Result<()> {
-        let path = directory.join("v1/types.go");
+    let mut read = |root: &Path, group: &str, file: &str| -> Result<()> {
+        let (group, version) = group.split_once('/').unwrap_or((group, "v1"));
+        let path = root.join(group).join(version).join(file);
         let source =
             fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        go::parse(&format!("{group}.v1"), &source, &mut types);
+        go::parse(&format!("{group}.{version}"), &source, &mut types);
         Ok(())
     };
-    read("meta", &Path::new(apimachinery).join("pkg/apis/meta"))?;
+    read(
+        &Path::new(apimachinery).join("pkg/apis"),
+        "meta",
+        "types.go",
+    )?;
+    for file in ["types.go", "types_jsonschema.go"] {
+        read(
+            &Path::new(apiextensions).join("pkg/apis"),
+            "apiextensions",
+            file,
+        )?;
+    }
     for group in GROUPS.split(' ') {
-        read(group, &Path::new(api).join(group))?;
+        read(Path::new(api), group, "types.go")?;
     }
     let messages = messages(&types)?;
     let lines = messages
@@ -88,6 +100,8 @@ fn messages(types: &Types) -> Result<BTreeMap<String, String>> {
                     .map(str::to_owned),
             );
             let json = Some(field.json_name()).filter(|json| !json.is_empty());
+            // The alternatives of a union have no JSON names.
+            let json = json.or(name.contains("JSONSchemaPropsOr").then_some(number));
             line += &format!(" {number}:{}:{shape}", json.unwrap_or("+"));
         }
         messages.insert(name, line);
@@ -117,7 +131,7 @@ fn shape(types: &Types, package: &str, go_type: &str) -> Result<String> {
     }
     let name = match go_type.split_once('.') {
         Some(("metav1", name)) => format!("meta.v1.{name}"),
-        Some(("v1" | "corev1", name)) => format!("core.v1.{name}"),
+        Some(("v1" | "corev1" | "apiv1", name)) => format!("core.v1.{name}"),
         Some(_) => go_type.to_owned(),
         None => format!("{package}.{go_type}"),
     };
@@ -130,7 +144,7 @@ fn shape(types: &Types, package: &str, go_type: &str) -> Result<String> {
         (_, "meta.v1.Time") => "time",
         (_, "meta.v1.MicroTime") => "micro",
         (_, "meta.v1.Duration") => "duration",
-        (_, "meta.v1.FieldsV1" | "runtime.RawExtension") => "raw",
+        (_, "meta.v1.FieldsV1" | "runtime.RawExtension" | "apiextensions.v1.JSON") => "raw",
         (_, "resource.Quantity") => "quantity",
         (_, "intstr.IntOrString") => "intstr",
         _ => {
@@ -148,9 +162,16 @@ fn shape(types: &Types, package: &str, go_type: &str) -> Result<String> {
 fn merge_rules(types: &Types, name: &str) -> Result<String> {
     let definition = match name.strip_prefix("meta.") {
         Some(rest) => format!("io.k8s.apimachinery.pkg.apis.meta.{rest}"),
+        None if name.starts_with("apiextensions.") => {
+            format!("io.k8s.apiextensions-apiserver.pkg.apis.{name}")
+        }
         None => format!("io.k8s.api.{name}"),
     };
     let mut lines = String::new();
+    // A JSON schema is replaced as a whole.
+    if name.contains("JSONSchemaProps") {
+        return Ok(lines);
+    }
     if matches!(
         types.get(name),
         Some(Declaration::Struct { atomic: true, .. })
