@@ -15,7 +15,10 @@ use crate::status::{Result, Status};
 /// wrong. What only other objects can refuse is not known here.
 pub fn examine(kind: &'static ObjectKind, object: &Object, now: Time) -> Result<()> {
     let mut object = object.clone();
-    schema::check(kind, &mut object, FieldValidation::Strict)?;
+    // Only the cluster has the schema of a custom kind.
+    if !kind.custom {
+        schema::check(kind, &mut object, FieldValidation::Strict)?;
+    }
     complete(kind, &mut object, now);
     validated(kind, &object, None)
 }
@@ -31,17 +34,23 @@ pub fn complete(kind: &ObjectKind, object: &mut Object, now: Time) {
 
 /// Refuses an object, or its change from `old`, for the fields that are wrong.
 pub fn validated(kind: &ObjectKind, object: &Object, old: Option<&Object>) -> Result<()> {
-    let mut causes = Causes::default();
-    meta::validate(kind, object, &mut causes);
-    (kind.validate)(object, &mut causes);
+    Status::check(kind, object.name(), causes(kind, object, old))
+}
+
+/// What is wrong with an object, or with its change from `old`. A fault that `old` already has is not
+/// reported, so that objects stored under a more lenient validation can still be updated.
+pub fn causes(kind: &ObjectKind, object: &Object, old: Option<&Object>) -> Causes {
+    let mut found = Causes::default();
+    meta::validate(kind, object, &mut found);
+    (kind.validate)(object, &mut found);
     if let Some(old) = old {
-        meta::validate_update(object, old, &mut causes);
-        (kind.validate_update)(object, old, &mut causes);
+        if !found.is_empty() {
+            found.excuse(&causes(kind, old, None));
+        }
+        meta::validate_update(object, old, &mut found);
+        (kind.validate_update)(object, old, &mut found);
     }
-    match causes.is_empty() {
-        true => Ok(()),
-        false => Err(Status::invalid(kind, object.name(), causes)),
-    }
+    found
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ pub struct Cause {
 }
 
 /// What [`Cause::reason`] can be.
-const REASONS: [&str; 10] = [
+const REASONS: [&str; 11] = [
     "FieldValueInvalid",
     "FieldValueRequired",
     "FieldValueDuplicate",
@@ -70,6 +70,7 @@ const REASONS: [&str; 10] = [
     "FieldValueTooMany",
     "FieldManagerConflict",
     "NamespaceTerminating",
+    "DisruptionBudget",
 ];
 
 impl Cause {
@@ -115,6 +116,23 @@ impl Causes {
     /// The mistakes, in the order they were found.
     pub fn into_list(self) -> Vec<Cause> {
         self.0
+    }
+
+    /// Adds the causes of an embedded object, which is at `path`.
+    pub fn nest(&mut self, path: &Path, inner: Self) {
+        for cause in inner.0 {
+            let path = if cause.field.is_empty() {
+                path.clone()
+            } else {
+                path.child(&cause.field)
+            };
+            self.push(cause.reason, &path, cause.message);
+        }
+    }
+
+    /// Drops the causes that are also in `known`.
+    pub fn excuse(&mut self, known: &Self) {
+        self.0.retain(|cause| !known.0.contains(cause));
     }
 
     fn push(&mut self, reason: &'static str, path: &Path, message: String) {

@@ -27,6 +27,10 @@ pub enum Subresource {
     Finalize,
     /// Containers for a look into a running pod.
     EphemeralContainers,
+    /// The CPU and memory of a running pod.
+    Resize,
+    /// The decision on a certificate signing request.
+    Approval,
 }
 
 impl Subresource {
@@ -39,6 +43,8 @@ impl Subresource {
             Self::Eviction => "eviction",
             Self::Finalize => "finalize",
             Self::EphemeralContainers => "ephemeralcontainers",
+            Self::Resize => "resize",
+            Self::Approval => "approval",
         }
     }
 
@@ -51,6 +57,8 @@ impl Subresource {
             Self::Eviction,
             Self::Finalize,
             Self::EphemeralContainers,
+            Self::Resize,
+            Self::Approval,
         ]
         .into_iter()
         .find(|subresource| subresource.name() == name)
@@ -125,8 +133,11 @@ pub struct ObjectKind {
     pub create_on_update: bool,
     /// Whether an update must say which version it changes.
     pub needs_version: bool,
-    /// Below what its objects are stored: `core/pods`. Two rows with the same place are two views of one
-    /// object.
+    /// Whether a CustomResourceDefinition declares it. The server then takes its schema, columns and
+    /// scale paths from the definition.
+    pub custom: bool,
+    /// Below what its objects are stored, if not `GROUP/PLURAL`. Two rows with the same place are two views
+    /// of one object.
     pub place: &'static str,
     /// The fields beside name and namespace by which lists can be narrowed.
     pub fields: &'static [Selectable],
@@ -160,8 +171,8 @@ pub struct ObjectKind {
     pub shown: fn(Object) -> Object,
     /// From what this row is given to what is stored.
     pub stored: fn(Object) -> Object,
-    /// Seconds that a deletion leaves the object to end; nothing for kinds that end at once.
-    pub grace: Option<fn(&Object) -> i64>,
+    /// The default grace period of a deletion, in seconds. `None` if the object is deleted at once, whatever the request says.
+    pub grace: fn(&Object) -> Option<i64>,
 }
 
 impl ObjectKind {
@@ -190,6 +201,7 @@ impl ObjectKind {
         has_generation: false,
         create_on_update: false,
         needs_version: false,
+        custom: false,
         place: "",
         fields: &[],
         columns: &[],
@@ -207,14 +219,27 @@ impl ObjectKind {
         may_go: |_| true,
         shown: |object| object,
         stored: |object| object,
-        grace: None,
+        grace: |_| None,
     };
+
+    fn identity(&self) -> (&str, &str, &str) {
+        (self.group, self.version, self.plural)
+    }
 
     /// As in `apps/v1` or `v1`.
     pub fn api_version(&self) -> String {
         match self.group {
             "" => self.version.to_owned(),
             group => format!("{group}/{}", self.version),
+        }
+    }
+
+    /// The key prefix of its objects, as in `core/pods`.
+    pub fn storage(&self) -> String {
+        match (self.place, self.group) {
+            ("", "") => format!("core/{}", self.plural),
+            ("", group) => format!("{group}/{}", self.plural),
+            (place, _) => place.to_owned(),
         }
     }
 
@@ -245,6 +270,11 @@ impl ObjectKind {
         match field {
             "metadata.name" => object.name().to_owned(),
             "metadata.namespace" => object.namespace().to_owned(),
+            _ if self.custom => match object.at(&field.split('.').collect::<Vec<_>>()) {
+                Some(Value::String(text)) => text.clone(),
+                None | Some(Value::Null) => String::new(),
+                Some(other) => other.to_string(),
+            },
             _ => self
                 .fields
                 .iter()
@@ -263,7 +293,27 @@ impl std::fmt::Debug for ObjectKind {
 
 impl PartialEq for ObjectKind {
     fn eq(&self, other: &Self) -> bool {
-        (self.group, self.version, self.plural) == (other.group, other.version, other.plural)
+        self.identity() == other.identity()
+    }
+}
+
+impl Eq for ObjectKind {}
+
+impl PartialOrd for ObjectKind {
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for ObjectKind {
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        self.identity().cmp(&other.identity())
+    }
+}
+
+impl std::hash::Hash for ObjectKind {
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        self.identity().hash(state);
     }
 }
 

@@ -7,9 +7,10 @@
 mod claim;
 #[cfg(any(test, feature = "fake"))]
 pub mod contract;
+pub mod custom;
 pub mod draft;
 pub mod field;
-mod json;
+pub mod json;
 pub mod kind;
 pub mod kinds;
 pub mod meta;
@@ -20,11 +21,14 @@ mod objects;
 pub mod pki;
 mod quantity;
 pub mod remote;
+pub mod resources;
+pub mod schedule;
 pub mod schema;
 pub mod selector;
 mod status;
 mod stored;
 pub mod streams;
+pub mod usage;
 pub mod user;
 pub mod volume_keys;
 

@@ -61,7 +61,7 @@ fn made_name(base: &str) -> String {
 }
 
 /// A random UUID (RFC 9562, version 4).
-fn uid() -> String {
+pub fn uid() -> String {
     let mut bytes = random_bytes::<16>();
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;

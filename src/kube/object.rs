@@ -146,6 +146,16 @@ impl Object {
             .try_fold(self.as_map().get(*first)?, |value, name| value.get(name))
     }
 
+    /// The value at a path; `null` when there is none.
+    pub fn get(&self, path: &[&str]) -> &Value {
+        self.at(path).unwrap_or(&Value::Null)
+    }
+
+    /// The value of a top-level field, to change.
+    pub fn field_mut(&mut self, name: &str) -> Option<&mut Value> {
+        self.as_map_mut().get_mut(name)
+    }
+
     /// The text at a path; empty when there is none.
     pub fn text(&self, path: &[&str]) -> &str {
         self.at(path).and_then(Value::as_str).unwrap_or_default()
@@ -185,9 +195,9 @@ impl Object {
         map.insert((*last).to_owned(), value.into());
     }
 
-    /// Puts a value where nothing, or `null`, is.
+    /// Sets a field that is absent, `null` or an empty string.
     pub fn set_default(&mut self, path: &[&str], value: impl Into<Value>) {
-        if self.at(path).is_none_or(Value::is_null) {
+        if self.at(path).is_none_or(|old| old.is_null() || old == "") {
             self.set(path, value);
         }
     }

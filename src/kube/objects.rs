@@ -104,6 +104,8 @@ pub struct ListOptions {
     pub limit: usize,
     /// Where the page before ended.
     pub continue_token: String,
+    /// Returns custom objects in the version they are stored in, so that no conversion webhook is called.
+    pub unconverted: bool,
 }
 
 /// A list, or one page of it.
@@ -134,6 +136,8 @@ pub struct WatchOptions {
     pub bookmarks: bool,
     /// `sendInitialEvents`.
     pub initial: Option<bool>,
+    /// As in [`ListOptions`].
+    pub unconverted: bool,
 }
 
 /// What a watch tells.
@@ -280,6 +284,10 @@ pub struct DeleteOptions {
     pub version: Option<String>,
     /// Everything but the write itself.
     pub dry_run: bool,
+    /// Makes it the eviction of a pod: 429 if a disruption budget does not allow it.
+    pub evict: bool,
+    /// Who asks, as in [`WriteOptions`].
+    pub user: Option<crate::user::User>,
 }
 
 /// What a deletion came to.

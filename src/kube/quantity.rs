@@ -41,6 +41,22 @@ pub struct Quantity {
 }
 
 impl Quantity {
+    /// No amount.
+    pub const ZERO: Self = Self::whole(0);
+
+    /// A count.
+    pub const fn whole(count: i64) -> Self {
+        Self {
+            nanos: count as i128 * NANOS,
+            suffix: Suffix::Decimal,
+        }
+    }
+
+    /// The amount in a JSON string.
+    pub fn of(value: &serde_json::Value) -> Option<Self> {
+        parse(value.as_str()?)
+    }
+
     /// In billionths.
     pub fn nanos(self) -> i128 {
         self.nanos
@@ -56,6 +72,32 @@ impl Quantity {
     pub fn value(self) -> i64 {
         let value = self.nanos.div_euclid(NANOS) + i128::from(self.nanos % NANOS != 0);
         i64::try_from(value).unwrap_or(i64::MAX)
+    }
+}
+
+impl std::ops::Add for Quantity {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            nanos: self.nanos.saturating_add(other.nanos),
+            suffix: if self.nanos == 0 {
+                other.suffix
+            } else {
+                self.suffix
+            },
+        }
+    }
+}
+
+impl std::ops::Sub for Quantity {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self {
+            nanos: self.nanos.saturating_sub(other.nanos),
+            ..self
+        }
     }
 }
 

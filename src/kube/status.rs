@@ -200,6 +200,14 @@ impl Status {
         status
     }
 
+    /// 422, unless there are no causes.
+    pub fn check(kind: &ObjectKind, name: &str, causes: Causes) -> Result<()> {
+        if causes.is_empty() {
+            return Ok(());
+        }
+        Err(Self::invalid(kind, name, causes))
+    }
+
     /// 410: start over from what is now.
     pub fn expired(message: impl Into<String>) -> Self {
         Self::new(Reason::Expired, message)

@@ -123,7 +123,7 @@ pub(crate) fn none(text: impl Into<String>) -> String {
 }
 
 /// How long ago a time was.
-pub(crate) fn since(time: Option<Time>, now: Time) -> String {
+pub fn since(time: Option<Time>, now: Time) -> String {
     match time {
         Some(time) if time > now => "0s".to_owned(),
         Some(time) => duration(now.since(time).as_secs()),

@@ -129,3 +129,24 @@ pub(crate) fn port_reference(value: &Value, path: &Path, causes: &mut Causes) {
         _ => causes.required(path, ""),
     }
 }
+
+/// An optional label selector.
+pub(crate) fn label_selector(selector: &Value, path: &Path, causes: &mut Causes) {
+    meta::labels(
+        selector.get("matchLabels"),
+        &path.child("matchLabels"),
+        causes,
+    );
+    if let Err(error) = LabelSelector::from_json(Some(selector)) {
+        causes.invalid(path, selector.clone(), &error.to_string());
+    }
+}
+
+/// String fields that must not be empty.
+pub(crate) fn required(value: &Value, fields: &[&str], path: &Path, causes: &mut Causes) {
+    for field in fields {
+        if value[field].as_str().is_none_or(str::is_empty) {
+            causes.required(&path.child(field), "");
+        }
+    }
+}

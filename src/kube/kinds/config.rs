@@ -98,6 +98,20 @@ fn validate(object: &Object, fields: &[&str], causes: &mut Causes) {
 
 fn validate_secret(object: &Object, causes: &mut Causes) {
     validate(object, &["data"], causes);
+    let key = ".dockerconfigjson";
+    let config = BASE64_STANDARD
+        .decode(object.text(&["data", key]))
+        .unwrap_or_default();
+    if object.text(&["type"]) == "kubernetes.io/dockerconfigjson"
+        && !config.is_empty()
+        && serde_json::from_slice::<serde_json::Map<_, _>>(&config).is_err()
+    {
+        causes.invalid(
+            &Path::new("data").key(key),
+            "<secret contents redacted>",
+            "must be a JSON object",
+        );
+    }
     let wanted: &[&str] = match object.text(&["type"]) {
         "kubernetes.io/tls" => &["tls.crt", "tls.key"],
         "kubernetes.io/dockerconfigjson" => &[".dockerconfigjson"],

@@ -68,6 +68,16 @@ pub static DAEMON_SET: ObjectKind = ObjectKind {
             causes,
         );
         if strategy["type"] == "RollingUpdate" {
+            let is_set =
+                |field: &str| ![json!(0), json!("0%")].contains(&strategy["rollingUpdate"][field]);
+            if is_set("maxSurge") && is_set("maxUnavailable") {
+                let surge = strategy["rollingUpdate"]["maxSurge"].clone();
+                causes.invalid(
+                    &path.child("rollingUpdate.maxSurge"),
+                    surge,
+                    "may not be set when maxUnavailable is non-zero",
+                );
+            }
             rolling_update(
                 &strategy["rollingUpdate"],
                 &path.child("rollingUpdate"),

@@ -52,7 +52,7 @@ pub static ENDPOINTS: ObjectKind = ObjectKind {
         if let Some(Value::Array(subsets)) = object.as_map_mut().get_mut("subsets") {
             for subset in subsets {
                 for port in crate::json::items_mut(subset, "ports") {
-                    crate::json::fill_text(port, "protocol", "TCP");
+                    crate::json::fill(port, "protocol", "TCP");
                 }
             }
         }
@@ -119,7 +119,7 @@ pub static ENDPOINT_SLICE: ObjectKind = ObjectKind {
         if let Some(Value::Array(ports)) = object.as_map_mut().get_mut("ports") {
             for port in ports {
                 crate::json::fill(port, "name", "");
-                crate::json::fill_text(port, "protocol", "TCP");
+                crate::json::fill(port, "protocol", "TCP");
             }
         }
     },

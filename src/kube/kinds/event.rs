@@ -69,7 +69,7 @@ pub static CORE_EVENT: ObjectKind = ObjectKind {
         field!("involvedObject.fieldPath", "involvedObject", "fieldPath"),
         field!("reason", "reason"),
         field!("reportingComponent", "reportingComponent"),
-        field!("source", "source", "component"),
+        ("source", |event| component(event).to_owned()),
         field!("type", "type"),
     ],
     columns: COLUMNS,
@@ -198,10 +198,7 @@ fn about(event: &Object) -> String {
 }
 
 fn source(event: &Object) -> String {
-    let component = match event.text(&["source", "component"]) {
-        "" => event.text(&["reportingComponent"]),
-        component => component,
-    };
+    let component = component(event);
     let host = match event.text(&["source", "host"]) {
         "" => event.text(&["reportingInstance"]),
         host => host,
@@ -222,6 +219,13 @@ fn validate_core(event: &Object, causes: &mut Causes) {
     }
     if event.at(&["involvedObject"]).is_none_or(Value::is_null) {
         causes.required(&Path::new("involvedObject"), "");
+    }
+}
+
+fn component(event: &Object) -> &str {
+    match event.text(&["source", "component"]) {
+        "" => event.text(&["reportingComponent"]),
+        component => component,
     }
 }
 

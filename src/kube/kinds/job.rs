@@ -4,11 +4,13 @@ use k8s_openapi::api::batch::v1 as api;
 use serde_json::{Value, json};
 
 use crate::field::{Causes, Path};
+use crate::json::{fill, has, holds, items, items_mut};
 use crate::kind::{ObjectKind, Subresource};
 use crate::kinds::cells::{AGE, CONTAINERS, IMAGES, NAME, SELECTOR, duration, text};
-use crate::kinds::checks::{immutable, one_of};
+use crate::kinds::checks::{immutable, one_of, picks_template};
 use crate::kinds::workload;
 use crate::object::Object;
+use crate::selector::LabelSelector;
 
 /// A label, and what of the job it says.
 type Label = (&'static str, fn(&Object) -> &str);
@@ -105,7 +107,23 @@ fn default(object: &mut Object) {
     );
     object.set_default(&["spec", "completionMode"], "NonIndexed");
     object.set_default(&["spec", "suspend"], false);
-    object.set_default(&["spec", "podReplacementPolicy"], "TerminatingOrFailed");
+    let rules = object
+        .field_mut("spec")
+        .and_then(|spec| spec.get_mut("podFailurePolicy"));
+    let replacement = if rules.is_some() {
+        "Failed"
+    } else {
+        "TerminatingOrFailed"
+    };
+    for rule in rules
+        .into_iter()
+        .flat_map(|policy| items_mut(policy, "rules"))
+    {
+        for pattern in items_mut(rule, "onPodConditions") {
+            fill(pattern, "status", "True");
+        }
+    }
+    object.set_default(&["spec", "podReplacementPolicy"], replacement);
     select(object);
 }
 
@@ -121,6 +139,10 @@ fn select(object: &mut Object) {
         let value = value(object).to_owned();
         object.set_default(&["spec", "template", "metadata", "labels", label], value);
     }
+    let labels = object
+        .get(&["spec", "template", "metadata", "labels"])
+        .clone();
+    object.set_default(&["metadata", "labels"], labels);
     let uid = object.uid().to_owned();
     object.set_default(
         &["spec", "selector"],
@@ -166,6 +188,10 @@ fn validate(object: &Object, causes: &mut Causes) {
             }
         }
     }
+    validate_policies(object.get(&["spec"]), &spec, causes);
+    if let Ok(Some(selector)) = LabelSelector::of_spec(object) {
+        picks_template(object, &selector, causes);
+    }
     let policy = object.text(&["spec", "template", "spec", "restartPolicy"]);
     if policy == "Always" {
         let path = spec.child("template").child("spec").child("restartPolicy");
@@ -174,24 +200,87 @@ fn validate(object: &Object, causes: &mut Causes) {
     workload::validate(object, &["Always", "OnFailure", "Never"], causes);
 }
 
+fn validate_policies(spec: &Value, path: &Path, causes: &mut Causes) {
+    for field in ["backoffLimitPerIndex", "maxFailedIndexes", "successPolicy"] {
+        if has(spec, field) && spec["completionMode"] != "Indexed" {
+            causes.invalid(
+                &path.child(field),
+                spec[field].clone(),
+                "requires indexed completion mode",
+            );
+        }
+    }
+    let per_index = has(spec, "backoffLimitPerIndex");
+    if has(spec, "maxFailedIndexes") && !per_index {
+        causes.required(
+            &path.child("backoffLimitPerIndex"),
+            "when maxFailedIndexes is specified",
+        );
+    }
+    let restarts = &spec["template"]["spec"]["restartPolicy"];
+    if has(spec, "podFailurePolicy") && restarts != "Never" {
+        let why = "only \"Never\" is supported when podFailurePolicy is specified";
+        causes.invalid(
+            &path.child("template.spec.restartPolicy"),
+            restarts.clone(),
+            why,
+        );
+    }
+    for (index, rule) in items(&spec["podFailurePolicy"], "rules").iter().enumerate() {
+        let at = path.child("podFailurePolicy.rules").index(index);
+        one_of(
+            &rule["action"],
+            &["Count", "FailIndex", "FailJob", "Ignore"],
+            &at.child("action"),
+            causes,
+        );
+        if rule["action"] == "FailIndex" && !per_index {
+            causes.invalid(
+                &at.child("action"),
+                "FailIndex",
+                "requires the backoffLimitPerIndex to be set",
+            );
+        }
+        one_of(
+            &rule["onExitCodes"]["operator"],
+            &["In", "NotIn"],
+            &at.child("onExitCodes.operator"),
+            causes,
+        );
+        if has(rule, "onExitCodes") == holds(rule, "onPodConditions") {
+            causes.invalid(
+                &at,
+                rule.clone(),
+                "specifying one of OnExitCodes and OnPodConditions is required",
+            );
+        }
+    }
+    for (index, rule) in items(&spec["successPolicy"], "rules").iter().enumerate() {
+        if !has(rule, "succeededCount") && !has(rule, "succeededIndexes") {
+            let why = "at least one of succeededCount or succeededIndexes must be specified";
+            causes.required(&path.child("successPolicy.rules").index(index), why);
+        }
+    }
+}
+
 fn status(object: &Object) -> &'static str {
-    let holds = |kind: &str| {
+    let is = |kind: &str| {
         object
             .list(&["status", "conditions"])
             .iter()
             .any(|condition| condition["type"] == kind && condition["status"] == "True")
     };
-    if holds("Complete") {
+    if is("Complete") {
         "Complete"
-    } else if holds("Failed") {
+    } else if is("Failed") {
         "Failed"
     } else if object.is_being_deleted() {
         "Terminating"
-    } else if holds("Suspended") {
+    } else if is("Suspended") {
         "Suspended"
-    } else if holds("FailureTarget") {
+    } else if is("FailureTarget") {
         "FailureTarget"
-    } else if holds("SuccessCriteriaMet") {
+    } else if is("SuccessCriteriaMet") {
         "SuccessCriteriaMet"
     } else {
         "Running"

@@ -1,18 +1,30 @@
 //! The table of kinds. The next kind is a file here and a line in [`KINDS`].
 
+mod admission;
+mod autoscaler;
 mod cells;
+mod certificate_request;
 mod checks;
 mod config;
+mod cron_job;
 mod daemon_set;
 mod deployment;
+mod disruption_budget;
 mod endpoints;
 mod event;
+mod extension;
+mod ingress;
 mod job;
 mod lease;
+mod limits;
 mod namespace;
+mod network_policy;
 mod node;
+mod plain;
 mod pod;
+mod pod_classes;
 mod pod_defaults;
+mod pod_placement;
 mod pod_spec;
 mod rbac;
 mod replica_set;
@@ -23,21 +35,38 @@ mod service_account;
 mod stateful_set;
 mod storage;
 mod storage_class;
+mod stored_only;
 mod workload;
 
 use crate::kind::ObjectKind;
 
+pub use admission::{
+    MUTATING_BINDING, MUTATING_POLICY, MUTATING_WEBHOOKS, VALIDATING_BINDING, VALIDATING_POLICY,
+    VALIDATING_WEBHOOKS,
+};
+pub use autoscaler::AUTOSCALER;
+pub use cells::since;
+pub use certificate_request::{CERTIFICATE_REQUEST, CLIENT_SIGNER, is as request_is};
 pub use config::{CONFIG_MAP, SECRET};
+pub use cron_job::CRON_JOB;
 pub use daemon_set::DAEMON_SET;
 pub use deployment::DEPLOYMENT;
+pub use disruption_budget::DISRUPTION_BUDGET;
 pub use endpoints::{ENDPOINT_SLICE, ENDPOINTS};
 pub use event::last_seen;
 pub use event::{CORE_EVENT, EVENT};
+pub use extension::{API_SERVICE, CUSTOM_DEFINITION};
+pub use ingress::{INGRESS, INGRESS_CLASS};
 pub use job::JOB;
 pub use lease::LEASE;
+pub use limits::{LIMIT_RANGE, RESOURCE_QUOTA};
 pub use namespace::NAMESPACE;
+pub use network_policy::{NETWORK_POLICY, POLICY_PEERS};
 pub use node::NODE;
 pub use pod::POD;
+pub use pod::{qos_class, validate_resize};
+pub use pod_classes::{PRIORITY_CLASS, RUNTIME_CLASS, SYSTEM_PRIORITIES};
+pub use pod_defaults::default_pod;
 pub use rbac::{CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, ROLE_BINDING};
 pub use replica_set::REPLICA_SET;
 pub use replication_controller::REPLICATION_CONTROLLER;
@@ -49,17 +78,20 @@ pub use stateful_set::STATEFUL_SET;
 pub use storage::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 pub use storage_class::STORAGE_CLASS;
 
-/// All kinds, in the order in which discovery names them.
+/// The built-in kinds, in the order in which discovery names them. Of two views of one object, the first is the stored one.
 pub static KINDS: &[&ObjectKind] = &[
     &CONFIG_MAP,
     &ENDPOINTS,
     &CORE_EVENT,
+    &LIMIT_RANGE,
     &NAMESPACE,
     &NODE,
     &PERSISTENT_VOLUME_CLAIM,
     &PERSISTENT_VOLUME,
     &POD,
+    &stored_only::POD_TEMPLATE,
     &REPLICATION_CONTROLLER,
+    &RESOURCE_QUOTA,
     &SECRET,
     &SERVICE_ACCOUNT,
     &SERVICE,
@@ -68,6 +100,9 @@ pub static KINDS: &[&ObjectKind] = &[
     &DEPLOYMENT,
     &REPLICA_SET,
     &STATEFUL_SET,
+    &AUTOSCALER,
+    &autoscaler::AUTOSCALER_V1,
+    &CRON_JOB,
     &JOB,
     &LEASE,
     &ENDPOINT_SLICE,
@@ -77,6 +112,34 @@ pub static KINDS: &[&ObjectKind] = &[
     &ROLE_BINDING,
     &ROLE,
     &STORAGE_CLASS,
+    &MUTATING_POLICY,
+    &MUTATING_BINDING,
+    &MUTATING_WEBHOOKS,
+    &VALIDATING_POLICY,
+    &VALIDATING_BINDING,
+    &VALIDATING_WEBHOOKS,
+    &CUSTOM_DEFINITION,
+    &API_SERVICE,
+    &CERTIFICATE_REQUEST,
+    &INGRESS_CLASS,
+    &INGRESS,
+    &NETWORK_POLICY,
+    &RUNTIME_CLASS,
+    &DISRUPTION_BUDGET,
+    &PRIORITY_CLASS,
+    &stored_only::CSI_DRIVER,
+    &stored_only::CSI_NODE,
+    &stored_only::CSI_CAPACITY,
+    &stored_only::VOLUME_ATTACHMENT,
+    &stored_only::VOLUME_ATTRIBUTES,
+    &stored_only::DEVICE_CLASS,
+    &stored_only::RESOURCE_CLAIM,
+    &stored_only::RESOURCE_CLAIM_TEMPLATE,
+    &stored_only::RESOURCE_SLICE,
+    &stored_only::FLOW_SCHEMA,
+    &stored_only::PRIORITY_LEVEL,
+    &stored_only::IP_ADDRESS,
+    &stored_only::SERVICE_CIDR,
 ];
 
 /// The kind behind a path of the API.
@@ -96,12 +159,13 @@ pub fn by_kind(api_version: &str, kind: &str) -> Option<&'static ObjectKind> {
         .find(|row| row.kind == kind && row.api_version() == api_version)
 }
 
-/// Kinds whose objects live in namespaces, each stored object once.
-pub fn namespaced() -> impl Iterator<Item = &'static ObjectKind> {
+/// The built-in kinds without their second views, so each stored object is of one of them.
+pub fn stored() -> impl Iterator<Item = &'static ObjectKind> {
+    let views = [&EVENT, &autoscaler::AUTOSCALER_V1];
     KINDS
         .iter()
         .copied()
-        .filter(|kind| kind.namespaced && *kind != &EVENT)
+        .filter(move |kind| !views.contains(kind))
 }
 
 #[cfg(test)]
@@ -114,8 +178,7 @@ mod tests {
     fn rows_are_whole_and_differ() {
         let mut seen = BTreeSet::new();
         for kind in KINDS {
-            assert!(seen.insert((kind.group, kind.plural)), "{kind:?} twice");
-            assert!(!kind.kind.is_empty() && !kind.place.is_empty(), "{kind:?}");
+            assert!(seen.insert(*kind), "{kind:?} twice");
             assert_eq!(kind.kind.to_lowercase(), kind.singular);
             assert_eq!(kind.has(crate::Subresource::Scale), kind.scale.is_some());
             assert!(!kind.columns.is_empty(), "{kind:?}");
@@ -123,6 +186,8 @@ mod tests {
             assert_eq!(found, Some(*kind));
             assert_eq!(by_kind(&kind.api_version(), kind.kind), Some(*kind));
         }
+        let places: BTreeSet<String> = KINDS.iter().map(|kind| kind.storage()).collect();
+        assert_eq!(places.len(), stored().count());
         assert_eq!(by_resource("", "v2", "pods"), None);
     }
 }

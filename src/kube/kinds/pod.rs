@@ -11,6 +11,7 @@ use crate::kinds::cells::{AGE, NAME, none, since, text, text_field, wide};
 use crate::kinds::pod_defaults::{self, CONTAINERS};
 use crate::kinds::pod_spec;
 use crate::object::Object;
+use crate::resources::amounts;
 
 /// `pods`.
 pub static POD: ObjectKind = ObjectKind {
@@ -24,6 +25,7 @@ pub static POD: ObjectKind = ObjectKind {
         Subresource::Binding,
         Subresource::Eviction,
         Subresource::EphemeralContainers,
+        Subresource::Resize,
     ],
     has_generation: true,
     place: "core/pods",
@@ -67,8 +69,7 @@ pub static POD: ObjectKind = ObjectKind {
     schema: |generator| generator.subschema_for::<api::Pod>(),
     default: |pod| {
         if let Some(spec) = pod.as_map_mut().get_mut("spec") {
-            pod_defaults::default(spec);
-            crate::json::fill(spec, "enableServiceLinks", true);
+            pod_defaults::default_pod(spec);
         }
     },
     prepare_create: admit,
@@ -91,15 +92,14 @@ pub static POD: ObjectKind = ObjectKind {
         None => causes.required(&Path::new("spec").child("containers"), ""),
     },
     validate_update,
-    grace: Some(|pod| {
+    grace: |pod| {
         let ended = matches!(pod.text(&["status", "phase"]), "Succeeded" | "Failed");
-        match ended || pod.text(&["spec", "nodeName"]).is_empty() {
-            true => 0,
-            false => pod
-                .number(&["spec", "terminationGracePeriodSeconds"])
-                .unwrap_or(30),
-        }
-    }),
+        let runs = !ended && !pod.text(&["spec", "nodeName"]).is_empty();
+        runs.then(|| {
+            pod.number(&["spec", "terminationGracePeriodSeconds"])
+                .unwrap_or(30)
+        })
+    },
     ..ObjectKind::BASE
 };
 
@@ -108,17 +108,15 @@ pub static POD: ObjectKind = ObjectKind {
 fn admit(pod: &mut Object) {
     pod.set(
         &["status"],
-        json!({ "phase": "Pending", "qosClass": quality(pod) }),
+        json!({ "phase": "Pending", "qosClass": qos_class(pod) }),
     );
     pod.set_default(&["spec", "serviceAccountName"], "default");
     let account = pod.text(&["spec", "serviceAccountName"]).to_owned();
     pod.set_default(&["spec", "serviceAccount"], account);
-    pod.set_default(&["spec", "priority"], 0);
-    pod.set_default(&["spec", "preemptionPolicy"], "PreemptLowerPriority");
 }
 
 /// `Guaranteed`, `Burstable` or `BestEffort`.
-fn quality(pod: &Object) -> &'static str {
+pub fn qos_class(pod: &Object) -> &'static str {
     let (mut any, mut all) = (false, true);
     for sort in ["containers", "initContainers"] {
         for container in pod.list(&["spec", sort]) {
@@ -166,6 +164,41 @@ fn validate_update(new: &Object, old: &Object, causes: &mut Causes) {
             "existing toleration can not be modified except its tolerationSeconds",
         );
     }
+}
+
+/// Checks a write to the `resize` subresource.
+pub fn validate_resize(new: &Object, old: &Object) -> crate::Result<()> {
+    let (mut causes, path) = (Causes::default(), Path::new("spec"));
+    pod_spec::validate(new.get(&["spec"]), &path, &mut causes);
+    if qos_class(new) != qos_class(old) {
+        causes.invalid(
+            &path,
+            qos_class(new),
+            "Pod QOS Class may not change as a result of resizing",
+        );
+    }
+    for sort in ["containers", "initContainers"] {
+        for (new, old) in new
+            .list(&["spec", sort])
+            .iter()
+            .zip(old.list(&["spec", sort]))
+        {
+            for list in ["requests", "limits"] {
+                let [mut new, mut old] =
+                    [new, old].map(|container| amounts(&container["resources"], list));
+                if !old.keys().all(|name| new.contains_key(name)) {
+                    causes.forbidden(&path, &format!("resource {list} cannot be removed"));
+                }
+                for amounts in [&mut new, &mut old] {
+                    amounts.retain(|name, _| !matches!(name.as_str(), "cpu" | "memory"));
+                }
+                if new != old {
+                    causes.forbidden(&path, "only cpu and memory resources are mutable");
+                }
+            }
+        }
+    }
+    crate::Status::check(&POD, new.name(), causes)
 }
 
 /// Gates are only ever opened.

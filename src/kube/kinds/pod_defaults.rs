@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use crate::json::{fill, fill_text, items_mut, text};
+use crate::json::{fill, items_mut, text};
 
 /// The sorts of containers.
 pub(crate) const CONTAINERS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
@@ -18,9 +18,9 @@ pub(crate) fn default(spec: &mut Value) {
     if !spec.is_object() {
         return;
     }
-    fill_text(spec, "restartPolicy", "Always");
-    fill_text(spec, "dnsPolicy", "ClusterFirst");
-    fill_text(spec, "schedulerName", "default-scheduler");
+    fill(spec, "restartPolicy", "Always");
+    fill(spec, "dnsPolicy", "ClusterFirst");
+    fill(spec, "schedulerName", "default-scheduler");
     fill(spec, "terminationGracePeriodSeconds", 30);
     fill(spec, "securityContext", json!({}));
     if let Some(account) = spec
@@ -28,61 +28,71 @@ pub(crate) fn default(spec: &mut Value) {
         .cloned()
         .filter(|name| *name != "")
     {
-        fill_text(spec, "serviceAccount", account.as_str().unwrap_or_default());
+        fill(spec, "serviceAccount", account.as_str().unwrap_or_default());
     } else if let Some(account) = spec
         .get("serviceAccount")
         .cloned()
         .filter(|name| *name != "")
     {
-        fill_text(
+        fill(
             spec,
             "serviceAccountName",
             account.as_str().unwrap_or_default(),
         );
     }
-    let on_host = spec["hostNetwork"] == true;
     for sort in CONTAINERS {
         for container in items_mut(spec, sort) {
-            default_container(container, on_host);
+            default_container(container);
         }
     }
     for volume in items_mut(spec, "volumes") {
         default_volume(volume);
     }
     for constraint in items_mut(spec, "topologySpreadConstraints") {
-        fill_text(constraint, "whenUnsatisfiable", "DoNotSchedule");
+        fill(constraint, "whenUnsatisfiable", "DoNotSchedule");
     }
 }
 
-fn default_container(container: &mut Value, on_host: bool) {
-    fill_text(container, "terminationMessagePath", "/dev/termination-log");
-    fill_text(container, "terminationMessagePolicy", "File");
+/// The defaults of a pod itself. A template must not get them: a request that was copied from a limit
+/// would stay when the limit is lowered.
+pub fn default_pod(spec: &mut Value) {
+    default(spec);
+    fill(spec, "enableServiceLinks", true);
+    let on_host = spec["hostNetwork"] == true;
+    for sort in CONTAINERS {
+        for container in items_mut(spec, sort) {
+            let limits = container["resources"]["limits"].as_object().cloned();
+            for (name, limit) in limits.unwrap_or_default() {
+                fill(&mut container["resources"], "requests", json!({}));
+                fill(&mut container["resources"]["requests"], &name, limit);
+            }
+            for port in items_mut(container, "ports") {
+                if on_host && let Some(number) = port.get("containerPort").cloned() {
+                    fill(port, "hostPort", number);
+                }
+            }
+        }
+    }
+}
+
+fn default_container(container: &mut Value) {
+    fill(container, "terminationMessagePath", "/dev/termination-log");
+    fill(container, "terminationMessagePolicy", "File");
     let policy = match is_latest(text(container, "image")) {
         true => "Always",
         false => "IfNotPresent",
     };
-    fill_text(container, "imagePullPolicy", policy);
+    fill(container, "imagePullPolicy", policy);
     fill(container, "resources", json!({}));
-    let limits = container["resources"]["limits"]
-        .as_object()
-        .cloned()
-        .unwrap_or_default();
-    for (name, limit) in limits {
-        fill(&mut container["resources"], "requests", json!({}));
-        fill(&mut container["resources"]["requests"], &name, limit);
-    }
     for port in items_mut(container, "ports") {
-        fill_text(port, "protocol", "TCP");
-        if on_host && let Some(number) = port.get("containerPort").cloned() {
-            fill(port, "hostPort", number);
-        }
+        fill(port, "protocol", "TCP");
     }
     for variable in items_mut(container, "env") {
         if let Some(field) = variable
             .get_mut("valueFrom")
             .and_then(|from| from.get_mut("fieldRef"))
         {
-            fill_text(field, "apiVersion", "v1");
+            fill(field, "apiVersion", "v1");
         }
         if let Some(field) = variable
             .get_mut("valueFrom")
@@ -127,8 +137,8 @@ fn default_probe(probe: &mut Value) {
 
 fn default_http(handler: &mut Value) {
     if let Some(get) = handler.get_mut("httpGet") {
-        fill_text(get, "path", "/");
-        fill_text(get, "scheme", "HTTP");
+        fill(get, "path", "/");
+        fill(get, "scheme", "HTTP");
     }
 }
 
@@ -161,7 +171,7 @@ fn default_volume(volume: &mut Value) {
 fn downward_items(source: &mut Value) {
     for item in items_mut(source, "items") {
         if let Some(field) = item.get_mut("fieldRef") {
-            fill_text(field, "apiVersion", "v1");
+            fill(field, "apiVersion", "v1");
         }
     }
 }
@@ -190,7 +200,7 @@ mod tests {
             }],
             "volumes": [{ "name": "v" }, { "name": "s", "secret": { "secretName": "x" } }],
         });
-        default(&mut spec);
+        default_pod(&mut spec);
         let wanted = json!({
             "containers": [{
                 "name": "a", "image": "nginx", "imagePullPolicy": "Always",
@@ -207,11 +217,11 @@ mod tests {
                 { "name": "s", "secret": { "secretName": "x", "defaultMode": 420 } },
             ],
             "restartPolicy": "Always", "dnsPolicy": "ClusterFirst", "schedulerName": "default-scheduler",
-            "terminationGracePeriodSeconds": 30, "securityContext": {},
+            "terminationGracePeriodSeconds": 30, "securityContext": {}, "enableServiceLinks": true,
         });
         assert_eq!(spec, wanted);
         let once = spec.clone();
-        default(&mut spec);
+        default_pod(&mut spec);
         assert_eq!(spec, once);
     }
 }

@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::field::{Causes, Path};
-use crate::json::{self as read, fields, has, holds, items, text};
-use crate::kinds::checks::{not_negative, one_of, port, port_reference};
+use crate::json::{fields, has, holds, items, text};
+use crate::kinds::checks::{address, not_negative, one_of, port, port_reference};
 use crate::kinds::pod_defaults::{CONTAINERS, PROBES};
+use crate::kinds::pod_placement;
 use crate::names;
 use crate::quantity::Quantity;
 
@@ -29,6 +30,14 @@ pub(crate) fn validate(spec: &Value, path: &Path, causes: &mut Causes) {
             let at = path.child(sort).index(index);
             container_name(container, &mut names, &at, causes);
             validate_container(container, sort, &volumes, &at, causes);
+            let grace = spec["terminationGracePeriodSeconds"].as_i64().unwrap_or(30);
+            let sleep = container["lifecycle"]["preStop"]["sleep"]["seconds"].as_i64();
+            if let Some(sleep) = sleep.filter(|sleep| !(0..=grace).contains(sleep)) {
+                let why = format!(
+                    "must be non-negative and less than terminationGracePeriodSeconds ({grace})"
+                );
+                causes.invalid(&at.child("lifecycle.preStop.sleep"), sleep, &why);
+            }
             ports(
                 container,
                 spec["hostNetwork"] == true,
@@ -80,13 +89,16 @@ pub(crate) fn validate(spec: &Value, path: &Path, causes: &mut Causes) {
         &path.child("nodeSelector"),
         causes,
     );
-    tolerations(spec, &path.child("tolerations"), causes);
-    spread(spec, &path.child("topologySpreadConstraints"), causes);
     security(
         &spec["securityContext"],
         &path.child("securityContext"),
         causes,
     );
+    pod_placement::validate(spec, path, causes);
+    for (index, server) in items(&spec["dnsConfig"], "nameservers").iter().enumerate() {
+        let at = path.child("dnsConfig.nameservers").index(index);
+        address(server.as_str().unwrap_or_default(), &at, causes);
+    }
     if spec["dnsPolicy"] == "None" && items(&spec["dnsConfig"], "nameservers").is_empty() {
         let why = "must provide at least one DNS nameserver when `dnsPolicy` is None";
         causes.required(&path.child("dnsConfig").child("nameservers"), why);
@@ -347,6 +359,29 @@ fn mounts(container: &Value, volumes: &BTreeSet<&str>, path: &Path, causes: &mut
             let sub = text(mount, field);
             inside(sub, &at.child(field), causes);
         }
+        let propagation = at.child("mountPropagation");
+        one_of(
+            &mount["mountPropagation"],
+            &["Bidirectional", "HostToContainer", "None"],
+            &propagation,
+            causes,
+        );
+        if mount["mountPropagation"] == "Bidirectional"
+            && container["securityContext"]["privileged"] != true
+        {
+            causes.forbidden(
+                &propagation,
+                "Bidirectional mount propagation is available only to privileged containers",
+            );
+        }
+        if matches!(text(mount, "recursiveReadOnly"), "Enabled" | "IfPossible")
+            && mount["readOnly"] != true
+        {
+            causes.forbidden(
+                &at.child("recursiveReadOnly"),
+                "may only be specified when readOnly is true",
+            );
+        }
         if holds(mount, "subPath") && holds(mount, "subPathExpr") {
             let shown = text(mount, "subPathExpr");
             causes.invalid(
@@ -394,6 +429,12 @@ fn resources(resources: &Value, path: &Path, causes: &mut Causes) {
     }
     for (name, request) in fields(resources, "requests") {
         let Some(limit) = amount(&resources["limits"][name.as_str()]) else {
+            if name.contains('/') && !name.contains("kubernetes.io/") {
+                causes.required(
+                    &path.child("limits"),
+                    "Limit must be set for non overcommitable resources",
+                );
+            }
             continue;
         };
         if let Some(request) = amount(request).filter(|request| *request > limit) {
@@ -414,6 +455,14 @@ fn security(context: &Value, path: &Path, causes: &mut Causes) {
                 id,
                 "must be between 0 and 2147483647, inclusive",
             );
+        }
+    }
+    for (index, sysctl) in items(context, "sysctls").iter().enumerate() {
+        let name = text(sysctl, "name");
+        let is_segment = |part: &str| names::label(&part.replace('_', "-")).is_empty();
+        if name.len() > 253 || !name.split(['.', '/']).all(is_segment) {
+            let why = "must have at most 253 characters and match regex ^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$";
+            causes.invalid(&path.child("sysctls").index(index).child("name"), name, why);
         }
     }
     let seccomp = &context["seccompProfile"];
@@ -547,6 +596,36 @@ fn validate_source(volume: &Value, path: &Path, causes: &mut Causes) {
             _ => {}
         }
     }
+    let types = [
+        "",
+        "BlockDevice",
+        "CharDevice",
+        "Directory",
+        "DirectoryOrCreate",
+        "File",
+        "FileOrCreate",
+        "Socket",
+    ];
+    one_of(
+        &volume["hostPath"]["type"],
+        &types,
+        &path.child("hostPath.type"),
+        causes,
+    );
+    for (index, source) in items(&volume["projected"], "sources").iter().enumerate() {
+        let seconds = source["serviceAccountToken"]["expirationSeconds"].as_i64();
+        if let Some(seconds) = seconds.filter(|seconds| *seconds < 600) {
+            let at = path
+                .child("projected.sources")
+                .index(index)
+                .child("serviceAccountToken.expirationSeconds");
+            causes.invalid(
+                &at,
+                seconds,
+                "may not specify a duration less than 10 minutes",
+            );
+        }
+    }
     for (source, name) in [("secret", "secretName"), ("configMap", "name")] {
         if has(volume, source) {
             let at = path.child(source);
@@ -576,66 +655,6 @@ fn mode(value: &Value, path: &Path, causes: &mut Causes) {
     if let Some(mode) = value.as_i64().filter(|mode| !(0..=0o777).contains(mode)) {
         let why = "must be a number between 0 and 0777 (octal), both inclusive";
         causes.invalid(path, mode, why);
-    }
-}
-
-fn tolerations(spec: &Value, path: &Path, causes: &mut Causes) {
-    for (index, toleration) in items(spec, "tolerations").iter().enumerate() {
-        let at = path.index(index);
-        let key = text(toleration, "key");
-        if !key.is_empty() {
-            causes.check(&at.child("key"), key, names::qualified(key));
-        } else if text(toleration, "operator") != "Exists" {
-            let shown = text(toleration, "operator");
-            let why = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
-            causes.invalid(&at.child("operator"), shown, why);
-        }
-        one_of(
-            &toleration["operator"],
-            &["", "Equal", "Exists"],
-            &at.child("operator"),
-            causes,
-        );
-        if text(toleration, "operator") == "Exists" && holds(toleration, "value") {
-            let shown = text(toleration, "value");
-            causes.invalid(
-                &at.child("operator"),
-                shown,
-                "value must be empty when `operator` is 'Exists'",
-            );
-        }
-        one_of(
-            &toleration["effect"],
-            &["", "NoSchedule", "PreferNoSchedule", "NoExecute"],
-            &at.child("effect"),
-            causes,
-        );
-        if has(toleration, "tolerationSeconds") && text(toleration, "effect") != "NoExecute" {
-            let shown = text(toleration, "effect");
-            let why = "effect must be 'NoExecute' when `tolerationSeconds` is set";
-            causes.invalid(&at.child("effect"), shown, why);
-        }
-    }
-}
-
-fn spread(spec: &Value, path: &Path, causes: &mut Causes) {
-    for (index, constraint) in read::items(spec, "topologySpreadConstraints")
-        .iter()
-        .enumerate()
-    {
-        let at = path.index(index);
-        if let Some(skew) = constraint["maxSkew"].as_i64().filter(|skew| *skew < 1) {
-            causes.invalid(&at.child("maxSkew"), skew, "must be greater than zero");
-        }
-        if text(constraint, "topologyKey").is_empty() {
-            causes.required(&at.child("topologyKey"), "can not be empty");
-        }
-        one_of(
-            &constraint["whenUnsatisfiable"],
-            &["DoNotSchedule", "ScheduleAnyway"],
-            &at.child("whenUnsatisfiable"),
-            causes,
-        );
     }
 }
 

@@ -3,7 +3,7 @@
 use k8s_openapi::api::rbac::v1 as api;
 
 use crate::field::{Causes, Path};
-use crate::json::{self, fill_text, holds};
+use crate::json::{self, fill, holds};
 use crate::kind::{Column, ObjectKind};
 use crate::kinds::cells::{AGE, NAME, text, text_column, wide};
 use crate::names::NameRule;
@@ -152,7 +152,7 @@ fn validate_rules(role: &Object, causes: &mut Causes) {
 fn default_binding(binding: &mut Object) {
     let members = binding.as_map_mut();
     if let Some(role) = members.get_mut("roleRef") {
-        fill_text(role, "apiGroup", GROUP);
+        fill(role, "apiGroup", GROUP);
     }
     let subjects = members
         .get_mut("subjects")
@@ -162,7 +162,7 @@ fn default_binding(binding: &mut Object) {
         .flatten()
         .filter(|subject| subject["kind"] != "ServiceAccount")
     {
-        fill_text(subject, "apiGroup", GROUP);
+        fill(subject, "apiGroup", GROUP);
     }
 }
 

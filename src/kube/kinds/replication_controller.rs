@@ -38,6 +38,7 @@ pub static REPLICATION_CONTROLLER: ObjectKind = ObjectKind {
         (REPLICAS.default)(object);
         let labels = object.at(&["spec", "template", "metadata", "labels"]);
         if let Some(labels) = labels.cloned() {
+            object.set_default(&["metadata", "labels"], labels.clone());
             object.set_default(&["spec", "selector"], labels);
         }
     },

@@ -67,6 +67,9 @@ fn default(service: &mut Object) {
     if service.at(&["spec"]).is_none() {
         return;
     }
+    if let Some(Value::Object(spec)) = service.field_mut("spec") {
+        spec.retain(|_, value| value != "");
+    }
     service.set_default(&["spec", "type"], "ClusterIP");
     service.set_default(&["spec", "sessionAffinity"], "None");
     if service.text(&["spec", "sessionAffinity"]) == "ClientIP" {
@@ -83,7 +86,7 @@ fn default(service: &mut Object) {
     let kind = service.text(&["spec", "type"]).to_owned();
     if let Some(ports) = service.as_map_mut().get_mut("spec") {
         for port in crate::json::items_mut(ports, "ports") {
-            crate::json::fill_text(port, "protocol", "TCP");
+            crate::json::fill(port, "protocol", "TCP");
             let number = port["port"].clone();
             if port["targetPort"] == 0 || port["targetPort"] == "" || port["targetPort"].is_null() {
                 port["targetPort"] = number;
@@ -116,6 +119,9 @@ fn default(service: &mut Object) {
 
 /// Keeps what was given, when the writer does not say it (`patchAllocatedValues`).
 fn keep_allocated(new: &mut Object, old: &Object) {
+    if new.text(&["spec", "type"]) != "LoadBalancer" {
+        new.remove(&["status", "loadBalancer", "ingress"]);
+    }
     let kinds = (
         new.text(&["spec", "type"]).to_owned(),
         old.text(&["spec", "type"]).to_owned(),
@@ -262,6 +268,19 @@ fn validate(service: &Object, causes: &mut Causes) {
     let empty = json!({});
     let spec = service.at(&["spec"]).unwrap_or(&empty);
     let kind = text_of(spec, "type");
+    if spec["ipFamilyPolicy"] == "RequireDualStack" {
+        let why = "this cluster is not configured for dual-stack services";
+        causes.invalid(&path.child("ipFamilyPolicy"), "RequireDualStack", why);
+    }
+    // A headless service without a selector needs no address of any family.
+    let is_manual = spec["clusterIP"] == HEADLESS && spec["selector"].is_null();
+    if spec["ipFamilies"][0] == "IPv6" && !is_manual {
+        causes.invalid(
+            &path.child("ipFamilies").index(0),
+            "IPv6",
+            "not configured on this cluster",
+        );
+    }
     let kinds = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
     match kind {
         "" => causes.required(&path.child("type"), ""),

@@ -123,6 +123,47 @@ impl Authority {
         self.certify(&request.public_key, subject, now, life)
     }
 
+    /// Signs a user's request (PEM) for the name and the group in its subject. `Invalid` for names that
+    /// begin with `system:`, as a certificate cannot be revoked.
+    pub fn sign_user(&self, request: &str, now: Time, life: Duration) -> Result<String> {
+        use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
+        let invalid = |why: &dyn std::fmt::Display| {
+            Error::invalid(format!("invalid certificate signing request: {why}"))
+        };
+        let (_, pem) = x509_parser::pem::parse_x509_pem(request.as_bytes())
+            .map_err(|error| invalid(&error))?;
+        let verified = CertificateSigningRequestParams::from_der(&pem.contents[..].into())
+            .map_err(|error| invalid(&error))?;
+        let (_, parsed) =
+            X509CertificationRequest::from_der(&pem.contents).map_err(|error| invalid(&error))?;
+        let subject = &parsed.certification_request_info.subject;
+        let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| {
+            value.as_str().unwrap_or_default().to_owned()
+        };
+        let name = subject
+            .iter_common_name()
+            .map(text)
+            .next()
+            .unwrap_or_default();
+        let groups: Vec<String> = subject.iter_organization().map(text).collect();
+        if name.is_empty()
+            || groups
+                .iter()
+                .chain([&name])
+                .any(|name| name.starts_with("system:"))
+        {
+            return Err(invalid(
+                &"the subject needs a common name, and no name may begin with `system:`",
+            ));
+        }
+        self.certify(
+            &verified.public_key,
+            &Subject::User { name, groups },
+            now,
+            life.max(MIN_LIFE),
+        )
+    }
+
     /// A certificate with a key of its own, for those who cannot make one: the administrator's kubeconfig.
     pub fn issue(&self, subject: &Subject, now: Time, life: Duration) -> Result<Issued> {
         let key = new_key()?;
@@ -185,6 +226,21 @@ pub fn request() -> Result<(Vec<u8>, String)> {
         .serialize_request(&key)
         .map_err(|error| failed(&error))?;
     Ok((request.der().to_vec(), key.serialize_pem()))
+}
+
+/// A request for a user's certificate, and its new private key, both as PEM.
+pub fn user_request(name: &str) -> Result<(String, String)> {
+    let key = new_key()?;
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    let request = params
+        .serialize_request(&key)
+        .and_then(|request| request.pem());
+    Ok((
+        request.map_err(|error| failed(&error))?,
+        key.serialize_pem(),
+    ))
 }
 
 /// A certificate as PEM.

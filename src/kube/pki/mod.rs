@@ -10,6 +10,7 @@
 //! (`auth`).
 
 pub mod authority;
+pub mod foreign;
 pub mod identity;
 pub mod join;
 pub mod live;

@@ -229,6 +229,7 @@ mod tests {
             version_match: VersionMatch::NotOlderThan,
             limit: 500,
             continue_token: "a/b".into(),
+            unconverted: false,
         };
         assert_eq!(
             Call::on(Method::GET, &pods).listing(&options).path,

@@ -27,17 +27,24 @@ pub fn check(
     object: &mut Object,
     validation: FieldValidation,
 ) -> Result<Vec<String>> {
-    let shapes = shapes();
+    check_as(kind, &shapes().kind(kind), object, Vec::new(), validation)
+}
+
+/// [`check`] for a custom object, of which only the metadata has a known shape. `pruned` are the unknown
+/// fields that its own schema has removed.
+pub fn check_as(
+    kind: &ObjectKind,
+    shape: &Shape,
+    object: &mut Object,
+    pruned: Vec<String>,
+    validation: FieldValidation,
+) -> Result<Vec<String>> {
     let mut decoder = Decoder {
-        shapes,
-        unknown: Vec::new(),
+        shapes: shapes(),
+        unknown: pruned,
     };
     let mut value = Value::Object(std::mem::take(object.as_map_mut()));
-    let outcome = decoder.value(
-        &shapes.kind(kind),
-        &mut value,
-        &FieldPosition::root(kind.kind),
-    );
+    let outcome = decoder.value(shape, &mut value, &FieldPosition::root(kind.kind));
     if let Value::Object(map) = value {
         *object.as_map_mut() = map;
     }
@@ -197,6 +204,15 @@ impl Decoder {
                 }
                 Ok(())
             }
+            Shape::Fields(fields) => match (fields.get("metadata"), value.get_mut("metadata")) {
+                (Some(field), Some(metadata)) => self.value(
+                    &field.shape,
+                    metadata,
+                    &place.field(&place.owner, "metadata"),
+                ),
+                _ => Ok(()),
+            },
+            Shape::Untyped => Ok(()),
             Shape::Leaf(leaf) => self::leaf(*leaf, value, place),
         }
     }
@@ -209,13 +225,10 @@ impl Decoder {
     ) -> Result<(), Wrong> {
         for (name, value) in map {
             // Go reads `null` as the type's empty value.
-            if value.is_null()
-                && matches!(
-                    self.shapes.resolve(item),
-                    Shape::Leaf(Leaf::Text | Leaf::Bytes)
-                )
-            {
-                *value = "".into();
+            match self.shapes.resolve(item) {
+                Shape::Leaf(Leaf::Text | Leaf::Bytes) if value.is_null() => *value = "".into(),
+                Shape::Leaf(Leaf::Amount) if value.is_null() => *value = "0".into(),
+                _ => {}
             }
             self.value(item, value, &place.field(&place.owner, name))?;
         }
@@ -239,10 +252,11 @@ fn leaf(leaf: Leaf, value: &mut Value, place: &FieldPosition) -> Result<(), Wron
             _ => Err(place.mismatch(value, "intstr.IntOrString")),
         },
         Leaf::Bytes => match value {
-            Value::String(text) => match BASE64_STANDARD.decode(text.replace(['\n', '\r'], "")) {
-                Ok(_) => Ok(()),
-                Err(_) => Err(place.wrong(format!("illegal base64 data at {}", place.path))),
-            },
+            Value::String(text) => {
+                text.retain(|letter| !matches!(letter, '\n' | '\r'));
+                let illegal = |_| place.wrong(format!("illegal base64 data at {}", place.path));
+                BASE64_STANDARD.decode(text).map(drop).map_err(illegal)
+            }
             _ => Err(place.mismatch(value, "[]uint8")),
         },
         Leaf::Time => match value {

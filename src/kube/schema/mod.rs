@@ -15,19 +15,23 @@ use serde_json::{Map, Value};
 use crate::kind::ObjectKind;
 use crate::kinds::KINDS;
 
-pub use check::check;
+pub use check::{check, check_as};
 pub use lists::key_default;
 pub use lists::{ListRule, list_rules};
 pub use shape::{Definition, Field, Leaf, Merging, Name, Shape, Shapes};
 
-/// The JSON schemas of all kinds and of what they are made of, by name (`io.k8s.api.core.v1.Pod`), texts
+/// The JSON schemas of built-in kinds and of what they are made of, by name (`io.k8s.api.core.v1.Pod`), texts
 /// included. Made anew at each call: it is large and seldom wanted.
-pub fn definitions() -> Map<String, Value> {
-    generated().0
+pub fn definitions(kinds: &[&ObjectKind]) -> Map<String, Value> {
+    generated(kinds).0
 }
 
 /// The name of a kind's definition.
 pub fn definition_name(kind: &ObjectKind) -> String {
+    if kind.custom {
+        let domain: Vec<&str> = kind.group.rsplit('.').collect();
+        return format!("{}.{}.{}", domain.join("."), kind.version, kind.kind);
+    }
     let shapes = shapes();
     shapes.name(shapes.of(kind)).to_owned()
 }
@@ -36,7 +40,7 @@ pub fn definition_name(kind: &ObjectKind) -> String {
 pub fn shapes() -> &'static Shapes {
     static SHAPES: OnceLock<Shapes> = OnceLock::new();
     SHAPES.get_or_init(|| {
-        let (definitions, names) = generated();
+        let (definitions, names) = generated(KINDS);
         let places = KINDS
             .iter()
             .map(|kind| (kind.group, kind.version, kind.kind));
@@ -45,9 +49,9 @@ pub fn shapes() -> &'static Shapes {
 }
 
 /// All definitions, and the name of each kind's own.
-fn generated() -> (Map<String, Value>, Vec<String>) {
+fn generated(kinds: &[&ObjectKind]) -> (Map<String, Value>, Vec<String>) {
     let mut generator = SchemaGenerator::default();
-    let names = KINDS
+    let names = kinds
         .iter()
         .map(|kind| {
             let schema = (kind.schema)(&mut generator);
@@ -85,7 +89,7 @@ mod tests {
 
     #[test]
     fn every_rule_is_of_a_field_that_exists() {
-        let known = definitions();
+        let known = definitions(KINDS);
         for rule in list_rules() {
             let Some(definition) = known.get(rule.definition) else {
                 continue;

@@ -21,6 +21,10 @@ pub enum Shape {
     Map(Box<Shape>, Merging),
     /// Values in order.
     List(Box<Shape>, Merging),
+    /// An object of a custom kind. Other fields than these are [`Shape::Untyped`].
+    Fields(BTreeMap<String, Field>),
+    /// Any JSON. Objects are merged by key, and lists are replaced.
+    Untyped,
 }
 
 /// A single value.
@@ -128,6 +132,15 @@ impl Shapes {
         Shape::Named(self.of(kind))
     }
 
+    /// The shape of every object's `metadata`.
+    pub fn metadata(&self) -> Shape {
+        let name = self
+            .names
+            .iter()
+            .position(|name| name.ends_with(".ObjectMeta"));
+        Shape::Named(name.expect("every kind has metadata"))
+    }
+
     /// A definition.
     pub fn definition(&self, name: Name) -> &Definition {
         &self.definitions[name]
@@ -162,6 +175,7 @@ impl Shapes {
                 Definition::Object { fields, .. } => fields.get(field),
                 Definition::Alias(_) => None,
             },
+            Shape::Fields(fields) => fields.get(field),
             _ => None,
         }
     }
@@ -170,12 +184,19 @@ impl Shapes {
     pub fn below<'s>(&'s self, shape: &'s Shape, name: &str) -> Option<&'s Shape> {
         match self.resolve(shape) {
             Shape::Map(value, _) => Some(value),
+            Shape::Untyped => Some(&Shape::Untyped),
+            Shape::Fields(fields) => Some(
+                fields
+                    .get(name)
+                    .map_or(&Shape::Untyped, |field| &field.shape),
+            ),
             shape => self.field(shape, name).map(|field| &field.shape),
         }
     }
 }
 
-const LEAVES: [(&str, Leaf); 4] = [
+const LEAVES: [(&str, Leaf); 5] = [
+    ("v1.JSONSchemaProps", Leaf::Any),
     ("resource.Quantity", Leaf::Amount),
     ("intstr.IntOrString", Leaf::TextOrWhole),
     ("v1.FieldsV1", Leaf::Any),

@@ -1,0 +1,100 @@
+//! The kinds that a CustomResourceDefinition declares.
+//!
+//! Like built-in kinds they are `&'static`, so requests and caches copy them freely. For that they are interned:
+//! a process keeps a few hundred bytes for each distinct set of names that it has seen. The schema, which is
+//! large and changes, is not a part of them.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use serde_json::{Value, json};
+
+use crate::json::{has, items, strings, text};
+use crate::kind::{ObjectKind, Selectable, Subresource};
+
+/// Keeps a deleted definition until its objects are deleted.
+pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
+
+/// One version of a custom kind.
+#[derive(Debug, Clone, Copy)]
+pub struct Version<'d> {
+    /// The kind in this version.
+    pub kind: &'static ObjectKind,
+    /// Its entry in `spec.versions`.
+    pub spec: &'d Value,
+}
+
+/// The versions in the `spec` of a definition, served or not.
+pub fn versions(spec: &Value) -> impl Iterator<Item = Version<'_>> {
+    items(spec, "versions").iter().map(|version| Version {
+        kind: intern(spec, version),
+        spec: version,
+    })
+}
+
+/// Whether the `status` of a definition has this condition.
+pub fn has_condition(status: &Value, name: &str) -> bool {
+    let mut conditions = items(status, "conditions").iter();
+    conditions.any(|condition| condition["type"] == name && condition["status"] == "True")
+}
+
+fn intern(spec: &Value, version: &Value) -> &'static ObjectKind {
+    static INTERNED: Mutex<BTreeMap<String, &'static ObjectKind>> = Mutex::new(BTreeMap::new());
+    let (names, subresources) = (&spec["names"], &version["subresources"]);
+    let (status, scale) = (has(subresources, "status"), has(subresources, "scale"));
+    let fields = &version["selectableFields"];
+    let key = json!([
+        spec["group"],
+        spec["scope"],
+        names,
+        version["name"],
+        status,
+        scale,
+        fields
+    ]);
+    let mut interned = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);
+    interned.entry(key.to_string()).or_insert_with(|| {
+        let keep = |text: &str| -> &'static str { text.to_owned().leak() };
+        let list = |field| -> &'static [&'static str] {
+            strings(names, field).map(keep).collect::<Vec<_>>().leak()
+        };
+        let selectable = |field: &Value| -> Selectable {
+            (
+                keep(text(field, "jsonPath").trim_start_matches('.')),
+                |_| String::new(),
+            )
+        };
+        let (group, plural) = (keep(text(spec, "group")), keep(text(names, "plural")));
+        Box::leak(Box::new(ObjectKind {
+            group,
+            version: keep(text(version, "name")),
+            kind: keep(text(names, "kind")),
+            plural,
+            singular: keep(text(names, "singular")),
+            short_names: list("shortNames"),
+            categories: list("categories"),
+            namespaced: spec["scope"] == "Namespaced",
+            subresources: match (status, scale) {
+                (true, true) => &[Subresource::Status, Subresource::Scale],
+                (true, false) => &[Subresource::Status],
+                (false, true) => &[Subresource::Scale],
+                (false, false) => &[],
+            },
+            has_generation: true,
+            needs_version: true,
+            custom: true,
+            place: keep(&format!("custom/{group}/{plural}")),
+            fields: items(version, "selectableFields")
+                .iter()
+                .map(selectable)
+                .collect::<Vec<_>>()
+                .leak(),
+            prepare_create: if status {
+                |object| drop(object.remove(&["status"]))
+            } else {
+                |_| {}
+            },
+            ..ObjectKind::BASE
+        }))
+    })
+}

@@ -1,0 +1,257 @@
+//! The configuration of dynamic admission: webhooks, and policies in CEL with their bindings.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::admissionregistration::v1 as api;
+use serde_json::{Value, json};
+
+use crate::field::{Causes, Path};
+use crate::json::{fill, has, holds, items, items_mut, strings, text as text_of};
+use crate::kind::{Column, ObjectKind};
+use crate::kinds::cells::{AGE, NAME, number, text, text_column};
+use crate::kinds::checks::{label_selector, one_of, required};
+use crate::kinds::plain::{global, plain, with_status};
+use crate::object::Object;
+
+/// `mutatingwebhookconfigurations.admissionregistration.k8s.io`.
+pub static MUTATING_WEBHOOKS: ObjectKind = webhooks(plain::<api::MutatingWebhookConfiguration>(
+    "mutatingwebhookconfiguration",
+));
+/// `validatingwebhookconfigurations.admissionregistration.k8s.io`.
+pub static VALIDATING_WEBHOOKS: ObjectKind = webhooks(
+    plain::<api::ValidatingWebhookConfiguration>("validatingwebhookconfiguration"),
+);
+/// `mutatingadmissionpolicies.admissionregistration.k8s.io`.
+pub static MUTATING_POLICY: ObjectKind = policy(plain::<api::MutatingAdmissionPolicy>(
+    "mutatingadmissionpolicy",
+));
+/// `validatingadmissionpolicies.admissionregistration.k8s.io`.
+pub static VALIDATING_POLICY: ObjectKind = policy(with_status::<api::ValidatingAdmissionPolicy>(
+    "validatingadmissionpolicy",
+));
+/// `mutatingadmissionpolicybindings.admissionregistration.k8s.io`.
+pub static MUTATING_BINDING: ObjectKind = binding(plain::<api::MutatingAdmissionPolicyBinding>(
+    "mutatingadmissionpolicybinding",
+));
+/// `validatingadmissionpolicybindings.admissionregistration.k8s.io`.
+pub static VALIDATING_BINDING: ObjectKind = binding(
+    plain::<api::ValidatingAdmissionPolicyBinding>("validatingadmissionpolicybinding"),
+);
+
+const CATEGORIES: &[&str] = &["api-extensions"];
+const WEBHOOK_COLUMNS: &[Column] = &[
+    NAME,
+    number("Webhooks", |object, _| {
+        object.list(&["webhooks"]).len().into()
+    }),
+    AGE,
+];
+const BINDING_COLUMNS: &[Column] = &[
+    NAME,
+    text_column!(text, "PolicyName", ["spec", "policyName"]),
+    AGE,
+];
+
+const fn common(kind: ObjectKind) -> ObjectKind {
+    ObjectKind {
+        categories: CATEGORIES,
+        has_generation: true,
+        ..global(kind)
+    }
+}
+
+const fn webhooks(kind: ObjectKind) -> ObjectKind {
+    ObjectKind {
+        columns: WEBHOOK_COLUMNS,
+        default: default_webhooks,
+        validate: validate_webhooks,
+        ..common(kind)
+    }
+}
+
+const fn policy(kind: ObjectKind) -> ObjectKind {
+    ObjectKind {
+        default: |policy| {
+            policy.set_default(&["spec", "failurePolicy"], "Fail");
+            default_spec(policy, "matchConstraints");
+        },
+        validate: |policy, causes| {
+            let (spec, path) = (policy.get(&["spec"]), Path::new("spec"));
+            one_of(
+                &spec["failurePolicy"],
+                &["Fail", "Ignore"],
+                &path.child("failurePolicy"),
+                causes,
+            );
+            if !holds(&spec["matchConstraints"], "resourceRules") {
+                causes.required(&path.child("matchConstraints.resourceRules"), "");
+            }
+            validate_match(
+                &spec["matchConstraints"],
+                "resourceRules",
+                &path.child("matchConstraints"),
+                causes,
+            );
+        },
+        ..common(kind)
+    }
+}
+
+const fn binding(kind: ObjectKind) -> ObjectKind {
+    ObjectKind {
+        columns: BINDING_COLUMNS,
+        default: |binding| default_spec(binding, "matchResources"),
+        validate: |binding, causes| {
+            let (spec, path) = (binding.get(&["spec"]), Path::new("spec"));
+            required(spec, &["policyName"], &path, causes);
+            validate_match(
+                &spec["matchResources"],
+                "resourceRules",
+                &path.child("matchResources"),
+                causes,
+            );
+            let path = path.child("validationActions");
+            if binding.kind().starts_with("Validating") && !holds(spec, "validationActions") {
+                causes.required(&path, "at least one validation action is required");
+            }
+            for action in items(spec, "validationActions") {
+                one_of(action, &["Audit", "Deny", "Warn"], &path, causes);
+            }
+        },
+        ..common(kind)
+    }
+}
+
+fn default_spec(object: &mut Object, field: &str) {
+    if let Some(matching) = object
+        .field_mut("spec")
+        .and_then(|spec| spec.get_mut(field))
+    {
+        default_match(matching, "resourceRules");
+    }
+}
+
+fn default_match(matching: &mut Value, rules: &str) {
+    fill(matching, "matchPolicy", "Equivalent");
+    fill(matching, "namespaceSelector", json!({}));
+    fill(matching, "objectSelector", json!({}));
+    for rule in items_mut(matching, rules) {
+        fill(rule, "scope", "*");
+    }
+}
+
+fn default_webhooks(configuration: &mut Object) {
+    let mutates = configuration.kind().starts_with("Mutating");
+    let webhooks = configuration
+        .field_mut("webhooks")
+        .and_then(Value::as_array_mut);
+    for webhook in webhooks.into_iter().flatten() {
+        default_match(webhook, "rules");
+        fill(webhook, "failurePolicy", "Fail");
+        fill(webhook, "timeoutSeconds", 10);
+        if mutates {
+            fill(webhook, "reinvocationPolicy", "Never");
+        }
+        if let Some(service) = webhook.pointer_mut("/clientConfig/service") {
+            fill(service, "port", 443);
+        }
+    }
+}
+
+fn validate_match(matching: &Value, rules: &str, path: &Path, causes: &mut Causes) {
+    one_of(
+        &matching["matchPolicy"],
+        &["Equivalent", "Exact"],
+        &path.child("matchPolicy"),
+        causes,
+    );
+    for field in ["namespaceSelector", "objectSelector"] {
+        label_selector(&matching[field], &path.child(field), causes);
+    }
+    for (index, rule) in items(matching, rules).iter().enumerate() {
+        let path = path.child(rules).index(index);
+        for field in ["apiGroups", "apiVersions", "operations", "resources"] {
+            if !holds(rule, field) {
+                causes.required(&path.child(field), "");
+            }
+        }
+        for (index, operation) in items(rule, "operations").iter().enumerate() {
+            let known = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
+            one_of(
+                operation,
+                &known,
+                &path.child("operations").index(index),
+                causes,
+            );
+        }
+    }
+}
+
+fn validate_webhooks(configuration: &Object, causes: &mut Causes) {
+    let mut names = BTreeSet::new();
+    for (index, webhook) in configuration.list(&["webhooks"]).iter().enumerate() {
+        let (name, path) = (text_of(webhook, "name"), Path::new("webhooks").index(index));
+        if name.split('.').count() < 3 {
+            let why = "should be a domain with at least three segments separated by dots";
+            causes.invalid(&path.child("name"), name, why);
+        } else if !names.insert(name) {
+            causes.duplicate(&path.child("name"), name);
+        }
+        validate_match(webhook, "rules", &path, causes);
+        required(webhook, &["sideEffects"], &path, causes);
+        one_of(
+            &webhook["sideEffects"],
+            &["None", "NoneOnDryRun"],
+            &path.child("sideEffects"),
+            causes,
+        );
+        one_of(
+            &webhook["failurePolicy"],
+            &["Fail", "Ignore"],
+            &path.child("failurePolicy"),
+            causes,
+        );
+        if let Some(seconds) = webhook["timeoutSeconds"]
+            .as_i64()
+            .filter(|seconds| !(1..=30).contains(seconds))
+        {
+            causes.invalid(
+                &path.child("timeoutSeconds"),
+                seconds,
+                "the timeout value must be between 1 and 30 seconds",
+            );
+        }
+        if !strings(webhook, "admissionReviewVersions")
+            .any(|version| matches!(version, "v1" | "v1beta1"))
+        {
+            causes.required(
+                &path.child("admissionReviewVersions"),
+                "must specify one of v1, v1beta1",
+            );
+        }
+        validate_client(
+            &webhook["clientConfig"],
+            &path.child("clientConfig"),
+            causes,
+        );
+    }
+}
+
+/// Checks where a webhook is called.
+pub(super) fn validate_client(client: &Value, path: &Path, causes: &mut Causes) {
+    match (client["url"].as_str(), has(client, "service")) {
+        (None, true) => required(
+            &client["service"],
+            &["name", "namespace"],
+            &path.child("service"),
+            causes,
+        ),
+        (Some(url), false) if url.starts_with("https://") => {}
+        (Some(url), false) => causes.invalid(
+            &path.child("url"),
+            url,
+            "'https' is the only allowed URL scheme",
+        ),
+        _ => causes.required(path, "exactly one of url or service is required"),
+    }
+}

@@ -1,0 +1,206 @@
+//! Horizontal pod autoscalers. They are stored as `autoscaling/v2`; `v1` is a view with only a CPU target.
+
+use k8s_openapi::api::autoscaling::{v1, v2};
+use serde_json::{Value, json};
+
+use crate::field::{Causes, Path};
+use crate::json::{has, items, text as text_of};
+use crate::kind::ObjectKind;
+use crate::kinds::cells::{AGE, NAME, count_column, text};
+use crate::kinds::checks::{one_of, required};
+use crate::kinds::plain::with_status;
+use crate::object::Object;
+
+/// Carries through `v1` what only `v2` can express.
+const V2_FIELDS: &str = "orc.dev/autoscaling-v2";
+const CPU_TARGET: &[&str] = &["spec", "targetCPUUtilizationPercentage"];
+const DEFAULT_CPU_PERCENT: i64 = 80;
+
+/// `horizontalpodautoscalers.autoscaling`, in `v2`.
+pub static AUTOSCALER: ObjectKind = CURRENT;
+
+pub(super) static AUTOSCALER_V1: ObjectKind = ObjectKind {
+    version: "v1",
+    schema: |generator| generator.subschema_for::<v1::HorizontalPodAutoscaler>(),
+    default: |scaler| scaler.set_default(&["spec", "minReplicas"], 1),
+    validate: |scaler, causes| validate(&to_v2(scaler.clone()), causes),
+    shown: to_v1,
+    stored: to_v2,
+    ..CURRENT
+};
+
+const CURRENT: ObjectKind = ObjectKind {
+    short_names: &["hpa"],
+    categories: &["all"],
+    columns: &[
+        NAME,
+        text("Reference", |scaler, _| {
+            let target = scaler.get(&["spec", "scaleTargetRef"]);
+            format!("{}/{}", text_of(target, "kind"), text_of(target, "name")).into()
+        }),
+        text("Targets", |scaler, _| targets(scaler).into()),
+        count_column!("MinPods", ["spec", "minReplicas"]),
+        count_column!("MaxPods", ["spec", "maxReplicas"]),
+        count_column!("Replicas", ["status", "currentReplicas"]),
+        AGE,
+    ],
+    default: |scaler| {
+        scaler.set_default(&["spec", "minReplicas"], 1);
+        if scaler.list(&["spec", "metrics"]).is_empty() {
+            scaler.set(
+                &["spec", "metrics"],
+                json!([cpu_metric(DEFAULT_CPU_PERCENT)]),
+            );
+        }
+    },
+    prepare_create: |scaler| {
+        scaler.set(
+            &["status"],
+            json!({ "currentReplicas": 0, "desiredReplicas": 0 }),
+        );
+    },
+    validate,
+    ..with_status::<v2::HorizontalPodAutoscaler>("horizontalpodautoscaler")
+};
+
+fn cpu_metric(percent: i64) -> Value {
+    let target = json!({ "type": "Utilization", "averageUtilization": percent });
+    json!({ "type": "Resource", "resource": { "name": "cpu", "target": target } })
+}
+
+/// The CPU utilization in a metric's `target` or `current`.
+fn cpu_percent(metric: &Value, field: &str) -> Option<i64> {
+    let resource = &metric["resource"];
+    resource[field]["averageUtilization"]
+        .as_i64()
+        .filter(|_| resource["name"] == "cpu")
+}
+
+fn to_v1(mut scaler: Object) -> Object {
+    scaler.set(&["apiVersion"], "autoscaling/v1");
+    let mut metrics = scaler.list(&["spec", "metrics"]).to_vec();
+    if let Some(percent) = metrics
+        .iter()
+        .find_map(|metric| cpu_percent(metric, "target"))
+    {
+        scaler.set(CPU_TARGET, percent);
+    }
+    metrics.retain(|metric| cpu_percent(metric, "target").is_none());
+    scaler.remove(&["spec", "metrics"]);
+    let behavior = scaler.remove(&["spec", "behavior"]);
+    if !metrics.is_empty() || behavior.is_some() {
+        let rest = json!({ "metrics": metrics, "behavior": behavior });
+        scaler.set(&["metadata", "annotations", V2_FIELDS], rest.to_string());
+    }
+    let current = scaler
+        .list(&["status", "currentMetrics"])
+        .iter()
+        .find_map(|metric| cpu_percent(metric, "current"));
+    if let Some(percent) = current {
+        scaler.set(&["status", "currentCPUUtilizationPercentage"], percent);
+    }
+    scaler.remove(&["status", "currentMetrics"]);
+    scaler.remove(&["status", "conditions"]);
+    scaler
+}
+
+fn to_v2(mut scaler: Object) -> Object {
+    scaler.set(&["apiVersion"], "autoscaling/v2");
+    let rest = scaler
+        .annotation(V2_FIELDS)
+        .and_then(|text| serde_json::from_str(text).ok());
+    let rest: Value = rest.unwrap_or_default();
+    scaler.remove(&["metadata", "annotations", V2_FIELDS]);
+    scaler.remove(&["status", "currentCPUUtilizationPercentage"]);
+    let cpu = scaler
+        .remove(CPU_TARGET)
+        .and_then(|percent| percent.as_i64());
+    let others = items(&rest, "metrics").iter().cloned();
+    let mut metrics: Vec<Value> = cpu.map(cpu_metric).into_iter().chain(others).collect();
+    if metrics.is_empty() {
+        metrics.push(cpu_metric(DEFAULT_CPU_PERCENT));
+    }
+    scaler.set(&["spec", "metrics"], metrics);
+    if has(&rest, "behavior") {
+        scaler.set(&["spec", "behavior"], rest["behavior"].clone());
+    }
+    scaler
+}
+
+fn targets(scaler: &Object) -> String {
+    let amount = |of: &Value| match (
+        of["averageUtilization"].as_i64(),
+        of["averageValue"].as_str(),
+    ) {
+        (Some(percent), _) => format!("{percent}%"),
+        (None, value) => value.unwrap_or("<unknown>").to_owned(),
+    };
+    let current = scaler.get(&["status", "currentMetrics"]);
+    let cell = |(index, metric): (usize, &Value)| {
+        let field = if has(metric, "resource") {
+            "resource"
+        } else {
+            "containerResource"
+        };
+        let (now, wanted) = (
+            amount(&current[index][field]["current"]),
+            amount(&metric[field]["target"]),
+        );
+        format!("{}: {now}/{wanted}", text_of(&metric[field], "name"))
+    };
+    let cells = scaler
+        .list(&["spec", "metrics"])
+        .iter()
+        .enumerate()
+        .map(cell);
+    cells.collect::<Vec<_>>().join(", ")
+}
+
+fn validate(scaler: &Object, causes: &mut Causes) {
+    let (spec, path) = (scaler.get(&["spec"]), Path::new("spec"));
+    required(
+        &spec["scaleTargetRef"],
+        &["kind", "name"],
+        &path.child("scaleTargetRef"),
+        causes,
+    );
+    let [least, most] =
+        ["minReplicas", "maxReplicas"].map(|field| spec[field].as_i64().unwrap_or_default());
+    if least < 1 {
+        causes.invalid(
+            &path.child("minReplicas"),
+            least,
+            "must be greater than or equal to 1",
+        );
+    }
+    if most < least {
+        causes.invalid(
+            &path.child("maxReplicas"),
+            most,
+            "must be greater than or equal to `minReplicas`",
+        );
+    }
+    for (index, metric) in items(spec, "metrics").iter().enumerate() {
+        let path = path.child("metrics").index(index);
+        let types = [
+            "ContainerResource",
+            "External",
+            "Object",
+            "Pods",
+            "Resource",
+        ];
+        one_of(&metric["type"], &types, &path.child("type"), causes);
+        for (name, field) in [
+            ("Resource", "resource"),
+            ("ContainerResource", "containerResource"),
+        ] {
+            let target = &metric[field]["target"];
+            if metric["type"] == name
+                && has(target, "averageUtilization") == has(target, "averageValue")
+            {
+                let why = "must set either a target raw value or a target utilization";
+                causes.required(&path.child(field).child("target.averageUtilization"), why);
+            }
+        }
+    }
+}

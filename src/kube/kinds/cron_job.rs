@@ -1,0 +1,108 @@
+//! Cron jobs: Jobs that start on a schedule.
+
+use k8s_openapi::api::batch::v1 as api;
+
+use crate::field::{Causes, Path};
+use crate::json::text as text_of;
+use crate::kind::ObjectKind;
+use crate::kinds::cells::{AGE, NAME, none, number, since, text, text_column};
+use crate::kinds::checks::one_of;
+use crate::kinds::job::JOB;
+use crate::kinds::plain::with_status;
+use crate::kinds::{pod_defaults, workload};
+use crate::object::Object;
+use crate::schedule::Schedule;
+
+/// Leaves room for the suffix of a Job's name.
+const MAX_NAME: usize = 52;
+
+/// `cronjobs.batch`.
+pub static CRON_JOB: ObjectKind = ObjectKind {
+    short_names: &["cj"],
+    categories: &["all"],
+    columns: &[
+        NAME,
+        text_column!(text, "Schedule", ["spec", "schedule"]),
+        text("Timezone", |cron, _| {
+            none(cron.text(&["spec", "timeZone"])).into()
+        }),
+        text("Suspend", |cron, _| {
+            if cron.flag(&["spec", "suspend"]) {
+                "True"
+            } else {
+                "False"
+            }
+            .into()
+        }),
+        number("Active", |cron, _| {
+            cron.list(&["status", "active"]).len().into()
+        }),
+        text("Last Schedule", |cron, now| {
+            match cron.time(&["status", "lastScheduleTime"]) {
+                None => none("").into(),
+                last => since(last, now).into(),
+            }
+        }),
+        AGE,
+    ],
+    default: |cron| {
+        cron.set_default(&["spec", "concurrencyPolicy"], "Allow");
+        cron.set_default(&["spec", "suspend"], false);
+        cron.set_default(&["spec", "successfulJobsHistoryLimit"], 3);
+        cron.set_default(&["spec", "failedJobsHistoryLimit"], 1);
+        let spec = cron.field_mut("spec");
+        if let Some(pod) = spec.and_then(|spec| spec.pointer_mut("/jobTemplate/spec/template/spec"))
+        {
+            pod_defaults::default(pod);
+        }
+    },
+    validate,
+    ..with_status::<api::CronJob>("cronjob")
+};
+
+fn validate(cron: &Object, causes: &mut Causes) {
+    let (spec, path) = (cron.get(&["spec"]), Path::new("spec"));
+    if cron.name().len() > MAX_NAME {
+        causes.invalid(
+            &Path::new("metadata.name"),
+            cron.name(),
+            "must be no more than 52 characters",
+        );
+    }
+    match text_of(spec, "schedule") {
+        "" => causes.required(&path.child("schedule"), ""),
+        schedule if schedule.contains("TZ") => {
+            let why = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";
+            causes.invalid(&path.child("schedule"), schedule, why);
+        }
+        schedule => {
+            if let Err(error) = Schedule::parse(schedule, None) {
+                causes.invalid(&path.child("schedule"), schedule, &error.to_string());
+            }
+        }
+    }
+    if let Err(error) = Schedule::parse("@daily", spec["timeZone"].as_str()) {
+        causes.invalid(
+            &path.child("timeZone"),
+            spec["timeZone"].clone(),
+            &error.to_string(),
+        );
+    }
+    one_of(
+        &spec["concurrencyPolicy"],
+        &["Allow", "Forbid", "Replace"],
+        &path.child("concurrencyPolicy"),
+        causes,
+    );
+    let counts = [
+        "startingDeadlineSeconds",
+        "successfulJobsHistoryLimit",
+        "failedJobsHistoryLimit",
+    ];
+    workload::counts(cron, &counts, causes);
+
+    let (mut job, mut of_job) = (Object::default(), Causes::default());
+    job.set(&["spec"], spec["jobTemplate"]["spec"].clone());
+    (JOB.validate)(&job, &mut of_job);
+    causes.nest(&path.child("jobTemplate"), of_job);
+}

@@ -1,0 +1,267 @@
+//! The kinds that extend the API: custom resource definitions and API services.
+//!
+//! The API server validates the schemas in a definition, and maintains its status.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use serde_json::{Value, json};
+
+use crate::custom::{CLEANUP, has_condition};
+use crate::field::{Causes, Path};
+use crate::json::{has, items, strings, text as text_of};
+use crate::kind::ObjectKind;
+use crate::kinds::admission::validate_client;
+use crate::kinds::cells::{AGE, NAME, text, text_column};
+use crate::kinds::checks::{immutable, one_of, required};
+use crate::kinds::plain::{global, with_status};
+use crate::names::{self, NameRule};
+use crate::object::Object;
+
+/// `customresourcedefinitions.apiextensions.k8s.io`.
+pub static CUSTOM_DEFINITION: ObjectKind = ObjectKind {
+    short_names: &["crd", "crds"],
+    categories: &["api-extensions"],
+    columns: &[
+        NAME,
+        text_column!(text, "Created At", ["metadata", "creationTimestamp"]),
+    ],
+    default,
+    validate,
+    validate_update: |new, old, causes| {
+        for path in [&["spec", "scope"][..], &["spec", "names", "kind"]] {
+            if has_condition(old.get(&["status"]), "Established") {
+                immutable(new, old, path, causes);
+            }
+        }
+    },
+    may_go: Object::is_being_deleted,
+    mark: |definition| {
+        let mut finalizers = definition.list(&["metadata", "finalizers"]).to_vec();
+        finalizers.retain(|name| name != CLEANUP);
+        finalizers.push(CLEANUP.into());
+        definition.set(&["metadata", "finalizers"], finalizers);
+    },
+    ..global(with_status::<CustomResourceDefinition>(
+        "customresourcedefinition",
+    ))
+};
+
+/// `apiservices.apiregistration.k8s.io`.
+pub static API_SERVICE: ObjectKind = ObjectKind {
+    categories: &["api-extensions"],
+    names: NameRule::PathSegment,
+    columns: &[
+        NAME,
+        text("Service", |api, _| match api.at(&["spec", "service"]) {
+            Some(service) => format!(
+                "{}/{}",
+                text_of(service, "namespace"),
+                text_of(service, "name")
+            )
+            .into(),
+            None => "Local".into(),
+        }),
+        text("Available", |api, _| {
+            let condition = &api.get(&["status", "conditions"])[0];
+            match text_of(condition, "status") {
+                "" => "Unknown".into(),
+                "False" => format!("False ({})", text_of(condition, "reason")).into(),
+                status => status.into(),
+            }
+        }),
+        AGE,
+    ],
+    default: |api| {
+        if has(api.get(&["spec"]), "service") {
+            api.set_default(&["spec", "service", "port"], 443);
+        }
+    },
+    validate: |api, causes| {
+        let spec = api.get(&["spec"]);
+        let name = format!("{}.{}", text_of(spec, "version"), text_of(spec, "group"));
+        if api.name() != name {
+            let why = format!("must be `spec.version+\".\"+spec.group`: {name:?}");
+            causes.invalid(&Path::new("metadata.name"), api.name(), &why);
+        }
+        if has(spec, "service") {
+            required(
+                &spec["service"],
+                &["name", "namespace"],
+                &Path::new("spec.service"),
+                causes,
+            );
+        }
+    },
+    ..global(with_status::<APIService>("apiservice"))
+};
+
+fn default(definition: &mut Object) {
+    let kind = definition.text(&["spec", "names", "kind"]).to_owned();
+    for (field, value) in [
+        ("singular", kind.to_lowercase()),
+        ("listKind", format!("{kind}List")),
+    ] {
+        if !kind.is_empty() && definition.text(&["spec", "names", field]).is_empty() {
+            definition.set(&["spec", "names", field], value);
+        }
+    }
+    definition.set_default(&["spec", "conversion"], json!({ "strategy": "None" }));
+    if definition
+        .at(&["spec", "conversion", "webhook", "clientConfig", "service"])
+        .is_some()
+    {
+        definition.set_default(
+            &[
+                "spec",
+                "conversion",
+                "webhook",
+                "clientConfig",
+                "service",
+                "port",
+            ],
+            443,
+        );
+    }
+}
+
+fn validate(definition: &Object, causes: &mut Causes) {
+    let (spec, path) = (definition.get(&["spec"]), Path::new("spec"));
+    let (group, plural) = (text_of(spec, "group"), text_of(&spec["names"], "plural"));
+    if definition.name() != format!("{plural}.{group}") {
+        causes.invalid(
+            &Path::new("metadata.name"),
+            definition.name(),
+            "must be spec.names.plural+\".\"+spec.group",
+        );
+    }
+    if !group.contains('.') {
+        causes.invalid(
+            &path.child("group"),
+            group,
+            "should be a domain with at least one dot",
+        );
+    }
+    required(spec, &["scope"], &path, causes);
+    one_of(
+        &spec["scope"],
+        &["Cluster", "Namespaced"],
+        &path.child("scope"),
+        causes,
+    );
+    if spec["preserveUnknownFields"] == true {
+        let why = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
+        causes.invalid(&path.child("preserveUnknownFields"), true, why);
+    }
+    validate_names(&spec["names"], &path.child("names"), causes);
+    validate_versions(definition, causes);
+    let (conversion, path) = (&spec["conversion"], path.child("conversion"));
+    one_of(
+        &conversion["strategy"],
+        &["None", "Webhook"],
+        &path.child("strategy"),
+        causes,
+    );
+    if conversion["strategy"] == "Webhook" {
+        validate_client(
+            &conversion["webhook"]["clientConfig"],
+            &path.child("webhookClientConfig"),
+            causes,
+        );
+    }
+}
+
+fn validate_names(given: &Value, path: &Path, causes: &mut Causes) {
+    for field in ["plural", "singular", "kind", "listKind"] {
+        match text_of(given, field) {
+            "" => causes.required(&path.child(field), ""),
+            name if field.ends_with("ind") => {
+                causes.check(
+                    &path.child(field),
+                    name,
+                    names::label_1035(&name.to_lowercase()),
+                );
+            }
+            name => causes.check(&path.child(field), name, names::label_1035(name)),
+        }
+    }
+    for field in ["shortNames", "categories"] {
+        for (index, name) in strings(given, field).enumerate() {
+            causes.check(
+                &path.child(field).index(index),
+                name,
+                names::label_1035(name),
+            );
+        }
+    }
+}
+
+fn validate_versions(definition: &Object, causes: &mut Causes) {
+    let (versions, path) = (
+        definition.list(&["spec", "versions"]),
+        Path::new("spec.versions"),
+    );
+    let listed: Vec<&str> = versions
+        .iter()
+        .map(|version| text_of(version, "name"))
+        .collect();
+    if versions
+        .iter()
+        .filter(|version| version["storage"] == true)
+        .count()
+        != 1
+    {
+        causes.invalid(
+            &path,
+            listed.clone(),
+            "must have exactly one version marked as storage version",
+        );
+    }
+    if listed.iter().collect::<BTreeSet<_>>().len() < listed.len() {
+        causes.invalid(&path, listed.clone(), "must contain unique version names");
+    }
+    for (index, (version, name)) in versions.iter().zip(&listed).enumerate() {
+        let path = path.index(index);
+        causes.check(&path.child("name"), name, names::label_1035(name));
+        if !has(&version["schema"], "openAPIV3Schema") {
+            causes.required(&path.child("schema.openAPIV3Schema"), "");
+        }
+        for (index, column) in items(version, "additionalPrinterColumns")
+            .iter()
+            .enumerate()
+        {
+            let path = path.child("additionalPrinterColumns").index(index);
+            required(column, &["name", "type", "jsonPath"], &path, causes);
+            one_of(
+                &column["type"],
+                &["boolean", "date", "integer", "number", "string"],
+                &path.child("type"),
+                causes,
+            );
+        }
+        let scale = &version["subresources"]["scale"];
+        for (field, root) in [
+            ("specReplicasPath", ".spec"),
+            ("statusReplicasPath", ".status"),
+        ] {
+            if scale.is_object() && !text_of(scale, field).starts_with(&format!("{root}.")) {
+                let why = format!("should be a json path under {root}");
+                causes.invalid(
+                    &path.child("subresources.scale").child(field),
+                    text_of(scale, field),
+                    &why,
+                );
+            }
+        }
+    }
+    for (index, stored) in strings(definition.get(&["status"]), "storedVersions").enumerate() {
+        if !listed.contains(&stored) {
+            causes.invalid(
+                &Path::new("status.storedVersions").index(index),
+                stored,
+                "must appear in spec.versions",
+            );
+        }
+    }
+}

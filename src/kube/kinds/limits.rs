@@ -1,0 +1,141 @@
+//! Limits of a namespace: on each of its containers, and on their sum.
+
+use k8s_openapi::api::core::v1 as api;
+use serde_json::{Value, json};
+
+use crate::field::{Causes, Path};
+use crate::json::{fields, fill, items, items_mut};
+use crate::kind::ObjectKind;
+use crate::kinds::cells::{AGE, NAME, text, text_column};
+use crate::kinds::checks::{immutable, one_of};
+use crate::kinds::plain::{plain, with_status};
+use crate::object::Object;
+use crate::quantity::Quantity;
+
+/// `limitranges`.
+pub static LIMIT_RANGE: ObjectKind = ObjectKind {
+    short_names: &["limits"],
+    columns: &[
+        NAME,
+        text_column!(text, "Created At", ["metadata", "creationTimestamp"]),
+    ],
+    default: default_range,
+    validate: validate_range,
+    ..plain::<api::LimitRange>("limitrange")
+};
+
+/// `resourcequotas`.
+pub static RESOURCE_QUOTA: ObjectKind = ObjectKind {
+    short_names: &["quota"],
+    has_generation: false,
+    columns: &[
+        NAME,
+        text("Request", |quota, _| usage(quota, false)),
+        text("Limit", |quota, _| usage(quota, true)),
+        AGE,
+    ],
+    validate: validate_quota,
+    validate_update: |new, old, causes| immutable(new, old, &["spec", "scopes"], causes),
+    ..with_status::<api::ResourceQuota>("resourcequota")
+};
+
+fn default_range(range: &mut Object) {
+    let limits = range
+        .field_mut("spec")
+        .into_iter()
+        .flat_map(|spec| items_mut(spec, "limits"));
+    for limit in limits.filter(|limit| limit["type"] == "Container") {
+        for (from, to) in [
+            ("max", "default"),
+            ("default", "defaultRequest"),
+            ("min", "defaultRequest"),
+        ] {
+            for (name, amount) in limit[from].as_object().cloned().unwrap_or_default() {
+                fill(limit, to, json!({}));
+                fill(&mut limit[to], &name, amount);
+            }
+        }
+    }
+}
+
+fn validate_range(range: &Object, causes: &mut Causes) {
+    const ORDER: [(&str, &str); 4] = [
+        ("min", "min"),
+        ("defaultRequest", "default request"),
+        ("default", "default"),
+        ("max", "max"),
+    ];
+    for (index, limit) in items(range.get(&["spec"]), "limits").iter().enumerate() {
+        let path = Path::new("spec.limits").index(index);
+        one_of(
+            &limit["type"],
+            &["Container", "PersistentVolumeClaim", "Pod"],
+            &path.child("type"),
+            causes,
+        );
+        for (position, (low, low_words)) in ORDER.into_iter().enumerate() {
+            for (name, amount) in fields(limit, low) {
+                for (high, high_words) in &ORDER[position + 1..] {
+                    if let (Some(less), Some(more)) =
+                        (Quantity::of(amount), Quantity::of(&limit[high][name]))
+                        && less > more
+                    {
+                        let why = format!(
+                            "{low_words} value {less} is greater than {high_words} value {more}"
+                        );
+                        causes.invalid(&path.child(low).key(name), amount.clone(), &why);
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn validate_quota(quota: &Object, causes: &mut Causes) {
+    const SCOPES: &[&str] = &[
+        "BestEffort",
+        "CrossNamespacePodAffinity",
+        "NotBestEffort",
+        "NotTerminating",
+        "PriorityClass",
+        "Terminating",
+        "VolumeAttributesClass",
+    ];
+    const STANDARD: &str = "configmaps cpu ephemeral-storage limits.cpu limits.ephemeral-storage limits.memory memory persistentvolumeclaims pods replicationcontrollers requests.cpu requests.ephemeral-storage requests.memory requests.storage resourcequotas secrets services services.loadbalancers services.nodeports";
+    let spec = quota.get(&["spec"]);
+    for (name, amount) in fields(spec, "hard") {
+        let path = Path::new("spec.hard").key(name);
+        let is_standard =
+            STANDARD.split(' ').any(|known| known == name) || name.contains("hugepages-");
+        if !is_standard && !name.contains('/') {
+            causes.invalid(
+                &path,
+                name.as_str(),
+                "must be a standard resource for quota",
+            );
+        }
+        if Quantity::of(amount).is_some_and(|amount| amount < Quantity::ZERO) {
+            causes.invalid(&path, amount.clone(), "must be greater than or equal to 0");
+        }
+    }
+    for scope in items(spec, "scopes") {
+        one_of(scope, SCOPES, &Path::new("spec.scopes"), causes);
+    }
+    for expression in items(&spec["scopeSelector"], "matchExpressions") {
+        one_of(
+            &expression["scopeName"],
+            SCOPES,
+            &Path::new("spec.scopeSelector.matchExpressions.scopeName"),
+            causes,
+        );
+    }
+}
+
+fn usage(quota: &Object, limits: bool) -> Value {
+    let used = quota.texts(&["status", "used"]);
+    let hard = quota.texts(&["status", "hard"]).into_iter();
+    let shown = hard.filter(|(name, _)| name.starts_with("limits.") == limits);
+    let cells =
+        shown.map(|(name, hard)| format!("{name}: {}/{hard}", used.get(name).unwrap_or(&"0")));
+    cells.collect::<Vec<_>>().join(", ").into()
+}

@@ -1,0 +1,76 @@
+//! The classes that a pod names: its priority and its runtime.
+
+use k8s_openapi::api::{node, scheduling};
+
+use crate::field::Path;
+use crate::kind::ObjectKind;
+use crate::kinds::cells::{AGE, NAME, count_column, text, text_column};
+use crate::kinds::checks::{immutable, one_of};
+use crate::kinds::plain::{global, plain};
+use crate::names;
+
+/// The built-in priority classes, and their values.
+pub const SYSTEM_PRIORITIES: [(&str, i64); 2] = [
+    ("system-cluster-critical", 2_000_000_000),
+    ("system-node-critical", 2_000_001_000),
+];
+
+/// `priorityclasses.scheduling.k8s.io`.
+pub static PRIORITY_CLASS: ObjectKind = ObjectKind {
+    short_names: &["pc"],
+    has_generation: true,
+    lasting: &[SYSTEM_PRIORITIES[0].0, SYSTEM_PRIORITIES[1].0],
+    columns: &[
+        NAME,
+        count_column!("Value", ["value"]),
+        text("Global-Default", |class, _| {
+            class.flag(&["globalDefault"]).into()
+        }),
+        AGE,
+        text_column!(text, "PreemptionPolicy", ["preemptionPolicy"]),
+    ],
+    default: |class| {
+        class.set_default(&["value"], 0);
+        class.set_default(&["preemptionPolicy"], "PreemptLowerPriority");
+    },
+    validate: |class, causes| {
+        let value = class.number(&["value"]).unwrap_or_default();
+        if SYSTEM_PRIORITIES.contains(&(class.name(), value)) {
+            return;
+        }
+        if class.name().starts_with("system-") {
+            let why = "priority class names with 'system-' prefix are reserved for system use only";
+            causes.forbidden(&Path::new("metadata.name"), why);
+        } else if value > 1_000_000_000 {
+            causes.forbidden(
+                &Path::new("value"),
+                "maximum allowed value of a user defined priority is 1000000000",
+            );
+        }
+        let policies = ["PreemptLowerPriority", "Never"];
+        one_of(
+            class.get(&["preemptionPolicy"]),
+            &policies,
+            &Path::new("preemptionPolicy"),
+            causes,
+        );
+    },
+    validate_update: |new, old, causes| {
+        if new.at(&["value"]) != old.at(&["value"]) {
+            causes.forbidden(&Path::new("value"), "may not be changed in an update.");
+        }
+        immutable(new, old, &["preemptionPolicy"], causes);
+    },
+    ..global(plain::<scheduling::v1::PriorityClass>("priorityclass"))
+};
+
+/// `runtimeclasses.node.k8s.io`.
+pub static RUNTIME_CLASS: ObjectKind = ObjectKind {
+    columns: &[NAME, text_column!(text, "Handler", ["handler"]), AGE],
+    validate: |class, causes| {
+        let handler = class.text(&["handler"]);
+        causes.check(&Path::new("handler"), handler, names::label(handler));
+    },
+    validate_update: |new, old, causes| immutable(new, old, &["handler"], causes),
+    ..global(plain::<node::v1::RuntimeClass>("runtimeclass"))
+};

@@ -1,0 +1,52 @@
+//! The resources that a pod requests, or is limited to, as a whole.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::json::{fields, items};
+use crate::quantity::Quantity;
+
+/// Amounts by the name of their resource.
+pub type Amounts = BTreeMap<String, Quantity>;
+
+/// The amounts in a field.
+pub fn amounts(value: &Value, field: &str) -> Amounts {
+    let amounts = fields(value, field)
+        .filter_map(|(name, amount)| Some((name.clone(), Quantity::of(amount)?)));
+    amounts.collect()
+}
+
+/// Adds `more` to `sum`.
+pub fn add(sum: &mut Amounts, more: Amounts) {
+    for (name, amount) in more {
+        let entry = sum.entry(name).or_insert(Quantity::ZERO);
+        *entry = *entry + amount;
+    }
+}
+
+/// The `requests` or `limits` of a pod's spec: the most that runs at one time, plus its overhead.
+pub fn of_pod(spec: &Value, list: &str) -> Amounts {
+    let own = |container: &Value| amounts(&container["resources"], list);
+    let (mut running, mut peaks) = (Amounts::new(), Vec::new());
+    for container in items(spec, "initContainers") {
+        let mut peak = running.clone();
+        add(&mut peak, own(container));
+        if container["restartPolicy"] == "Always" {
+            running.clone_from(&peak);
+        }
+        peaks.extend(peak);
+    }
+    for container in items(spec, "containers") {
+        add(&mut running, own(container));
+    }
+    for (name, peak) in peaks {
+        let entry = running.entry(name).or_insert(peak);
+        *entry = peak.max(*entry);
+    }
+    running.extend(amounts(&spec["resources"], list));
+    let mut overhead = amounts(spec, "overhead");
+    overhead.retain(|name, _| list == "requests" || running.contains_key(name));
+    add(&mut running, overhead);
+    running
+}

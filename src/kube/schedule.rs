@@ -1,0 +1,115 @@
+//! The schedule of a CronJob: five cron fields, a descriptor such as `@daily`, or `@every DURATION`.
+
+use std::time::Duration;
+
+use chrono::DateTime;
+use chrono_tz::Tz;
+use croner::Cron;
+use croner::parser::{CronParser, Seconds, Year};
+use orc_base::units::parse_duration;
+use orc_base::{Error, Result, Time};
+
+/// When a CronJob runs.
+#[derive(Debug)]
+pub struct Schedule {
+    rule: Rule,
+    zone: Tz,
+}
+
+#[derive(Debug)]
+enum Rule {
+    Cron(Box<Cron>),
+    Every(Duration),
+}
+
+impl Schedule {
+    /// Parses a schedule. Without a time zone it is in UTC.
+    pub fn parse(text: &str, zone: Option<&str>) -> Result<Self> {
+        let zone = zone.map_or(Ok(Tz::UTC), |name| {
+            name.parse()
+                .map_err(|_| Error::invalid(format!("unknown time zone {name}")))
+        })?;
+        let rule = match text.trim().strip_prefix("@every ") {
+            Some(interval) => {
+                let seconds = parse_duration(interval.trim())?.as_secs();
+                Rule::Every(Duration::from_secs(seconds.max(1)))
+            }
+            None => {
+                let parser = CronParser::builder()
+                    .seconds(Seconds::Disallowed)
+                    .year(Year::Disallowed);
+                let text = text.replace("@midnight", "@daily").replace('?', "*");
+                let cron = parser.sloppy_ranges(true).build().parse(&text);
+                Rule::Cron(Box::new(
+                    cron.map_err(|error| Error::invalid(error.to_string()))?,
+                ))
+            }
+        };
+        Ok(Self { rule, zone })
+    }
+
+    /// The first run after `time`.
+    pub fn next(&self, time: Time) -> Option<Time> {
+        match &self.rule {
+            Rule::Every(interval) => Some(Time::from_secs(time.secs()).plus(*interval)),
+            Rule::Cron(cron) => {
+                let next = cron.find_next_occurrence(&self.local(time)?, false).ok()?;
+                Some(Time::from_secs(next.timestamp()))
+            }
+        }
+    }
+
+    /// The last run that is after `since` and not after `now`.
+    pub fn latest(&self, since: Time, now: Time) -> Option<Time> {
+        let latest = match &self.rule {
+            Rule::Every(interval) => {
+                let elapsed = now.since(since).as_secs();
+                since.plus(Duration::from_secs(elapsed - elapsed % interval.as_secs()))
+            }
+            Rule::Cron(cron) => {
+                let latest = cron
+                    .find_previous_occurrence(&self.local(now)?, true)
+                    .ok()?;
+                Time::from_secs(latest.timestamp())
+            }
+        };
+        (latest > since).then_some(latest)
+    }
+
+    fn local(&self, time: Time) -> Option<DateTime<Tz>> {
+        Some(DateTime::from_timestamp(time.secs(), 0)?.with_timezone(&self.zone))
+    }
+}
+
+#[test]
+fn finds_the_next_run() {
+    // 2026-03-27 is a Friday, and Berlin changes to summer time on the 29th.
+    let now: Time = "2026-03-27T10:07:30Z".parse().unwrap();
+    for (text, zone, next) in [
+        ("*/15 * * * *", None, "2026-03-27T10:15:00Z"),
+        ("5/20 * * * ?", None, "2026-03-27T10:25:00Z"),
+        (
+            "0 9 * * MON-FRI",
+            Some("Europe/Berlin"),
+            "2026-03-30T07:00:00Z",
+        ),
+        ("0 9 * * *", Some("Europe/Berlin"), "2026-03-28T08:00:00Z"),
+        // A day of the month and a day of the week are alternatives.
+        ("0 0 1 * 0", None, "2026-03-29T00:00:00Z"),
+        ("@midnight", Some("Asia/Kolkata"), "2026-03-27T18:30:00Z"),
+        ("@every 1h30m", None, "2026-03-27T11:37:30Z"),
+    ] {
+        let schedule = Schedule::parse(text, zone).unwrap();
+        let next: Time = next.parse().unwrap();
+        assert_eq!(schedule.next(now), Some(next), "{text}");
+        assert_eq!(schedule.latest(now, next), Some(next), "{text}");
+        assert_eq!(
+            schedule.latest(now, Time::from_secs(next.secs() - 1)),
+            None,
+            "{text}"
+        );
+    }
+    for text in ["", "* * * *", "* * * * * *", "61 * * * *", "@every x"] {
+        assert!(Schedule::parse(text, None).is_err(), "{text}");
+    }
+}
