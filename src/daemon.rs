@@ -94,7 +94,7 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
     if let Some(parent) = config.cgroup_parent.or(unit_cgroup) {
         config.engine.cgroup_parent = parent;
     }
-    block_on(serve(config.engine, config.raft, &socket))?;
+    block_on(serve(config.engine, config.manager, &socket))?;
     drop(socket);
     if let Some(Err(error)) = unit.map(|unit| unit.stop_if_empty()) {
         tracing::warn!("{error}");
@@ -128,14 +128,14 @@ fn block_on(work: impl Future<Output = Result<()>>) -> Result<()> {
 
 async fn serve(
     options: orc_engine::Options,
-    raft: orc_store::Timing,
+    manager: orc_node::ManagerOptions,
     socket: &Socket,
 ) -> Result<()> {
     let (dirs, path) = (options.dirs.clone(), options.socket.clone());
     let mut terminate = signal(SignalKind::terminate()).context(|| "listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context(|| "listen for SIGINT")?;
     let engine = Engine::open(options).await?;
-    let member = Member::open(&dirs, &path, engine.clone(), raft).await?;
+    let member = Member::open(&dirs, &path, engine.clone(), manager).await?;
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
     // Only systemd listens, and it reports a missing notification itself.
     let _ = sd_notify::notify(&[NotifyState::Ready]);

@@ -46,6 +46,10 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("ip-forward", "false"),
     ("ip-forward-no-drop", "true"),
     ("iptables", "false"),
+    (
+        "kubernetes",
+        r#"{"audit-log-path": "/var/log/orc-audit.log"}"#,
+    ),
     ("log-driver", r#""json-file""#),
     ("log-level", r#""warn""#),
     ("log-opts", r#"{"max-size": "10m", "max-file": "3"}"#),
@@ -87,7 +91,7 @@ pub(crate) struct Config {
     pub(crate) engine: orc_engine::Options,
     /// Unset, it depends on whether the host runs systemd.
     pub(crate) cgroup_parent: Option<String>,
-    pub(crate) raft: Timing,
+    pub(crate) manager: orc_node::ManagerOptions,
     pub(crate) log_level: &'static str,
     /// One for each ignored key.
     pub(crate) warnings: Vec<String>,
@@ -111,7 +115,7 @@ impl Config {
         let mut config = Self {
             engine: orc_engine::Options::new(dirs),
             cgroup_parent: None,
-            raft: Timing::default(),
+            manager: Default::default(),
             log_level: "info",
             warnings: Vec::new(),
             text,
@@ -163,6 +167,7 @@ impl Config {
                     engine.net.firewall.mode = firewall::Mode::Off;
                 }
             }
+            "kubernetes" => self.manager.api = orc_node::ApiConfig::load(value)?.into(),
             "log-driver" => {
                 engine.log.driver = typed(value)?;
                 orc_engine::check_log_config(&engine.log)?;
@@ -174,7 +179,7 @@ impl Config {
             }
             "mtu" => engine.net.bridge_mtu = network::mtu(typed(value)?)?,
             "proxies" => engine.registries.proxies = proxy::from_json(value)?,
-            "raft" => self.raft = raft_timing(value)?,
+            "raft" => self.manager.timing = raft_timing(value)?,
             "registry-mirrors" => typed::<Vec<String>>(value)?
                 .iter()
                 .try_for_each(|url| engine.registries.add_hub_mirror(url))?,

@@ -85,12 +85,22 @@ impl Authenticator {
                 self.check(namespace, plural, bound).await?;
             }
         }
+        let credential = vec![format!("JTI={}", claims.jti)];
+        user.extra.insert(
+            "authentication.kubernetes.io/credential-id".to_owned(),
+            credential,
+        );
         if let Some(pod) = &binding.pod {
             let extra = |name: &str| format!("authentication.kubernetes.io/pod-{name}");
             user.extra.insert(extra("name"), vec![pod.name.clone()]);
             user.extra.insert(extra("uid"), vec![pod.uid.clone()]);
         }
         Ok((user, claims))
+    }
+
+    /// The keys that verify the tokens of service accounts, as a JSON Web Key Set.
+    pub fn public_keys(&self) -> Result<serde_json::Value> {
+        self.keys.public()
     }
 
     /// A token that says this.

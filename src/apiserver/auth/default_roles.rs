@@ -177,9 +177,18 @@ pub(crate) fn others() -> Vec<Object> {
     let mut rule = rules(&[(READ, "", "configmaps")]);
     rule[0].resource_names = words("extension-apiserver-authentication");
     reader.set(&["rules"], json!(rule));
+    let mut metrics_reader = cluster_role(
+        "system:aggregated-metrics-viewer",
+        &rules(&[("get list", "metrics.k8s.io", "nodes pods")]),
+    );
+    metrics_reader.set(
+        &["metadata", "labels", &format!("{AGGREGATE_TO}view")],
+        "true",
+    );
     let mut all = vec![
         binding(CLUSTER_ADMIN, ADMINISTRATORS),
         cluster_role("system:auth-delegator", &rules(AUTH_DELEGATOR)),
+        metrics_reader,
         cluster_role("system:monitoring", &monitoring.concat()),
         binding("system:monitoring", "system:monitoring"),
         reader,

@@ -150,6 +150,16 @@ impl Keys {
         }
     }
 
+    /// The public keys, as a JSON Web Key Set.
+    pub fn public(&self) -> Result<serde_json::Value> {
+        let key = |key: &Key| {
+            let (x, y) = key.pair.public_key().as_ref()[1..].split_at(32);
+            let [x, y] = [x, y].map(|half| URL_SAFE_NO_PAD.encode(half));
+            serde_json::json!({ "use": "sig", "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": key.id, "x": x, "y": y })
+        };
+        Ok(serde_json::json!({ "keys": self.known()?.iter().map(key).collect::<Vec<_>>() }))
+    }
+
     fn known(&self) -> Result<&[Key]> {
         let keys = self.0.get().map(|keys| keys.as_slice());
         keys.ok_or_else(|| Error::unavailable("the token signing keys are not loaded yet"))

@@ -9,9 +9,13 @@
 pub mod authenticator;
 pub mod jwt;
 
+pub(crate) mod abac;
 pub(crate) mod decision;
 pub(crate) mod default_roles;
 pub(crate) mod node;
+pub(crate) mod oidc;
 pub(crate) mod policy_rule;
 pub(crate) mod rbac;
 pub(crate) mod rules;
+pub(crate) mod static_tokens;
+pub(crate) mod webhook;

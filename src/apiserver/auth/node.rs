@@ -36,7 +36,8 @@ pub(crate) fn decide(node: &str, wanted: &Attributes) -> Decision {
         ("", "nodes", "") => yes_if(reads || wanted.verb == "create" || own && changes),
         ("", "nodes", "status") => yes_if(own && (wanted.verb == "get" || changes)),
         ("", "services" | "endpoints" | "namespaces" | "persistentvolumes", "") => yes_if(reads),
-        ("discovery.k8s.io", "endpointslices", "") => yes_if(reads),
+        ("discovery.k8s.io", "endpointslices", "")
+        | ("networking.k8s.io", "networkpolicies", "") => yes_if(reads),
         ("coordination.k8s.io", "leases", "") => yes_if(
             wanted.namespace == "kube-node-lease"
                 && (wanted.verb == "create" || own && (wanted.verb == "get" || changes)),

@@ -6,7 +6,7 @@
 use crate::auth::decision::{Attributes, Decision};
 use crate::auth::node;
 use orc_kube::pki::identity::{ADMINISTRATORS, NODE_PREFIX, NODES};
-use orc_kube::user::{AUTHENTICATED, User};
+use orc_kube::user::{AUTHENTICATED, SERVICE_ACCOUNTS, User};
 
 /// Verbs that change nothing.
 const READ: &[&str] = &["get", "list", "watch"];
@@ -59,6 +59,15 @@ fn of_path(user: &User, wanted: &Attributes, reads: bool) -> Decision {
     };
     if reads && OPEN.contains(&path) {
         return Decision::Allow("all users may read the health endpoints");
+    }
+    if reads
+        && user.is_in(SERVICE_ACCOUNTS)
+        && matches!(
+            path,
+            "/.well-known/openid-configuration" | "/openid/v1/jwks"
+        )
+    {
+        return Decision::Allow("service accounts may read the keys of their issuer");
     }
     if reads && user.is_in(AUTHENTICATED) && DISCOVERY.iter().any(below) {
         return Decision::Allow("authenticated users may use API discovery");

@@ -1,0 +1,77 @@
+//! Asks a remote service about the requests that no other authorizer allows.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use orc_kube::user::User;
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::auth::decision::Attributes;
+use crate::outbound::{Endpoint, Outbound};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a decision is remembered.
+const CACHED: Duration = Duration::from_secs(30);
+const MAX_CACHED: usize = 8192;
+
+pub(crate) struct WebhookAuthorizer {
+    endpoint: Endpoint,
+    outbound: Outbound,
+    decisions: Mutex<HashMap<String, (Instant, bool)>>,
+}
+
+impl WebhookAuthorizer {
+    pub(crate) fn new(endpoint: Endpoint) -> Self {
+        Self {
+            endpoint,
+            outbound: Outbound::default(),
+            decisions: Mutex::default(),
+        }
+    }
+
+    /// A service that cannot be reached allows nothing.
+    pub(crate) async fn allows(&self, user: &User, wanted: &Attributes) -> bool {
+        let mut spec = json!({ "user": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra });
+        if wanted.resource.is_empty() {
+            spec["nonResourceAttributes"] = json!({ "verb": wanted.verb, "path": wanted.path });
+        } else {
+            spec["resourceAttributes"] = json!({
+                "verb": wanted.verb, "group": wanted.group, "resource": wanted.resource,
+                "subresource": wanted.subresource, "namespace": wanted.namespace, "name": wanted.name,
+            });
+        }
+        let decisions = || {
+            self.decisions
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let key = spec.to_string();
+        let known = decisions().get(&key).copied();
+        if let Some((_, allowed)) = known.filter(|(at, _)| at.elapsed() < CACHED) {
+            return allowed;
+        }
+        let review = json!({ "apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec });
+        match self
+            .outbound
+            .json(&self.endpoint, Some(&review), TIMEOUT)
+            .await
+        {
+            Ok(answer) => {
+                let allowed =
+                    answer["status"]["allowed"] == true && answer["status"]["denied"] != true;
+                let mut decisions = decisions();
+                if decisions.len() >= MAX_CACHED {
+                    decisions.clear();
+                }
+                decisions.insert(key, (Instant::now(), allowed));
+                allowed
+            }
+            Err(error) => {
+                tracing::warn!(%error, "the authorization webhook failed");
+                false
+            }
+        }
+    }
+}

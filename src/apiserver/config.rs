@@ -1,0 +1,114 @@
+//! The `kubernetes` section of a manager's configuration file. Its keys are named like kube-apiserver's flags.
+
+use std::path::{Path, PathBuf};
+
+use orc_base::{Context as _, Error, Result};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::auth::abac::Abac;
+use crate::auth::oidc::Oidc;
+use crate::auth::static_tokens::StaticTokens;
+use crate::auth::webhook::WebhookAuthorizer;
+use crate::outbound::{Endpoint, Trust};
+
+const MAX_FILE: u64 = 16 << 20;
+
+/// An admission plugin that is off by default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+pub(crate) enum AdmissionPlugin {
+    AlwaysAdmit,
+    AlwaysDeny,
+    DenyEscalatingExec,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+struct Keys {
+    audit_log_path: Option<PathBuf>,
+    authorization_policy_file: Option<PathBuf>,
+    authorization_webhook_ca_file: Option<PathBuf>,
+    authorization_webhook_url: Option<String>,
+    enable_admission_plugins: Vec<AdmissionPlugin>,
+    oidc_ca_file: Option<PathBuf>,
+    oidc_client_id: Option<String>,
+    oidc_groups_claim: String,
+    oidc_groups_prefix: String,
+    oidc_issuer_url: Option<String>,
+    oidc_username_claim: Option<String>,
+    oidc_username_prefix: Option<String>,
+    token_auth_file: Option<PathBuf>,
+}
+
+/// The section, with the files that it names.
+#[derive(Default)]
+pub struct Config {
+    pub(crate) audit_log: Option<PathBuf>,
+    pub(crate) admission_plugins: Vec<AdmissionPlugin>,
+    pub(crate) tokens: StaticTokens,
+    pub(crate) oidc: Option<Oidc>,
+    pub(crate) abac: Abac,
+    pub(crate) webhook: Option<WebhookAuthorizer>,
+}
+
+impl std::fmt::Debug for Config {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Config").finish_non_exhaustive()
+    }
+}
+
+impl Config {
+    /// Reads the section and its files.
+    pub fn load(section: &Value) -> Result<Self> {
+        let keys = Keys::deserialize(section).map_err(|error| Error::invalid(error.to_string()))?;
+        let oidc = match (keys.oidc_issuer_url, keys.oidc_client_id) {
+            (None, None) => None,
+            (Some(url), Some(client)) => {
+                let mut oidc = Oidc::new(endpoint(url, keys.oidc_ca_file.as_deref())?, client);
+                oidc.name_users(keys.oidc_username_claim, keys.oidc_username_prefix);
+                oidc.groups = (keys.oidc_groups_claim, keys.oidc_groups_prefix);
+                Some(oidc)
+            }
+            _ => {
+                return Err(Error::invalid(
+                    "oidc-issuer-url and oidc-client-id must be set together",
+                ));
+            }
+        };
+        let webhook = keys
+            .authorization_webhook_url
+            .map(|url| endpoint(url, keys.authorization_webhook_ca_file.as_deref()));
+        Ok(Self {
+            audit_log: keys.audit_log_path,
+            admission_plugins: keys.enable_admission_plugins,
+            tokens: parsed(keys.token_auth_file.as_deref())?,
+            abac: parsed(keys.authorization_policy_file.as_deref())?,
+            webhook: webhook.transpose()?.map(WebhookAuthorizer::new),
+            oidc,
+        })
+    }
+}
+
+fn parsed<T: Default + std::str::FromStr<Err = Error>>(path: Option<&Path>) -> Result<T> {
+    let Some(path) = path else {
+        return Ok(T::default());
+    };
+    let bytes = orc_base::fs::read_limited(path, MAX_FILE)?;
+    let name = path.display().to_string();
+    orc_base::text::decode(&name, &bytes)?
+        .parse()
+        .context(|| name)
+}
+
+fn endpoint(url: String, authority: Option<&Path>) -> Result<Endpoint> {
+    if !url.starts_with("https://") {
+        return Err(Error::invalid(format!("{url} is not an https:// URL")));
+    }
+    let bundle = authority
+        .map(|path| orc_base::fs::read_limited(path, MAX_FILE))
+        .transpose()?;
+    Ok(Endpoint::new(
+        url,
+        bundle.map(Trust::Bundle).unwrap_or_default(),
+    ))
+}

@@ -1,0 +1,203 @@
+//! HTTP requests that the API server makes: to webhooks, extension servers, identity providers and pods.
+//!
+//! They use no proxy and follow no redirect, and each answer that is read whole is bounded in time and size.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use orc_base::{Error, Result};
+use orc_kube::json::text;
+use orc_kube::kinds::SERVICE;
+use orc_kube::pki::foreign;
+use orc_kube::{Objects, Target};
+use reqwest::{Client, Method, RequestBuilder};
+use rustls::client::ResolvesClientCert;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde_json::Value;
+
+/// Room for the conversion of a long list.
+const MAX_ANSWER: usize = 64 << 20;
+const MAX_CLIENTS: usize = 256;
+
+/// Which server certificates are accepted.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub(crate) enum Trust {
+    /// Those of the host's authorities.
+    #[default]
+    System,
+    /// Those of the authorities in this PEM bundle.
+    Bundle(Vec<u8>),
+    /// Any.
+    Anyone,
+}
+
+/// Where requests go.
+#[derive(Debug, Clone)]
+pub(crate) struct Endpoint {
+    pub(crate) url: String,
+    pub(crate) trust: Trust,
+    /// A Service's DNS name, which only pods can resolve, and its cluster IP.
+    service: Option<(String, IpAddr)>,
+}
+
+impl Endpoint {
+    pub(crate) fn new(url: String, trust: Trust) -> Self {
+        Self {
+            url,
+            trust,
+            service: None,
+        }
+    }
+
+    /// From a `WebhookClientConfig`, or the spec of an APIService.
+    pub(crate) async fn of(objects: &dyn Objects, config: &Value) -> Result<Self> {
+        let trust = match text(config, "caBundle") {
+            _ if config["insecureSkipTLSVerify"] == true => Trust::Anyone,
+            "" => Trust::System,
+            bundle => Trust::Bundle(BASE64_STANDARD.decode(bundle).unwrap_or_default()),
+        };
+        if let Some(url) = config["url"].as_str() {
+            return Ok(Self::new(url.to_owned(), trust));
+        }
+        let service = &config["service"];
+        let (namespace, name) = (text(service, "namespace"), text(service, "name"));
+        let found = objects
+            .get(&Target::new(&SERVICE, namespace, name), "0")
+            .await;
+        let found = found.map_err(|status| Error::unavailable(status.message().to_owned()))?;
+        let address = found.text(&["spec", "clusterIP"]).parse();
+        let address = address.map_err(|_| {
+            Error::unavailable(format!("service {namespace}/{name} has no cluster IP"))
+        })?;
+        let (host, path) = (
+            format!("{name}.{namespace}.svc"),
+            text(service, "path").trim_start_matches('/'),
+        );
+        Ok(Self {
+            url: format!(
+                "https://{host}:{}/{path}",
+                service["port"].as_u64().unwrap_or(443)
+            ),
+            trust,
+            service: Some((host, address)),
+        })
+    }
+}
+
+type Key = (Trust, Option<(String, IpAddr)>);
+
+/// Keeps connections open between requests.
+#[derive(Debug, Default)]
+pub(crate) struct Outbound {
+    clients: Mutex<HashMap<Key, Client>>,
+    certificate: Option<Arc<dyn ResolvesClientCert>>,
+}
+
+impl Outbound {
+    /// With a client certificate.
+    pub(crate) fn showing(certificate: Option<Arc<dyn ResolvesClientCert>>) -> Self {
+        Self {
+            clients: Mutex::default(),
+            certificate,
+        }
+    }
+
+    pub(crate) fn request(&self, method: Method, endpoint: &Endpoint) -> Result<RequestBuilder> {
+        let key = (endpoint.trust.clone(), endpoint.service.clone());
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        if !clients.contains_key(&key) {
+            if clients.len() >= MAX_CLIENTS {
+                clients.clear();
+            }
+            clients.insert(key.clone(), self.client(endpoint)?);
+        }
+        Ok(clients[&key].request(method, &endpoint.url))
+    }
+
+    /// Posts a JSON body, or without one gets the URL, and reads a JSON answer.
+    pub(crate) async fn json(
+        &self,
+        endpoint: &Endpoint,
+        body: Option<&Value>,
+        timeout: Duration,
+    ) -> Result<Value> {
+        let request = match body {
+            Some(body) => self.request(Method::POST, endpoint)?.json(body),
+            None => self.request(Method::GET, endpoint)?,
+        };
+        read_json(request, &endpoint.url, timeout).await
+    }
+
+    fn client(&self, endpoint: &Endpoint) -> Result<Client> {
+        let mut tls = foreign::client(match &endpoint.trust {
+            Trust::System => Some(rustls_native_certs::load_native_certs().certs),
+            Trust::Bundle(pem) => Some(CertificateDer::pem_slice_iter(pem).flatten().collect()),
+            Trust::Anyone => None,
+        })?;
+        if let Some(certificate) = &self.certificate {
+            tls.client_auth_cert_resolver = certificate.clone();
+        }
+        let mut builder = Client::builder()
+            .tls_backend_preconfigured(tls)
+            .http1_only()
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .connect_timeout(Duration::from_secs(10))
+            // A connection to a pod that is gone is never closed by its peer.
+            .pool_idle_timeout(Duration::from_secs(2));
+        if let Some((host, address)) = &endpoint.service {
+            builder = builder.resolve(host, SocketAddr::new(*address, 0));
+        }
+        builder.build().map_err(|error| explain(&error))
+    }
+}
+
+/// An error with its root cause.
+pub(crate) fn explain(error: &reqwest::Error) -> Error {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
+        error.source()
+    });
+    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+    let url = error.url().map(ToString::to_string).unwrap_or_default();
+    Error::unavailable(format!("request to {url} failed: {cause}"))
+}
+
+/// Sends a request and reads its answer. `url` is for errors.
+pub(crate) async fn read_json(
+    request: RequestBuilder,
+    url: &str,
+    timeout: Duration,
+) -> Result<Value> {
+    let failed = |error: reqwest::Error| match error.is_timeout() {
+        true => Error::unavailable(format!("{url} did not respond within {timeout:?}")),
+        false => explain(&error),
+    };
+    let mut response = request
+        .header("accept", "application/json")
+        .timeout(timeout)
+        .send()
+        .await
+        .map_err(failed)?;
+    if !response.status().is_success() {
+        return Err(Error::unavailable(format!(
+            "{url} responded with status {}",
+            response.status()
+        )));
+    }
+    let mut bytes = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        bytes.extend_from_slice(&chunk);
+        if bytes.len() > MAX_ANSWER {
+            return Err(Error::unavailable(format!(
+                "the response of {url} exceeds {MAX_ANSWER} bytes"
+            )));
+        }
+    }
+    serde_json::from_slice(&bytes)
+        .map_err(|_| Error::unavailable(format!("the response of {url} is not JSON")))
+}

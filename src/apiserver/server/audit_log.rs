@@ -1,0 +1,94 @@
+//! The audit log file: an `audit.k8s.io/v1` Event of the level Metadata per line.
+
+use std::fs::{File, OpenOptions};
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+
+use orc_base::Time;
+use orc_kube::user::User;
+use orc_kube::{meta, microseconds};
+use serde_json::{Value, json};
+
+use crate::auth::decision::Attributes;
+
+/// A larger file is renamed to `PATH.1`.
+const MAX_BYTES: u64 = 100 << 20;
+
+pub(super) struct AuditLog {
+    path: PathBuf,
+    file: Mutex<Option<File>>,
+}
+
+/// A request that was answered.
+pub(super) struct Entry<'e> {
+    pub(super) sender: &'e User,
+    /// Whom the sender acted as.
+    pub(super) user: &'e User,
+    pub(super) wanted: &'e Attributes,
+    pub(super) head: &'e hyper::http::request::Parts,
+    pub(super) received: Time,
+    pub(super) code: u16,
+}
+
+impl AuditLog {
+    pub(super) fn new(path: PathBuf) -> Self {
+        Self {
+            path,
+            file: Mutex::default(),
+        }
+    }
+
+    pub(super) fn record(&self, entry: &Entry<'_>, now: Time) {
+        if let Err(error) = self.append(&format!("{}\n", event(entry, now))) {
+            tracing::error!(%error, path = %self.path.display(), "cannot write the audit log");
+        }
+    }
+
+    fn append(&self, line: &str) -> std::io::Result<()> {
+        let mut open = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = open.take().map_or_else(
+            || {
+                OpenOptions::new()
+                    .create(true)
+                    .append(true)
+                    .mode(0o600)
+                    .open(&self.path)
+            },
+            Ok,
+        )?;
+        file.write_all(line.as_bytes())?;
+        if file.metadata()?.len() > MAX_BYTES {
+            return std::fs::rename(&self.path, self.path.with_added_extension("1"));
+        }
+        *open = Some(file);
+        Ok(())
+    }
+}
+
+fn event(entry: &Entry<'_>, now: Time) -> Value {
+    let wanted = entry.wanted;
+    let mut event = json!({
+        "kind": "Event",
+        "apiVersion": "audit.k8s.io/v1",
+        "level": "Metadata",
+        "auditID": meta::uid(),
+        "stage": "ResponseComplete",
+        "requestURI": entry.head.uri.path_and_query().map(|path| path.as_str()),
+        "verb": wanted.verb,
+        "user": entry.sender.to_json(),
+        "userAgent": entry.head.headers.get("user-agent").and_then(|agent| agent.to_str().ok()),
+        "objectRef": {
+            "apiGroup": wanted.group, "resource": wanted.resource, "subresource": wanted.subresource,
+            "namespace": wanted.namespace, "name": wanted.name,
+        },
+        "responseStatus": { "metadata": {}, "code": entry.code },
+        "requestReceivedTimestamp": microseconds(entry.received),
+        "stageTimestamp": microseconds(now),
+    });
+    if entry.user != entry.sender {
+        event["impersonatedUser"] = entry.user.to_json();
+    }
+    event
+}
