@@ -8,7 +8,9 @@ use serde_json::json;
 
 use crate::auth::default_roles::{self, CLUSTER_ADMIN};
 use crate::local::Settings;
-use orc_kube::kinds::{self, CLUSTER_ROLE, LEASE, NAMESPACE, STORAGE_CLASS};
+use orc_kube::kinds::{
+    self, CLUSTER_ROLE, LEASE, NAMESPACE, PRIORITY_CLASS, STORAGE_CLASS, SYSTEM_PRIORITIES,
+};
 use orc_kube::volume_keys::{IS_DEFAULT_CLASS, LOCAL_PROVISIONER};
 use orc_kube::{Object, microseconds};
 use orc_kube::{Objects, Patch, Scope, Target, WriteOptions};
@@ -29,6 +31,11 @@ pub async fn begin(objects: &dyn Objects, settings: &Settings, port: u16) -> Res
     }
     for object in default_roles::others() {
         make(objects, object).await?;
+    }
+    for (name, value) in SYSTEM_PRIORITIES {
+        let mut class = Object::new(&PRIORITY_CLASS.api_version(), PRIORITY_CLASS.kind, "", name);
+        class.set(&["value"], value);
+        make(objects, class).await?;
     }
     let mut service = Object::new("v1", "Service", "default", "kubernetes");
     service.set(

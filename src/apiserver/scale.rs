@@ -3,32 +3,36 @@
 use serde_json::json;
 
 use orc_kube::Object;
-use orc_kube::kind::{ObjectKind, ScalePaths};
 use orc_kube::{Result, Status};
 
-/// The scale of an object. 404 when its kind has none.
-pub(crate) fn of(kind: &ObjectKind, object: &Object) -> Result<Object> {
-    let paths = paths(kind, object.name())?;
-    let selector = (paths.selector)(object)?;
+/// Where an object has its replicas.
+pub(crate) struct Paths<'p> {
+    pub(crate) wanted: Vec<&'p str>,
+    pub(crate) seen: Vec<&'p str>,
+    /// Its pods, as `kubectl -l` takes it.
+    pub(crate) selector: String,
+}
+
+/// The scale of an object.
+pub(crate) fn of(paths: &Paths<'_>, object: &Object) -> Object {
     let mut scale = Object::new("autoscaling/v1", "Scale", object.namespace(), object.name());
     for field in ["uid", "resourceVersion", "creationTimestamp"] {
         if let Some(value) = object.at(&["metadata", field]) {
             scale.set(&["metadata", field], value.clone());
         }
     }
-    let wanted = object.number(paths.wanted).unwrap_or_default();
+    let wanted = object.number(&paths.wanted).unwrap_or_default();
     scale.set(&["spec"], json!({ "replicas": wanted }));
-    let seen = object.number(paths.seen).unwrap_or_default();
+    let seen = object.number(&paths.seen).unwrap_or_default();
     scale.set(
         &["status"],
-        json!({ "replicas": seen, "selector": selector }),
+        json!({ "replicas": seen, "selector": paths.selector }),
     );
-    Ok(scale)
+    scale
 }
 
 /// Puts the replicas that a scale wants into an object. 400 when it is no scale.
-pub(crate) fn put(kind: &ObjectKind, object: &mut Object, scale: &Object) -> Result<()> {
-    let paths = paths(kind, object.name())?;
+pub(crate) fn put(paths: &Paths<'_>, object: &mut Object, scale: &Object) -> Result<()> {
     if scale.kind() != "Scale" && !scale.kind().is_empty() {
         return Err(Status::bad_request(format!(
             "expected kind Scale, but got {}",
@@ -42,11 +46,6 @@ pub(crate) fn put(kind: &ObjectKind, object: &mut Object, scale: &Object) -> Res
     let Some(replicas) = replicas else {
         return Err(Status::bad_request("spec.replicas must be an integer"));
     };
-    object.set(paths.wanted, replicas);
+    object.set(&paths.wanted, replicas);
     Ok(())
-}
-
-fn paths(kind: &ObjectKind, name: &str) -> Result<ScalePaths> {
-    kind.scale
-        .ok_or_else(|| Status::not_found(kind, &format!("{name}/scale")))
 }

@@ -1,11 +1,14 @@
 //! Makes planned writes in one transaction, and again when another write came between.
 
+use orc_base::Time;
 use orc_store::{Change, Revision, Store, Transaction, Verdict};
 
+use crate::local::context::Cluster;
 use crate::local::plan::{Plan, Planner, taken};
+use crate::local::quota;
 use orc_kube::Object;
 use orc_kube::{Reason, Status};
-use orc_kube::{Refused, Write};
+use orc_kube::{Refused, Write, WriteOptions};
 
 /// How often a write that others come before is planned again.
 const ATTEMPTS: usize = 32;
@@ -13,23 +16,41 @@ const ATTEMPTS: usize = 32;
 const NAMES: usize = 8;
 
 /// Makes all writes or none; what they came to, in their order.
-pub(crate) async fn commit(planner: &Planner<'_>, writes: &[Write]) -> Result<Vec<Plan>, Refused> {
+pub(crate) async fn commit(
+    cluster: &Cluster,
+    writes: &[Write],
+    options: &WriteOptions,
+    now: Time,
+) -> Result<Vec<Plan>, Refused> {
     let mut names = NAMES;
     for _ in 0..ATTEMPTS {
         let mut plans = Vec::with_capacity(writes.len());
         for (index, write) in writes.iter().enumerate() {
-            let plan = planner.plan(write).await;
+            let plan = Planner::plan(cluster, write, options, now).await;
             plans.push(plan.map_err(|status| at(index, status))?);
         }
-        let changes: usize = plans.iter().map(|plan| plan.changes.len()).sum();
-        if planner.options.dry_run || changes == 0 {
+        if plans.iter().all(|plan| plan.changes.is_empty()) {
+            return Ok(plans);
+        }
+        let usage: Vec<_> = plans.iter().map(Plan::usage).collect();
+        let mut charge = quota::charge(cluster, &usage).await?;
+        if options.dry_run {
             return Ok(plans);
         }
         let transaction = Transaction {
-            guards: plans.iter().flat_map(|plan| plan.guards.clone()).collect(),
-            changes: plans.iter().flat_map(|plan| plan.changes.clone()).collect(),
+            guards: plans
+                .iter()
+                .flat_map(|plan| plan.guards.clone())
+                .chain(charge.guards.drain(..))
+                .collect(),
+            changes: plans
+                .iter()
+                .flat_map(|plan| plan.changes.clone())
+                .chain(charge.changes.drain(..))
+                .collect(),
         };
-        match made(planner.store, transaction).await? {
+        let changes = transaction.changes.len();
+        match made(&*cluster.store, transaction).await? {
             Verdict::Made { revision } => return Ok(versioned(plans, revision, changes)),
             Verdict::Refused { guard, .. } => {
                 let refused = refused(&plans, writes, guard);

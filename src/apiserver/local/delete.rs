@@ -35,17 +35,9 @@ pub(crate) fn decide(
     check(kind, object, options)?;
     let finalizers = finalizers(object, options.propagation);
     let marked = object.is_being_deleted();
-    let grace_s = match (options.grace_s, kind.grace) {
-        (_, None) => 0,
-        (given, Some(own)) => given
-            .unwrap_or_else(|| own(object))
-            .clamp(0, 10 * 365 * 86_400),
-    };
-    let grace_s = match kind.grace {
-        // A pod that no node has, or that has ended, needs no time.
-        Some(own) if own(object) == 0 => 0,
-        _ => grace_s,
-    };
+    let grace_s = (kind.grace)(object).map_or(0, |own| {
+        options.grace_s.unwrap_or(own).clamp(0, 10 * 365 * 86_400)
+    });
     let had_s = object.number(&["metadata", "deletionGracePeriodSeconds"]);
     let mut after = object.clone();
     set_finalizers(&mut after, &finalizers);

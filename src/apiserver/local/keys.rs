@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use orc_base::{Context, Result};
-use orc_store::{Entry, Key};
+use orc_store::{Change, Entry, Guard, Key};
 
 use orc_kube::Object;
 use orc_kube::Pool;
@@ -15,8 +15,8 @@ use orc_kube::names;
 /// What all keys of a kind's objects begin with; those of one namespace unless it is empty.
 pub(crate) fn prefix(kind: &ObjectKind, namespace: &str) -> String {
     match namespace {
-        "" => format!("/registry/{}/", kind.place),
-        _ => format!("/registry/{}/{namespace}/", kind.place),
+        "" => format!("/registry/{}/", kind.storage()),
+        _ => format!("/registry/{}/{namespace}/", kind.storage()),
     }
 }
 
@@ -60,4 +60,11 @@ pub(crate) fn encode(kind: &ObjectKind, object: &Object) -> Bytes {
     let mut object = (kind.stored)(object.clone());
     object.remove(&["metadata", "resourceVersion"]);
     object.to_bytes().into()
+}
+
+/// Writes an object that was read and changed, if nobody else has changed it.
+pub(crate) fn replace(kind: &ObjectKind, object: &Object) -> orc_kube::Result<(Guard, Change)> {
+    let key = key(kind, object.namespace(), object.name())?;
+    let guard = Guard::Unchanged(key.clone(), object.revision().unwrap_or_default());
+    Ok((guard, Change::Put(key, encode(kind, object))))
 }

@@ -7,15 +7,19 @@ mod admission;
 mod allocate;
 mod cache;
 mod commit;
+pub(crate) mod context;
 mod delete;
+mod evict;
 mod keys;
-mod owners;
 mod plan;
+mod quota;
 mod read;
 mod settings;
+pub(crate) mod strategy;
 #[cfg(test)]
 mod tests;
 mod watch;
+mod write;
 
 use std::sync::Arc;
 
@@ -23,12 +27,12 @@ use async_trait::async_trait;
 use orc_base::Clock;
 use orc_store::Store;
 
-use crate::local::cache::Decoded;
-use crate::local::plan::{Plan, Planner};
+use crate::local::context::{Cluster, Context};
+use crate::local::plan::Plan;
 use crate::local::read::Reader;
-use crate::scale;
 use orc_kube::Object;
 use orc_kube::kind::Subresource;
+use orc_kube::user::User;
 use orc_kube::{
     DeleteOptions, Deleted, List, ListOptions, Objects, Patch, Refused, Scope, Target, Watch,
     WatchOptions, Write, WriteOptions, Written,
@@ -40,21 +44,42 @@ pub use settings::Settings;
 /// Objects in a store.
 #[derive(Clone)]
 pub struct LocalObjects {
-    store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
-    settings: Settings,
-    decoded: Arc<Decoded>,
+    pub(crate) context: Arc<Context>,
 }
 
 impl LocalObjects {
     /// On a store, which may be empty.
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>, settings: Settings) -> Self {
-        Self {
+        let context = Arc::new(Context {
             store,
-            clock,
             settings,
-            decoded: Arc::default(),
-        }
+            decoded: Default::default(),
+            registry: Default::default(),
+            outbound: Default::default(),
+            quota_lock: Default::default(),
+        });
+        Self { clock, context }
+    }
+
+    /// Passes a request for a stream or a proxy through admission. `options` is its object, such as `PodExecOptions`.
+    pub(crate) async fn admit_connect(
+        &self,
+        target: &Target,
+        subresource: &str,
+        options: &Object,
+        user: &User,
+    ) -> Result<()> {
+        let cluster = self.cluster();
+        let strategy = cluster.strategy(target.kind).await?;
+        let how = WriteOptions {
+            user: Some(user.clone()),
+            ..WriteOptions::default()
+        };
+        let mut request =
+            admission::Request::new(&cluster, &strategy, &how, admission::Operation::Connect);
+        request.subresource = subresource;
+        request.check(target, Some(options)).await
     }
 }
 
@@ -63,9 +88,11 @@ impl Objects for LocalObjects {
     async fn get(&self, target: &Target, version: &str) -> Result<Object> {
         let object = self.reader().get(target, version).await?;
         match target.subresource {
-            None | Some(Subresource::Status) => Ok(object),
-            Some(Subresource::Scale) => scale::of(target.kind, &object),
-            Some(_) => Err(Status::not_allowed(target.kind, "get")),
+            Some(Subresource::Scale) => self.context.strategy(target.kind).await?.scale(&object),
+            Some(Subresource::Binding | Subresource::Eviction | Subresource::Finalize) => {
+                Err(Status::not_allowed(target.kind, "get"))
+            }
+            _ => Ok(object),
         }
     }
 
@@ -74,7 +101,7 @@ impl Objects for LocalObjects {
     }
 
     async fn watch(&self, scope: &Scope, options: &WatchOptions) -> Result<Watch> {
-        watch::watch(&self.reader(), self.settings.bookmarks, scope, options).await
+        watch::watch(&self.reader(), scope, options).await
     }
 
     async fn create(
@@ -99,7 +126,7 @@ impl Objects for LocalObjects {
             object,
         };
         let plan = self.one(write, options).await?;
-        below(target, written(plan))
+        self.answer(target, written(plan)).await
     }
 
     async fn patch(
@@ -113,7 +140,7 @@ impl Objects for LocalObjects {
             patch: patch.clone(),
         };
         let plan = self.one(write, options).await?;
-        below(target, written(plan))
+        self.answer(target, written(plan)).await
     }
 
     async fn delete(&self, target: &Target, options: &DeleteOptions) -> Result<Deleted> {
@@ -123,6 +150,7 @@ impl Objects for LocalObjects {
         };
         let how = WriteOptions {
             dry_run: options.dry_run,
+            user: options.user.clone(),
             ..WriteOptions::default()
         };
         let plan = self.one(write, &how).await?;
@@ -163,12 +191,15 @@ impl Objects for LocalObjects {
 }
 
 impl LocalObjects {
-    fn reader(&self) -> Reader<'_> {
-        Reader {
-            store: &*self.store,
-            patience: self.settings.patience,
-            decoded: &self.decoded,
+    fn cluster(&self) -> Cluster {
+        Cluster {
+            objects: Arc::new(self.clone()),
+            context: self.context.clone(),
         }
+    }
+
+    fn reader(&self) -> Reader {
+        Reader(self.cluster())
     }
 
     async fn one(&self, write: Write, options: &WriteOptions) -> Result<Plan> {
@@ -182,15 +213,19 @@ impl LocalObjects {
         writes: &[Write],
         options: &WriteOptions,
     ) -> std::result::Result<Vec<Plan>, Refused> {
-        let planner = Planner {
-            objects: self,
-            store: &*self.store,
-            settings: &self.settings,
-            decoded: &self.decoded,
-            options,
-            now: self.clock.now(),
-        };
-        commit::commit(&planner, writes).await
+        commit::commit(&self.cluster(), writes, options, self.clock.now()).await
+    }
+
+    /// What a writer of a subresource is answered.
+    async fn answer(&self, target: &Target, mut written: Written) -> Result<Written> {
+        if target.subresource == Some(Subresource::Scale) {
+            written.object = self
+                .context
+                .strategy(target.kind)
+                .await?
+                .scale(&written.object)?;
+        }
+        Ok(written)
     }
 }
 
@@ -200,12 +235,4 @@ fn written(plan: Plan) -> Written {
         created: plan.created,
         warnings: plan.warnings,
     }
-}
-
-/// What a writer of a subresource is answered.
-fn below(target: &Target, mut written: Written) -> Result<Written> {
-    if target.subresource == Some(Subresource::Scale) {
-        written.object = scale::of(target.kind, &written.object)?;
-    }
-    Ok(written)
 }

@@ -4,27 +4,25 @@
 //! caller makes it in one transaction and plans again when that is refused.
 
 use orc_base::Time;
-use orc_store::{Change, Entry, Guard, Key, Read, Store};
+use orc_store::{Change, Entry, Guard, Key, Read};
 use serde_json::{Value, json};
 
-use crate::local::admission;
-use crate::local::allocate;
-use crate::local::cache::Decoded;
-use crate::local::delete;
-use crate::local::delete::Removal;
-use crate::local::keys;
-use crate::local::owners;
-use crate::local::settings::Settings;
+use crate::local::admission::{self, Operation};
+use crate::local::context::Cluster;
+use crate::local::delete::{self, Removal};
+use crate::local::strategy::Strategy;
+use crate::local::write::{
+    bounded, fits, named, placed, preconditions, replaced, take_annotations, wanted,
+};
+use crate::local::{allocate, evict, keys, quota};
 use crate::patch::{self, managed};
-use crate::scale;
 use orc_kube::draft;
 use orc_kube::field::{Cause, Causes, Path};
 use orc_kube::kind::{ObjectKind, Subresource};
 use orc_kube::kinds::{NAMESPACE, POD};
 use orc_kube::meta;
-use orc_kube::schema;
 use orc_kube::{DeleteOptions, Patch, Scope, Target, Write, WriteOptions};
-use orc_kube::{MAX_BYTES, MAX_DEPTH, Object, depth, seconds};
+use orc_kube::{Object, seconds};
 use orc_kube::{Reason, Result, Status};
 
 /// What a write comes to.
@@ -34,6 +32,9 @@ pub(crate) struct Plan {
     pub(crate) guards: Vec<Guard>,
     /// What is changed; the object itself comes first.
     pub(crate) changes: Vec<Change>,
+    pub(crate) kind: &'static ObjectKind,
+    /// The object before.
+    pub(crate) old: Option<Object>,
     /// The object afterwards, or the last of it.
     pub(crate) object: Object,
     /// Whether it is made.
@@ -44,14 +45,22 @@ pub(crate) struct Plan {
     pub(crate) warnings: Vec<String>,
 }
 
-/// What plans are made with.
+impl Plan {
+    pub(crate) fn usage(&self) -> quota::Usage<'_> {
+        quota::Usage {
+            kind: self.kind,
+            before: self.old.as_ref(),
+            after: Some(&self.object).filter(|_| !self.gone),
+        }
+    }
+}
+
+/// Plans one write.
 pub(crate) struct Planner<'p> {
-    pub(crate) objects: &'p dyn orc_kube::Objects,
-    pub(crate) store: &'p dyn Store,
-    pub(crate) settings: &'p Settings,
-    pub(crate) decoded: &'p Decoded,
-    pub(crate) options: &'p WriteOptions,
-    pub(crate) now: Time,
+    cluster: &'p Cluster,
+    strategy: Strategy,
+    options: &'p WriteOptions,
+    now: Time,
 }
 
 /// An object and the entry it was read from.
@@ -61,20 +70,39 @@ struct Current {
 }
 
 impl Planner<'_> {
-    /// Plans one write.
-    pub(crate) async fn plan(&self, write: &Write) -> Result<Plan> {
+    pub(crate) async fn plan(
+        cluster: &Cluster,
+        write: &Write,
+        options: &WriteOptions,
+        now: Time,
+    ) -> Result<Plan> {
+        let kind = match write {
+            Write::Create { scope, .. } => scope.kind,
+            Write::Update { target, .. }
+            | Write::Patch { target, .. }
+            | Write::Delete { target, .. } => target.kind,
+            Write::Bind { .. } => &POD,
+        };
+        let strategy = cluster.strategy(kind).await?;
+        let planner = Planner {
+            cluster,
+            strategy,
+            options,
+            now,
+        };
         match write {
-            Write::Create { scope, object } => self.create(scope, object.clone()).await,
-            Write::Update { target, object } => self.update(target, object).await,
-            Write::Patch { target, patch } => self.patch(target, patch).await,
-            Write::Delete { target, options } => self.delete(target, options).await,
+            Write::Create { scope, object } => planner.create(scope, object.clone()).await,
+            Write::Update { target, object } => planner.update(target, object).await,
+            Write::Patch { target, patch } => planner.patch(target, patch).await,
+            Write::Delete { target, options } => planner.delete(target, options).await,
             Write::Bind {
                 namespace,
                 name,
                 uid,
                 node,
             } => {
-                self.bind(&Target::new(&POD, namespace, name), uid, node)
+                planner
+                    .bind(&Target::new(&POD, namespace, name), uid, node)
                     .await
             }
         }
@@ -82,12 +110,30 @@ impl Planner<'_> {
 
     async fn current(&self, target: &Target) -> Result<Option<Current>> {
         let key = keys::key(target.kind, &target.namespace, &target.name)?;
-        let found = self.store.get(&key, Read::Latest).await?;
+        let found = self.cluster.store.get(&key, Read::Latest).await?;
         let Some(entry) = found.entry else {
             return Ok(None);
         };
-        let object = self.decoded.of(target.kind, &entry)?;
+        let mut objects = [self.cluster.decoded.of(target.kind, &entry)?];
+        if target.kind.custom {
+            self.cluster.present(&self.strategy, &mut objects).await?;
+        }
+        let [object] = objects;
         Ok(Some(Current { entry, object }))
+    }
+
+    /// A plan that changes nothing yet.
+    fn begin(&self, old: Option<&Object>, object: Object, warnings: Vec<String>) -> Plan {
+        Plan {
+            guards: Vec::new(),
+            changes: Vec::new(),
+            kind: self.strategy.kind,
+            old: old.cloned(),
+            object,
+            created: old.is_none(),
+            gone: false,
+            warnings,
+        }
     }
 
     async fn existing(&self, target: &Target) -> Result<Current> {
@@ -103,12 +149,12 @@ impl Planner<'_> {
             let why = "resourceVersion should not be set on objects to be created";
             return Err(Status::bad_request(why));
         }
-        let warnings = schema::check(kind, &mut object, self.options.validation)?;
-        draft::complete(kind, &mut object, self.now);
-        let live = Object::default();
+        let warnings = self.strategy.decode(&mut object, self.options.validation)?;
+        self.complete(&mut object);
+        let typed = (kind, &*self.strategy.shape());
         managed::track(
-            kind,
-            &live,
+            typed,
+            &Object::default(),
             &mut object,
             &self.options.manager,
             None,
@@ -117,52 +163,63 @@ impl Planner<'_> {
         self.made(kind, object, warnings).await
     }
 
+    fn complete(&self, object: &mut Object) {
+        draft::complete(self.strategy.kind, object, self.now);
+        if let Some(version) = self.strategy.version() {
+            version.default(object);
+        }
+    }
+
     /// The end of every creation: what is once, what is wrong, where it goes.
     async fn made(
         &self,
         kind: &'static ObjectKind,
         mut object: Object,
-        warnings: Vec<String>,
+        mut warnings: Vec<String>,
     ) -> Result<Plan> {
+        let (store, settings) = (&*self.cluster.store, &self.cluster.settings);
         let namespace = self.namespace_guard(kind, &object).await?;
-        let admission = self.admission(kind, None);
+        let definition = self.definition_guard(&object)?;
+        let admission = self.admission(Operation::Create);
         admission.mutate(&mut object).await?;
-        allocate::give(self.store, self.settings, kind, &mut object).await?;
+        allocate::give(store, settings, kind, &mut object).await?;
         bounded(kind, &object)?;
-        draft::validated(kind, &object, None)?;
+        self.strategy.validate(&object, None)?;
         admission.validate(&object).await?;
+        warnings.extend(admission.warnings());
         let key = keys::key(kind, object.namespace(), object.name())?;
-        let (mut guards, claimed) =
-            allocate::change(self.store, self.settings, kind, None, Some(&object)).await?;
-        guards.insert(0, Guard::Absent(key.clone()));
-        guards.extend(namespace);
-        if self.options.dry_run && self.store.get(&key, Read::Latest).await?.entry.is_some() {
+        if self.options.dry_run && store.get(&key, Read::Latest).await?.entry.is_some() {
             return Err(Status::already_exists(kind, object.name()));
         }
-        let mut changes = vec![Change::Put(key, keys::encode(kind, &object))];
-        changes.extend(claimed);
-        Ok(Plan {
-            guards,
-            changes,
-            object,
-            created: true,
-            gone: false,
-            warnings,
-        })
+        let (guards, claimed) =
+            allocate::change(store, settings, kind, None, Some(&object)).await?;
+        let bytes = self.cluster.encode(&self.strategy, &object).await?;
+        let mut plan = self.begin(None, object, warnings);
+        plan.guards.push(Guard::Absent(key.clone()));
+        plan.guards
+            .extend(guards.into_iter().chain(namespace).chain(definition));
+        plan.changes.push(Change::Put(key, bytes));
+        plan.changes.extend(claimed);
+        Ok(plan)
     }
 
-    fn admission<'a>(
-        &'a self,
-        kind: &'static ObjectKind,
-        old: Option<&'a Object>,
-    ) -> admission::Request<'a> {
-        let (user, objects) = (self.options.user.as_ref(), self.objects);
-        admission::Request {
-            kind,
-            old,
-            user,
-            objects,
+    fn admission(&self, operation: Operation) -> admission::Request<'_> {
+        admission::Request::new(self.cluster, &self.strategy, self.options, operation)
+    }
+
+    /// No object may be left behind when its definition is deleted.
+    fn definition_guard(&self, object: &Object) -> Result<Option<Guard>> {
+        let Some((definition, version)) = &self.strategy.custom else {
+            return Ok(None);
+        };
+        if definition.is_terminating {
+            let why = "create not allowed while custom resource definition is terminating";
+            return Err(Status::forbidden(version.kind, object.name(), why));
         }
+        Ok(Some(Guard::Unchanged(
+            definition.entry.key.clone(),
+            definition.entry.modified,
+        )))
     }
 
     /// The namespace of a new object must be there, and stay as it is until the object is written.
@@ -206,7 +263,7 @@ impl Planner<'_> {
         };
         let warnings = match target.subresource {
             Some(Subresource::Scale) => Vec::new(),
-            _ => schema::check(kind, &mut given, self.options.validation)?,
+            _ => self.strategy.decode(&mut given, self.options.validation)?,
         };
         preconditions(kind, &given, &current.object)?;
         if kind.needs_version && given.resource_version().is_empty() {
@@ -215,7 +272,7 @@ impl Planner<'_> {
             causes.invalid(&path, 0, "must be specified for an update");
             return Err(Status::invalid(kind, &target.name, causes));
         }
-        let new = replaced(target, &current.object, given)?;
+        let new = self.replaced(target, &current.object, &given)?;
         self.changed(target, current, new, warnings).await
     }
 
@@ -226,7 +283,7 @@ impl Planner<'_> {
         }
         let current = self.existing(target).await?;
         let base = match target.subresource {
-            Some(Subresource::Scale) => scale::of(kind, &current.object)?,
+            Some(Subresource::Scale) => self.strategy.scale(&current.object)?,
             _ => current.object.clone(),
         };
         let mut given = patch::apply(kind, &base, patch)?;
@@ -234,12 +291,12 @@ impl Planner<'_> {
             Some(Subresource::Scale) => Vec::new(),
             _ => {
                 fits(kind, &given)?;
-                schema::check(kind, &mut given, self.options.validation)?
+                self.strategy.decode(&mut given, self.options.validation)?
             }
         };
         named(target, &mut given)?;
         preconditions(kind, &given, &current.object)?;
-        let new = replaced(target, &current.object, given)?;
+        let new = self.replaced(target, &current.object, &given)?;
         self.changed(target, current, new, warnings).await
     }
 
@@ -262,7 +319,7 @@ impl Planner<'_> {
         let mut config = Object::from_value(config.clone()).map_err(Status::from)?;
         fits(kind, &config)?;
         named(target, &mut config)?;
-        let warnings = schema::check(kind, &mut config, self.options.validation)?;
+        let warnings = self.strategy.decode(&mut config, self.options.validation)?;
         let current = self.current(target).await?;
         let live = current.as_ref().map(|current| &current.object);
         if let Some(live) = live {
@@ -271,16 +328,23 @@ impl Planner<'_> {
             return Err(Status::not_found(kind, &target.name));
         }
         let below = target.subresource.map(Subresource::name);
-        let applied = managed::apply(kind, live, &config, self.options, below, self.now)?;
+        let applied = managed::apply(
+            (kind, &self.strategy.shape()),
+            live,
+            &config,
+            self.options,
+            below,
+            self.now,
+        )?;
         match current {
             Some(current) => {
-                let new = replaced(target, &current.object, applied)?;
+                let new = self.replaced(target, &current.object, &applied)?;
                 self.finished(target, current, new, warnings).await
             }
             None => {
                 let mut object = applied;
                 let managed = object.remove(&["metadata", "managedFields"]);
-                draft::complete(kind, &mut object, self.now);
+                self.complete(&mut object);
                 if let Some(managed) = managed {
                     object.set(&["metadata", "managedFields"], managed);
                 }
@@ -297,11 +361,11 @@ impl Planner<'_> {
         mut new: Object,
         warnings: Vec<String>,
     ) -> Result<Plan> {
-        (target.kind.default)(&mut new);
+        self.strategy.default(&mut new);
         self.prepared(target, &current.object, &mut new);
         let below = target.subresource.map(Subresource::name);
         managed::track(
-            target.kind,
+            (target.kind, &self.strategy.shape()),
             &current.object,
             &mut new,
             &self.options.manager,
@@ -311,13 +375,30 @@ impl Planner<'_> {
         self.finished(target, current, new, warnings).await
     }
 
+    fn replaced(&self, target: &Target, old: &Object, given: &Object) -> Result<Object> {
+        let is_status = matches!(
+            target.subresource,
+            Some(Subresource::Status | Subresource::Approval)
+        );
+        let is_user = self
+            .options
+            .user
+            .as_ref()
+            .is_some_and(|user| user.node().is_none());
+        let mut new = replaced(&self.strategy, target, old, given.clone())?;
+        if is_status && is_user && !target.kind.custom {
+            take_annotations(&mut new, given);
+        }
+        Ok(new)
+    }
+
     fn prepared(&self, target: &Target, old: &Object, new: &mut Object) {
         meta::keep_old(new, old);
         new.set(&["metadata", "resourceVersion"], old.resource_version());
         if target.subresource.is_none() {
             (target.kind.prepare_update)(new, old);
         }
-        if target.kind.has_generation && wanted(new) != wanted(old) {
+        if target.kind.has_generation && wanted(target.kind, new) != wanted(target.kind, old) {
             new.set(&["metadata", "generation"], old.generation() + 1);
         }
     }
@@ -328,37 +409,38 @@ impl Planner<'_> {
         target: &Target,
         current: Current,
         mut new: Object,
-        warnings: Vec<String>,
+        mut warnings: Vec<String>,
     ) -> Result<Plan> {
         let (kind, old) = (target.kind, &current.object);
-        let admission = self.admission(kind, Some(old));
+        let (store, settings) = (&*self.cluster.store, &self.cluster.settings);
+        let mut admission = self.admission(Operation::Update);
+        admission.old = Some(old);
+        admission.subresource = target.subresource.map_or("", Subresource::name);
         admission.mutate(&mut new).await?;
-        (kind.default)(&mut new);
+        self.strategy.default(&mut new);
         self.prepared(target, old, &mut new);
-        allocate::give(self.store, self.settings, kind, &mut new).await?;
+        allocate::give(store, settings, kind, &mut new).await?;
         bounded(kind, &new)?;
-        draft::validated(kind, &new, Some(old))?;
+        match target.subresource {
+            Some(Subresource::Resize) => orc_kube::kinds::validate_resize(&new, old)?,
+            _ => self.strategy.validate(&new, Some(old))?,
+        }
         admission.validate(&new).await?;
-        owners::check(self.store, kind, &new, old).await?;
-        let unchanged = new == *old;
-        let gone = delete::is_due(kind, &new);
-        let mut plan = Plan {
-            guards: Vec::new(),
-            changes: Vec::new(),
-            object: new,
-            created: false,
-            gone,
-            warnings,
-        };
-        if unchanged && !gone {
+        warnings.extend(admission.warnings());
+        let mut plan = self.begin(Some(old), new, warnings);
+        plan.gone = delete::is_due(kind, &plan.object);
+        // An update without a change still moves a custom object to the current storage version.
+        if plan.object == *old && !plan.gone && !kind.custom {
             return Ok(plan);
         }
-        let after = (!gone).then_some(&plan.object);
-        let (guards, claimed) =
-            allocate::change(self.store, self.settings, kind, Some(old), after).await?;
+        let after = (!plan.gone).then_some(&plan.object);
+        let (guards, claimed) = allocate::change(store, settings, kind, Some(old), after).await?;
         let key = current.entry.key;
         plan.changes.push(match after {
-            Some(object) => Change::Put(key.clone(), keys::encode(kind, object)),
+            Some(object) => match self.cluster.encode(&self.strategy, object).await? {
+                bytes if bytes == current.entry.value => return Ok(plan),
+                bytes => Change::Put(key.clone(), bytes),
+            },
             None => Change::Remove(key.clone()),
         });
         plan.changes.extend(claimed);
@@ -405,191 +487,54 @@ impl Planner<'_> {
         Ok(Plan {
             guards: vec![Guard::Unchanged(key.clone(), current.entry.modified)],
             changes: vec![Change::Put(key, bytes)],
-            object: new,
             created: true,
-            gone: false,
-            warnings: Vec::new(),
+            ..self.begin(Some(pod), new, Vec::new())
         })
     }
 
     async fn delete(&self, target: &Target, options: &DeleteOptions) -> Result<Plan> {
-        let (kind, current) = (target.kind, self.existing(target).await?);
-        let key = current.entry.key;
-        let guard = Guard::Unchanged(key.clone(), current.entry.modified);
-        let removal = delete::decide(kind, &current.object, options, self.now)?;
-        let mut plan = Plan {
-            guards: vec![guard],
-            changes: Vec::new(),
-            object: current.object,
-            created: false,
-            gone: false,
-            warnings: Vec::new(),
-        };
+        let (kind, Current { entry, object }) = (target.kind, self.existing(target).await?);
+        let removal = delete::decide(kind, &object, options, self.now)?;
+        let mut admission = self.admission(Operation::Delete);
+        if options.evict {
+            (admission.operation, admission.subresource) = (Operation::Create, "eviction");
+            let eviction = Object::new("policy/v1", "Eviction", &target.namespace, &target.name);
+            admission.check(target, Some(&eviction)).await?;
+        } else {
+            admission.old = Some(&object);
+            admission.check(target, None).await?;
+        }
+        let mut plan = self.begin(Some(&object), object.clone(), admission.warnings());
         match removal {
-            Removal::Wait => plan.guards.clear(),
-            Removal::Mark(marked) => {
-                plan.changes
-                    .push(Change::Put(key, keys::encode(kind, &marked)));
+            Removal::Wait => return Ok(plan),
+            Removal::Mark(mut marked) => {
+                if options.evict {
+                    evict::note(&mut marked, self.now);
+                }
+                let bytes = self.cluster.encode(&self.strategy, &marked).await?;
+                plan.changes.push(Change::Put(entry.key.clone(), bytes));
                 plan.object = marked;
             }
             Removal::Remove => {
-                let old = Some(&plan.object);
+                let (store, settings) = (&*self.cluster.store, &self.cluster.settings);
                 let (_, freed) =
-                    allocate::change(self.store, self.settings, kind, old, None).await?;
-                plan.changes.push(Change::Remove(key));
+                    allocate::change(store, settings, kind, Some(&object), None).await?;
+                plan.changes.push(Change::Remove(entry.key.clone()));
                 plan.changes.extend(freed);
                 plan.gone = true;
             }
         }
+        plan.guards
+            .push(Guard::Unchanged(entry.key, entry.modified));
+        if options.evict
+            && let Some(budget) = evict::spend(self.cluster, &object, self.now).await?
+        {
+            let (guard, change) = keys::replace(&orc_kube::kinds::DISRUPTION_BUDGET, &budget)?;
+            plan.guards.push(guard);
+            plan.changes.push(change);
+        }
         Ok(plan)
     }
-}
-
-/// What an update of a subresource, or of all but the status, makes of the object.
-fn replaced(target: &Target, old: &Object, given: Object) -> Result<Object> {
-    let part: &[&str] = match target.subresource {
-        None => {
-            let mut new = given;
-            if target.kind.has(Subresource::Status) {
-                copy(&mut new, old, &["status"]);
-            }
-            if target.kind.has(Subresource::Finalize) {
-                copy(&mut new, old, &["spec", "finalizers"]);
-            }
-            return Ok(new);
-        }
-        Some(Subresource::Scale) => {
-            let mut new = old.clone();
-            scale::put(target.kind, &mut new, &given)?;
-            return Ok(new);
-        }
-        Some(subresource) if !target.kind.has(subresource) => {
-            let name = format!("{}/{}", target.name, subresource.name());
-            return Err(Status::not_found(target.kind, &name));
-        }
-        Some(Subresource::Status) => &["status"],
-        Some(Subresource::Finalize) => &["spec", "finalizers"],
-        Some(Subresource::EphemeralContainers) => &["spec", "ephemeralContainers"],
-        Some(Subresource::Binding | Subresource::Eviction) => {
-            return Err(Status::not_allowed(target.kind, "update"));
-        }
-    };
-    let mut new = old.clone();
-    copy(&mut new, &given, part);
-    if let Some(managed) = given.at(&["metadata", "managedFields"]) {
-        new.set(&["metadata", "managedFields"], managed.clone());
-    }
-    Ok(new)
-}
-
-fn copy(to: &mut Object, from: &Object, path: &[&str]) {
-    match from.at(path) {
-        Some(value) => to.set(path, value.clone()),
-        None => {
-            to.remove(path);
-        }
-    }
-}
-
-/// All that is neither metadata nor status.
-fn wanted(object: &Object) -> Vec<(&String, &Value)> {
-    let outside = ["metadata", "status", "apiVersion", "kind"];
-    object
-        .as_map()
-        .iter()
-        .filter(|(name, _)| !outside.contains(&name.as_str()))
-        .collect()
-}
-
-/// Whether an object is of the kind of its request.
-fn fits(kind: &ObjectKind, object: &Object) -> Result<()> {
-    let (api, name) = (object.api_version(), object.kind());
-    if name.is_empty() {
-        let why = "Object 'Kind' is missing: the `kind` field is required";
-        return Err(Status::bad_request(why));
-    }
-    if name != kind.kind {
-        return Err(Status::bad_request(format!(
-            "{name} in version {api:?} cannot be handled as a {}: no kind \"{name}\" is registered for this path",
-            kind.kind
-        )));
-    }
-    if api != kind.api_version() {
-        return Err(Status::bad_request(format!(
-            "the API version in the data ({api}) does not match the expected API version ({})",
-            kind.api_version()
-        )));
-    }
-    if !object.at(&["metadata"]).is_none_or(Value::is_object) {
-        return Err(Status::bad_request("metadata must be an object"));
-    }
-    Ok(())
-}
-
-/// Gives an object the namespace of its request.
-fn placed(kind: &ObjectKind, namespace: &str, object: &mut Object) -> Result<()> {
-    if !kind.namespaced {
-        return Ok(());
-    }
-    match object.namespace() {
-        "" => object.set(&["metadata", "namespace"], namespace),
-        own if own != namespace && !namespace.is_empty() => {
-            let why = "the namespace of the provided object does not match the namespace sent on the request";
-            return Err(Status::bad_request(why));
-        }
-        _ => {}
-    }
-    Ok(())
-}
-
-/// Gives an object the name and namespace of its request.
-fn named(target: &Target, object: &mut Object) -> Result<()> {
-    placed(target.kind, &target.namespace, object)?;
-    match object.name() {
-        "" => object.set(&["metadata", "name"], target.name.as_str()),
-        own if own != target.name => {
-            return Err(Status::bad_request(format!(
-                "the name of the object ({own}) does not match the name on the URL ({})",
-                target.name
-            )));
-        }
-        _ => {}
-    }
-    Ok(())
-}
-
-fn preconditions(kind: &ObjectKind, given: &Object, current: &Object) -> Result<()> {
-    let name = current.name();
-    if !given.uid().is_empty() && given.uid() != current.uid() {
-        let why = format!(
-            "Precondition failed: UID in precondition: {}, UID in object meta: {}",
-            given.uid(),
-            current.uid()
-        );
-        return Err(Status::conflict(kind, name, &why));
-    }
-    let version = given.resource_version();
-    if !matches!(version, "" | "0") && version != current.resource_version() {
-        return Err(Status::stale(kind, name));
-    }
-    Ok(())
-}
-
-/// Patches can make what no request could send.
-fn bounded(kind: &ObjectKind, object: &Object) -> Result<()> {
-    let too_deep = object
-        .as_map()
-        .values()
-        .any(|value| depth(value, MAX_DEPTH - 1) >= MAX_DEPTH);
-    if too_deep || object.to_bytes().len() > MAX_BYTES {
-        let message = format!(
-            "{} {:?} would exceed the limit of {MAX_BYTES} bytes or {MAX_DEPTH} levels of nesting",
-            kind.group_kind(),
-            object.name()
-        );
-        return Err(Status::new(Reason::RequestEntityTooLarge, message));
-    }
-    Ok(())
 }
 
 /// The key that a creation found taken, if that is why it was refused.

@@ -2,16 +2,13 @@
 //!
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#resource-versions>
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use orc_base::Kind;
-use orc_store::{Key, Listing, Range, Read, Revision, Store};
+use orc_store::{Key, Listing, Range, Read, Revision};
 use serde::{Deserialize, Serialize};
 
-use crate::local::cache::Decoded;
+use crate::local::context::Cluster;
 use crate::local::keys;
 use orc_kube::Object;
 use orc_kube::kind::ObjectKind;
@@ -23,11 +20,7 @@ use orc_kube::{Result, Status};
 const PAGE: usize = 500;
 
 /// Reads of a store with the patience to wait for a version.
-pub(crate) struct Reader<'s> {
-    pub(crate) store: &'s dyn Store,
-    pub(crate) patience: Duration,
-    pub(crate) decoded: &'s Arc<Decoded>,
-}
+pub(crate) struct Reader(pub(crate) Cluster);
 
 /// Where a list goes on.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -38,7 +31,7 @@ struct Token {
     start: String,
 }
 
-impl Reader<'_> {
+impl Reader {
     /// One object.
     pub(crate) async fn get(&self, target: &Target, version: &str) -> Result<Object> {
         let key = keys::key(target.kind, &target.namespace, &target.name)?;
@@ -47,11 +40,16 @@ impl Reader<'_> {
             Some(0) => Read::Local,
             Some(version) => Read::AtLeast(Revision(version)),
         };
-        let found = self.waiting(read, self.store.get(&key, read)).await?;
-        match found.entry {
-            Some(entry) => Ok(self.decoded.of(target.kind, &entry)?),
-            None => Err(Status::not_found(target.kind, &target.name)),
-        }
+        let found = self.waiting(read, self.0.store.get(&key, read)).await?;
+        let entry = found
+            .entry
+            .ok_or_else(|| Status::not_found(target.kind, &target.name))?;
+        let mut objects = [self.0.decoded.of(target.kind, &entry)?];
+        self.0
+            .present(&self.0.strategy(target.kind).await?, &mut objects)
+            .await?;
+        let [object] = objects;
+        Ok(object)
     }
 
     /// Many objects.
@@ -77,7 +75,7 @@ impl Reader<'_> {
             let page = self.page(&range, read, options, after.as_deref()).await?;
             read = Read::Exactly(page.revision);
             list.version = page.revision.to_string();
-            let last = self.take(&page, scope, options, &mut list)?;
+            let last = self.take(&page, scope, options, &mut list).await?;
             let left = page.remaining > 0 || last < page.entries.len();
             let full = options.limit > 0 && list.items.len() >= options.limit;
             after = page.entries[..last]
@@ -100,7 +98,7 @@ impl Reader<'_> {
         options: &ListOptions,
         start: Option<&str>,
     ) -> Result<Listing> {
-        let answer = self.waiting(read, self.store.list(range, read)).await;
+        let answer = self.waiting(read, self.0.store.list(range, read)).await;
         match answer {
             Err(status) if status.code() == 410 && !options.continue_token.is_empty() => {
                 let again = Token {
@@ -117,22 +115,30 @@ impl Reader<'_> {
     }
 
     /// Adds the wanted objects of a page until the list is full; how many entries were looked at.
-    fn take(
+    async fn take(
         &self,
         page: &Listing,
         scope: &Scope,
         options: &ListOptions,
         list: &mut List,
     ) -> Result<usize> {
-        for (index, entry) in page.entries.iter().enumerate() {
+        let candidates = page.entries.iter().enumerate().filter(|(_, entry)| {
+            options.labels.could_match(&entry.value) && options.fields.could_match(&entry.value)
+        });
+        let (positions, entries): (Vec<usize>, Vec<_>) = candidates.unzip();
+        let objects = entries
+            .into_iter()
+            .map(|entry| self.0.decoded.of_many(scope.kind, entry));
+        let mut objects = objects.collect::<orc_base::Result<Vec<_>>>()?;
+        if !options.unconverted {
+            self.0
+                .present(&self.0.strategy(scope.kind).await?, &mut objects)
+                .await?;
+        }
+        for (index, object) in positions.into_iter().zip(objects) {
             if options.limit > 0 && list.items.len() == options.limit {
                 return Ok(index);
             }
-            let json = &entry.value;
-            if !options.labels.could_match(json) || !options.fields.could_match(json) {
-                continue;
-            }
-            let object = self.decoded.of_many(scope.kind, entry)?;
             if wanted(scope.kind, &object, &options.labels, &options.fields) {
                 list.items.push(object);
             }
@@ -150,7 +156,7 @@ impl Reader<'_> {
             Read::AtLeast(revision) | Read::Exactly(revision) => revision.0,
             Read::Latest | Read::Local => return answer.await.map_err(Status::from),
         };
-        match tokio::time::timeout(self.patience, answer).await {
+        match tokio::time::timeout(self.0.settings.patience, answer).await {
             Ok(Ok(found)) => Ok(found),
             Ok(Err(error)) if error.kind() == Kind::Expired => Err(Status::expired(format!(
                 "The resourceVersion for the provided list is too old: {error}"
@@ -168,7 +174,7 @@ impl Reader<'_> {
             prefix: "/nothing/".to_owned(),
             ..Range::default()
         };
-        let found = self.store.list(&nothing, Read::Local).await;
+        let found = self.0.store.list(&nothing, Read::Local).await;
         found.map_or(0, |listing| listing.revision.0)
     }
 }

@@ -1,8 +1,11 @@
 //! What a cluster chooses once, before its first object.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::subnet::Subnet;
+
+use crate::config::Config;
 
 /// What a cluster chooses once.
 #[derive(Debug, Clone)]
@@ -17,6 +20,8 @@ pub struct Settings {
     pub bookmarks: Duration,
     /// How long a read waits for a version that is not there yet.
     pub patience: Duration,
+    /// What this manager's configuration file says.
+    pub config: Arc<Config>,
 }
 
 impl Default for Settings {
@@ -28,6 +33,7 @@ impl Default for Settings {
             own_ports: [2377, 4789],
             bookmarks: Duration::from_secs(60),
             patience: Duration::from_secs(3),
+            config: Arc::default(),
         }
     }
 }

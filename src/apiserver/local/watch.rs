@@ -4,16 +4,16 @@
 //! to it: the change and what was before it decide, nothing is remembered.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use orc_store::{Event, Revision, Update};
+use orc_store::{Entry, Event, Revision, Update};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::local::cache::Decoded;
+use crate::local::context::Cluster;
 use crate::local::read::{self, Reader};
+use crate::local::strategy::Strategy;
 use orc_kube::Object;
 use orc_kube::kind::ObjectKind;
 use orc_kube::{ListOptions, Scope, VersionMatch, Watch, WatchEvent, WatchOptions};
@@ -23,12 +23,7 @@ use orc_kube::{Result, Status};
 const INITIAL_END: &str = "k8s.io/initial-events-end";
 
 /// Begins to follow.
-pub(crate) async fn watch(
-    reader: &Reader<'_>,
-    bookmarks_every: Duration,
-    scope: &Scope,
-    options: &WatchOptions,
-) -> Result<Watch> {
+pub(crate) async fn watch(reader: &Reader, scope: &Scope, options: &WatchOptions) -> Result<Watch> {
     check(scope, options)?;
     let version = read::parse_version(&options.version)?;
     let mut ready = VecDeque::new();
@@ -47,12 +42,19 @@ pub(crate) async fn watch(
         }
     };
     let prefix = read::prefix(scope, &options.fields);
-    let source = reader.store.watch(&prefix, start).await.map_err(too_old)?;
+    let source = reader
+        .0
+        .store
+        .watch(&prefix, start)
+        .await
+        .map_err(too_old)?;
+    let bookmarks_every = reader.0.settings.bookmarks;
     let follower = Follower {
         source,
         ready,
         kind: scope.kind,
-        decoded: Arc::clone(reader.decoded),
+        cluster: reader.0.clone(),
+        strategy: reader.0.strategy(scope.kind).await.ok(),
         options: options.clone(),
         told: None,
         due: Instant::now() + bookmarks_every,
@@ -80,7 +82,7 @@ fn check(scope: &Scope, options: &WatchOptions) -> Result<()> {
 }
 
 async fn initial_list(
-    reader: &Reader<'_>,
+    reader: &Reader,
     scope: &Scope,
     options: &WatchOptions,
     version: Option<u64>,
@@ -91,6 +93,7 @@ async fn initial_list(
         version: version
             .map(|version| version.to_string())
             .unwrap_or_default(),
+        unconverted: options.unconverted,
         ..ListOptions::default()
     };
     reader.list(scope, &list).await
@@ -120,7 +123,8 @@ struct Follower {
     source: orc_store::Watch,
     ready: VecDeque<WatchEvent>,
     kind: &'static ObjectKind,
-    decoded: Arc<Decoded>,
+    cluster: Cluster,
+    strategy: Option<Strategy>,
     options: WatchOptions,
     /// Up to here all was told, and no event said so.
     told: Option<Revision>,
@@ -157,7 +161,7 @@ impl Follower {
                         self.say(revision);
                     }
                 }
-                Some(Ok(Update::Event(event))) => match self.seen(&event) {
+                Some(Ok(Update::Event(event))) => match self.seen(&event).await {
                     Ok(event) => self.ready.extend(event),
                     Err(status) => return self.fail(status),
                 },
@@ -180,24 +184,13 @@ impl Follower {
     }
 
     /// What a change is to this watch.
-    fn seen(&self, event: &Event) -> Result<Option<WatchEvent>> {
-        let wanted = |object: &Object| {
-            read::wanted(
-                self.kind,
-                object,
-                &self.options.labels,
-                &self.options.fields,
-            )
+    async fn seen(&mut self, event: &Event) -> Result<Option<WatchEvent>> {
+        let before = match event.previous() {
+            Some(entry) => self.selected(entry).await?,
+            None => None,
         };
-        let before = event
-            .previous()
-            .map(|entry| self.decoded.of(self.kind, entry))
-            .transpose()?
-            .filter(|object| wanted(object));
         let after = match event {
-            Event::Put { entry, .. } => {
-                Some(self.decoded.of(self.kind, entry)?).filter(|object| wanted(object))
-            }
+            Event::Put { entry, .. } => self.selected(entry).await?,
             Event::Removed { .. } => None,
         };
         let last = |mut object: Object| {
@@ -211,5 +204,27 @@ impl Follower {
             (Some(_), Some(after)) => Some(WatchEvent::Modified(after)),
             (Some(before), None) => Some(last(before)),
         })
+    }
+
+    /// The object of an entry, if the watch's selectors match it.
+    async fn selected(&mut self, entry: &Entry) -> Result<Option<Object>> {
+        let mut objects = [self.cluster.decoded.of(self.kind, entry)?];
+        if self.kind.custom && !self.options.unconverted {
+            // The last deletions of a kind may arrive after that of its definition.
+            if let Ok(strategy) = self.cluster.strategy(self.kind).await {
+                self.strategy = Some(strategy);
+            }
+            if let Some(strategy) = &self.strategy {
+                self.cluster.present(strategy, &mut objects).await?;
+            }
+        }
+        let [object] = objects;
+        Ok(read::wanted(
+            self.kind,
+            &object,
+            &self.options.labels,
+            &self.options.fields,
+        )
+        .then_some(object))
     }
 }

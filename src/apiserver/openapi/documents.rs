@@ -1,12 +1,13 @@
-//! The documents and their hashes. Only hashes are kept: clients keep documents by them, so one is seldom made.
+//! The documents and their hashes. Clients keep a document by its hash, so it is seldom made, and not kept here.
 
-use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use orc_base::id::hex;
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value, json};
 
+use crate::custom::Definition;
 use crate::openapi::schemas::Version;
 use crate::openapi::{paths, schemas};
 use orc_kube::kind::ObjectKind;
@@ -18,80 +19,90 @@ pub const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+pr
 /// kind, and then tells its user so.
 pub const V2_PROTOBUF: &[u8] = b"\n\x032.0\x12\x15\n\nKubernetes\x12\x07v1.36.0";
 
-/// The documents.
-#[derive(Debug, Default)]
-pub struct Documents {
-    hashes: OnceLock<BTreeMap<String, String>>,
-}
+/// The documents of the built-in kinds and of these definitions.
+#[derive(Default)]
+pub(crate) struct Documents(pub(crate) Vec<Arc<Definition>>);
 
 impl Documents {
-    /// `/openapi/v3`: where each document is, and its hash.
-    pub fn index(&self) -> Value {
-        let paths: Map<String, Value> = self
-            .hashes()
+    /// `/openapi/v3`.
+    pub(crate) fn index(&self) -> Value {
+        let entry = |path: String| {
+            let url = format!("/openapi/v3/{path}?hash={}", self.hash(&path));
+            (path, json!({ "serverRelativeURL": url }))
+        };
+        json!({ "paths": self.paths().into_iter().map(entry).collect::<Map<_, _>>() })
+    }
+
+    /// A hash of what a document is made from: orc's version, its kinds, and their definitions.
+    pub(crate) fn hash(&self, path: &str) -> String {
+        let built_in: Vec<_> = KINDS
             .iter()
-            .map(|(path, hash)| {
-                let url = format!("/openapi/v3/{path}?hash={hash}");
-                (path.clone(), json!({ "serverRelativeURL": url }))
-            })
+            .filter(|kind| paths::root(kind) == path)
+            .map(|kind| (kind.kind, kind.subresources))
             .collect();
-        json!({ "paths": paths })
+        let mut inputs =
+            format!("{} {} {built_in:?}", env!("CARGO_PKG_VERSION"), info()).into_bytes();
+        for definition in &self.0 {
+            if definition
+                .served()
+                .any(|version| paths::root(version.kind) == path)
+            {
+                inputs.extend(definition.digest.as_ref());
+            }
+        }
+        hex(digest(&SHA256, &inputs).as_ref()).to_uppercase()
     }
 
-    /// The hash of a document; nothing when there is no such document.
-    pub fn hash(&self, path: &str) -> Option<&str> {
-        self.hashes().get(path).map(String::as_str)
-    }
-
-    /// `/openapi/v3/PATH`; nothing when there is no such document.
-    pub fn v3(&self, path: &str) -> Option<Vec<u8>> {
-        self.hash(path)
-            .map(|_| render(path, &schemas::written(Version::V3)))
+    /// The document of a group's version, such as `apis/apps/v1`.
+    pub(crate) fn v3(&self, path: &str) -> Option<Vec<u8>> {
+        let built_in: Vec<&ObjectKind> = KINDS
+            .iter()
+            .copied()
+            .filter(|kind| paths::root(kind) == path)
+            .collect();
+        let custom: Vec<_> = self
+            .custom()
+            .filter(|version| paths::root(version.kind) == path)
+            .collect();
+        let kinds: Vec<&ObjectKind> = built_in
+            .iter()
+            .copied()
+            .chain(custom.iter().map(|version| version.kind))
+            .collect();
+        let document = json!({
+            "openapi": "3.0.0",
+            "info": info(),
+            "paths": paths::of(&kinds),
+            "components": { "schemas": schemas::of(&kinds, &schemas::written(Version::V3, &built_in, &custom)) },
+        });
+        (!kinds.is_empty()).then(|| document.to_string().into_bytes())
     }
 
     /// `/openapi/v2`.
-    pub fn v2(&self) -> Value {
-        json!({
-            "swagger": "2.0",
-            "info": info(),
-            "paths": {},
-            "definitions": schemas::written(Version::V2),
-        })
+    pub(crate) fn v2(&self) -> Value {
+        let definitions = schemas::written(Version::V2, KINDS, &self.custom().collect::<Vec<_>>());
+        json!({ "swagger": "2.0", "info": info(), "paths": {}, "definitions": definitions })
     }
 
-    fn hashes(&self) -> &BTreeMap<String, String> {
-        self.hashes.get_or_init(|| {
-            let paths: std::collections::BTreeSet<String> =
-                KINDS.iter().map(|kind| paths::root(kind)).collect();
-            let all = schemas::written(Version::V3);
-            paths
-                .into_iter()
-                .map(|path| {
-                    let hash = hex(digest(&SHA256, &render(&path, &all)).as_ref());
-                    (path, hash.to_uppercase())
-                })
-                .collect()
-        })
+    fn custom(&self) -> impl Iterator<Item = Arc<crate::custom::Version>> {
+        self.0
+            .iter()
+            .flat_map(|definition| definition.served())
+            .cloned()
+    }
+
+    fn paths(&self) -> BTreeSet<String> {
+        KINDS
+            .iter()
+            .copied()
+            .chain(self.custom().map(|version| version.kind))
+            .map(paths::root)
+            .collect()
     }
 }
 
 fn info() -> Value {
     json!({ "title": "Kubernetes", "version": "v1.36.0" })
-}
-
-fn render(path: &str, all: &Map<String, Value>) -> Vec<u8> {
-    let kinds: Vec<&ObjectKind> = KINDS
-        .iter()
-        .copied()
-        .filter(|kind| paths::root(kind) == path)
-        .collect();
-    let document = json!({
-        "openapi": "3.0.0",
-        "info": info(),
-        "paths": paths::of(&kinds),
-        "components": { "schemas": schemas::of(&kinds, all) },
-    });
-    serde_json::to_vec(&document).expect("JSON values can be written")
 }
 
 #[cfg(test)]
@@ -109,7 +120,7 @@ mod tests {
         let url = index["paths"]["apis/apps/v1"]["serverRelativeURL"]
             .as_str()
             .unwrap();
-        let hash = documents.hash("apis/apps/v1").unwrap();
+        let hash = documents.hash("apis/apps/v1");
         assert_eq!(url, format!("/openapi/v3/apis/apps/v1?hash={hash}"));
         assert!(documents.v3("apis/nope/v1").is_none());
     }
@@ -149,7 +160,7 @@ mod tests {
             }
         }
         let documents = Documents::default();
-        for path in documents.hashes().keys() {
+        for path in &documents.paths() {
             let document = document(path);
             let mut found = Vec::new();
             references(&document, &mut found);

@@ -1,11 +1,12 @@
 //! The schemas of kinds in the words of OpenAPI: where they point to, and how their lists merge.
 
-use std::sync::OnceLock;
+use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
+use crate::custom;
 use orc_kube::kind::ObjectKind;
-use orc_kube::kinds::KINDS;
+use orc_kube::kinds::CONFIG_MAP;
 use orc_kube::schema::{ListRule, definition_name, definitions, list_rules};
 
 /// Whose words.
@@ -15,20 +16,9 @@ pub(super) enum Version {
     V3,
 }
 
-/// The name of a kind's schema. Each is looked up once: finding it makes the whole schema.
-pub(super) fn name_of(kind: &ObjectKind) -> &'static str {
-    static NAMES: OnceLock<Vec<(&ObjectKind, String)>> = OnceLock::new();
-    let names = NAMES.get_or_init(|| {
-        let name = |kind: &&'static ObjectKind| (*kind, definition_name(kind));
-        KINDS.iter().map(name).collect()
-    });
-    let found = names.iter().find(|(known, _)| *known == kind);
-    found.map(|(_, name)| name.as_str()).unwrap_or_default()
-}
-
 /// Of all schemas those of these kinds and of all they are made of.
 pub(super) fn of(kinds: &[&ObjectKind], all: &Map<String, Value>) -> Value {
-    let mut wanted: Vec<String> = kinds.iter().map(|kind| name_of(kind).to_owned()).collect();
+    let mut wanted: Vec<String> = kinds.iter().map(|kind| definition_name(kind)).collect();
     let mut found = Map::new();
     while let Some(name) = wanted.pop() {
         if let Some(schema) = all.get(&name)
@@ -42,15 +32,32 @@ pub(super) fn of(kinds: &[&ObjectKind], all: &Map<String, Value>) -> Value {
 }
 
 /// All of them, in the words of a version.
-pub(super) fn written(version: Version) -> Map<String, Value> {
-    let mut all = definitions();
+pub(super) fn written(
+    version: Version,
+    built_in: &[&ObjectKind],
+    custom: &[Arc<custom::Version>],
+) -> Map<String, Value> {
+    // Custom kinds refer to the metadata of any built-in one.
+    let mut all = definitions(&[built_in, &[&CONFIG_MAP]].concat());
+    let common = all[&definition_name(&CONFIG_MAP)]["properties"].clone();
+    for version in custom {
+        let mut schema = version.schema();
+        for field in ["apiVersion", "kind", "metadata"] {
+            schema["properties"][field] = common[field].clone();
+        }
+        all.insert(definition_name(version.kind), schema);
+    }
     for rule in list_rules() {
         if let Some(schema) = all.get_mut(rule.definition) {
             merging(schema, rule);
         }
     }
-    for kind in KINDS {
-        if let Some(schema) = all.get_mut(name_of(kind)) {
+    for kind in built_in
+        .iter()
+        .copied()
+        .chain(custom.iter().map(|version| version.kind))
+    {
+        if let Some(schema) = all.get_mut(&definition_name(kind)) {
             let (group, version, kind) = (kind.group, kind.version, kind.kind);
             schema["x-kubernetes-group-version-kind"] =
                 json!([{ "group": group, "version": version, "kind": kind }]);

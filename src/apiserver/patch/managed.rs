@@ -12,7 +12,7 @@ use crate::patch::typed;
 use orc_kube::WriteOptions;
 use orc_kube::field::Cause;
 use orc_kube::kind::{ObjectKind, Subresource};
-use orc_kube::schema::{Shape, shapes};
+use orc_kube::schema::Shape;
 use orc_kube::{Object, seconds};
 use orc_kube::{Reason, Result, Status};
 
@@ -122,7 +122,7 @@ impl Entry {
 
 /// Notes in `new` which fields a manager set that `live` did not have so.
 pub(crate) fn track(
-    kind: &ObjectKind,
+    (kind, shape): (&ObjectKind, &Shape),
     live: &Object,
     new: &mut Object,
     manager: &str,
@@ -135,9 +135,8 @@ pub(crate) fn track(
         Some(given) => (read(&given).unwrap_or_else(|| before.clone()), false),
         None => (before, false),
     };
-    let shape = shapes().kind(kind);
     let (old_value, new_value) = (bare(live, Some(new)), bare(new, None));
-    let mut difference = typed::compare(&shape, &old_value, &new_value);
+    let mut difference = typed::compare(shape, &old_value, &new_value);
     for set in [
         &mut difference.added,
         &mut difference.removed,
@@ -178,7 +177,7 @@ pub(crate) fn track(
 /// What an apply makes of an object, with its owners noted. 409 when somebody else owns a field that it
 /// would change and it does not take it by force.
 pub(crate) fn apply(
-    kind: &ObjectKind,
+    (kind, shape): (&ObjectKind, &Shape),
     live: Option<&Object>,
     config: &Object,
     options: &WriteOptions,
@@ -188,7 +187,6 @@ pub(crate) fn apply(
     if !config.list(&["metadata", "managedFields"]).is_empty() {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
-    let shape = shapes().kind(kind);
     let empty = Object::default();
     let known = entries(live.unwrap_or(&empty));
     let live_value = match live {
@@ -196,7 +194,7 @@ pub(crate) fn apply(
         None => bare(&empty, Some(config)),
     };
     let config_value = bare(config, None);
-    let mut fields = typed::fields(&shape, &config_value);
+    let mut fields = typed::fields(shape, &config_value);
     strip(&mut fields);
     foreign(kind, subresource, &mut fields);
     let mut entry = Entry {
@@ -213,12 +211,12 @@ pub(crate) fn apply(
         .filter(|other| !other.is_same(&entry))
         .cloned()
         .collect();
-    let merged = typed::merge(&shape, &live_value, &config_value);
+    let merged = typed::merge(shape, &live_value, &config_value);
     let merged = match &last {
-        Some(last) => pruned(&shape, &merged, &others, &entry, &last.fields),
+        Some(last) => pruned(shape, &merged, &others, &entry, &last.fields),
         None => merged,
     };
-    let mut difference = typed::compare(&shape, &live_value, &merged);
+    let mut difference = typed::compare(shape, &live_value, &merged);
     strip(&mut difference.added);
     strip(&mut difference.modified);
     strip(&mut difference.removed);

@@ -8,7 +8,7 @@ mod json;
 pub(crate) mod managed;
 mod merge;
 mod strategic;
-mod typed;
+pub(crate) mod typed;
 
 use orc_kube::Object;
 use orc_kube::Patch;
@@ -21,6 +21,10 @@ pub(crate) fn apply(kind: &ObjectKind, object: &Object, patch: &Patch) -> Result
     let patched = match patch {
         Patch::Json(operations) => json::apply(kind, object.name(), value, operations)?,
         Patch::Merge(patch) => merge::apply(value, patch)?,
+        Patch::Strategic(_) if kind.custom => {
+            let why = "the body of the request was in an unknown format - accepted media types include: application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
+            return Err(Status::new(Reason::UnsupportedMediaType, why));
+        }
         Patch::Strategic(patch) => strategic::apply(kind, value, patch)?,
         Patch::Apply(_) => {
             let why = "an apply patch cannot be handled as a regular patch";

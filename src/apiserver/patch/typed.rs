@@ -47,6 +47,7 @@ fn form<'s>(shapes: &'s Shapes, shape: Option<&'s Shape>, value: &Value) -> Form
         (shape @ Shape::Map(_, merging), Value::Object(_)) if *merging != Merging::Atomic => {
             Form::Object(shape)
         }
+        (shape @ (Shape::Fields(_) | Shape::Untyped), Value::Object(_)) => Form::Object(shape),
         (Shape::List(item, merging), Value::Array(_)) if *merging != Merging::Atomic => {
             Form::List(item, merging)
         }

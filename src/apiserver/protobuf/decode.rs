@@ -15,7 +15,7 @@ use crate::protobuf::wire::{Fields, Raw};
 /// What a body in this encoding begins with.
 const MAGIC: &[u8] = b"k8s\0";
 /// Messages inside messages, at most. The deepest that Kubernetes has are below 20.
-const MAX_DEPTH: usize = 40;
+const MAX_DEPTH: usize = 64;
 /// Values of one object, at most: a value may cost two bytes on the wire and a hundred in memory.
 const MAX_VALUES: usize = 300_000;
 
@@ -229,6 +229,15 @@ impl Decoder {
             (Type::Message(inner), Raw::Bytes(bytes)) => {
                 let mut object = Map::new();
                 self.fill(&mut object, known(inner), bytes)?;
+                // In JSON a union is the alternative that is set. The later one says more.
+                if inner.contains("JSONSchemaPropsOr") {
+                    return Ok(Some(
+                        object
+                            .into_values()
+                            .next_back()
+                            .unwrap_or(Value::Bool(false)),
+                    ));
+                }
                 object.into()
             }
             _ => return Err(mismatch()),

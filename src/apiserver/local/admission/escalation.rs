@@ -9,7 +9,7 @@ use crate::auth::decision::Attributes;
 use crate::auth::default_roles::{self, OWN_NAMESPACE};
 use crate::auth::policy_rule::Rule;
 use crate::auth::rbac::Policy;
-use crate::local::admission::{Plugin, Request};
+use crate::local::admission::request::{Plugin, Request};
 
 /// The product of a rule's lists can be huge, so only this many permissions of a role are compared.
 const MAX_PERMISSIONS: usize = 100_000;

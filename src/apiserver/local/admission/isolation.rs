@@ -5,7 +5,7 @@ use orc_kube::kinds::POD;
 use orc_kube::{Object, Result};
 use serde_json::Value;
 
-use crate::local::admission::{Plugin, Request};
+use crate::local::admission::request::{Plugin, Request};
 
 pub(super) struct Isolation;
 
@@ -16,12 +16,11 @@ impl Plugin for Isolation {
     }
 
     async fn validate(&self, request: &Request<'_>, pod: &Object) -> Result<()> {
-        let class = pod.text(&["spec", "runtimeClassName"]);
-        if !class.is_empty() {
-            return request.forbid(pod, &format!("pod rejected: RuntimeClass {class:?} not found: orc has only its built-in runtime"));
-        }
         if pod.at(&["spec", "hostUsers"]) == Some(&Value::Bool(false)) {
             return request.forbid(pod, "spec.hostUsers: user namespaces are not supported");
+        }
+        if pod.text(&["spec", "os", "name"]) == "windows" {
+            return request.forbid(pod, "spec.os.name: all nodes run Linux");
         }
         let containers = ["initContainers", "containers"].map(|list| pod.list(&["spec", list]));
         let mut specs = containers.into_iter().flatten().chain(pod.at(&["spec"]));

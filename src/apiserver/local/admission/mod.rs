@@ -1,52 +1,76 @@
-//! The admission chain. Every creation and update passes it, whether a client, a controller or the Swarm API makes it.
+//! The admission chain. Every write passes it, whether a client, a controller or the Swarm API makes it.
 //!
-//! Plugins first change the object, in order. After the kind's own validation they may refuse it. A write that
-//! loses a race is planned again, so a plugin must not have side effects.
+//! Built-in plugins, policies and webhooks first change the object, in that order. After the kind's own validation
+//! they may refuse it. A write that loses a race is planned again, so a plugin must not have side effects.
 
+mod certificates;
+mod classes;
+mod definitions;
 mod escalation;
 mod isolation;
+mod limit_range;
+mod matching;
+mod optional;
 mod pod_security;
+mod policy;
+mod request;
 mod service_account;
 mod storage;
+mod webhook;
 
-use async_trait::async_trait;
-use orc_kube::user::User;
-use orc_kube::{Object, ObjectKind, Objects, Result, Status};
+use orc_kube::kinds::{CORE_EVENT, LEASE, POD, RESOURCE_QUOTA, VALIDATING_WEBHOOKS, qos_class};
+use orc_kube::{FieldValidation, Object, Result, Target, meta};
+
+use crate::local::quota;
+use request::Plugin;
+pub(crate) use request::{Operation, Request};
 
 const PLUGINS: &[&dyn Plugin] = &[
+    &limit_range::LimitRanger,
     &service_account::ServiceAccount,
-    &storage::DefaultStorageClass,
+    &classes::Priority,
+    &classes::RuntimeClass,
+    &classes::DefaultClass,
     &storage::StorageProtection,
     &isolation::Isolation,
     &pod_security::PodSecurity,
     &escalation::RoleEscalation,
+    &certificates::Certificates,
+    &definitions::Definitions,
+    &policy::Expressions,
 ];
 
-/// A write, without the new object.
-pub(crate) struct Request<'r> {
-    pub(crate) kind: &'static ObjectKind,
-    /// `None` for a creation.
-    pub(crate) old: Option<&'r Object>,
-    /// `None` for the control plane itself.
-    pub(crate) user: Option<&'r User>,
-    pub(crate) objects: &'r dyn Objects,
-}
-
-#[async_trait]
-trait Plugin: Sync {
-    fn handles(&self, request: &Request<'_>) -> bool;
-
-    async fn mutate(&self, _request: &Request<'_>, _object: &mut Object) -> Result<()> {
-        Ok(())
-    }
-
-    async fn validate(&self, _request: &Request<'_>, _object: &Object) -> Result<()> {
-        Ok(())
-    }
-}
-
 impl Request<'_> {
+    /// The first half of the admission of a creation or an update.
     pub(crate) async fn mutate(&self, object: &mut Object) -> Result<()> {
+        self.mutate_built_in(object).await?;
+        if self.is_extensible() {
+            let (before, target) = (object.clone(), Target::of(self.kind, object));
+            let mut subject = Some(object.clone());
+            policy::mutate(self, &target, &mut subject).await?;
+            webhook::mutate(self, &target, &mut subject).await?;
+            if let Some(changed) = subject.filter(|changed| *changed != before) {
+                *object = changed;
+                meta::keep_old(object, &before);
+                if self.kind.namespaced {
+                    object.set(&["metadata", "namespace"], before.namespace());
+                }
+                self.strategy.decode(object, FieldValidation::Ignore)?;
+                self.strategy.default(object);
+                // An injected container needs its token and its default limits too.
+                self.mutate_built_in(object).await?;
+            }
+        }
+        if self.creates(&POD) {
+            object.set(&["status", "qosClass"], qos_class(object));
+        }
+        if self.kind == &RESOURCE_QUOTA && self.subresource.is_empty() {
+            quota::initialize(self.cluster, object, self.old.is_none()).await?;
+        }
+        Ok(())
+    }
+
+    async fn mutate_built_in(&self, object: &mut Object) -> Result<()> {
         for plugin in PLUGINS {
             if plugin.handles(self) {
                 plugin.mutate(self, object).await?;
@@ -55,20 +79,37 @@ impl Request<'_> {
         Ok(())
     }
 
+    /// The second half.
     pub(crate) async fn validate(&self, object: &Object) -> Result<()> {
         for plugin in PLUGINS {
             if plugin.handles(self) {
                 plugin.validate(self, object).await?;
             }
         }
+        self.validate_external(&Target::of(self.kind, object), Some(object))
+            .await
+    }
+
+    /// The whole admission of a deletion, an eviction or a connection, which nothing can change.
+    pub(crate) async fn check(&self, target: &Target, object: Option<&Object>) -> Result<()> {
+        if self.is_extensible() {
+            webhook::mutate(self, target, &mut object.cloned()).await?;
+        }
+        self.validate_external(target, object).await
+    }
+
+    async fn validate_external(&self, target: &Target, object: Option<&Object>) -> Result<()> {
+        optional::check(self, target).await?;
+        if self.is_extensible() {
+            policy::validate(self, target, object).await?;
+            webhook::validate(self, target, object).await?;
+        }
         Ok(())
     }
 
-    fn creates(&self, kind: &ObjectKind) -> bool {
-        self.old.is_none() && self.kind == kind
-    }
-
-    fn forbid(&self, object: &Object, why: &str) -> Result<()> {
-        Err(Status::forbidden(self.kind, object.name(), why))
+    /// A broken webhook must not keep users from removing it, nor the leader from starting.
+    fn is_extensible(&self) -> bool {
+        let is_bookkeeping = self.user.is_none() && [&LEASE, &CORE_EVENT].contains(&self.kind);
+        self.kind.group != VALIDATING_WEBHOOKS.group && !is_bookkeeping
     }
 }

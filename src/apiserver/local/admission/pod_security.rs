@@ -5,7 +5,7 @@ use orc_kube::kinds::{NAMESPACE, POD};
 use orc_kube::{Object, Result, Target};
 use serde_json::Value;
 
-use crate::local::admission::{Plugin, Request};
+use crate::local::admission::request::{Plugin, Request};
 
 const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 const LEVELS: [&str; 3] = ["privileged", "baseline", "restricted"];

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use orc_kube::kinds::{POD, SERVICE_ACCOUNT};
 use orc_kube::{Object, Reason, Result, Target};
 
-use crate::local::admission::{Plugin, Request};
+use crate::local::admission::request::{Plugin, Request};
 
 /// Where programs look for it.
 const PLACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

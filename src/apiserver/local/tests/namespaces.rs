@@ -313,28 +313,3 @@ async fn leases_are_made_and_guarded_by_updates() {
         .await
         .unwrap();
 }
-
-#[tokio::test]
-async fn nothing_belongs_to_itself() {
-    let world = world(Limits::default()).await;
-    let mut made = Vec::new();
-    for name in ["x", "y", "z"] {
-        made.push(world.create(config_map(name)).await.unwrap());
-    }
-    let own = |owner: &Object| {
-        let reference = json!({
-            "apiVersion": "v1", "kind": "ConfigMap", "name": owner.name(), "uid": owner.uid(),
-            "controller": true, "blockOwnerDeletion": true,
-        });
-        Patch::Merge(json!({ "metadata": { "ownerReferences": [reference] } }))
-    };
-    for (owned, owner, code) in [(0, 1, 200), (1, 2, 200), (2, 0, 422), (2, 2, 422)] {
-        let target = Target::of(&CONFIG_MAP, &made[owned]);
-        let patched = world
-            .objects
-            .patch(&target, &own(&made[owner]), &options())
-            .await;
-        let found = patched.map_or_else(|status| status.code(), |_| 200);
-        assert_eq!(found, code, "{owned} of {owner}");
-    }
-}

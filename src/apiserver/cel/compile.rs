@@ -1,0 +1,174 @@
+//! Parses an expression, and rewrites its tree so that evaluation is metered.
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+
+use cel::IdedExpr;
+use cel::common::ast::{
+    CallExpr, EntryExpr, Expr, IdedEntryExpr, LiteralValue, MapEntryExpr, MapExpr,
+};
+
+use crate::cel::library::{CHARGE, ENVIRONMENT};
+
+const MAX_SOURCE: usize = 32 << 10;
+const MAX_DEPTH: usize = 250;
+const MAX_CACHED: usize = 4096;
+
+/// A compiled expression.
+pub(super) struct Compiled {
+    pub(super) tree: IdedExpr,
+    pub(super) variables: Vec<String>,
+}
+
+/// Needs a large stack.
+pub(super) fn compile(source: &str) -> Result<Arc<Compiled>, String> {
+    static CACHE: LazyLock<Mutex<HashMap<String, Arc<Compiled>>>> = LazyLock::new(Mutex::default);
+    let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(compiled) = cache().get(source) {
+        return Ok(compiled.clone());
+    }
+    if source.len() > MAX_SOURCE {
+        return Err(format!("the expression exceeds {MAX_SOURCE} bytes"));
+    }
+    let parser = ENVIRONMENT.parser().enable_ident_escape_syntax(true);
+    let mut tree = parser.parse(source).map_err(|errors| errors.to_string())?;
+    rewrite(&mut tree, 0)?;
+    let variables = tree
+        .references()
+        .variables()
+        .into_iter()
+        .map(str::to_owned)
+        .collect();
+    let compiled = Arc::new(Compiled { tree, variables });
+    let mut cache = cache();
+    if cache.len() >= MAX_CACHED {
+        cache.clear();
+    }
+    cache.insert(source.to_owned(), compiled.clone());
+    Ok(compiled)
+}
+
+/// Returns the number of nodes. Whatever can make a value larger than its inputs, and each loop, pays by size.
+fn rewrite(node: &mut IdedExpr, depth: usize) -> Result<i64, String> {
+    if depth > MAX_DEPTH {
+        return Err(format!(
+            "the expression is nested more than {MAX_DEPTH} levels deep"
+        ));
+    }
+    // `Object{…}` and `JSONPatch{…}` of mutating policies stand for JSON objects.
+    if let Expr::Struct(literal) = &mut node.expr {
+        let entries = std::mem::take(&mut literal.entries)
+            .into_iter()
+            .map(as_map_entry)
+            .collect();
+        node.expr = Expr::Map(MapExpr { entries });
+    }
+    let mut size = 1;
+    for child in children(&mut node.expr) {
+        size += rewrite(child, depth + 1)?;
+    }
+    match &mut node.expr {
+        Expr::Select(select) => select.field = unescape(&select.field),
+        Expr::Comprehension(each) => {
+            charge(&mut each.iter_range, size);
+            charge(node, 1);
+        }
+        Expr::Call(call) => match call.func_name.as_str() {
+            "_+_" if matches!(&call.args[0].expr, Expr::Ident(name) if name.starts_with('@')) => {
+                // The step of `map`, whose shape the interpreter must recognize to append in place.
+                if let Expr::List(appended) = &mut call.args[1].expr {
+                    appended
+                        .elements
+                        .iter_mut()
+                        .for_each(|element| charge(element, 1));
+                }
+            }
+            "replace" | "join" => call.func_name.insert(0, '@'),
+            "_+_" | "range" | "split" | "format" | "findAll" => charge(node, 1),
+            _ => {}
+        },
+        _ => {}
+    }
+    Ok(size)
+}
+
+fn children(expression: &mut Expr) -> Vec<&mut IdedExpr> {
+    match expression {
+        Expr::Call(call) => call
+            .target
+            .as_deref_mut()
+            .into_iter()
+            .chain(&mut call.args)
+            .collect(),
+        Expr::Comprehension(each) => vec![
+            &mut each.iter_range,
+            &mut each.accu_init,
+            &mut each.loop_step,
+            &mut each.result,
+        ],
+        Expr::List(list) => list.elements.iter_mut().collect(),
+        Expr::Map(map) => {
+            let entries = map
+                .entries
+                .iter_mut()
+                .flat_map(|entry| match &mut entry.expr {
+                    EntryExpr::MapEntry(entry) => vec![&mut entry.key, &mut entry.value],
+                    EntryExpr::StructField(field) => vec![&mut field.value],
+                });
+            entries.collect()
+        }
+        Expr::Select(select) => vec![&mut select.operand],
+        Expr::Unspecified | Expr::Ident(_) | Expr::Literal(_) | Expr::Struct(_) => Vec::new(),
+    }
+}
+
+fn literal(value: LiteralValue) -> IdedExpr {
+    IdedExpr {
+        id: 0,
+        expr: Expr::Literal(value),
+    }
+}
+
+fn charge(node: &mut IdedExpr, per_item: i64) {
+    let args = vec![
+        std::mem::take(node),
+        literal(LiteralValue::Int(per_item.into())),
+    ];
+    node.expr = Expr::Call(CallExpr {
+        func_name: CHARGE.to_owned(),
+        target: None,
+        args,
+    });
+}
+
+fn as_map_entry(mut entry: IdedEntryExpr) -> IdedEntryExpr {
+    if let EntryExpr::StructField(field) = entry.expr {
+        entry.expr = EntryExpr::MapEntry(MapEntryExpr {
+            key: literal(LiteralValue::String(unescape(&field.field).into())),
+            value: field.value,
+            optional: field.optional,
+        });
+    }
+    entry
+}
+
+/// Kubernetes writes the properties `x-y` and `namespace` as `x__dash__y` and `__namespace__`.
+fn unescape(field: &str) -> String {
+    let keyword = field
+        .strip_prefix("__")
+        .and_then(|rest| rest.strip_suffix("__"));
+    let escapes = [
+        ("__dash__", "-"),
+        ("__dot__", "."),
+        ("__slash__", "/"),
+        ("__underscores__", "__"),
+    ];
+    let unescaped = escapes
+        .iter()
+        .fold(field.to_owned(), |field, (escape, text)| {
+            field.replace(escape, text)
+        });
+    keyword
+        .filter(|_| unescaped == field)
+        .map_or(unescaped, str::to_owned)
+}

@@ -1,0 +1,124 @@
+//! Evaluates expressions with a set of variables.
+
+use cel::{Context, ExecutionError, Value};
+
+use crate::cel::compile::compile;
+use crate::cel::library::ROOT;
+
+/// The parser and the interpreter are recursive, with large frames. Only what is used of it is ever mapped.
+const STACK: usize = 256 << 20;
+
+/// Variables, and one cost budget for all that is evaluated with them.
+pub(crate) struct Scope(Context<'static, 'static>);
+
+/// Runs `work` with an empty scope, on a thread that has the stack for it.
+pub(crate) fn run<T: Send>(work: impl FnOnce(&mut Scope) -> T + Send) -> orc_base::Result<T> {
+    std::thread::scope(|threads| {
+        let builder = std::thread::Builder::new()
+            .name("cel".to_owned())
+            .stack_size(STACK);
+        let thread = builder.spawn_scoped(threads, || work(&mut Scope(ROOT.new_inner_scope())))?;
+        thread
+            .join()
+            .map_err(|_| orc_base::Error::internal("the CEL interpreter panicked"))
+    })
+}
+
+impl Scope {
+    pub(crate) fn set(&mut self, name: &str, value: Value) {
+        self.0.add_variable_from_value(name, value);
+    }
+
+    /// Whether an expression names a variable. An error if it does not compile.
+    pub(crate) fn uses(&self, source: &str, variable: &str) -> Result<bool, String> {
+        Ok(compile(source)?
+            .variables
+            .iter()
+            .any(|name| name == variable))
+    }
+
+    pub(crate) fn eval(&self, source: &str) -> Result<Value, String> {
+        self.0
+            .resolve(&compile(source)?.tree)
+            .map_err(|error| match error {
+                ExecutionError::NoSuchKey(key) => format!("no such key: {key}"),
+                other => other.to_string(),
+            })
+    }
+
+    pub(crate) fn test(&self, source: &str) -> Result<bool, String> {
+        match self.eval(source)? {
+            Value::Bool(holds) => Ok(holds),
+            _ => Err("the expression must evaluate to a bool".to_owned()),
+        }
+    }
+
+    /// The message of a failed rule: its `messageExpression`, or else its `message`.
+    pub(crate) fn message(&self, rule: &serde_json::Value) -> Option<String> {
+        match rule["messageExpression"]
+            .as_str()
+            .map(|source| self.eval(source))
+        {
+            Some(Ok(Value::String(text))) if !text.trim().is_empty() => Some(text.to_string()),
+            _ => rule["message"].as_str().map(str::to_owned),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::cel::value::from_json;
+
+    fn test(source: &str) -> Result<bool, String> {
+        let schema = json!({ "properties": { "ttl": { "format": "duration" }, "ratio": { "type": "number" } } });
+        let object =
+            json!({ "x-y": 1, "namespace": "a", "ttl": "90s", "ratio": 1, "list": [3, 1, 2] });
+        let work = |scope: &mut Scope| {
+            scope.set("self", from_json(&object, &schema));
+            scope.test(source)
+        };
+        run(work).unwrap()
+    }
+
+    /// Mostly the examples of "Common Expression Language in Kubernetes".
+    #[test]
+    fn has_the_kubernetes_libraries() {
+        for source in [
+            "self.x__dash__y == 1 && self.__namespace__ == 'a' && !has(self.other)",
+            "self.ttl > duration('1m') && self.ratio / 2.0 == 0.5",
+            "self.?other.orValue(7) == 7",
+            "self.list.sum() == 6 && self.list.min() == 1 && self.list.max() == 3 && !self.list.isSorted()",
+            "self.list.map(n, n * 2).filter(n, n > 2) == [6, 4] && self.list.exists_one(n, n == 1)",
+            "'abc 123'.find('[0-9]+') == '123' && '1, 2'.findAll('[0-9]').map(n, int(n)).sum() == 3",
+            "'a-b-c'.replace('-', '_', 1) == 'a_b-c' && 'a,b'.split(',').join('+') == 'a+b'",
+            "sets.contains([1, 2, 3], [2]) && sets.equivalent([1, 1], [1]) && !sets.intersects([1], [2])",
+            "quantity('150Mi').isGreaterThan(quantity('100Mi')) && quantity('50k').add(20).asInteger() == 50020",
+            "quantity('200M').compareTo(quantity('0.2G')) == 0 && !isQuantity('1,3G')",
+            "cidr('192.168.0.0/24').containsIP('192.168.0.1') && ip('::1').family() == 6 && !isIP('1.2.3')",
+            "url('https://example.com:80/').getHost() == 'example.com:80'",
+            "Object{spec: Object.spec{replicas: 1}}.spec.replicas == 1 && jsonpatch.escapeKey('a/b') == 'a~1b'",
+        ] {
+            assert_eq!(test(source), Ok(true), "{source}");
+        }
+    }
+
+    #[test]
+    fn bounds_cost_and_depth() {
+        let doubled = format!("['0123456789']{}.size() > 0", ".map(s, s + s)".repeat(40));
+        let nested = format!("[[1]]{}.size() > 0", ".map(s, [s, s])".repeat(40));
+        let squared = "['0123456789'].map(s, s.replace('', s)).map(s, s.replace('', s)).map(s, s.replace('', s)).map(s, s.replace('', s)) != []";
+        let loops = "lists.range(3000).all(a, lists.range(3000).all(b, lists.range(3000).all(c, a + b + c >= 0)))";
+        for source in [&doubled, squared, loops, &nested] {
+            assert!(test(source).unwrap_err().contains("cost limit"), "{source}");
+        }
+        for deep in [
+            format!("{}1", "1+".repeat(15_000)),
+            format!("{}1{}", "(".repeat(5000), ")".repeat(5000)),
+        ] {
+            assert!(test(&deep).is_err());
+        }
+    }
+}

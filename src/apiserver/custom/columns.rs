@@ -1,0 +1,53 @@
+//! What `kubectl get` shows of a custom kind.
+
+use orc_base::Time;
+use orc_kube::Object;
+use orc_kube::json::{items, text};
+use orc_kube::kinds::since;
+use serde_json::{Value, json};
+
+use crate::custom::json_path;
+
+pub(crate) struct Columns(Vec<Value>);
+
+impl Columns {
+    /// From an entry of `spec.versions`.
+    pub(super) fn of(version: &Value) -> Self {
+        let mut columns = vec![
+            json!({ "name": "Name", "type": "string", "format": "name", "jsonPath": ".metadata.name" }),
+        ];
+        match items(version, "additionalPrinterColumns") {
+            [] => columns.push(
+                json!({ "name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp" }),
+            ),
+            given => columns.extend_from_slice(given),
+        }
+        Self(columns)
+    }
+
+    pub(crate) fn definitions(&self) -> Vec<Value> {
+        let definition = |column: &Value| {
+            json!({
+                "name": column["name"], "type": column["type"], "format": text(column, "format"),
+                "description": text(column, "description"), "priority": column["priority"].as_i64().unwrap_or_default(),
+            })
+        };
+        self.0.iter().map(definition).collect()
+    }
+
+    pub(crate) fn cells(&self, object: &Object, now: Time) -> Vec<Value> {
+        let object = object.clone().into_value();
+        let cell = |column: &Value| match (
+            text(column, "type"),
+            json_path::first(&object, text(column, "jsonPath")),
+        ) {
+            ("date", Some(Value::String(time))) => since(time.parse().ok(), now).into(),
+            ("string", Some(Value::String(text))) => text.as_str().into(),
+            ("string", Some(other)) if !other.is_null() => other.to_string().into(),
+            ("integer" | "number", Some(value @ Value::Number(_)))
+            | ("boolean", Some(value @ Value::Bool(_))) => value.clone(),
+            _ => Value::Null,
+        };
+        self.0.iter().map(cell).collect()
+    }
+}

@@ -1,0 +1,16 @@
+//! Custom resources: what a CustomResourceDefinition means for the objects of its kind.
+
+mod columns;
+mod convert;
+mod definition;
+mod json_path;
+mod registry;
+mod rules;
+mod schema;
+mod structural;
+mod validate;
+
+pub(crate) use convert::convert;
+pub(crate) use definition::{Definition, Version};
+pub(crate) use registry::Registry;
+pub(crate) use structural::check_schemas;

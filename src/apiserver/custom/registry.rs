@@ -1,0 +1,67 @@
+//! The definitions that are in the store now.
+//!
+//! Nothing follows the store: each lookup reads the definition's entry, and decodes it only if it has changed.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use orc_base::Result;
+use orc_kube::kinds::CUSTOM_DEFINITION;
+use orc_store::{Entry, Key, Range, Read, Store};
+
+use crate::custom::definition::Definition;
+
+#[derive(Default)]
+pub(crate) struct Registry(Mutex<HashMap<Key, Arc<Definition>>>);
+
+impl Registry {
+    /// The definition named `PLURAL.GROUP`.
+    pub(crate) async fn get(
+        &self,
+        store: &dyn Store,
+        name: &str,
+    ) -> Result<Option<Arc<Definition>>> {
+        let key = Key::new(format!("{}{name}", prefix()))?;
+        // A client may have created it through another manager a moment ago.
+        for read in [Read::Local, Read::Latest] {
+            if let Some(entry) = store.get(&key, read).await?.entry {
+                return self.decode(entry).map(Some);
+            }
+        }
+        self.lock().remove(&key);
+        Ok(None)
+    }
+
+    pub(crate) async fn all(&self, store: &dyn Store) -> Result<Vec<Arc<Definition>>> {
+        let range = Range {
+            prefix: prefix(),
+            ..Range::default()
+        };
+        let entries = store.list(&range, Read::Local).await?.entries;
+        self.lock()
+            .retain(|key, _| entries.binary_search_by(|entry| entry.key.cmp(key)).is_ok());
+        entries
+            .into_iter()
+            .map(|entry| self.decode(entry))
+            .collect()
+    }
+
+    fn decode(&self, entry: Entry) -> Result<Arc<Definition>> {
+        let known = self.lock().get(&entry.key).cloned();
+        if let Some(known) = known.filter(|known| known.entry.modified == entry.modified) {
+            return Ok(known);
+        }
+        let definition = Arc::new(Definition::read(entry)?);
+        self.lock()
+            .insert(definition.entry.key.clone(), definition.clone());
+        Ok(definition)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Arc<Definition>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn prefix() -> String {
+    format!("/registry/{}/", CUSTOM_DEFINITION.storage())
+}

@@ -1,0 +1,128 @@
+//! Evaluates the CEL rules in a schema.
+
+use orc_base::Result;
+use orc_kube::field::{Causes, Path};
+use orc_kube::json::{items, text};
+use serde_json::Value;
+
+use crate::cel::{self, Scope};
+use crate::custom::schema::{self, LIST_TYPE};
+
+pub(super) const KEYWORD: &str = "x-kubernetes-validations";
+
+pub(super) fn check(
+    schema: &Value,
+    value: &Value,
+    old: Option<&Value>,
+    causes: &mut Causes,
+) -> Result<()> {
+    cel::run(|scope| Walk { scope, causes }.node(schema, value, old, &Path::new("")))
+}
+
+struct Walk<'w> {
+    scope: &'w mut Scope,
+    causes: &'w mut Causes,
+}
+
+impl Walk<'_> {
+    fn node(&mut self, schema: &Value, value: &Value, old: Option<&Value>, path: &Path) {
+        if value.is_null() {
+            return;
+        }
+        let rules = items(schema, KEYWORD);
+        if !rules.is_empty() {
+            self.scope.set("self", cel::from_json(value, schema));
+        }
+        for rule in rules {
+            self.rule(rule, schema, value, old, path);
+        }
+        match value {
+            Value::Object(fields) => {
+                for (name, value) in fields {
+                    if let Some(field) = schema::below(schema, name) {
+                        let path = if schema["properties"].is_object() {
+                            path.child(name)
+                        } else {
+                            path.key(name)
+                        };
+                        self.node(field, value, old.and_then(|old| old.get(name)), &path);
+                    }
+                }
+            }
+            // The items of other lists have no identity, so a transition rule cannot be in them.
+            Value::Array(_) if old == Some(value) && schema[LIST_TYPE] != "map" => {}
+            Value::Array(all) => {
+                let before = old
+                    .and_then(Value::as_array)
+                    .filter(|_| schema[LIST_TYPE] == "map");
+                for (index, item) in all.iter().enumerate() {
+                    let key = schema::item_key(schema, item);
+                    let old = before
+                        .into_iter()
+                        .flatten()
+                        .find(|old| schema::item_key(schema, old) == key);
+                    self.node(&schema["items"], item, old, &path.index(index));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn rule(
+        &mut self,
+        rule: &Value,
+        schema: &Value,
+        value: &Value,
+        old: Option<&Value>,
+        path: &Path,
+    ) {
+        let source = text(rule, "rule");
+        if self.scope.uses(source, "oldSelf") == Ok(true) {
+            match old.map(|old| cel::from_json(old, schema)) {
+                old if rule["optionalOldSelf"] == true => {
+                    self.scope.set("oldSelf", cel::optional(old));
+                }
+                Some(old) => self.scope.set("oldSelf", old),
+                None => return,
+            }
+        } else if old == Some(value) {
+            return;
+        }
+        let (why, path) = match self.scope.test(source) {
+            Ok(true) => return,
+            Ok(false) => {
+                let why = self
+                    .scope
+                    .message(rule)
+                    .unwrap_or_else(|| format!("failed rule: {}", source.trim()));
+                match text(rule, "fieldPath").trim_start_matches('.') {
+                    "" => (why, path.clone()),
+                    field => (why, path.child(field)),
+                }
+            }
+            Err(error) => (
+                format!(
+                    "{error} evaluating rule: {}",
+                    rule["message"].as_str().unwrap_or(source)
+                ),
+                path.clone(),
+            ),
+        };
+        let path = if path == Path::new("") {
+            Path::new("<nil>")
+        } else {
+            path
+        };
+        let shown = if value.is_object() || value.is_array() {
+            &schema["type"]
+        } else {
+            value
+        };
+        match text(rule, "reason") {
+            "FieldValueForbidden" => self.causes.forbidden(&path, &why),
+            "FieldValueRequired" => self.causes.required(&path, &why),
+            "FieldValueDuplicate" => self.causes.duplicate(&path, shown.clone()),
+            _ => self.causes.invalid(&path, shown.clone(), &why),
+        }
+    }
+}

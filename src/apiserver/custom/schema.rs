@@ -1,0 +1,170 @@
+//! Walks over a structural schema and an object: pruning, defaulting, and how values merge.
+
+use orc_kube::field::Path;
+use orc_kube::json::{fields, strings, text};
+use orc_kube::schema::{Field, Leaf, Merging, Shape, shapes};
+use serde_json::{Map, Value};
+
+pub(super) const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
+pub(super) const LIST_TYPE: &str = "x-kubernetes-list-type";
+pub(super) const LIST_KEYS: &str = "x-kubernetes-list-map-keys";
+pub(super) const INT_OR_STRING: &str = "x-kubernetes-int-or-string";
+const EMBEDDED: &str = "x-kubernetes-embedded-resource";
+
+/// Calls `each` with a schema and all its subschemas.
+pub(super) fn visit(schema: &mut Value, each: &mut dyn FnMut(&mut Map<String, Value>)) {
+    let Value::Object(node) = schema else {
+        return;
+    };
+    each(node);
+    for (keyword, below) in node {
+        match (keyword.as_str(), below) {
+            ("properties", Value::Object(all)) => all.values_mut().for_each(|one| visit(one, each)),
+            ("allOf" | "anyOf" | "oneOf", Value::Array(all)) => {
+                all.iter_mut().for_each(|one| visit(one, each));
+            }
+            ("items" | "additionalProperties" | "not", one) => visit(one, each),
+            _ => {}
+        }
+    }
+}
+
+/// The schema of a field or of a map's value.
+pub(super) fn below<'s>(schema: &'s Value, name: &str) -> Option<&'s Value> {
+    let additional = schema
+        .get("additionalProperties")
+        .filter(|additional| **additional != false);
+    schema["properties"].get(name).or(additional)
+}
+
+/// What identifies an item of a list of the type `set` or `map`.
+pub(super) fn item_key(schema: &Value, item: &Value) -> Option<Value> {
+    match text(schema, LIST_TYPE) {
+        "set" => Some(item.clone()),
+        "map" => Some(Value::Object(
+            strings(schema, LIST_KEYS)
+                .map(|key| (key.to_owned(), item[key].clone()))
+                .collect(),
+        )),
+        _ => None,
+    }
+}
+
+/// Removes unknown fields, whose paths it returns, and `null` where the schema does not allow it.
+pub(super) fn prune(schema: &Value, object: &mut Map<String, Value>) -> Vec<String> {
+    let mut unknown = Vec::new();
+    prune_fields(schema, object, (true, false), &Path::new(""), &mut unknown);
+    unknown
+}
+
+fn prune_fields(
+    schema: &Value,
+    object: &mut Map<String, Value>,
+    (is_resource, preserves): (bool, bool),
+    path: &Path,
+    unknown: &mut Vec<String>,
+) {
+    object.retain(|name, value| match below(schema, name) {
+        _ if is_resource && matches!(name.as_str(), "apiVersion" | "kind" | "metadata") => true,
+        Some(field) => {
+            prune_value(field, value, false, &path.child(name), unknown);
+            !value.is_null() || field["nullable"] == true || !field.is_object()
+        }
+        None if preserves || schema[PRESERVE] == true => true,
+        None => {
+            unknown.push(path.child(name).to_string());
+            false
+        }
+    });
+}
+
+fn prune_value(
+    schema: &Value,
+    value: &mut Value,
+    preserves: bool,
+    path: &Path,
+    unknown: &mut Vec<String>,
+) {
+    match value {
+        Value::Object(object) => prune_fields(
+            schema,
+            object,
+            (schema[EMBEDDED] == true, preserves),
+            path,
+            unknown,
+        ),
+        Value::Array(items) => {
+            for (index, item) in items.iter_mut().enumerate() {
+                prune_value(
+                    &schema["items"],
+                    item,
+                    preserves || schema[PRESERVE] == true,
+                    &path.index(index),
+                    unknown,
+                );
+            }
+        }
+        _ => {}
+    }
+}
+
+pub(super) fn default_fields(schema: &Value, object: &mut Map<String, Value>) {
+    for (name, field) in fields(schema, "properties") {
+        if let Some(default) = field.get("default").filter(|_| !object.contains_key(name)) {
+            object.insert(name.clone(), default.clone());
+        }
+    }
+    for (name, value) in object {
+        if let Some(field) = below(schema, name) {
+            default_value(field, value);
+        }
+    }
+}
+
+pub(super) fn default_value(schema: &Value, value: &mut Value) {
+    match value {
+        Value::Object(object) => default_fields(schema, object),
+        Value::Array(items) => items
+            .iter_mut()
+            .for_each(|item| default_value(&schema["items"], item)),
+        _ => {}
+    }
+}
+
+/// How server-side apply merges the objects of a schema.
+pub(super) fn root_shape(schema: &Value) -> Shape {
+    let mut known: std::collections::BTreeMap<_, _> =
+        fields(schema, "properties").map(named).collect();
+    known.insert("metadata".to_owned(), field(shapes().metadata()));
+    Shape::Fields(known)
+}
+
+fn field(shape: Shape) -> Field {
+    Field {
+        shape,
+        patch_key: None,
+        retain_keys: false,
+    }
+}
+
+fn named((name, schema): (&String, &Value)) -> (String, Field) {
+    (name.clone(), field(shape(schema)))
+}
+
+fn shape(schema: &Value) -> Shape {
+    let list = |merging| Shape::List(Box::new(shape(&schema["items"])), merging);
+    match (text(schema, "type"), text(schema, LIST_TYPE)) {
+        ("array", "set") => list(Merging::Set),
+        ("array", "map") => list(Merging::Keys(
+            strings(schema, LIST_KEYS).map(str::to_owned).collect(),
+        )),
+        ("object", _) if schema["x-kubernetes-map-type"] == "atomic" => Shape::Leaf(Leaf::Any),
+        ("object", _) if schema["additionalProperties"].is_object() => Shape::Map(
+            Box::new(shape(&schema["additionalProperties"])),
+            Merging::Keys(Vec::new()),
+        ),
+        ("object", _) => Shape::Fields(fields(schema, "properties").map(named).collect()),
+        ("", _) => Shape::Untyped,
+        _ => Shape::Leaf(Leaf::Any),
+    }
+}

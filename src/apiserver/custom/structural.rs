@@ -1,0 +1,141 @@
+//! Checks the schemas of a definition: they must be structural, and their patterns, defaults and rules must be valid.
+
+use orc_base::Result;
+use orc_kube::Object;
+use orc_kube::field::{Causes, Path};
+use orc_kube::json::{fields, has, holds, items, text};
+use serde_json::Value;
+
+use crate::cel::{self, Scope};
+use crate::custom::rules;
+use crate::custom::schema::{self, INT_OR_STRING, LIST_KEYS, LIST_TYPE, PRESERVE};
+use crate::custom::validate::Validator;
+
+const UNSUPPORTED: [&str; 6] = [
+    "$ref",
+    "additionalItems",
+    "definitions",
+    "dependencies",
+    "id",
+    "patternProperties",
+];
+
+pub(crate) fn check_schemas(definition: &Object, causes: &mut Causes) -> Result<()> {
+    let versions = definition.list(&["spec", "versions"]);
+    let are_same = versions
+        .windows(2)
+        .all(|pair| pair[0]["schema"] == pair[1]["schema"]);
+    cel::run(|scope| {
+        for (index, version) in
+            versions
+                .iter()
+                .enumerate()
+                .take(if are_same { 1 } else { usize::MAX })
+        {
+            let schema = &version["schema"]["openAPIV3Schema"];
+            let path = if are_same {
+                Path::new("spec.validation")
+            } else {
+                Path::new("spec.versions").index(index).child("schema")
+            };
+            let path = path.child("openAPIV3Schema");
+            if has(schema, "type") && schema["type"] != "object" {
+                causes.invalid(
+                    &path.child("type"),
+                    schema["type"].clone(),
+                    "must be object at the root",
+                );
+            }
+            node(scope, schema, &path, "at the root", causes);
+            if causes.is_empty()
+                && let Validator(Err(why)) = Validator::new(schema)
+            {
+                causes.invalid(&path, "", &why);
+            }
+        }
+    })
+}
+
+fn node(scope: &Scope, schema: &Value, path: &Path, place: &str, causes: &mut Causes) {
+    match text(schema, "type") {
+        "" if schema[PRESERVE] == true || schema[INT_OR_STRING] == true => {}
+        "" => causes.required(&path.child("type"), &format!("must not be empty {place}")),
+        "array" if !schema["items"].is_object() => {
+            causes.required(&path.child("items"), "must be specified");
+        }
+        "array" | "boolean" | "integer" | "number" | "object" | "string" => {}
+        other => causes.unsupported(
+            &path.child("type"),
+            other,
+            &["array", "boolean", "integer", "number", "object", "string"],
+        ),
+    }
+    for keyword in UNSUPPORTED
+        .into_iter()
+        .filter(|keyword| holds(schema, keyword))
+    {
+        causes.forbidden(&path.child(keyword), &format!("{keyword} is not supported"));
+    }
+    if schema["uniqueItems"] == true {
+        let why =
+            "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
+        causes.forbidden(&path.child("uniqueItems"), why);
+    }
+    if holds(schema, "properties")
+        && has(schema, "additionalProperties")
+        && schema["additionalProperties"] != true
+    {
+        causes.forbidden(
+            &path.child("additionalProperties"),
+            "additionalProperties and properties are mutual exclusive",
+        );
+    }
+    if schema[LIST_TYPE] == "map" && !holds(schema, LIST_KEYS) {
+        causes.required(
+            &path.child(LIST_KEYS),
+            "must not be empty if x-kubernetes-list-type is map",
+        );
+    }
+    if let Some(mut default) = schema
+        .get("default")
+        .filter(|default| !default.is_null())
+        .cloned()
+    {
+        schema::default_value(schema, &mut default);
+        let mut faults = Causes::default();
+        Validator::new(schema).check(schema, &default, None, &mut faults);
+        causes.nest(&path.child("default"), faults);
+    }
+    for (index, rule) in items(schema, rules::KEYWORD).iter().enumerate() {
+        for field in ["rule", "messageExpression"]
+            .into_iter()
+            .filter(|field| has(rule, field) || *field == "rule")
+        {
+            if let Err(why) = scope.uses(text(rule, field), "self") {
+                let path = path.child(rules::KEYWORD).index(index).child(field);
+                causes.invalid(
+                    &path,
+                    text(rule, field),
+                    &format!("compilation failed: {why}"),
+                );
+            }
+        }
+    }
+    for (name, field) in fields(schema, "properties") {
+        node(
+            scope,
+            field,
+            &path.child("properties").key(name),
+            "for specified object fields",
+            causes,
+        );
+    }
+    for (keyword, place) in [
+        ("items", "for specified array items"),
+        ("additionalProperties", "for specified object fields"),
+    ] {
+        if schema[keyword].is_object() {
+            node(scope, &schema[keyword], &path.child(keyword), place, causes);
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Validates a value against an OpenAPI schema, which is translated to JSON Schema draft 4 for that.
+
+use std::collections::HashSet;
+
+use jsonschema::error::ValidationErrorKind as Fault;
+use jsonschema::{Draft, PatternOptions, PatternSyntax, ValidationError};
+use orc_kube::field::{Causes, Path};
+use orc_kube::json::text;
+use serde_json::{Value, json};
+
+use crate::custom::schema::{self, INT_OR_STRING};
+
+const KEYWORDS: &str = "additionalProperties allOf anyOf enum exclusiveMaximum exclusiveMinimum items maxItems maxLength maxProperties maximum minItems minLength minProperties minimum multipleOf not oneOf pattern properties required type";
+/// The formats that mean the same in both. Others are not checked.
+const FORMATS: [&str; 3] = ["date-time", "ipv4", "ipv6"];
+
+/// A compiled schema, or why it does not compile.
+pub(super) struct Validator(pub(super) Result<jsonschema::Validator, String>);
+
+impl Validator {
+    pub(super) fn new(schema: &Value) -> Self {
+        let mut schema = schema.clone();
+        schema::visit(&mut schema, &mut |node| {
+            let mut types: Vec<Value> = node
+                .remove("type")
+                .filter(|name| name != "")
+                .into_iter()
+                .collect();
+            if node.get(INT_OR_STRING) == Some(&Value::Bool(true)) {
+                types = vec!["integer".into(), "string".into()];
+            }
+            if !types.is_empty() {
+                types.extend(
+                    node.get("nullable")
+                        .filter(|nullable| **nullable == true)
+                        .map(|_| "null".into()),
+                );
+                node.insert("type".to_owned(), types.into());
+            }
+            // Draft 4 forbids an empty list and a repeated name.
+            for keyword in ["required", "enum", "allOf", "anyOf", "oneOf"] {
+                if let Some(Value::Array(items)) = node.get_mut(keyword) {
+                    let mut seen = HashSet::new();
+                    items.retain(|item| seen.insert(item.to_string()));
+                }
+            }
+            node.retain(|keyword, value| match keyword.as_str() {
+                "format" => FORMATS.iter().any(|format| value == format),
+                keyword => {
+                    KEYWORDS.split(' ').any(|known| known == keyword)
+                        && *value != false
+                        && *value != json!([])
+                        && !value.is_null()
+                }
+            });
+        });
+        // Patterns have Go's syntax, and must match in linear time.
+        let patterns = PatternOptions::regex().syntax(PatternSyntax::Engine);
+        let options = jsonschema::options()
+            .with_draft(Draft::Draft4)
+            .should_validate_formats(true);
+        Self(
+            options
+                .with_pattern_options(patterns)
+                .build(&schema)
+                .map_err(|error| error.to_string()),
+        )
+    }
+
+    /// Reports the faults in values that differ from `old`. Returns whether rules can rely on types and required fields.
+    pub(super) fn check(
+        &self,
+        schema: &Value,
+        value: &Value,
+        old: Option<&Value>,
+        causes: &mut Causes,
+    ) -> bool {
+        let validator = match &self.0 {
+            Ok(validator) => validator,
+            Err(why) => {
+                causes.forbidden(
+                    &Path::new("<root>"),
+                    &format!("the schema is invalid: {why}"),
+                );
+                return false;
+            }
+        };
+        let mut is_sound = true;
+        for error in validator.iter_errors(value) {
+            let pointer = error.instance_path().as_str();
+            if old.is_none_or(|old| old.pointer(pointer) != value.pointer(pointer)) {
+                is_sound &= !matches!(error.kind(), Fault::Type { .. } | Fault::Required { .. });
+                report(&error, &path_of(value, pointer), causes);
+            }
+        }
+        duplicates(schema, value, old, &Path::new(""), causes);
+        is_sound
+    }
+}
+
+fn path_of(mut value: &Value, pointer: &str) -> Path {
+    let mut path = Path::new("");
+    for step in pointer.split('/').skip(1) {
+        let name = step.replace("~1", "/").replace("~0", "~");
+        (value, path) = match name.parse::<usize>() {
+            Ok(index) if value.is_array() => (&value[index], path.index(index)),
+            _ => (&value[&name], path.child(&name)),
+        };
+    }
+    path
+}
+
+fn type_of(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "boolean",
+        Value::Number(number) if number.is_f64() => "number",
+        Value::Number(_) => "integer",
+        Value::String(_) => "string",
+        Value::Array(_) => "array",
+        Value::Object(_) => "object",
+    }
+}
+
+/// In the words of kube-apiserver.
+fn report(error: &ValidationError<'_>, path: &Path, causes: &mut Causes) {
+    let value = error.instance().as_ref();
+    let count = || {
+        value
+            .as_array()
+            .map(Vec::len)
+            .or(value.as_object().map(serde_json::Map::len))
+            .unwrap_or_default()
+    };
+    let why = match error.kind() {
+        Fault::Required { property } => {
+            return causes.required(&path.child(property.as_str().unwrap_or_default()), "");
+        }
+        Fault::Enum { options } => {
+            let shown = |value: &Value| {
+                value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned)
+            };
+            let options: Vec<String> = options
+                .as_array()
+                .into_iter()
+                .flatten()
+                .map(shown)
+                .collect();
+            return causes.unsupported(
+                path,
+                &shown(value),
+                &options.iter().map(String::as_str).collect::<Vec<_>>(),
+            );
+        }
+        Fault::MaxLength { limit } => return causes.too_long(path, *limit as usize),
+        Fault::MaxItems { limit } | Fault::MaxProperties { limit } => {
+            return causes.too_many(path, count(), *limit as usize);
+        }
+        Fault::Type { kind } => {
+            let wanted = match kind {
+                jsonschema::error::TypeKind::Single(one) => one.to_string(),
+                jsonschema::error::TypeKind::Multiple(all) => all
+                    .iter()
+                    .map(|one| one.to_string())
+                    .collect::<Vec<_>>()
+                    .join(","),
+            };
+            let found = type_of(value);
+            return causes.invalid(
+                path,
+                found,
+                &format!("{path} in body must be of type {wanted}: {found:?}"),
+            );
+        }
+        Fault::Format { format } => format!("must be of type {format}: {value}"),
+        Fault::Pattern { pattern } => format!("should match '{pattern}'"),
+        Fault::Minimum { limit } => format!("should be greater than or equal to {limit}"),
+        Fault::Maximum { limit } => format!("should be less than or equal to {limit}"),
+        Fault::ExclusiveMinimum { limit } => format!("should be greater than {limit}"),
+        Fault::ExclusiveMaximum { limit } => format!("should be less than {limit}"),
+        Fault::MultipleOf { multiple_of } => format!("should be a multiple of {multiple_of}"),
+        Fault::MinLength { limit } => format!("should be at least {limit} chars long"),
+        Fault::MinItems { limit } => format!("should have at least {limit} items"),
+        Fault::MinProperties { limit } => format!("should have at least {limit} properties"),
+        other => format!("must validate against `{}`", other.keyword()),
+    };
+    causes.invalid(path, value.clone(), &format!("{path} in body {why}"));
+}
+
+/// Lists of the types `set` and `map` hold each key once.
+fn duplicates(
+    schema: &Value,
+    value: &Value,
+    old: Option<&Value>,
+    path: &Path,
+    causes: &mut Causes,
+) {
+    match value {
+        _ if old == Some(value) => {}
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                if let Some(field) = schema::below(schema, name) {
+                    duplicates(
+                        field,
+                        value,
+                        old.and_then(|old| old.get(name)),
+                        &path.child(name),
+                        causes,
+                    );
+                }
+            }
+        }
+        Value::Array(items) if text(schema, "type") == "array" => {
+            let mut seen = HashSet::new();
+            for (index, item) in items.iter().enumerate() {
+                if let Some(key) =
+                    schema::item_key(schema, item).filter(|key| !seen.insert(key.to_string()))
+                {
+                    causes.duplicate(&path.index(index), key);
+                }
+                duplicates(&schema["items"], item, None, &path.index(index), causes);
+            }
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,106 @@
+//! Sets the status of a CustomResourceDefinition as it is written, so its kind is served from the next request on.
+
+use async_trait::async_trait;
+use orc_kube::custom::has_condition;
+use orc_kube::json::{strings, text};
+use orc_kube::kinds::{CUSTOM_DEFINITION, KINDS};
+use orc_kube::{Object, Result};
+use serde_json::{Value, json};
+
+use crate::local::admission::request::{Plugin, Request};
+
+pub(super) struct Definitions;
+
+#[async_trait]
+impl Plugin for Definitions {
+    fn handles(&self, request: &Request<'_>) -> bool {
+        request.kind == &CUSTOM_DEFINITION && request.subresource.is_empty()
+    }
+
+    async fn mutate(&self, request: &Request<'_>, definition: &mut Object) -> Result<()> {
+        let (group, names) = (
+            definition.text(&["spec", "group"]),
+            definition.get(&["spec", "names"]).clone(),
+        );
+        let built_in = KINDS.iter().filter(|kind| kind.group == group);
+        let mut others: Vec<Value> = built_in
+            .map(|kind| json!({ "plural": kind.plural, "kind": kind.kind }))
+            .collect();
+        for other in request.cluster.definitions().await? {
+            if other.is_established
+                && other.storage().kind.group == group
+                && other.names["plural"] != names["plural"]
+            {
+                others.push(other.names.clone());
+            }
+        }
+        let taken =
+            in_use(&names).find(|name| others.iter().flat_map(in_use).any(|other| other == *name));
+        if let Some(name) = taken {
+            let why = format!("{name:?} is already in use");
+            if has_condition(definition.get(&["status"]), "Established") {
+                return request.forbid(definition, &why);
+            }
+            set(definition, ["NamesAccepted", "False", "NameConflict", &why]);
+            set(
+                definition,
+                [
+                    "Established",
+                    "False",
+                    "NotAccepted",
+                    "not all names are accepted",
+                ],
+            );
+            definition.set_default(
+                &["status", "acceptedNames"],
+                json!({ "kind": "", "plural": "" }),
+            );
+        } else {
+            set(
+                definition,
+                ["NamesAccepted", "True", "NoConflicts", "no conflicts found"],
+            );
+            set(
+                definition,
+                [
+                    "Established",
+                    "True",
+                    "InitialNamesAccepted",
+                    "the initial names have been accepted",
+                ],
+            );
+            definition.set(&["status", "acceptedNames"], names.clone());
+        }
+        let mut stored = definition.list(&["status", "storedVersions"]).to_vec();
+        let storage = definition
+            .list(&["spec", "versions"])
+            .iter()
+            .find(|version| version["storage"] == true);
+        stored.extend(
+            storage
+                .map(|version| version["name"].clone())
+                .filter(|name| !stored.contains(name)),
+        );
+        definition.set(&["status", "storedVersions"], stored);
+        Ok(())
+    }
+}
+
+fn in_use(names: &Value) -> impl Iterator<Item = &str> {
+    let single = ["plural", "singular", "kind", "listKind"].map(|field| text(names, field));
+    single
+        .into_iter()
+        .chain(strings(names, "shortNames"))
+        .filter(|name| !name.is_empty())
+}
+
+fn set(definition: &mut Object, [name, status, reason, message]: [&str; 4]) {
+    let time = definition.get(&["metadata", "creationTimestamp"]);
+    let condition = json!({ "type": name, "status": status, "reason": reason, "message": message, "lastTransitionTime": time });
+    let mut conditions = definition.list(&["status", "conditions"]).to_vec();
+    match conditions.iter_mut().find(|old| old["type"] == name) {
+        Some(old) => *old = condition,
+        None => conditions.push(condition),
+    }
+    definition.set(&["status", "conditions"], conditions);
+}

@@ -1,0 +1,135 @@
+//! Applies the LimitRanges of a namespace to its pods and claims.
+
+use async_trait::async_trait;
+use orc_kube::json::{fields, fill, items, items_mut};
+use orc_kube::kinds::{LIMIT_RANGE, PERSISTENT_VOLUME_CLAIM, POD};
+use orc_kube::resources::{Amounts, amounts, of_pod};
+use orc_kube::{Object, Result};
+use orc_store::Read;
+use serde_json::{Value, json};
+
+use crate::local::admission::request::{Plugin, Request};
+
+const CONTAINERS: [&str; 2] = ["containers", "initContainers"];
+
+pub(super) struct LimitRanger;
+
+async fn limits(request: &Request<'_>, object: &Object) -> Result<Vec<Value>> {
+    let ranges = request
+        .cluster
+        .stored(&LIMIT_RANGE, object.namespace(), Read::Local)
+        .await?;
+    Ok(ranges
+        .iter()
+        .flat_map(|range| range.list(&["spec", "limits"]))
+        .cloned()
+        .collect())
+}
+
+#[async_trait]
+impl Plugin for LimitRanger {
+    fn handles(&self, request: &Request<'_>) -> bool {
+        request.creates(&POD)
+            || request.creates(&PERSISTENT_VOLUME_CLAIM)
+            || request.subresource == "resize"
+    }
+
+    async fn mutate(&self, request: &Request<'_>, pod: &mut Object) -> Result<()> {
+        if !request.creates(&POD) {
+            return Ok(());
+        }
+        for limit in limits(request, pod)
+            .await?
+            .iter()
+            .filter(|limit| limit["type"] == "Container")
+        {
+            for list in CONTAINERS {
+                for container in pod
+                    .field_mut("spec")
+                    .into_iter()
+                    .flat_map(|spec| items_mut(spec, list))
+                {
+                    for (from, to) in [("default", "limits"), ("defaultRequest", "requests")] {
+                        for (name, amount) in fields(limit, from) {
+                            fill(&mut container["resources"], to, json!({}));
+                            fill(&mut container["resources"][to], name, amount.clone());
+                        }
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn validate(&self, request: &Request<'_>, object: &Object) -> Result<()> {
+        let (spec, mut faults) = (object.get(&["spec"]), Vec::new());
+        let of =
+            |holder: &Value| ["requests", "limits"].map(|list| amounts(&holder["resources"], list));
+        for limit in limits(request, object).await? {
+            let subjects = match (limit["type"].as_str(), request.kind == &POD) {
+                (Some("Container"), true) => CONTAINERS
+                    .iter()
+                    .flat_map(|list| items(spec, list))
+                    .map(of)
+                    .collect(),
+                (Some("Pod"), true) => vec![["requests", "limits"].map(|list| of_pod(spec, list))],
+                (Some("PersistentVolumeClaim"), false) => vec![of(spec)],
+                _ => Vec::new(),
+            };
+            for [requests, limits] in &subjects {
+                violations(&limit, requests, limits, &mut faults);
+            }
+        }
+        faults.dedup();
+        match &faults[..] {
+            [] => Ok(()),
+            [one] => request.forbid(object, one),
+            many => request.forbid(object, &format!("[{}]", many.join(", "))),
+        }
+    }
+}
+
+fn violations(limit: &Value, requests: &Amounts, limits: &Amounts, faults: &mut Vec<String>) {
+    let subject = limit["type"].as_str().unwrap_or_default();
+    for (name, least) in amounts(limit, "min") {
+        let rule = format!("minimum {name} usage per {subject} is {least}");
+        match requests.get(&name) {
+            None => faults.push(format!("{rule}.  No request is specified")),
+            Some(request) if *request < least => {
+                faults.push(format!("{rule}, but request is {request}"));
+            }
+            Some(_) => {}
+        }
+    }
+    let (field, upper) = if subject == "PersistentVolumeClaim" {
+        ("request", requests)
+    } else {
+        ("limit", limits)
+    };
+    for (name, most) in amounts(limit, "max") {
+        let rule = format!("maximum {name} usage per {subject} is {most}");
+        match upper.get(&name) {
+            None => faults.push(format!("{rule}.  No {field} is specified")),
+            Some(amount) if *amount > most => {
+                faults.push(format!("{rule}, but {field} is {amount}"));
+            }
+            Some(_) => {}
+        }
+    }
+    for (name, most) in amounts(limit, "maxLimitRequestRatio") {
+        let rule = format!("{name} max limit to request ratio per {subject} is {most}");
+        let [request, limit] = [requests, limits].map(|amounts| {
+            amounts
+                .get(&name)
+                .map_or(0.0, |amount| amount.nanos() as f64)
+        });
+        if request == 0.0 || limit == 0.0 {
+            faults.push(format!("{rule}, but no request or limit is specified"));
+        } else if limit / request > most.nanos() as f64 / 1e9 {
+            faults.push(format!(
+                "{rule}, but provided ratio is {:.6}",
+                limit / request
+            ));
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Whether a webhook or a policy applies to a request, and the `AdmissionRequest` that it is given.
+
+use orc_kube::json::{holds, items, strings, text};
+use orc_kube::kinds::{KINDS, NAMESPACE};
+use orc_kube::user::User;
+use orc_kube::{LabelSelector, Object, ObjectKind, Reason, Result, Status, Target, meta};
+use serde_json::{Value, json};
+
+use crate::cel::{self, Scope};
+use crate::local::admission::request::{Operation, Request};
+use crate::scale;
+
+/// A request in the version of its resource that a rule names.
+pub(super) struct Matched<'m> {
+    request: &'m Request<'m>,
+    target: &'m Target,
+    kind: &'static ObjectKind,
+}
+
+/// Matches a webhook, or a `MatchResources`, whose rules are in the field `rules`.
+pub(super) async fn find<'m>(
+    (request, target): (&'m Request<'m>, &'m Target),
+    object: Option<&Object>,
+    config: &Value,
+    rules: &str,
+) -> Result<Option<Matched<'m>>> {
+    let mut versions = vec![request.kind];
+    if config["matchPolicy"] != "Exact" {
+        match &request.strategy.custom {
+            Some((definition, _)) => {
+                versions.extend(definition.served().map(|version| version.kind));
+            }
+            None => versions.extend(
+                KINDS
+                    .iter()
+                    .filter(|kind| kind.plural == request.kind.plural),
+            ),
+        }
+    }
+    let names = |field, kind: &ObjectKind| {
+        items(config, field)
+            .iter()
+            .any(|rule| covers(rule, request, target, kind))
+    };
+    // A binding without rules leaves the choice to its policy.
+    let takes_all = rules == "resourceRules" && !holds(config, rules);
+    let Some(kind) = versions
+        .iter()
+        .copied()
+        .find(|kind| takes_all || names(rules, kind))
+    else {
+        return Ok(None);
+    };
+    let selects = |field: &str, object: &Object| {
+        let selector = LabelSelector::from_json(config.get(field)).ok().flatten();
+        selector.unwrap_or_default().matches(&object.labels())
+    };
+    if versions
+        .iter()
+        .any(|kind| names("excludeResourceRules", kind))
+        || !object
+            .into_iter()
+            .chain(request.old)
+            .any(|object| selects("objectSelector", object))
+    {
+        return Ok(None);
+    }
+    let namespace = match object.or(request.old) {
+        Some(itself) if request.kind == &NAMESPACE => Some(itself.clone()),
+        _ => namespace_of(request, target).await?,
+    };
+    let is_selected = namespace.is_none_or(|namespace| selects("namespaceSelector", &namespace));
+    Ok(is_selected.then_some(Matched {
+        request,
+        target,
+        kind,
+    }))
+}
+
+pub(super) async fn namespace_of(request: &Request<'_>, target: &Target) -> Result<Option<Object>> {
+    if target.namespace.is_empty() {
+        return Ok(None);
+    }
+    request
+        .objects
+        .get(&Target::new(&NAMESPACE, "", &target.namespace), "")
+        .await
+        .map(Some)
+}
+
+fn covers(rule: &Value, request: &Request<'_>, target: &Target, kind: &ObjectKind) -> bool {
+    let is = |pattern: &str, value: &str| pattern == "*" || pattern == value;
+    let lists = |field, value| strings(rule, field).any(|pattern| is(pattern, value));
+    lists("operations", request.operation.name())
+        && lists("apiGroups", kind.group)
+        && lists("apiVersions", kind.version)
+        && strings(rule, "resources").any(|pattern| {
+            let (resource, subresource) = pattern.split_once('/').unwrap_or((pattern, ""));
+            is(resource, kind.plural) && is(subresource, request.subresource)
+        })
+        && rule["scope"]
+            != if kind.namespaced {
+                "Cluster"
+            } else {
+                "Namespaced"
+            }
+        && (!holds(rule, "resourceNames")
+            || strings(rule, "resourceNames").any(|name| name == target.name))
+}
+
+impl Matched<'_> {
+    /// An object as the rule's owner sees it. Options and evictions are not of the resource's kind.
+    async fn view(&self, object: Option<&Object>) -> Result<Option<Object>> {
+        let Request {
+            cluster, strategy, ..
+        } = self.request;
+        Ok(match object {
+            Some(object) if self.request.subresource == "scale" => Some(strategy.scale(object)?),
+            Some(object) if object.kind() == strategy.kind.kind => {
+                Some(cluster.convert(strategy, object, self.kind).await?)
+            }
+            other => other.cloned(),
+        })
+    }
+
+    /// Puts what a mutation made of the review's object into the request's.
+    pub(super) async fn accept(&self, object: &mut Object, changed: Value) -> Result<()> {
+        let (
+            Request {
+                cluster, strategy, ..
+            },
+            changed,
+        ) = (self.request, Object::from_value(changed)?);
+        if self.request.subresource == "scale" {
+            return scale::put(&strategy.scale_paths(object)?, object, &changed);
+        }
+        if changed.kind() != object.kind() {
+            return Err(Status::new(
+                Reason::InternalError,
+                "a mutation may not change the kind of an object",
+            ));
+        }
+        *object = cluster
+            .convert(&cluster.strategy(self.kind).await?, &changed, strategy.kind)
+            .await?;
+        Ok(())
+    }
+
+    /// The `AdmissionRequest`.
+    pub(super) async fn review(&self, object: Option<&Object>) -> Result<Value> {
+        let request = self.request;
+        let (new, old) = (self.view(object).await?, self.view(request.old).await?);
+        let shown = new.as_ref().or(old.as_ref()).cloned().unwrap_or_default();
+        let (group, version) = shown
+            .api_version()
+            .rsplit_once('/')
+            .unwrap_or(("", shown.api_version()));
+        let kind = json!({ "group": group, "version": version, "kind": shown.kind() });
+        let own = request.kind;
+        let resource = |kind: &ObjectKind| json!({ "group": kind.group, "version": kind.version, "resource": kind.plural });
+        let options = match request.operation {
+            Operation::Create => Some("CreateOptions"),
+            Operation::Update => Some("UpdateOptions"),
+            Operation::Delete => Some("DeleteOptions"),
+            Operation::Connect => None,
+        };
+        let mut review = json!({
+            "uid": meta::uid(),
+            "kind": kind,
+            "resource": resource(self.kind),
+            "requestKind": if shown.kind() == own.kind { json!({ "group": own.group, "version": own.version, "kind": own.kind }) } else { kind.clone() },
+            "requestResource": resource(own),
+            "name": self.target.name,
+            "namespace": self.target.namespace,
+            "operation": request.operation.name(),
+            "userInfo": request.user.cloned().unwrap_or_else(|| controller(&request.options.manager)).to_json(),
+            "object": new,
+            "oldObject": old,
+            "dryRun": request.options.dry_run,
+            "options": options.map(|kind| json!({ "apiVersion": "meta.k8s.io/v1", "kind": kind })),
+        });
+        if !request.subresource.is_empty() {
+            review["subResource"] = request.subresource.into();
+            review["requestSubResource"] = request.subresource.into();
+        }
+        Ok(review)
+    }
+}
+
+/// Webhooks know the controllers by the service accounts that they have in Kubernetes.
+fn controller(manager: &str) -> User {
+    if manager.ends_with("-controller") || manager.ends_with("-collector") {
+        return User::service_account("kube-system", manager, "");
+    }
+    User::new(
+        "system:apiserver",
+        &[orc_kube::pki::identity::ADMINISTRATORS.to_owned()],
+    )
+}
+
+/// Sets the variables `object`, `oldObject` and `request`.
+pub(super) fn declare(scope: &mut Scope, review: &Value) {
+    let mut request = review.clone();
+    for name in ["object", "oldObject"] {
+        scope.set(name, cel::from_json(&request[name].take(), &Value::Null));
+    }
+    scope.set("request", cel::from_json(&request, &Value::Null));
+}
+
+/// Whether all `matchConditions` hold. A false one outweighs an error in another.
+pub(super) fn conditions_hold(scope: &Scope, config: &Value) -> std::result::Result<bool, String> {
+    let mut outcome = Ok(true);
+    for condition in items(config, "matchConditions") {
+        let source = text(condition, "expression");
+        match scope.test(source) {
+            Ok(true) => {}
+            Ok(false) => return Ok(false),
+            Err(why) => outcome = Err(format!("expression '{source}' resulted in error: {why}")),
+        }
+    }
+    outcome
+}

@@ -1,0 +1,196 @@
+//! What reads, plans and admission share: the store, the definitions of custom kinds, and the way to webhooks.
+
+use std::sync::Arc;
+
+use orc_kube::kinds::{self, KINDS};
+use orc_kube::{Object, ObjectKind, Objects, Reason, Result, Status};
+use orc_store::{Range, Read, Store};
+
+use crate::custom::{self, Definition, Registry};
+use crate::local::cache::Decoded;
+use crate::local::keys;
+use crate::local::settings::Settings;
+use crate::local::strategy::Strategy;
+use crate::outbound::Outbound;
+
+pub(crate) struct Context {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) settings: Settings,
+    pub(crate) decoded: Decoded,
+    pub(crate) registry: Registry,
+    pub(crate) outbound: Outbound,
+    /// Held from counting against a quota until the commit, so that concurrent writes do not retry in vain.
+    pub(crate) quota_lock: tokio::sync::Mutex<()>,
+}
+
+/// The objects of a store, and their context.
+#[derive(Clone)]
+pub(crate) struct Cluster {
+    pub(crate) objects: Arc<dyn Objects>,
+    pub(crate) context: Arc<Context>,
+}
+
+impl std::ops::Deref for Cluster {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        &self.context
+    }
+}
+
+impl Context {
+    /// The kind behind a path of the API.
+    pub(crate) async fn served(
+        &self,
+        group: &str,
+        version: &str,
+        plural: &str,
+    ) -> Result<Option<Strategy>> {
+        if let Some(kind) = kinds::by_resource(group, version, plural) {
+            return Ok(Some(Strategy { kind, custom: None }));
+        }
+        let strategy = self.custom(group, version, plural).await?;
+        let is_served = |strategy: &Strategy| {
+            let custom = strategy.custom.as_ref();
+            custom
+                .is_some_and(|(definition, version)| definition.is_established && version.is_served)
+        };
+        Ok(strategy.filter(is_served))
+    }
+
+    /// 404 if the kind's definition is gone.
+    pub(crate) async fn strategy(&self, kind: &'static ObjectKind) -> Result<Strategy> {
+        if !kind.custom {
+            return Ok(Strategy { kind, custom: None });
+        }
+        let gone = || {
+            Status::new(
+                Reason::NotFound,
+                format!("the server could not find the requested resource ({kind:?})"),
+            )
+        };
+        self.custom(kind.group, kind.version, kind.plural)
+            .await?
+            .ok_or_else(gone)
+    }
+
+    async fn custom(&self, group: &str, version: &str, plural: &str) -> Result<Option<Strategy>> {
+        let definition = self
+            .registry
+            .get(&*self.store, &format!("{plural}.{group}"))
+            .await?;
+        Ok(definition.and_then(|definition| {
+            let version = definition
+                .version(version)
+                .filter(|version| version.kind.group == group)?
+                .clone();
+            Some(Strategy {
+                kind: version.kind,
+                custom: Some((definition, version)),
+            })
+        }))
+    }
+
+    pub(crate) async fn definitions(&self) -> Result<Vec<Arc<Definition>>> {
+        Ok(self.registry.all(&*self.store).await?)
+    }
+
+    /// All kinds that clients can use, the built-in ones first.
+    pub(crate) async fn kinds(&self) -> Result<Vec<&'static ObjectKind>> {
+        let definitions = self.definitions().await?;
+        let custom = definitions
+            .iter()
+            .flat_map(|definition| definition.served());
+        Ok(KINDS
+            .iter()
+            .copied()
+            .chain(custom.map(|version| version.kind))
+            .collect())
+    }
+
+    /// The objects of a kind as they are stored. For the few that configure admission, which every write reads.
+    pub(crate) async fn stored(
+        &self,
+        kind: &ObjectKind,
+        namespace: &str,
+        read: Read,
+    ) -> Result<Vec<Object>> {
+        let range = Range {
+            prefix: keys::prefix(kind, namespace),
+            ..Range::default()
+        };
+        let entries = self.store.list(&range, read).await?.entries;
+        entries
+            .iter()
+            .map(|entry| Ok(self.decoded.of(kind, entry)?))
+            .collect()
+    }
+}
+
+impl Cluster {
+    /// Turns stored objects into those of `strategy`'s version.
+    pub(crate) async fn present(&self, strategy: &Strategy, objects: &mut [Object]) -> Result<()> {
+        let Some((definition, version)) = &strategy.custom else {
+            return Ok(());
+        };
+        // Defaults that were added to the schema later apply to old objects too.
+        for object in &mut *objects {
+            if let Some(stored) =
+                definition.version(object.api_version().rsplit('/').next().unwrap_or_default())
+            {
+                stored.default(object);
+            }
+        }
+        custom::convert(
+            (&*self.objects, &self.outbound),
+            definition,
+            objects,
+            version,
+        )
+        .await
+    }
+
+    /// An object of `from`, in another version of the same resource.
+    pub(crate) async fn convert(
+        &self,
+        from: &Strategy,
+        object: &Object,
+        to: &ObjectKind,
+    ) -> Result<Object> {
+        let mut objects = [object.clone()];
+        match &from.custom {
+            _ if from.kind == to => {}
+            Some((definition, _)) => {
+                let version = definition
+                    .version(to.version)
+                    .unwrap_or(definition.storage());
+                custom::convert(
+                    (&*self.objects, &self.outbound),
+                    definition,
+                    &mut objects,
+                    version,
+                )
+                .await?;
+            }
+            None => return Ok((to.shown)((from.kind.stored)(object.clone()))),
+        }
+        let [object] = objects;
+        Ok(object)
+    }
+
+    /// What is stored of an object.
+    pub(crate) async fn encode(
+        &self,
+        strategy: &Strategy,
+        object: &Object,
+    ) -> Result<bytes::Bytes> {
+        let storage = strategy
+            .custom
+            .as_ref()
+            .map_or(strategy.kind, |(definition, _)| definition.storage().kind);
+        Ok(keys::encode(
+            storage,
+            &self.convert(strategy, object, storage).await?,
+        ))
+    }
+}

@@ -1,0 +1,86 @@
+//! Whether a disruption budget allows the eviction of a pod.
+
+use orc_base::Time;
+use orc_kube::field::Cause;
+use orc_kube::kinds::DISRUPTION_BUDGET;
+use orc_kube::{LabelSelector, Object, Reason, Result, Status, seconds};
+use orc_store::Read;
+
+use crate::local::context::Context;
+
+/// The pod's budget with one disruption less, if the eviction costs one. 429 if there is none left.
+///
+/// The budget also lists the pod, so that its controller does not count it as healthy before it sees the deletion.
+pub(super) async fn spend(context: &Context, pod: &Object, now: Time) -> Result<Option<Object>> {
+    if pod.is_being_deleted()
+        || matches!(
+            pod.text(&["status", "phase"]),
+            "Pending" | "Succeeded" | "Failed"
+        )
+    {
+        return Ok(None);
+    }
+    let mut budgets = context
+        .stored(&DISRUPTION_BUDGET, pod.namespace(), Read::Latest)
+        .await?;
+    budgets.retain(|budget| {
+        let selector = LabelSelector::from_json(budget.at(&["spec", "selector"]));
+        selector
+            .ok()
+            .flatten()
+            .is_some_and(|selector| selector.matches(&pod.labels()))
+    });
+    if budgets.len() > 1 {
+        let why = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
+        return Err(Status::new(Reason::InternalError, why));
+    }
+    let Some(mut budget) = budgets.pop() else {
+        return Ok(None);
+    };
+    let [observed, healthy, desired, allowed] = [
+        "observedGeneration",
+        "currentHealthy",
+        "desiredHealthy",
+        "disruptionsAllowed",
+    ]
+    .map(|field| budget.number(&["status", field]).unwrap_or_default());
+    let mut conditions = pod.list(&["status", "conditions"]).iter();
+    let is_ready =
+        conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
+    let always = budget.text(&["spec", "unhealthyPodEvictionPolicy"]) == "AlwaysAllow";
+    if !is_ready && (always || healthy >= desired && desired > 0) {
+        return Ok(None);
+    }
+    let name = budget.name();
+    let message = if observed < budget.generation() {
+        format!("The disruption budget {name} is still being processed by the server.")
+    } else if allowed <= 0 {
+        format!(
+            "The disruption budget {name} needs {desired} healthy pods and has {healthy} currently"
+        )
+    } else {
+        budget.set(&["status", "disruptionsAllowed"], allowed - 1);
+        budget.set(&["status", "disruptedPods", pod.name()], seconds(now));
+        return Ok(Some(budget));
+    };
+    let status = Status::new(
+        Reason::TooManyRequests,
+        "Cannot evict pod as it would violate the pod's disruption budget.",
+    );
+    Err(status.with_causes(vec![Cause {
+        reason: "DisruptionBudget",
+        field: String::new(),
+        message,
+    }]))
+}
+
+/// Adds the condition by which a Job's failure policy knows an eviction.
+pub(super) fn note(pod: &mut Object, now: Time) {
+    let mut conditions = pod.list(&["status", "conditions"]).to_vec();
+    conditions.retain(|condition| condition["type"] != "DisruptionTarget");
+    conditions.push(serde_json::json!({
+        "type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
+        "message": "Eviction API: evicting", "lastTransitionTime": seconds(now),
+    }));
+    pod.set(&["status", "conditions"], conditions);
+}

@@ -1,0 +1,93 @@
+//! What differs between built-in and custom kinds when an object is written: schema, defaults, validation and scale.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use orc_kube::json::text;
+use orc_kube::schema::{self, Shape, shapes};
+use orc_kube::{FieldValidation, Object, ObjectKind, Result, Status, draft};
+
+use crate::custom::{Definition, Version, check_schemas};
+use crate::scale;
+
+/// A kind, with its definition if it is a custom one.
+#[derive(Clone)]
+pub(crate) struct Strategy {
+    pub(crate) kind: &'static ObjectKind,
+    pub(crate) custom: Option<(Arc<Definition>, Arc<Version>)>,
+}
+
+impl Strategy {
+    pub(crate) fn version(&self) -> Option<&Version> {
+        self.custom.as_ref().map(|(_, version)| &**version)
+    }
+
+    pub(crate) fn shape(&self) -> Cow<'_, Shape> {
+        match self.version() {
+            Some(version) => Cow::Borrowed(version.shape()),
+            None => Cow::Owned(shapes().kind(self.kind)),
+        }
+    }
+
+    /// Removes unknown fields, and returns warnings about them.
+    pub(crate) fn decode(
+        &self,
+        object: &mut Object,
+        validation: FieldValidation,
+    ) -> Result<Vec<String>> {
+        let pruned = self.version().map(|version| version.prune(object));
+        schema::check_as(
+            self.kind,
+            &self.shape(),
+            object,
+            pruned.unwrap_or_default(),
+            validation,
+        )
+    }
+
+    pub(crate) fn default(&self, object: &mut Object) {
+        match self.version() {
+            Some(version) => version.default(object),
+            None => (self.kind.default)(object),
+        }
+    }
+
+    pub(crate) fn validate(&self, object: &Object, old: Option<&Object>) -> Result<()> {
+        let mut causes = draft::causes(self.kind, object, old);
+        if let Some(version) = self.version() {
+            version.validate(object, old, &mut causes)?;
+        }
+        let has_new_schemas = || old.is_none_or(|old| old.at(&["spec"]) != object.at(&["spec"]));
+        if self.kind == &orc_kube::kinds::CUSTOM_DEFINITION
+            && causes.is_empty()
+            && has_new_schemas()
+        {
+            check_schemas(object, &mut causes)?;
+        }
+        Status::check(self.kind, object.name(), causes)
+    }
+
+    /// 404 if the kind has no `scale` subresource.
+    pub(crate) fn scale_paths(&self, object: &Object) -> Result<scale::Paths<'_>> {
+        if let Some(version) = self.version().filter(|version| version.scale.is_object()) {
+            let path =
+                |field| -> Vec<&str> { text(&version.scale, field).split('.').skip(1).collect() };
+            return Ok(scale::Paths {
+                wanted: path("specReplicasPath"),
+                seen: path("statusReplicasPath"),
+                selector: object.text(&path("labelSelectorPath")).to_owned(),
+            });
+        }
+        let missing = || Status::not_found(self.kind, &format!("{}/scale", object.name()));
+        let paths = self.kind.scale.ok_or_else(missing)?;
+        Ok(scale::Paths {
+            wanted: paths.wanted.to_vec(),
+            seen: paths.seen.to_vec(),
+            selector: (paths.selector)(object)?,
+        })
+    }
+
+    pub(crate) fn scale(&self, object: &Object) -> Result<Object> {
+        Ok(scale::of(&self.scale_paths(object)?, object))
+    }
+}
