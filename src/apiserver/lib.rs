@@ -1,7 +1,7 @@
 //! The Kubernetes API server: storage of objects, authentication, HTTP handlers and the cluster port.
 //!
 //! [`LocalObjects`] implements `orc_kube::Objects` on an `orc_store::Store`, with admission, patches and
-//! server-side apply. [`server`] serves any `Objects` over HTTP, and [`port`] dispatches the TLS connections of
+//! server-side apply. [`server`] serves it over HTTP, and [`port`] dispatches the TLS connections of
 //! the cluster port by ALPN: the API, raft, joins and calls between nodes.
 //!
 //! ```ignore
@@ -9,9 +9,14 @@
 //! let pod = objects.get(&Target::new(&kinds::POD, "default", "web")).await?;
 //! ```
 
+pub mod aggregation;
 pub mod announce;
 pub mod auth;
 pub mod bootstrap;
+mod cel;
+pub mod certificates;
+pub mod config;
+mod custom;
 pub mod event_ttl;
 mod frame;
 pub mod join;
@@ -20,6 +25,7 @@ pub mod membership;
 pub mod metrics;
 pub mod node_rpc;
 pub mod openapi;
+mod outbound;
 mod patch;
 pub mod port;
 pub mod protobuf;

@@ -23,6 +23,7 @@ use orc_kube::Object;
 use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::pki::tls;
 use orc_kube::streams::{Connection, ContainerTarget, Log, LogOptions, NodeStreams, Terminal};
+use orc_kube::usage::{NodeUsage, UsageSource};
 
 /// How long a node may take to take a connection.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -196,6 +197,18 @@ fn node_of(pod: &Object) -> Result<&str> {
             pod.name()
         ))),
         node => Ok(node),
+    }
+}
+
+#[async_trait]
+impl UsageSource for NodeClient {
+    async fn usage(&self, node: &str) -> Result<NodeUsage> {
+        let pieces: Vec<Bytes> = self
+            .stream(node, &Question::Usage)
+            .await?
+            .try_collect()
+            .await?;
+        Ok(serde_json::from_slice(&pieces.concat())?)
     }
 }
 

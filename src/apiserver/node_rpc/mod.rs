@@ -73,6 +73,7 @@ enum Question {
         name: String,
     },
     Figures,
+    Usage,
     Daemon,
 }
 

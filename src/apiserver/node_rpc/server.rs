@@ -37,6 +37,8 @@ pub struct Serve {
     pub images: Arc<dyn Images>,
     /// What it counts.
     pub figures: Metrics,
+    /// Measures it.
+    pub usage: Arc<dyn orc_kube::usage::UsageSource>,
     /// Where its daemon listens. Managers gain no power by that: they may run any pod on any node.
     pub socket: PathBuf,
 }
@@ -117,6 +119,14 @@ impl Serve {
                 let text = Ok(Bytes::from((self.figures)()));
                 let once = futures_util::stream::iter([text]);
                 pour(stream, Ok(once.boxed())).await
+            }
+            Question::Usage => {
+                let usage = self
+                    .usage
+                    .usage("")
+                    .await
+                    .and_then(|usage| Ok(Bytes::from(serde_json::to_vec(&usage)?)));
+                pour(stream, Ok(futures_util::stream::iter([usage]).boxed())).await
             }
             Question::Forward { pod, port } => {
                 let pod = Object::from_value(pod)?;

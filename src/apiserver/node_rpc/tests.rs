@@ -29,6 +29,13 @@ use orc_kube::streams::{
 struct Echo;
 
 #[async_trait]
+impl orc_kube::usage::UsageSource for Echo {
+    async fn usage(&self, _: &str) -> Result<orc_kube::usage::NodeUsage> {
+        Ok(Default::default())
+    }
+}
+
+#[async_trait]
 impl NodeStreams for Echo {
     async fn exec(
         &self,
@@ -141,6 +148,7 @@ async fn ways() -> (NodeClient, NodeClient, watch::Sender<bool>) {
         answer: Arc::new(Serve {
             streams: Arc::new(Echo),
             images: Arc::new(Echo),
+            usage: Arc::new(Echo),
             figures: Arc::new(|| "up 1\n".to_owned()),
             socket: "/nowhere".into(),
         }),

@@ -1,8 +1,9 @@
-//! Whether somebody may do it: the fixed rights, a node's relation to an object, and then RBAC.
+//! Whether somebody may do it: the fixed rights, a node's relation to an object, RBAC, and then the configured authorizers.
 
 use crate::auth::decision::{Attributes, Decision, Question};
 use crate::auth::rbac::Policy;
 use crate::auth::{node, rules};
+use crate::local::LocalObjects;
 use orc_kube::Object;
 use orc_kube::kinds::{LEASE, NODE, PERSISTENT_VOLUME, POD};
 use orc_kube::selector::FieldSelector;
@@ -12,19 +13,26 @@ use orc_kube::{Reason, Result, Status};
 
 /// `Ok` with the reason when they may, 403 when not.
 pub(super) async fn check(
-    objects: &dyn Objects,
+    objects: &LocalObjects,
     user: &User,
     wanted: &Attributes,
 ) -> Result<&'static str> {
+    let config = &objects.context.settings.config;
     let allowed = match rules::decide(user, wanted) {
         Decision::Allow(why) => Some(why),
         Decision::Ask(question) if holds(objects, &question).await? => {
             Some("nodes may access resources related to their pods")
         }
-        Decision::Ask(_) | Decision::Deny => {
-            let allowed = Policy::local(objects).allows(user, wanted).await?;
-            allowed.then_some("RBAC: allowed by a role binding")
+        _ if Policy::local(objects).allows(user, wanted).await? => {
+            Some("RBAC: allowed by a role binding")
         }
+        _ if config.abac.allows(user, wanted) => Some("ABAC: allowed by a policy"),
+        _ => match &config.webhook {
+            Some(webhook) if webhook.allows(user, wanted).await => {
+                Some("allowed by the authorization webhook")
+            }
+            _ => None,
+        },
     };
     allowed.ok_or_else(|| forbidden(wanted, &rules::refusal(user, wanted)))
 }

@@ -1,13 +1,13 @@
-//! How clients learn what there is: group by group, or all at once (aggregated). Pure, from the table of
-//! kinds and `resources`.
+//! How clients learn what there is: group by group, or all at once (aggregated). Pure.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
 
 use serde_json::{Value, json};
 
+use crate::aggregation::METRICS;
 use crate::server::resources::{self, Below, REVIEWS, Review};
+use orc_kube::json::text;
 use orc_kube::kind::ObjectKind;
-use orc_kube::kinds::KINDS;
 
 /// The Kubernetes whose API this is.
 const VERSION: (&str, &str) = ("1", "36");
@@ -45,66 +45,188 @@ pub(super) fn core_versions() -> Value {
     })
 }
 
-/// `/apis`, plainly.
-pub(super) fn groups() -> Value {
-    let groups: Vec<Value> = names().iter().map(|name| group_of(name)).collect();
-    json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups })
+/// All groups, in the order in which clients look up short names.
+#[derive(Default)]
+pub(super) struct Catalog(Vec<Group>);
+
+struct Group {
+    name: String,
+    /// The preferred one first, each with its `APIResource`s; without them if its server did not answer.
+    versions: Vec<(String, Option<Vec<Value>>)>,
 }
 
-/// `/apis/GROUP`; nothing when there is no such group.
-pub(super) fn group(name: &str) -> Option<Value> {
-    names().contains(&name).then(|| {
-        let mut group = group_of(name);
+/// GA before beta before alpha, and among those the higher number first. Other names come last.
+fn priority(version: &str) -> impl Ord + use<> {
+    let parse = |rest: &str| {
+        let stage = [("beta", 1), ("alpha", 0)]
+            .into_iter()
+            .find_map(|(word, rank)| Some((rank, rest.split_once(word)?)));
+        let (rank, (major, minor)) = stage.unwrap_or((2, (rest, "0")));
+        Some((rank, major.parse::<u64>().ok()?, minor.parse::<u64>().ok()?))
+    };
+    (
+        Reverse(version.strip_prefix('v').and_then(parse)),
+        version.to_owned(),
+    )
+}
+
+impl Catalog {
+    pub(super) fn new(kinds: &[&ObjectKind]) -> Self {
+        let mut catalog = Self::default();
+        let add = |catalog: &mut Self, kind: &ObjectKind| {
+            let below = resources::below(kind);
+            let all = [resource(kind)]
+                .into_iter()
+                .chain(below.iter().map(|below| subresource(kind, below)));
+            catalog.add(kind.group, kind.version, Some(all.collect()));
+        };
+        kinds
+            .iter()
+            .filter(|kind| !kind.custom)
+            .for_each(|kind| add(&mut catalog, kind));
+        for review in REVIEWS {
+            catalog.add(review.group, "v1", Some(vec![review_resource(review)]));
+        }
+        catalog.0.sort_by(|one, other| one.name.cmp(&other.name));
+        kinds
+            .iter()
+            .filter(|kind| kind.custom)
+            .for_each(|kind| add(&mut catalog, kind));
+        let metrics = [("nodes", "NodeMetrics", false), ("pods", "PodMetrics", true)].map(|(name, kind, namespaced)| {
+            json!({ "name": name, "singularName": "", "namespaced": namespaced, "kind": kind, "verbs": ["get", "list"] })
+        });
+        catalog.add(METRICS, "v1beta1", Some(metrics.into()));
+        catalog
+    }
+
+    pub(super) fn add(&mut self, group: &str, version: &str, resources: Option<Vec<Value>>) {
+        let position = self
+            .0
+            .iter()
+            .position(|known| known.name == group)
+            .unwrap_or_else(|| {
+                self.0.push(Group {
+                    name: group.to_owned(),
+                    versions: Vec::new(),
+                });
+                self.0.len() - 1
+            });
+        let versions = &mut self.0[position].versions;
+        match versions.iter_mut().find(|(name, _)| name == version) {
+            Some((_, known)) => known
+                .get_or_insert_default()
+                .extend(resources.unwrap_or_default()),
+            None => versions.push((version.to_owned(), resources)),
+        }
+        versions.sort_by_key(|(name, _)| priority(name));
+    }
+
+    /// `/apis`, plainly.
+    pub(super) fn groups(&self) -> Value {
+        let groups: Vec<Value> = self
+            .0
+            .iter()
+            .filter(|group| !group.name.is_empty())
+            .map(Group::summary)
+            .collect();
+        json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups })
+    }
+
+    /// `/apis/GROUP`.
+    pub(super) fn group(&self, name: &str) -> Option<Value> {
+        let mut group = self
+            .0
+            .iter()
+            .find(|group| group.name == name && !name.is_empty())?
+            .summary();
         group["kind"] = "APIGroup".into();
         group["apiVersion"] = "v1".into();
-        group
-    })
-}
-
-fn group_of(name: &str) -> Value {
-    let version = json!({ "groupVersion": format!("{name}/v1"), "version": "v1" });
-    json!({ "name": name, "versions": [version], "preferredVersion": version })
-}
-
-/// The groups beside the core, in the order in which short names are looked up.
-fn names() -> Vec<&'static str> {
-    let kinds = KINDS.iter().map(|kind| kind.group);
-    let mut names: Vec<_> = kinds
-        .chain(REVIEWS.iter().map(|review| review.group))
-        .collect();
-    names.retain(|name| !name.is_empty());
-    names.sort_unstable();
-    names.dedup();
-    names
-}
-
-/// `/api/v1` or `/apis/GROUP/v1`, plainly; nothing when there is no such version.
-pub(super) fn resources(group: &str, version: &str) -> Option<Value> {
-    let mut list = Vec::new();
-    for kind in KINDS
-        .iter()
-        .filter(|kind| (kind.group, kind.version) == (group, version))
-    {
-        list.push(resource(kind));
-        let below = resources::below(kind);
-        list.extend(below.iter().map(|below| subresource(kind, below)));
+        Some(group)
     }
-    if version == "v1" {
-        let reviews = REVIEWS.iter().filter(|review| review.group == group);
-        list.extend(reviews.map(review_resource));
-    }
-    let group_version = match group {
-        "" => version.to_owned(),
-        group => format!("{group}/{version}"),
-    };
-    (!list.is_empty()).then(|| {
-        json!({
+
+    /// `/api/v1` or `/apis/GROUP/VERSION`.
+    pub(super) fn resources(&self, group: &str, version: &str) -> Option<Value> {
+        let versions = &self.0.iter().find(|known| known.name == group)?.versions;
+        let (_, resources) = versions.iter().find(|(name, _)| name == version)?;
+        let group_version = format!("{group}/{version}");
+        Some(json!({
             "kind": "APIResourceList",
             "apiVersion": "v1",
-            "groupVersion": group_version,
-            "resources": list,
+            "groupVersion": group_version.trim_start_matches('/'),
+            "resources": resources,
+        }))
+    }
+
+    /// `/api` (`core`) or `/apis` with everything inside, as `APIGroupDiscoveryList`.
+    pub(super) fn aggregated(&self, core: bool, version: &str) -> Value {
+        let items: Vec<Value> = self
+            .0
+            .iter()
+            .filter(|group| group.name.is_empty() == core)
+            .map(Group::aggregated)
+            .collect();
+        json!({
+            "kind": "APIGroupDiscoveryList",
+            "apiVersion": format!("apidiscovery.k8s.io/{version}"),
+            "metadata": {},
+            "items": items,
         })
-    })
+    }
+}
+
+impl Group {
+    fn summary(&self) -> Value {
+        let entry = |(version, _): &(String, _)| json!({ "groupVersion": format!("{}/{version}", self.name), "version": version });
+        let versions: Vec<Value> = self.versions.iter().map(entry).collect();
+        json!({ "name": self.name, "versions": versions, "preferredVersion": versions[0] })
+    }
+
+    fn aggregated(&self) -> Value {
+        let entry = |(version, all): &(String, Option<Vec<Value>>)| {
+            let freshness = if all.is_some() { "Current" } else { "Stale" };
+            let all = all.as_deref().unwrap_or_default();
+            let parents = all
+                .iter()
+                .filter(|resource| !text(resource, "name").contains('/'));
+            let resources: Vec<Value> = parents
+                .map(|parent| self.discovered(version, parent, all))
+                .collect();
+            json!({ "version": version, "resources": resources, "freshness": freshness })
+        };
+        let versions: Vec<Value> = self.versions.iter().map(entry).collect();
+        json!({ "metadata": { "name": self.name, "creationTimestamp": null }, "versions": versions })
+    }
+
+    fn discovered(&self, version: &str, resource: &Value, all: &[Value]) -> Value {
+        let kind = |of: &Value| {
+            let (group, version) = (
+                of["group"].as_str().unwrap_or(&self.name),
+                of["version"].as_str().unwrap_or(version),
+            );
+            json!({ "group": group, "version": version, "kind": of["kind"] })
+        };
+        let below = all.iter().filter_map(|other| {
+            let name = text(other, "name").strip_prefix(text(resource, "name"))?.strip_prefix('/')?;
+            Some(json!({ "subresource": name, "responseKind": kind(other), "verbs": other["verbs"] }))
+        });
+        let mut found = json!({
+            "resource": resource["name"],
+            "responseKind": kind(resource),
+            "scope": if resource["namespaced"] == true { "Namespaced" } else { "Cluster" },
+            "singularResource": resource["singularName"],
+            "verbs": resource["verbs"],
+        });
+        for (key, value) in [
+            ("shortNames", resource["shortNames"].clone()),
+            ("categories", resource["categories"].clone()),
+            ("subresources", below.collect()),
+        ] {
+            if value.as_array().is_some_and(|values| !values.is_empty()) {
+                found[key] = value;
+            }
+        }
+        found
+    }
 }
 
 fn resource(kind: &ObjectKind) -> Value {
@@ -149,120 +271,40 @@ fn review_resource(review: &Review) -> Value {
     })
 }
 
-/// `/api` (`core`) or `/apis` with everything inside, as `APIGroupDiscoveryList`.
-pub(super) fn aggregated(core: bool, version: &str) -> Value {
-    let mut groups: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
-    for kind in KINDS.iter().filter(|kind| kind.group.is_empty() == core) {
-        groups.entry(kind.group).or_default().push(discovered(kind));
-    }
-    if !core {
-        for review in REVIEWS {
-            let found = discovered_review(review);
-            groups.entry(review.group).or_default().push(found);
-        }
-    }
-    let items: Vec<Value> = groups
-        .into_iter()
-        .map(|(name, resources)| {
-            let version = json!({ "version": "v1", "resources": resources, "freshness": "Current" });
-            json!({ "metadata": { "name": name, "creationTimestamp": null }, "versions": [version] })
-        })
-        .collect();
-    json!({
-        "kind": "APIGroupDiscoveryList",
-        "apiVersion": format!("apidiscovery.k8s.io/{version}"),
-        "metadata": {},
-        "items": items,
-    })
-}
-
-fn kind_of(group: &str, version: &str, kind: &str) -> Value {
-    json!({ "group": group, "version": version, "kind": kind })
-}
-
-fn scope(namespaced: bool) -> &'static str {
-    if namespaced { "Namespaced" } else { "Cluster" }
-}
-
-fn discovered(kind: &ObjectKind) -> Value {
-    let below = resources::below(kind);
-    let below: Vec<Value> = below
-        .iter()
-        .map(|below| {
-            json!({
-                "subresource": below.name,
-                "responseKind": kind_of(below.group, below.version, below.kind),
-                "verbs": below.verbs,
-            })
-        })
-        .collect();
-    let mut found = json!({
-        "resource": kind.plural,
-        "responseKind": kind_of(kind.group, kind.version, kind.kind),
-        "scope": scope(kind.namespaced),
-        "singularResource": kind.singular,
-        "verbs": kind.verbs,
-    });
-    for (key, values) in [
-        ("shortNames", kind.short_names),
-        ("categories", kind.categories),
-    ] {
-        if !values.is_empty() {
-            found[key] = json!(values);
-        }
-    }
-    if !below.is_empty() {
-        found["subresources"] = below.into();
-    }
-    found
-}
-
-fn discovered_review(review: &Review) -> Value {
-    json!({
-        "resource": review.plural,
-        "responseKind": kind_of(review.group, "v1", review.kind),
-        "scope": scope(review.namespaced),
-        "singularResource": review.kind.to_lowercase(),
-        "verbs": ["create"],
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use orc_kube::kinds::KINDS;
+
     use super::*;
 
+    /// The example of "Versions in CustomResourceDefinitions".
     #[test]
-    fn both_ways_name_the_same() {
-        let plain = |group: &str| {
-            let list = super::resources(group, "v1").unwrap();
-            let list = list["resources"].as_array().unwrap().clone();
-            let mut names: Vec<_> = list
-                .iter()
-                .map(|one| one["name"].as_str().unwrap().to_owned())
-                .collect();
-            names.sort();
-            names
-        };
-        for core in [true, false] {
-            let whole = aggregated(core, "v2");
-            for item in whole["items"].as_array().unwrap() {
-                let mut names = Vec::new();
-                for found in item["versions"][0]["resources"].as_array().unwrap() {
-                    let name = found["resource"].as_str().unwrap();
-                    names.push(name.to_owned());
-                    for below in found["subresources"].as_array().into_iter().flatten() {
-                        names.push(format!("{name}/{}", below["subresource"].as_str().unwrap()));
-                    }
-                }
-                names.sort();
-                assert_eq!(names, plain(item["metadata"]["name"].as_str().unwrap()));
-            }
-        }
+    fn orders_versions_by_priority() {
+        let wanted = [
+            "v10",
+            "v2",
+            "v1",
+            "v11beta2",
+            "v10beta3",
+            "v3beta1",
+            "v12alpha1",
+            "v11alpha2",
+            "foo1",
+            "foo10",
+        ];
+        let mut versions = wanted;
+        versions.reverse();
+        versions.sort_by_key(|version| priority(version));
+        assert_eq!(versions, wanted);
     }
 
     #[test]
     fn tells_what_kubectl_looks_for() {
-        let core = super::resources("", "v1").unwrap().to_string();
+        let catalog = Catalog::new(KINDS);
+        let (core, aggregated) = (
+            catalog.resources("", "v1").unwrap().to_string(),
+            catalog.aggregated(true, "v2").to_string(),
+        );
         for name in [
             "pods/exec",
             "pods/log",
@@ -270,10 +312,26 @@ mod tests {
             "serviceaccounts/token",
         ] {
             assert!(core.contains(&format!("\"{name}\"")), "{name}");
+            assert!(
+                aggregated.contains(&format!(
+                    "\"subresource\":\"{}\"",
+                    name.split_once('/').unwrap().1
+                )),
+                "{name}"
+            );
         }
-        assert!(super::resources("", "v2").is_none());
-        assert!(super::resources("example.com", "v1").is_none());
-        assert!(group("apps").is_some() && group("").is_none());
-        assert!(groups().to_string().contains("authorization.k8s.io/v1"));
+        assert!(catalog.resources("", "v2").is_none());
+        assert!(catalog.resources("example.com", "v1").is_none());
+        assert_eq!(
+            catalog.group("autoscaling").unwrap()["preferredVersion"]["version"],
+            "v2"
+        );
+        assert!(catalog.group("").is_none());
+        assert!(
+            catalog
+                .groups()
+                .to_string()
+                .contains("authorization.k8s.io/v1")
+        );
     }
 }

@@ -2,9 +2,10 @@
 
 use hyper::HeaderMap;
 use orc_kube::user::{SERVICE_ACCOUNTS, User};
-use orc_kube::{Objects, Result, Status};
+use orc_kube::{Result, Status};
 
 use crate::auth::decision::Attributes;
+use crate::local::LocalObjects;
 use crate::server::authorize;
 
 /// The identity that a request asks for, as it was given.
@@ -40,7 +41,7 @@ impl Impersonation {
     }
 
     /// The impersonated user. 403 unless `sender` may impersonate each of its parts.
-    pub(super) async fn assume(&self, objects: &dyn Objects, sender: &User) -> Result<User> {
+    pub(super) async fn assume(&self, objects: &LocalObjects, sender: &User) -> Result<User> {
         let asked = &self.0;
         let part = |group: &str, resource: &str, name: &str| Attributes {
             verb: "impersonate".to_owned(),

@@ -18,12 +18,18 @@ pub mod state;
 pub mod streams;
 mod watch;
 
+mod audit_log;
 mod body;
 mod discovery;
+mod duplicates;
+mod handshake;
 mod options;
+mod paths;
+mod proxy;
 mod request;
 mod resources;
 mod reviews;
 mod tables;
 mod upgrade;
+mod usage;
 mod verbs;

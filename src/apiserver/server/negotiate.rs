@@ -1,5 +1,7 @@
 //! What form of answer a client accepts (RFC 9110, section 12.5.1, as far as Kubernetes' clients use it).
 
+use orc_kube::{Reason, Result, Status};
+
 /// How an answer is written. JSON in every case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
@@ -20,11 +22,23 @@ pub(super) enum Form {
 }
 
 /// The first form of the list that there is; nothing when there is none.
-pub(super) fn form(accept: &str) -> Option<Form> {
+fn form(accept: &str) -> Option<Form> {
     if accept.trim().is_empty() {
         return Some(Form::Plain);
     }
     accept.split(',').take(32).find_map(one)
+}
+
+/// [`form`], or 406.
+pub(super) fn required(accept: &str) -> Result<Form> {
+    form(accept).ok_or_else(not_acceptable)
+}
+
+pub(super) fn not_acceptable() -> Status {
+    Status::new(
+        Reason::NotAcceptable,
+        "only the following media types are accepted: application/json",
+    )
 }
 
 fn one(range: &str) -> Option<Form> {

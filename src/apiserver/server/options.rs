@@ -24,6 +24,7 @@ pub(super) fn list(kind: &ObjectKind, query: &Query) -> Result<ListOptions> {
         version_match: version_match(query)?,
         limit: usize::try_from(limit).unwrap_or(usize::MAX),
         continue_token: query.text("continue").to_owned(),
+        unconverted: false,
     })
 }
 
@@ -36,6 +37,7 @@ pub(super) fn watch(kind: &ObjectKind, query: &Query) -> Result<WatchOptions> {
         version_match: version_match(query)?,
         bookmarks: query.flag("allowWatchBookmarks")?,
         initial: query.maybe_flag("sendInitialEvents")?,
+        unconverted: false,
     })
 }
 
@@ -138,6 +140,7 @@ pub(super) fn delete(query: &Query, body: Option<&Value>) -> Result<DeleteOption
         uid: precondition("uid"),
         version: precondition("resourceVersion"),
         dry_run: dry_run(dry)?,
+        ..DeleteOptions::default()
     })
 }
 

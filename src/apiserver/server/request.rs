@@ -88,6 +88,8 @@ pub(super) struct Resource {
     pub(super) name: String,
     /// As in `log`.
     pub(super) below: String,
+    /// What follows `proxy` in the path of a pod or a service, as it was sent.
+    pub(super) rest: String,
 }
 
 /// What a path names.
@@ -105,6 +107,21 @@ pub(super) fn place(path: &str) -> Result<RequestTarget> {
     if path.len() > MAX_LENGTH {
         return Err(Status::bad_request("the request path is too long"));
     }
+    let rest = match path.splitn(9, '/').collect::<Vec<_>>()[..] {
+        [
+            "",
+            "api",
+            "v1",
+            "namespaces",
+            _,
+            "pods" | "services",
+            _,
+            "proxy",
+            rest,
+        ] => format!("/{rest}"),
+        _ => String::new(),
+    };
+    let (path, proxied) = (&path[..path.len() - rest.len()], rest);
     let parts: Vec<String> = path
         .trim_matches('/')
         .split('/')
@@ -131,6 +148,7 @@ pub(super) fn place(path: &str) -> Result<RequestTarget> {
         plural: next(),
         name: next(),
         below: next(),
+        rest: proxied,
     };
     let more = (next(), next());
     match (resource.below.as_str(), more.0.as_str(), more.1.as_str()) {
@@ -161,6 +179,7 @@ pub(super) fn verb(method: &Method, resource: &Resource, query: &Query) -> Resul
         {
             "create"
         }
+        ("HEAD" | "OPTIONS", false) if resource.below == "proxy" => "get",
         ("GET", true) if query.flag("watch")? => "watch",
         ("GET", true) => "list",
         ("GET", false) => "get",

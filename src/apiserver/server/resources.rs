@@ -65,6 +65,7 @@ pub(super) fn below(kind: &ObjectKind) -> Vec<Below> {
     let stored = kind.subresources.iter().map(|one| stored(kind, *one));
     let streams = match (kind.group, kind.plural) {
         ("", "pods") => STREAMS,
+        ("", "services") => SERVICE_PROXY,
         ("", "serviceaccounts") => TOKEN,
         _ => &[],
     };
@@ -80,7 +81,10 @@ fn stored(kind: &ObjectKind, subresource: Subresource) -> Below {
         verbs: &["get", "patch", "update"],
     };
     match subresource {
-        Subresource::Status | Subresource::EphemeralContainers => own,
+        Subresource::Status
+        | Subresource::EphemeralContainers
+        | Subresource::Resize
+        | Subresource::Approval => own,
         Subresource::Finalize => Below {
             verbs: &["update"],
             ..own
@@ -124,7 +128,17 @@ const STREAMS: &[Below] = &[
         ..stream("log", "Pod")
     },
     stream("portforward", "PodPortForwardOptions"),
+    proxy("PodProxyOptions"),
 ];
+
+const SERVICE_PROXY: &[Below] = &[proxy("ServiceProxyOptions")];
+
+const fn proxy(kind: &'static str) -> Below {
+    Below {
+        verbs: &["create", "delete", "get", "patch", "update"],
+        ..stream("proxy", kind)
+    }
+}
 
 const TOKEN: &[Below] = &[Below {
     name: "token",

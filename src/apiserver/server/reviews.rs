@@ -12,13 +12,14 @@ use crate::auth::jwt::{Binding, Bound, Claims, DEFAULT_LIFE, MIN_LIFE};
 use crate::auth::rbac::Policy;
 use crate::server::authorize;
 use crate::server::body;
+use crate::server::negotiate::{Form, not_acceptable};
 use crate::server::resources::{REVIEWS, Review};
 use crate::server::response::{self, Reply};
 use crate::server::state::{Call, State};
-use orc_kube::Target;
 use orc_kube::kinds::{POD, SECRET, SERVICE_ACCOUNT};
 use orc_kube::user::User;
 use orc_kube::{Object, seconds};
+use orc_kube::{Objects as _, Target};
 use orc_kube::{Reason, Result, Status};
 
 /// The question a path names.
@@ -44,6 +45,9 @@ pub(super) async fn answer(
             Reason::MethodNotAllowed,
             format!("{} can only be created", review.kind),
         ));
+    }
+    if matches!(call.form, Form::Table { .. }) && !call.accepts_json {
+        return Err(not_acceptable());
     }
     let mut object = Object::from_value(body::object(&call.content_type, body)?)?;
     object.set(&["apiVersion"], format!("{}/v1", review.group));
@@ -71,6 +75,9 @@ pub(super) async fn answer(
 async fn token(service: &State, object: &Object) -> Result<Value> {
     let audiences = texts(object.list(&["spec", "audiences"]));
     let token = object.text(&["spec", "token"]);
+    if let (Ok(Some(user)), []) = (service.external_user(token).await, &audiences[..]) {
+        return Ok(json!({ "authenticated": true, "user": user.to_json() }));
+    }
     match service.authenticator().token(token, &audiences).await {
         Ok((user, claims)) => Ok(json!({
             "authenticated": true,

@@ -8,26 +8,26 @@ use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, ORIGIN, USER
 use hyper::http::request;
 use hyper::{Method, Request};
 
+use crate::aggregation::METRICS;
 use crate::auth::authenticator::{Credential, Token};
 use crate::auth::decision::Attributes;
 use crate::metrics::Asked;
-use crate::openapi::documents::{Documents, PROTOBUF, V2_PROTOBUF};
 use crate::server::audit::Line;
+use crate::server::audit_log::Entry;
 use crate::server::impersonation::Impersonation;
 use crate::server::negotiate::{self, Form};
-use crate::server::request::{self as asked, Query, RequestTarget, Resource, not_found};
+use crate::server::request::{self as asked, Query, RequestTarget, Resource};
 use crate::server::response::{self, Reply};
 use crate::server::state::{Call, Parts, State};
-use crate::server::{authorize, body, discovery, reviews, upgrade, verbs, watch};
+use crate::server::{authorize, body, paths, proxy, reviews, upgrade, usage, verbs, watch};
 use orc_kube::pki::peer::Peer;
 use orc_kube::selector::FieldSelector;
 use orc_kube::user::User;
-use orc_kube::{Reason, Result, Status};
+use orc_kube::{Object, Reason, Result, Status};
 
 /// The API, whatever carries it.
 pub struct Service {
     state: Arc<State>,
-    documents: Documents,
 }
 
 impl Service {
@@ -35,7 +35,6 @@ impl Service {
     pub fn new(parts: Parts) -> Arc<Self> {
         Arc::new(Self {
             state: State::new(parts),
-            documents: Documents::default(),
         })
     }
 
@@ -84,7 +83,7 @@ impl Service {
                 let audited = format!("{} as {}", sender.name, user.name);
                 (user, audited)
             }
-            None => (sender.clone(), sender.name),
+            None => (sender.clone(), sender.name.clone()),
         };
         let resource = match place {
             RequestTarget::Other(parts) => {
@@ -107,41 +106,51 @@ impl Service {
         let asked = Asked::new(verb, kind, &resource.below);
         let began = self.state.now();
         let allowed = authorize::check(self.state.objects(), &user, &wanted).await;
-        if let Err(status) = allowed {
-            self.state.audit(&line(status.code()));
-            asked.answered(status.code(), self.state.now().since(began));
-            return Err(status);
-        }
-        let line = is_told.then(|| line(0));
-        let call = Call {
-            user,
-            credential,
-            impersonation,
-            wanted,
-            resource,
-            verb,
-            query,
-            form: form(&head.headers)?,
-            agent: header(&head.headers, &USER_AGENT),
-            content_type: header(&head.headers, &CONTENT_TYPE),
-            now: began,
+        let is_told = is_told || allowed.is_err();
+        let accept = header(&head.headers, &ACCEPT);
+        let answered = async {
+            allowed?;
+            let call = Call {
+                user: user.clone(),
+                credential,
+                impersonation,
+                wanted: wanted.clone(),
+                resource: resource.clone(),
+                verb,
+                query,
+                form: Form::Plain,
+                accepts_json: accept.contains(','),
+                agent: header(&head.headers, &USER_AGENT),
+                content_type: header(&head.headers, &CONTENT_TYPE),
+                now: began,
+                custom: None,
+            };
+            self.call(call, &head, body, upgrade).await
         };
-        let answered = self.call(call, &head.headers, body, upgrade).await;
+        let answered = answered.await;
         let code = match &answered {
             Ok(reply) => reply.status().as_u16(),
             Err(status) => status.code(),
         };
         asked.answered(code, self.state.now().since(began));
-        if let Some(line) = line {
-            self.state.audit(&Line { code, ..line });
+        if is_told {
+            self.state.audit(&line(code));
         }
+        self.state.record(&Entry {
+            sender: &sender,
+            user: &user,
+            wanted: &wanted,
+            head: &head,
+            received: began,
+            code,
+        });
         answered
     }
 
     async fn call<B>(
         self: &Arc<Self>,
-        call: Call,
-        headers: &HeaderMap,
+        mut call: Call,
+        head: &request::Parts,
         body: B,
         upgrade: Option<hyper::upgrade::OnUpgrade>,
     ) -> Result<Reply>
@@ -151,7 +160,26 @@ impl Service {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         if upgrade::is_stream(&call) {
-            return upgrade::answer(&self.state, call, headers, upgrade).await;
+            return upgrade::answer(&self.state, call, &head.headers, upgrade).await;
+        }
+        let resource = &call.resource;
+        let extension = self.extension(&resource.group, &resource.version).await?;
+        let is_workload =
+            resource.group.is_empty() && matches!(resource.plural.as_str(), "pods" | "services");
+        if extension.is_some() || is_workload && resource.below == "proxy" {
+            let incoming = proxy::Incoming {
+                head,
+                body: body::read(body).await?,
+                upgrade,
+            };
+            return match extension {
+                Some(api) => proxy::to_extension(&self.state, call, &api, incoming).await,
+                None => proxy::to_workload(&self.state, call, incoming).await,
+            };
+        }
+        call.form = negotiate::required(&header(&head.headers, &ACCEPT))?;
+        if call.resource.group == METRICS {
+            return usage::answer(&self.state, &call).await;
         }
         if let Some(review) = reviews::find(&call) {
             let body = body::read(body).await?;
@@ -161,7 +189,7 @@ impl Service {
             let text = self.state.figures_of(&call.resource.name).await?;
             return Ok(response::figures(&text));
         }
-        let kind = verbs::kind_of(&call)?;
+        let kind = verbs::kind_of(&self.state, &mut call).await?;
         if call.verb == "watch" {
             return watch::answer(&self.state, call, kind).await;
         }
@@ -175,7 +203,29 @@ impl Service {
                 verb => Err(Status::not_allowed(kind, verb)),
             };
         }
-        verbs::answer(&self.state, &call, kind, &body).await
+        let deprecation = call
+            .custom
+            .as_ref()
+            .and_then(|version| version.deprecation.clone());
+        Ok(response::warned(
+            verbs::answer(&self.state, &call, kind, &body).await?,
+            deprecation.as_slice(),
+        ))
+    }
+
+    /// The APIService of a group's version, if an extension server serves it.
+    async fn extension(&self, group: &str, version: &str) -> Result<Option<Object>> {
+        if !group.contains('.') {
+            return Ok(None);
+        }
+        let name = format!("{version}.{group}");
+        Ok(self
+            .state
+            .aggregator()
+            .remote()
+            .await?
+            .into_iter()
+            .find(|api| api.name() == name))
     }
 
     /// Everything that is no resource.
@@ -203,71 +253,15 @@ impl Service {
             ));
         }
         let words: Vec<&str> = parts.iter().map(String::as_str).collect();
-        let json = |value| Ok(response::json(200, &value));
-        match &words[..] {
-            ["livez" | "healthz"] => Ok(response::text(200, "ok")),
-            ["readyz"] => Ok(match self.state.ready() {
-                Ok(()) => response::text(200, "ok"),
-                Err(error) => response::text(503, &format!("not ready: {error}")),
-            }),
-            ["version"] => json(discovery::version()),
-            ["metrics"] => Ok(response::figures(&self.state.figures())),
-            ["api" | "apis"] => self.discover(words[0] == "api", form(&head.headers)?),
-            ["api", version] => self.resources("", version),
-            ["apis", group] => json(discovery::group(group).ok_or_else(not_found)?),
-            ["apis", group, version] => self.resources(group, version),
-            ["openapi", "v2"] if header(&head.headers, &ACCEPT).contains(PROTOBUF) => {
-                // The type without the `@`, which media types may not have.
-                let media = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
-                Ok(response::bytes(200, media, V2_PROTOBUF.into()))
-            }
-            ["openapi", "v2"] => {
-                form(&head.headers)?;
-                json(self.documents.v2())
-            }
-            ["openapi", "v3"] => json(self.documents.index()),
-            ["openapi", "v3", rest @ ..] => self.document(&rest.join("/"), query.text("hash")),
-            [""] => json(
-                serde_json::json!({ "paths": ["/api", "/apis", "/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/version"] }),
-            ),
-            _ => Err(not_found()),
+        if let ["apis", group, version] = words[..]
+            && let Some(api) = self.extension(group, version).await?
+        {
+            return Ok(response::json(
+                200,
+                &self.state.aggregator().resources(&api).await?,
+            ));
         }
-    }
-
-    fn discover(&self, core: bool, form: Form) -> Result<Reply> {
-        Ok(match form {
-            Form::Discovery { version } => {
-                let value = discovery::aggregated(core, version);
-                let mut reply = response::json(200, &value);
-                let media = match version {
-                    "v2" => "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
-                    _ => {
-                        "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList"
-                    }
-                };
-                let media = hyper::header::HeaderValue::from_static(media);
-                reply.headers_mut().insert(CONTENT_TYPE, media);
-                reply
-            }
-            _ if core => response::json(200, &discovery::core_versions()),
-            _ => response::json(200, &discovery::groups()),
-        })
-    }
-
-    fn document(&self, path: &str, hash: &str) -> Result<Reply> {
-        let bytes = self.documents.v3(path).ok_or_else(not_found)?;
-        let mut reply = response::bytes(200, "application/json", bytes.into());
-        // Under its own hash a document never changes.
-        if self.documents.hash(path) == Some(hash) {
-            let forever = hyper::header::HeaderValue::from_static("public, immutable");
-            reply.headers_mut().insert("cache-control", forever);
-        }
-        Ok(reply)
-    }
-
-    fn resources(&self, group: &str, version: &str) -> Result<Reply> {
-        let found = discovery::resources(group, version).ok_or_else(not_found)?;
-        Ok(response::json(200, &found))
+        paths::answer(&self.state, &words, &header(&head.headers, &ACCEPT), query).await
     }
 }
 
@@ -321,15 +315,6 @@ fn attributes(verb: &str, resource: &Resource, query: &Query) -> Result<Attribut
         path: String::new(),
         fields: fields.equalities(),
         labels: query.text("labelSelector").to_owned(),
-    })
-}
-
-fn form(headers: &HeaderMap) -> Result<Form> {
-    negotiate::form(&header(headers, &ACCEPT)).ok_or_else(|| {
-        Status::new(
-            Reason::NotAcceptable,
-            "only the following media types are accepted: application/json",
-        )
     })
 }
 

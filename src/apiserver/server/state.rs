@@ -9,15 +9,19 @@ use orc_base::{Clock, Kind, Time};
 use tokio::sync::watch;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::aggregation::Aggregator;
 use crate::auth::authenticator::{Authenticator, Credential};
 use crate::auth::decision::Attributes;
+use crate::custom::Version;
+use crate::local::LocalObjects;
 use crate::server::audit::{Line, Sink};
+use crate::server::audit_log::{AuditLog, Entry};
 use crate::server::authorize;
 use crate::server::impersonation::Impersonation;
 use crate::server::negotiate::Form;
 use crate::server::request::{Query, Resource};
-use orc_kube::Objects;
 use orc_kube::streams::NodeStreams;
+use orc_kube::usage::UsageSource;
 use orc_kube::user::User;
 use orc_kube::{Reason, Result, Status};
 
@@ -36,7 +40,11 @@ pub type NodeMetrics =
 /// What a server stands on.
 pub struct Parts {
     /// The cluster's objects.
-    pub objects: Arc<dyn Objects>,
+    pub objects: Arc<LocalObjects>,
+    /// The way to extension API servers.
+    pub aggregator: Aggregator,
+    /// What nodes and their pods use.
+    pub usage: Arc<dyn UsageSource>,
     /// Who is who.
     pub authenticator: Authenticator,
     /// The way to what runs.
@@ -65,14 +73,19 @@ pub(super) struct Call {
     pub(super) verb: &'static str,
     pub(super) query: Query,
     pub(super) form: Form,
+    /// Whether the client named other media types after that of `form`.
+    pub(super) accepts_json: bool,
     pub(super) agent: String,
     pub(super) content_type: String,
     pub(super) now: Time,
+    /// The version of a custom kind that the path names.
+    pub(super) custom: Option<Arc<Version>>,
 }
 
 /// The parts, and what is counted.
 pub(super) struct State {
     parts: Parts,
+    audit_log: Option<AuditLog>,
     watches: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     stop: watch::Sender<bool>,
@@ -82,6 +95,14 @@ impl State {
     pub(super) fn new(parts: Parts) -> Arc<Self> {
         Arc::new(Self {
             watches: Arc::new(Semaphore::new(parts.max_watches)),
+            audit_log: parts
+                .objects
+                .context
+                .settings
+                .config
+                .audit_log
+                .clone()
+                .map(AuditLog::new),
             parts,
             streams: Arc::new(Semaphore::new(MAX_STREAMS)),
             stop: watch::Sender::new(false),
@@ -109,9 +130,36 @@ impl State {
         (self.parts.audit)(line);
     }
 
+    /// What nodes are allowed to do would drown all else.
+    pub(super) fn record(&self, entry: &Entry<'_>) {
+        if let Some(log) = self
+            .audit_log
+            .as_ref()
+            .filter(|_| entry.sender.node().is_none() || entry.code == 403)
+        {
+            log.record(entry, self.now());
+        }
+    }
+
+    /// The user of a static token or of an ID token.
+    pub(super) async fn external_user(&self, token: &str) -> orc_base::Result<Option<User>> {
+        let config = &self.objects().context.settings.config;
+        match (config.tokens.user(token), &config.oidc) {
+            (None, Some(oidc)) => oidc.user(token, self.now()).await,
+            (user, _) => Ok(user),
+        }
+    }
+
     /// Who shows this; 401 when it is not good.
     pub(super) async fn user(&self, credential: &Credential) -> Result<User> {
-        let found = self.parts.authenticator.user(credential).await;
+        let external = match credential {
+            Credential::Token(token) => self.external_user(&token.0).await.transpose(),
+            _ => None,
+        };
+        let found = match external {
+            Some(found) => found,
+            None => self.parts.authenticator.user(credential).await,
+        };
         found.map_err(|error| match error.kind() {
             // Why is for the log: strangers learn nothing.
             Kind::Denied => {
@@ -169,8 +217,16 @@ impl State {
         permit(&self.streams, "streams")
     }
 
-    pub(super) fn objects(&self) -> &dyn Objects {
-        &*self.parts.objects
+    pub(super) fn objects(&self) -> &LocalObjects {
+        &self.parts.objects
+    }
+
+    pub(super) fn aggregator(&self) -> &Aggregator {
+        &self.parts.aggregator
+    }
+
+    pub(super) fn usage(&self) -> &dyn UsageSource {
+        &*self.parts.usage
     }
 
     pub(super) fn authenticator(&self) -> &Authenticator {

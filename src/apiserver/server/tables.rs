@@ -15,14 +15,17 @@ pub(super) fn of_one(
     object: &Object,
 ) -> Value {
     let about = json!({ "resourceVersion": object.resource_version() });
-    let mut table = head(kind, version, &about);
+    let mut table = head(call, kind, version, &about);
     table["rows"] = json!([row(call, kind, object)]);
     table
 }
 
 /// The table of a list, without its rows.
-pub(super) fn head(kind: &'static ObjectKind, version: &str, about: &Value) -> Value {
+pub(super) fn head(call: &Call, kind: &'static ObjectKind, version: &str, about: &Value) -> Value {
     let mut table = table::head(kind, about);
+    if let Some(custom) = &call.custom {
+        table["columnDefinitions"] = custom.columns.definitions().into();
+    }
     table["apiVersion"] = format!("meta.k8s.io/{version}").into();
     table
 }
@@ -34,5 +37,9 @@ pub(super) fn row(call: &Call, kind: &'static ObjectKind, object: &Object) -> Va
         "None" => Include::None,
         _ => Include::Metadata,
     };
-    table::row(kind, object, include, call.now)
+    let mut row = table::row(kind, object, include, call.now);
+    if let Some(custom) = &call.custom {
+        row["cells"] = custom.columns.cells(object, call.now).into();
+    }
+    row
 }

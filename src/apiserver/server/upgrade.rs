@@ -2,23 +2,21 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
-use http_body_util::{BodyExt, Empty, StreamBody};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::Response;
 use hyper::body::Frame;
-use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderMap, HeaderValue, UPGRADE};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::upgrade::OnUpgrade;
-use hyper::{Response, StatusCode};
-use hyper_util::rt::TokioIo;
 
+use crate::server::handshake::Handshake;
 use crate::server::response::Reply;
 use crate::server::state::{Call, State};
-use crate::server::streams::websocket::accept_key;
-use crate::server::streams::{channels, forward};
-use orc_kube::Object;
-use orc_kube::Target;
+use crate::server::streams::terminal::Wanted;
+use crate::server::streams::{channels, forward, forward_channels, logs, spdy_exec};
 use orc_kube::kinds::POD;
 use orc_kube::streams::{ContainerTarget, LogOptions};
+use orc_kube::{Object, Objects as _, Target};
 use orc_kube::{Result, Status};
 
 /// Whether a path names one of these.
@@ -45,23 +43,75 @@ pub(super) async fn answer(
 ) -> Result<Reply> {
     let target = Target::new(&POD, &call.resource.namespace, &call.resource.name);
     let pod = service.objects().get(&target, "").await?;
-    match call.resource.below.as_str() {
-        "log" => logs(service, call, pod).await,
-        "portforward" => {
-            let (reply, upgrade, _) = switch(headers, upgrade, forward::PROTOCOLS)?;
-            let permit = service.stream_permit()?;
-            let service = service.clone();
-            tokio::spawn(async move {
-                let _permit = permit;
-                let Ok(upgraded) = upgrade.await else { return };
-                let (io, node) = (TokioIo::new(upgraded), service.node_streams());
-                let ended = forward::serve(io, pod, node, service.until_refused(&call)).await;
-                told(ended);
-            });
-            Ok(reply)
-        }
+    let below = call.resource.below.clone();
+    if below == "log" {
+        return log(service, call, pod, headers, upgrade).await;
+    }
+    service
+        .objects()
+        .admit_connect(&target, &below, &options(&call)?, &call.user)
+        .await?;
+    match below.as_str() {
+        "portforward" => port_forward(service, call, pod, headers, upgrade),
         _ => run(service, call, pod, headers, upgrade),
     }
+}
+
+/// The query as admission sees it.
+fn options(call: &Call) -> Result<Object> {
+    let kind = match call.resource.below.as_str() {
+        "exec" => "PodExecOptions",
+        "attach" => "PodAttachOptions",
+        _ => "PodPortForwardOptions",
+    };
+    let mut options = Object::new("v1", kind, "", &call.resource.name);
+    for flag in ["stdin", "stdout", "stderr", "tty"] {
+        options.set(&[flag], call.query.flag(flag)?);
+    }
+    options.set(&["container"], call.query.text("container"));
+    options.set(&["command"], call.query.all("command").collect::<Vec<_>>());
+    Ok(options)
+}
+
+fn port_forward(
+    service: &Arc<State>,
+    call: Call,
+    pod: Object,
+    headers: &HeaderMap,
+    upgrade: Option<OnUpgrade>,
+) -> Result<Reply> {
+    let handshake = Handshake::new(
+        headers,
+        upgrade,
+        &[forward::TUNNELED, channels::V4],
+        &["portforward.k8s.io"],
+    )?;
+    let (state, node, is_websocket) = (
+        service.clone(),
+        service.node_streams(),
+        handshake.is_websocket,
+    );
+    if handshake.protocol != channels::V4 {
+        return handshake.accept(service, move |io| async move {
+            forward::serve((io, is_websocket), pod, node, state.until_refused(&call)).await
+        });
+    }
+    let ports: Option<Vec<u16>> = call
+        .query
+        .all("ports")
+        .flat_map(|list| list.split(','))
+        .map(|port| port.parse().ok())
+        .collect();
+    let ports = ports.filter(|ports| (1..=forward_channels::MAX_PORTS).contains(&ports.len()));
+    let ports = ports.ok_or_else(|| {
+        Status::bad_request("the parameter \"ports\" must list 1 to 127 port numbers")
+    })?;
+    handshake.accept(service, move |io| async move {
+        tokio::select! {
+            ended = forward_channels::serve(io, &pod, &ports, &*node) => ended,
+            () = state.until_refused(&call) => Ok(()),
+        }
+    })
 }
 
 fn run(
@@ -73,7 +123,7 @@ fn run(
 ) -> Result<Reply> {
     let container = container(&pod, call.query.text("container"))?;
     let target = ContainerTarget { pod, container };
-    let wanted = channels::Wanted {
+    let wanted = Wanted {
         stdin: call.query.flag("stdin")?,
         stdout: call.query.flag("stdout")?,
         stderr: call.query.flag("stderr")?,
@@ -89,13 +139,11 @@ fn run(
     if executes && command.is_empty() {
         return Err(Status::bad_request("you must specify a command to run"));
     }
-    let (reply, upgrade, protocol) = switch(headers, upgrade, channels::PROTOCOLS)?;
-    let permit = service.stream_permit()?;
-    let service = service.clone();
-    tokio::spawn(async move {
-        let _permit = permit;
-        let Ok(upgraded) = upgrade.await else { return };
-        let node = service.node_streams();
+    let handshake = Handshake::new(headers, upgrade, channels::PROTOCOLS, spdy_exec::PROTOCOLS)?;
+    let (state, protocol, is_websocket) =
+        (service.clone(), handshake.protocol, handshake.is_websocket);
+    handshake.accept(service, move |io| async move {
+        let node = state.node_streams();
         let run = |terminal| async move {
             match executes {
                 true => node.exec(&target, &command, terminal).await,
@@ -103,20 +151,22 @@ fn run(
                 false => node.attach(&target, terminal).await.map(|_| 0),
             }
         };
-        let valid = service.until_refused(&call);
-        told(channels::serve(TokioIo::new(upgraded), protocol, wanted, run, valid).await);
-    });
-    Ok(reply)
+        let valid = state.until_refused(&call);
+        if is_websocket {
+            channels::serve(io, protocol, wanted, run, valid).await
+        } else {
+            spdy_exec::serve(io, protocol, wanted, run, valid).await
+        }
+    })
 }
 
-/// A stream that broke was told to the client, or the client is gone.
-fn told(ended: orc_base::Result<()>) {
-    if let Err(error) = ended {
-        tracing::debug!("stream closed: {error}");
-    }
-}
-
-async fn logs(service: &Arc<State>, call: Call, pod: Object) -> Result<Reply> {
+async fn log(
+    service: &Arc<State>,
+    call: Call,
+    pod: Object,
+    headers: &HeaderMap,
+    upgrade: Option<OnUpgrade>,
+) -> Result<Reply> {
     let query = &call.query;
     let container = container(&pod, query.text("container"))?;
     let since = match query.text("sinceTime") {
@@ -135,9 +185,9 @@ async fn logs(service: &Arc<State>, call: Call, pod: Object) -> Result<Reply> {
     let permit = service.stream_permit()?;
     let target = ContainerTarget { pod, container };
     let log = service.node_streams().logs(&target, &options).await?;
-    let service = service.clone();
-    let refused = async move { service.until_refused(&call).await };
-    let frames = log
+    let state = service.clone();
+    let refused = async move { state.until_refused(&call).await };
+    let chunks = log
         .take_until(refused)
         .take_while(|bytes| {
             if let Err(error) = bytes {
@@ -147,8 +197,14 @@ async fn logs(service: &Arc<State>, call: Call, pod: Object) -> Result<Reply> {
         })
         .map(move |bytes| {
             let _ = &permit;
-            Ok(Frame::data(bytes.unwrap_or_default()))
+            bytes.unwrap_or_default()
         });
+    if upgrade.is_some() {
+        let handshake = Handshake::new(headers, upgrade, logs::PROTOCOLS, &[])?;
+        let protocol = handshake.protocol;
+        return handshake.accept(service, move |io| logs::serve(io, protocol, chunks));
+    }
+    let frames = chunks.map(|bytes| Ok(Frame::data(bytes)));
     let mut reply = Response::new(StreamBody::new(frames).boxed_unsync());
     let text = HeaderValue::from_static("text/plain; charset=utf-8");
     reply.headers_mut().insert(CONTENT_TYPE, text);
@@ -177,47 +233,4 @@ fn container(pod: &Object, name: &str) -> Result<String> {
     all.retain(|one| one == name);
     all.pop()
         .ok_or_else(|| Status::bad_request(format!("container {name} is not valid for pod {pod}")))
-}
-
-/// The answer that changes a connection into a WebSocket with one of these protocols. 400 for what asks
-/// for something else.
-fn switch(
-    headers: &HeaderMap,
-    upgrade: Option<OnUpgrade>,
-    protocols: &[&'static str],
-) -> Result<(Reply, OnUpgrade, &'static str)> {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let word = |name: &str, wanted: &str| {
-        let mut words = text(name).unwrap_or_default().split(',');
-        words.any(|word| word.trim().eq_ignore_ascii_case(wanted))
-    };
-    let asks = word(CONNECTION.as_str(), "upgrade") && word(UPGRADE.as_str(), "websocket");
-    let key = text("sec-websocket-key").filter(|key| key.len() == 24);
-    let (true, true, Some(key), Some(upgrade)) =
-        (asks, word("sec-websocket-version", "13"), key, upgrade)
-    else {
-        return Err(Status::bad_request(
-            "Upgrade request required: this endpoint uses WebSocket (RFC 6455, version 13)",
-        ));
-    };
-    let protocol = protocols
-        .iter()
-        .find(|protocol| {
-            let offered = headers.get_all("sec-websocket-protocol").into_iter();
-            let mut offered = offered.filter_map(|value| value.to_str().ok());
-            offered.any(|line| line.split(',').any(|word| word.trim() == **protocol))
-        })
-        .ok_or_else(|| {
-            let known = protocols.join(", ");
-            Status::bad_request(format!("the WebSocket subprotocol must be one of: {known}"))
-        })?;
-    let mut reply = Response::new(Empty::<Bytes>::new().boxed_unsync());
-    *reply.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let out = reply.headers_mut();
-    out.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    out.insert(UPGRADE, HeaderValue::from_static("websocket"));
-    let accept = HeaderValue::from_str(&accept_key(key)).expect("base64 is ASCII");
-    out.insert("sec-websocket-accept", accept);
-    out.insert("sec-websocket-protocol", HeaderValue::from_static(protocol));
-    Ok((reply, upgrade, protocol))
 }

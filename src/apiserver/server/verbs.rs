@@ -6,15 +6,16 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use crate::local::strategy::Strategy;
 use crate::server::authorize::{self, NodeWrite};
 use crate::server::negotiate::Form;
 use crate::server::request::not_found;
 use crate::server::response::{self, Reply};
 use crate::server::state::{Call, State};
-use crate::server::{body, options, tables};
+use crate::server::{body, duplicates, options, tables};
 use orc_kube::Object;
 use orc_kube::kind::{ObjectKind, Subresource};
-use orc_kube::kinds;
+use orc_kube::{DeleteOptions, FieldValidation, Objects as _};
 use orc_kube::{Deleted, List, Patch, Scope, Target, Write, Written};
 use orc_kube::{Result, Status, success};
 
@@ -30,6 +31,11 @@ pub(super) async fn answer(
         call,
         kind,
     };
+    if options::write(&call.query, &call.agent)
+        .is_ok_and(|options| options.validation == FieldValidation::Strict)
+    {
+        duplicates::refuse(body)?;
+    }
     if !call.resource.below.is_empty() {
         return request.below(body).await;
     }
@@ -64,6 +70,13 @@ impl Request<'_> {
         let mut options = options::write(&self.call.query, &self.call.agent)?;
         options.user = Some(self.call.user.clone());
         Ok(options)
+    }
+
+    fn delete_options(&self, body: Option<&Value>) -> Result<DeleteOptions> {
+        Ok(DeleteOptions {
+            user: Some(self.call.user.clone()),
+            ..options::delete(&self.call.query, body)?
+        })
     }
 
     fn scope(&self) -> Scope {
@@ -170,7 +183,7 @@ impl Request<'_> {
     }
 
     async fn delete(&self, body: &Bytes) -> Result<Reply> {
-        let options = options::delete(&self.call.query, self.options_of(body)?.as_ref())?;
+        let options = self.delete_options(self.options_of(body)?.as_ref())?;
         let deleted = self
             .service
             .objects()
@@ -185,7 +198,7 @@ impl Request<'_> {
     }
 
     async fn delete_collection(&self, body: &Bytes) -> Result<Reply> {
-        let options = options::delete(&self.call.query, self.options_of(body)?.as_ref())?;
+        let options = self.delete_options(self.options_of(body)?.as_ref())?;
         let which = options::list(self.kind, &self.call.query)?;
         let objects = self.service.objects();
         let deleted = objects
@@ -219,7 +232,10 @@ impl Request<'_> {
 
     async fn evict(&self, body: &Bytes) -> Result<Reply> {
         let eviction = self.plain(body, "policy/v1", "Eviction")?;
-        let options = options::delete(&self.call.query, eviction.at(&["deleteOptions"]))?;
+        let options = DeleteOptions {
+            evict: true,
+            ..self.delete_options(eviction.at(&["deleteOptions"]))?
+        };
         self.service
             .objects()
             .delete(&self.target(), &options)
@@ -314,7 +330,7 @@ impl Request<'_> {
         let items = list.items.into_iter();
         let (api_version, kind) = match self.call.form {
             Form::Table { version } => {
-                let head = tables::head(self.kind, version, &about);
+                let head = tables::head(self.call, self.kind, version, &about);
                 let row = |object| {
                     tables::row(self.call, self.kind, &object)
                         .to_string()
@@ -326,7 +342,10 @@ impl Request<'_> {
                 "meta.k8s.io/v1".to_owned(),
                 "PartialObjectMetadataList".to_owned(),
             ),
-            _ => (self.kind.api_version(), format!("{}List", self.kind.kind)),
+            _ => match &self.call.custom {
+                Some(custom) => (self.kind.api_version(), custom.list_kind.clone()),
+                None => (self.kind.api_version(), format!("{}List", self.kind.kind)),
+            },
         };
         let head = json!({ "kind": kind, "apiVersion": api_version, "metadata": about });
         let item = |object| text(self.call, self.kind, &object);
@@ -346,10 +365,15 @@ pub(super) fn text(call: &Call, kind: &'static ObjectKind, object: &Object) -> V
 }
 
 /// The kind a path names; 404 when there is none, or when the path has a namespace and the kind has none.
-pub(super) fn kind_of(call: &Call) -> Result<&'static ObjectKind> {
+pub(super) async fn kind_of(service: &State, call: &mut Call) -> Result<&'static ObjectKind> {
     let resource = &call.resource;
-    let kind = kinds::by_resource(&resource.group, &resource.version, &resource.plural)
-        .ok_or_else(not_found)?;
+    let served = service
+        .objects()
+        .context
+        .served(&resource.group, &resource.version, &resource.plural)
+        .await?;
+    let Strategy { kind, custom } = served.ok_or_else(not_found)?;
+    call.custom = custom.map(|(_, version)| version);
     let many = resource.name.is_empty();
     let fits = match (kind.namespaced, resource.namespace.is_empty()) {
         (true, true) => many && matches!(call.verb, "list" | "watch"),

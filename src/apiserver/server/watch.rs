@@ -19,8 +19,8 @@ use crate::server::response::Reply;
 use crate::server::state::{Call, State};
 use crate::server::{options, verbs};
 use orc_kube::kind::ObjectKind;
+use orc_kube::{Objects as _, Scope, Watch};
 use orc_kube::{Reason, Result, Status};
-use orc_kube::{Scope, Watch};
 
 /// How long a watch lasts when the client does not say: between once and twice this, so that not all of
 /// them come back at once.

@@ -107,6 +107,8 @@ impl Cluster {
             objects: objects.clone(),
             authenticator: Authenticator::new(objects.clone(), keys, open_gate(), clock.clone()),
             node_streams: Arc::new(Pods),
+            usage: Arc::new(Pods),
+            aggregator: orc_apiserver::aggregation::Aggregator::new(objects.clone(), None),
             clock: clock.clone(),
             audit: Box::new(move |line| lines.lock().unwrap().push(line.to_string())),
             ready: Box::new(|| Ok(())),
@@ -295,6 +297,13 @@ impl Cluster {
 
 /// The twin of an agent: a pod whose program is a shell of three commands.
 pub(crate) struct Pods;
+
+#[async_trait]
+impl orc_kube::usage::UsageSource for Pods {
+    async fn usage(&self, _: &str) -> Result<orc_kube::usage::NodeUsage> {
+        Ok(Default::default())
+    }
+}
 
 #[async_trait]
 impl NodeStreams for Pods {

@@ -59,8 +59,10 @@ async fn server() -> Server {
     let keys = Keys::load([Keys::generate().unwrap().as_slice()]).unwrap();
     let service = Service::new(Parts {
         objects: objects.clone(),
-        authenticator: Authenticator::new(objects, keys, gate, clock.clone()),
+        authenticator: Authenticator::new(objects.clone(), keys, gate, clock.clone()),
         node_streams: Arc::new(Pods),
+        usage: Arc::new(Pods),
+        aggregator: orc_apiserver::aggregation::Aggregator::new(objects.clone(), None),
         clock,
         audit: Box::new(move |line| lines.lock().unwrap().push(line.to_string())),
         ready: Box::new(|| Err(Error::unavailable("no leader"))),

@@ -1,26 +1,34 @@
-//! kubectl's streams of exec and attach inside a WebSocket: `v5.channel.k8s.io` and `v4.channel.k8s.io`.
+//! The streams of exec and attach inside a WebSocket: `channel.k8s.io`, in all its versions.
 //!
-//! The first byte of each message says which stream it is of (KEP-4006). How it ended is told by a
-//! `Status` on the error channel, then the connection is closed. In version 5 a client can end its input
-//! alone, with a byte 255 and the channel's number.
+//! The first byte of each message says which stream it is of (KEP-4006). How it ended is told on the error
+//! channel, then the connection is closed. In version 5 a client can end its input alone, with a byte 255
+//! and the channel's number. The `base64` protocols use text messages, which begin with a digit.
 
 use std::future::Future;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use orc_base::{Error, Result};
-use serde::Deserialize;
-use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Mutex, mpsc};
 
+use crate::server::streams::terminal::{self, Ends, Input, Wanted};
 use crate::server::streams::websocket::{self, MAX_MESSAGE, Reader, Writer};
-use orc_kube::streams::{Size, Terminal};
+use orc_kube::streams::Terminal;
 
-/// The protocols, best first.
-pub(in crate::server) const PROTOCOLS: &[&str] = &[V5, V4];
+/// The preferred one first. A client that names none gets the oldest.
+pub(in crate::server) const PROTOCOLS: &[&str] = &[
+    V5,
+    V4,
+    "v4.base64.channel.k8s.io",
+    "channel.k8s.io",
+    "base64.channel.k8s.io",
+    "",
+];
 const V5: &str = "v5.channel.k8s.io";
-const V4: &str = "v4.channel.k8s.io";
+pub(in crate::server) const V4: &str = "v4.channel.k8s.io";
 
 const STDIN: u8 = 0;
 const STDOUT: u8 = 1;
@@ -29,22 +37,15 @@ const ERROR: u8 = 3;
 const RESIZE: u8 = 4;
 const CLOSE: u8 = 255;
 
-/// Messages that wait for the program or the client, at most, in each direction.
-const QUEUE: usize = 16;
-/// How often the client hears of us: it gives up after a minute of silence.
+/// Keeps proxies from closing a quiet stream.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
-/// Which streams the client asks for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::server) struct Wanted {
-    pub(in crate::server) stdin: bool,
-    pub(in crate::server) stdout: bool,
-    pub(in crate::server) stderr: bool,
-    pub(in crate::server) tty: bool,
+struct Output<S> {
+    writer: Mutex<Writer<S>>,
+    is_base64: bool,
 }
 
-/// Runs a program between the client's streams until it ends, the client is gone, or `valid` ends (the
-/// client's rights are).
+/// Runs a program with the client's streams, until it ends, the client goes, or `valid` ends.
 pub(in crate::server) async fn serve<S, F>(
     io: S,
     protocol: &str,
@@ -57,131 +58,102 @@ where
     F: Future<Output = Result<i32>>,
 {
     let (writer, mut reader) = websocket::open(io).await;
-    let writer = Mutex::new(writer);
-    let (stdin, program_stdin) = mpsc::channel(QUEUE);
-    let (program_stdout, stdout) = mpsc::channel(QUEUE);
-    let (program_stderr, stderr) = mpsc::channel(QUEUE);
-    let (sizes, program_sizes) = mpsc::channel(QUEUE);
-    let terminal = Terminal {
-        stdin: wanted.stdin.then_some(program_stdin),
-        stdout: wanted.stdout.then_some(program_stdout),
-        stderr: (wanted.stderr && !wanted.tty).then_some(program_stderr),
-        sizes: program_sizes,
-        tty: wanted.tty,
+    let output = Output {
+        writer: Mutex::new(writer),
+        is_base64: protocol.contains("base64"),
     };
-    // Some v4 clients wait for a first message. v5 clients do not, and kubectl logs a warning when one
+    let (
+        terminal,
+        Ends {
+            input,
+            stdout,
+            stderr,
+        },
+    ) = terminal::open(wanted);
+    // Some older clients wait for a first message. v5 clients do not, and kubectl logs a warning when one
     // arrives before it has registered its streams.
-    if protocol == V4 {
-        let first = if wanted.stdout { STDOUT } else { ERROR };
-        websocket::send(&mut *writer.lock().await, &[&[first]]).await?;
+    if protocol != V5 {
+        output
+            .send(if wanted.stdout { STDOUT } else { ERROR }, &[])
+            .await?;
     }
-
     let ended = async {
         let (exit, out, err) = tokio::join!(
             run(terminal),
-            pass_on(stdout, STDOUT, &writer),
-            pass_on(stderr, STDERR, &writer)
+            output.pass_on(stdout, STDOUT),
+            output.pass_on(stderr, STDERR)
         );
         out.and(err).and(exit)
     };
-    let incoming = take_in(&mut reader, stdin, sizes);
     let exit = tokio::select! {
         exit = ended => exit,
-        gone = incoming => return gone,
+        gone = take_in(&mut reader, input, output.is_base64) => return gone,
         () = valid => Err(Error::denied("the credentials are no longer valid")),
-        never = beat(&writer) => return never,
+        never = output.beat() => return never,
     };
-    let status = status(&exit).to_string();
-    let mut writer = writer.into_inner();
-    websocket::send(&mut writer, &[&[ERROR], status.as_bytes()]).await?;
-    websocket::close(writer, reader).await
+    let report = terminal::report(protocol, &exit);
+    if !report.is_empty() {
+        output.send(ERROR, report.as_bytes()).await?;
+    }
+    websocket::close(output.writer.into_inner(), reader).await
 }
 
-async fn pass_on<S: AsyncRead + AsyncWrite + Unpin>(
-    mut from: mpsc::Receiver<Bytes>,
-    channel: u8,
-    writer: &Mutex<Writer<S>>,
-) -> Result<()> {
-    while let Some(bytes) = from.recv().await {
-        for chunk in bytes.chunks(MAX_MESSAGE - 1) {
-            websocket::send(&mut *writer.lock().await, &[&[channel], chunk]).await?;
+impl<S: AsyncRead + AsyncWrite + Unpin> Output<S> {
+    async fn send(&self, channel: u8, bytes: &[u8]) -> Result<()> {
+        let writer = &mut *self.writer.lock().await;
+        if self.is_base64 {
+            return websocket::send_text(
+                writer,
+                format!("{channel}{}", BASE64_STANDARD.encode(bytes)),
+            )
+            .await;
+        }
+        websocket::send(writer, &[&[channel], bytes]).await
+    }
+
+    async fn pass_on(&self, mut from: mpsc::Receiver<Bytes>, channel: u8) -> Result<()> {
+        while let Some(bytes) = from.recv().await {
+            for chunk in bytes.chunks(MAX_MESSAGE / 2) {
+                self.send(channel, chunk).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn beat(&self) -> Result<()> {
+        loop {
+            tokio::time::sleep(HEARTBEAT).await;
+            websocket::heartbeat(&mut *self.writer.lock().await).await?;
         }
     }
-    Ok(())
 }
 
-/// Ends when the client has closed the connection.
+/// Ends when the client has gone.
 async fn take_in<S: AsyncRead + AsyncWrite + Unpin>(
     reader: &mut Reader<S>,
-    stdin: mpsc::Sender<Bytes>,
-    sizes: mpsc::Sender<Size>,
+    mut input: Input,
+    is_base64: bool,
 ) -> Result<()> {
-    let mut stdin = Some(stdin);
-    while let Some(mut message) = websocket::receive(reader).await? {
-        if message.is_empty() {
-            continue;
-        }
-        let channel = message.split_to(1)[0];
+    while let Some(message) = websocket::receive(reader).await? {
+        let (channel, data) = match message.first() {
+            None => continue,
+            Some(digit) if is_base64 => (
+                digit.wrapping_sub(b'0'),
+                BASE64_STANDARD
+                    .decode(&message[1..])
+                    .unwrap_or_default()
+                    .into(),
+            ),
+            Some(channel) => (*channel, message.slice(1..)),
+        };
         match channel {
-            STDIN => {
-                if let Some(open) = &stdin
-                    && !message.is_empty()
-                    && open.send(message).await.is_err()
-                {
-                    // The program reads no more; the rest is thrown away.
-                    stdin = None;
-                }
-            }
-            RESIZE => {
-                if let Some(size) = size(&message) {
-                    // A size that finds no room is followed by the next one.
-                    let _ = sizes.try_send(size);
-                }
-            }
-            CLOSE if message.first() == Some(&STDIN) => stdin = None,
+            STDIN => input.write(data).await,
+            RESIZE => input.resize(&data),
+            CLOSE if data.first() == Some(&STDIN) => input.close(),
             _ => {}
         }
     }
     Ok(())
-}
-
-async fn beat<S: AsyncRead + AsyncWrite + Unpin>(writer: &Mutex<Writer<S>>) -> Result<()> {
-    loop {
-        tokio::time::sleep(HEARTBEAT).await;
-        websocket::heartbeat(&mut *writer.lock().await).await?;
-    }
-}
-
-fn size(message: &[u8]) -> Option<Size> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Wire {
-        width: u16,
-        height: u16,
-    }
-    let Wire { width, height } = serde_json::from_slice(message).ok()?;
-    Some(Size { width, height })
-}
-
-/// How it ended, as `kubectl exec` reads it.
-fn status(exit: &Result<i32>) -> Value {
-    match exit {
-        Ok(0) => json!({ "metadata": {}, "status": "Success" }),
-        Ok(code) => json!({
-            "metadata": {},
-            "status": "Failure",
-            "message": format!("command terminated with non-zero exit code: exit code {code}"),
-            "reason": "NonZeroExitCode",
-            "details": { "causes": [{ "reason": "ExitCode", "message": code.to_string() }] },
-        }),
-        Err(error) => json!({
-            "metadata": {},
-            "status": "Failure",
-            "message": error.to_string(),
-            "reason": "InternalError",
-            "code": 500,
-        }),
-    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Port-forward: SPDY frames inside a WebSocket, a pair of streams for each connection.
+//! Port-forward: SPDY frames, bare or inside a WebSocket, with a pair of streams for each connection.
 //!
 //! The client opens a stream of type `error`, then one of type `data`, both with the same `requestid` and
 //! `port`; what goes wrong with the connection is text on the first. Bounded: streams at once, bytes that
@@ -15,12 +15,12 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
 use crate::server::streams::spdy::{self, Decoder, Encoder, Frame};
-use crate::server::streams::websocket::{self, Reader, Writer};
+use crate::server::streams::transport::{self, Reader, Writer};
 use orc_kube::Object;
 use orc_kube::streams::{Connection, NodeStreams};
 
 /// The protocol.
-pub(in crate::server) const PROTOCOLS: &[&str] = &["SPDY/3.1+portforward.k8s.io"];
+pub(in crate::server) const TUNNELED: &str = "SPDY/3.1+portforward.k8s.io";
 
 /// Streams of one client that are open at once, at most.
 const MAX_STREAMS: usize = 512;
@@ -34,7 +34,7 @@ type Sink<S> = Arc<Mutex<(Writer<S>, Encoder)>>;
 
 /// Forwards ports of a pod until the client is gone or `valid` ends.
 pub(in crate::server) async fn serve<S>(
-    io: S,
+    (io, is_websocket): (S, bool),
     pod: Object,
     node: Arc<dyn NodeStreams>,
     valid: impl Future<Output = ()>,
@@ -42,7 +42,7 @@ pub(in crate::server) async fn serve<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (writer, reader) = websocket::open(io).await;
+    let (writer, reader) = transport::open(io, is_websocket).await;
     let sink = Arc::new(Mutex::new((writer, Encoder::new())));
     let mut session = Session {
         pod: Arc::new(pod),
@@ -77,7 +77,7 @@ struct Session<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Session<S> {
     async fn run(&mut self, mut reader: Reader<S>) -> Result<()> {
         let mut decoder = Decoder::new();
-        while let Some(message) = websocket::receive(&mut reader).await? {
+        while let Some(message) = reader.receive().await? {
             decoder.push(&message);
             while let Some(frame) = decoder.next()? {
                 self.frame(frame).await?;
@@ -180,11 +180,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Session<S> {
     async fn reply(&self, stream: u32) -> Result<()> {
         let mut sink = self.sink.lock().await;
         let frame = sink.1.reply(stream)?;
-        websocket::send(&mut sink.0, &[&frame]).await
+        sink.0.send(&frame).await
     }
 
     async fn send(&self, frame: &[u8]) -> Result<()> {
-        websocket::send(&mut self.sink.lock().await.0, &[frame]).await
+        self.sink.lock().await.0.send(frame).await
     }
 }
 
@@ -249,7 +249,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Forwarding<S> {
 
     async fn send(&self, stream: u32, bytes: &[u8], is_last: bool) -> Result<()> {
         let frame = spdy::data(stream, bytes, is_last);
-        websocket::send(&mut self.sink.lock().await.0, &[&frame]).await
+        self.sink.lock().await.0.send(&frame).await
     }
 }
 
@@ -302,7 +302,12 @@ mod tests {
     async fn ask(port: &str) -> (String, String) {
         let (mut client, server) = tokio::io::duplex(1 << 16);
         let pod = Object::new("v1", "Pod", "default", "web");
-        let serving = tokio::spawn(serve(server, pod, Arc::new(Echo), std::future::pending()));
+        let serving = tokio::spawn(serve(
+            (server, true),
+            pod,
+            Arc::new(Echo),
+            std::future::pending(),
+        ));
         let mut spdy = Client::new();
         for (stream, kind) in [(1, "error"), (3, "data")] {
             let headers = [("streamtype", kind), ("port", port), ("requestid", "0")];

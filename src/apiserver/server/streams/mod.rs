@@ -9,4 +9,9 @@ pub(in crate::server) mod channels;
 pub(in crate::server) mod forward;
 pub(in crate::server) mod websocket;
 
+pub(super) mod forward_channels;
+pub(super) mod logs;
 mod spdy;
+pub(super) mod spdy_exec;
+pub(super) mod terminal;
+mod transport;

@@ -1,4 +1,4 @@
-//! SPDY/3.1 as far as port-forward needs it: frames, and headers behind a shared dictionary.
+//! SPDY/3.1 as far as exec and port-forward need it: frames, and headers behind a shared dictionary.
 //!
 //! <https://www.chromium.org/spdy/spdy-protocol/spdy-protocol-draft3-1/>. Bytes in, frames out, and back;
 //! no I/O. Headers of all frames of one direction are one zlib stream, so a decoder and an encoder live as

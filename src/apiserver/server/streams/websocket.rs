@@ -71,6 +71,13 @@ pub(super) async fn send<S: AsyncRead + AsyncWrite + Unpin>(
     write(writer, Message::binary(parts.concat())).await
 }
 
+pub(super) async fn send_text<S: AsyncRead + AsyncWrite + Unpin>(
+    writer: &mut Writer<S>,
+    text: String,
+) -> Result<()> {
+    write(writer, Message::text(text)).await
+}
+
 /// Sends an unsolicited pong, the one-way heartbeat of section 5.5.3.
 pub(super) async fn heartbeat<S: AsyncRead + AsyncWrite + Unpin>(
     writer: &mut Writer<S>,

@@ -1,0 +1,185 @@
+//! Extension API servers: which there are, what they serve, and how they recognize the managers.
+//!
+//! A manager passes a request on with its node certificate, and names the user in `X-Remote-*` headers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::{Error, Result, Time};
+use orc_kube::json::has;
+use orc_kube::kinds::{API_SERVICE, CONFIG_MAP, KINDS, NODE};
+use orc_kube::pki::identity::{ADMINISTRATORS, NODE_PREFIX};
+use orc_kube::user::User;
+use orc_kube::{
+    Object, Objects as _, Patch, Subresource, Target, WriteOptions, node_keys, seconds,
+};
+use orc_store::Read;
+use reqwest::{Method, RequestBuilder};
+use rustls::client::ResolvesClientCert;
+use serde_json::{Value, json};
+
+use crate::local::LocalObjects;
+use crate::outbound::{Endpoint, Outbound, read_json};
+
+/// The group that orc serves itself, although the charts of metrics-server register it.
+pub(crate) const METRICS: &str = "metrics.k8s.io";
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The way to extension servers.
+pub struct Aggregator {
+    objects: Arc<LocalObjects>,
+    outbound: Outbound,
+}
+
+fn is_remote(api: &Object) -> bool {
+    let group = api.text(&["spec", "group"]);
+    has(api.get(&["spec"]), "service")
+        && group != METRICS
+        && !KINDS.iter().any(|kind| kind.group == group)
+}
+
+impl Aggregator {
+    /// With this manager's client certificate.
+    pub fn new(
+        objects: Arc<LocalObjects>,
+        certificate: Option<Arc<dyn ResolvesClientCert>>,
+    ) -> Self {
+        Self {
+            objects,
+            outbound: Outbound::showing(certificate),
+        }
+    }
+
+    /// The APIServices that a server outside of orc serves.
+    pub(crate) async fn remote(&self) -> orc_kube::Result<Vec<Object>> {
+        let mut all = self
+            .objects
+            .context
+            .stored(&API_SERVICE, "", Read::Local)
+            .await?;
+        all.retain(is_remote);
+        Ok(all)
+    }
+
+    /// A request of `user`. `path` includes the query.
+    pub(crate) async fn request(
+        &self,
+        api: &Object,
+        method: Method,
+        path: &str,
+        user: &User,
+    ) -> Result<RequestBuilder> {
+        let mut endpoint = Endpoint::of(&*self.objects, api.get(&["spec"])).await?;
+        endpoint.url += path.trim_start_matches('/');
+        let mut request = self
+            .outbound
+            .request(method, &endpoint)?
+            .header("x-remote-user", &user.name);
+        for group in &user.groups {
+            request = request.header("x-remote-group", group);
+        }
+        for (key, values) in &user.extra {
+            for value in values {
+                request = request.header(
+                    format!("x-remote-extra-{}", orc_base::url::encode(key)),
+                    value,
+                );
+            }
+        }
+        Ok(request)
+    }
+
+    /// The `APIResourceList` of an APIService.
+    pub(crate) async fn resources(&self, api: &Object) -> Result<Value> {
+        let path = format!(
+            "/apis/{}/{}",
+            api.text(&["spec", "group"]),
+            api.text(&["spec", "version"])
+        );
+        let user = User::new("system:kube-aggregator", &[ADMINISTRATORS.to_owned()]);
+        read_json(
+            self.request(api, Method::GET, &path, &user).await?,
+            &path,
+            TIMEOUT,
+        )
+        .await
+    }
+
+    /// The leader's periodic work: publishes the authorities that are in `roots`, and probes each server.
+    pub async fn upkeep(&self, roots: &str, now: Time) -> Result<()> {
+        let all = self
+            .objects
+            .context
+            .stored(&API_SERVICE, "", Read::Local)
+            .await?;
+        if all.is_empty() {
+            return Ok(());
+        }
+        self.publish(roots).await?;
+        for api in all {
+            let probed = if is_remote(&api) {
+                self.resources(&api).await.map(|_| "Passed")
+            } else {
+                Ok("Local")
+            };
+            let (status, reason) = probed
+                .as_ref()
+                .map_or(("False", "FailedDiscoveryCheck"), |reason| ("True", reason));
+            let message = probed
+                .as_ref()
+                .err()
+                .map_or_else(|| "all checks passed".to_owned(), Error::to_string);
+            let old = &api.get(&["status", "conditions"])[0];
+            if old["status"] != status || old["message"] != message {
+                let condition = json!({ "type": "Available", "status": status, "reason": reason, "message": message, "lastTransitionTime": seconds(now) });
+                let patch = Patch::Merge(json!({ "status": { "conditions": [condition] } }));
+                let target = Target::of(&API_SERVICE, &api).below(Subresource::Status);
+                self.objects
+                    .patch(&target, &patch, &WriteOptions::by("orc"))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn publish(&self, roots: &str) -> Result<()> {
+        let nodes = self.objects.context.stored(&NODE, "", Read::Local).await?;
+        let managers = nodes
+            .iter()
+            .filter(|node| node.label(node_keys::MANAGER).is_some());
+        let names: Vec<String> = managers
+            .map(|node| format!("{NODE_PREFIX}{}", node.name()))
+            .collect();
+        // An empty list would let every certificate of the cluster speak for any user.
+        if names.is_empty() {
+            return Ok(());
+        }
+        let mut map = Object::new(
+            "v1",
+            "ConfigMap",
+            "kube-system",
+            "extension-apiserver-authentication",
+        );
+        map.set(
+            &["data"],
+            json!({
+                "client-ca-file": roots,
+                "requestheader-client-ca-file": roots,
+                "requestheader-allowed-names": json!(names).to_string(),
+                "requestheader-username-headers": r#"["X-Remote-User"]"#,
+                "requestheader-group-headers": r#"["X-Remote-Group"]"#,
+                "requestheader-extra-headers-prefix": r#"["X-Remote-Extra-"]"#,
+            }),
+        );
+        let options = WriteOptions {
+            force: true,
+            ..WriteOptions::by("orc")
+        };
+        let target = Target::of(&CONFIG_MAP, &map);
+        Ok(self
+            .objects
+            .patch(&target, &Patch::Apply(map.into_value()), &options)
+            .await
+            .map(drop)?)
+    }
+}

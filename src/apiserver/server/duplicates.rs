@@ -1,0 +1,88 @@
+//! Finds repeated keys in JSON, of which a parser silently keeps the last.
+
+use std::collections::HashSet;
+
+use orc_kube::field::Path;
+use orc_kube::{Result, Status};
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+
+/// 400 if an object in a JSON body has a key twice. For strict field validation.
+pub(super) fn refuse(body: &[u8]) -> Result<()> {
+    let mut duplicates = Vec::new();
+    // What is not JSON is refused elsewhere, or is not meant to be.
+    let _ = Keys {
+        path: Path::new(""),
+        duplicates: &mut duplicates,
+    }
+    .deserialize(&mut serde_json::Deserializer::from_slice(body));
+    if duplicates.is_empty() {
+        return Ok(());
+    }
+    Err(Status::bad_request(format!(
+        "strict decoding error: {}",
+        duplicates.join(", ")
+    )))
+}
+
+struct Keys<'k> {
+    path: Path,
+    duplicates: &'k mut Vec<String>,
+}
+
+impl<'de> DeserializeSeed<'de> for Keys<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(
+        self,
+        deserializer: D,
+    ) -> std::result::Result<(), D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+macro_rules! ignore {
+    ($($visit:ident($($value:ty)?))*) => {$(
+        fn $visit<E>(self $(, _: $value)?) -> std::result::Result<(), E> {
+            Ok(())
+        }
+    )*};
+}
+
+impl<'de> Visitor<'de> for Keys<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("JSON")
+    }
+
+    ignore!(visit_unit() visit_bool(bool) visit_i64(i64) visit_u64(u64) visit_f64(f64) visit_str(&str));
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> std::result::Result<(), A::Error> {
+        let mut index = 0;
+        while items
+            .next_element_seed(Keys {
+                path: self.path.index(index),
+                duplicates: self.duplicates,
+            })?
+            .is_some()
+        {
+            index += 1;
+        }
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> std::result::Result<(), A::Error> {
+        let mut seen = HashSet::new();
+        while let Some(key) = fields.next_key::<String>()? {
+            let path = self.path.child(&key);
+            if !seen.insert(key) && self.duplicates.len() < 50 {
+                self.duplicates.push(format!("duplicate field \"{path}\""));
+            }
+            fields.next_value_seed(Keys {
+                path,
+                duplicates: self.duplicates,
+            })?;
+        }
+        Ok(())
+    }
+}

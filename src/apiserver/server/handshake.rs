@@ -1,0 +1,116 @@
+//! The HTTP upgrade that begins a stream: to a WebSocket, or to SPDY.
+
+use std::future::Future;
+
+use http_body_util::{BodyExt as _, Empty};
+use hyper::header::{CONNECTION, HeaderMap, HeaderValue, UPGRADE};
+use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper::{Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use orc_kube::{Result, Status};
+
+use crate::server::response::Reply;
+use crate::server::state::State;
+use crate::server::streams::websocket::accept_key;
+
+/// An upgrade that was agreed on.
+pub(super) struct Handshake {
+    pub(super) protocol: &'static str,
+    /// Otherwise it is SPDY.
+    pub(super) is_websocket: bool,
+    reply: Reply,
+    upgrade: OnUpgrade,
+}
+
+impl Handshake {
+    /// Picks the first of the subprotocols that the client offers. The empty one stands for an offer of none.
+    pub(super) fn new(
+        headers: &HeaderMap,
+        upgrade: Option<OnUpgrade>,
+        websocket: &[&'static str],
+        spdy: &[&'static str],
+    ) -> Result<Self> {
+        let words = |name: &str| -> Vec<&str> {
+            let lines = headers
+                .get_all(name)
+                .into_iter()
+                .filter_map(|value| value.to_str().ok());
+            lines
+                .flat_map(|line| line.split(','))
+                .map(str::trim)
+                .collect()
+        };
+        let has = |name: &str, wanted: &str| {
+            words(name)
+                .iter()
+                .any(|word| word.eq_ignore_ascii_case(wanted))
+        };
+        let key = words("sec-websocket-key")
+            .pop()
+            .filter(|key| key.len() == 24);
+        let key = key.filter(|_| has("upgrade", "websocket") && has("sec-websocket-version", "13"));
+        let is_known =
+            has("connection", "upgrade") && (key.is_some() || has("upgrade", "SPDY/3.1"));
+        let Some(upgrade) = upgrade.filter(|_| is_known) else {
+            return Err(Status::bad_request(
+                "Upgrade request required: this endpoint uses WebSocket (RFC 6455, version 13) or SPDY/3.1",
+            ));
+        };
+        let (name, header, known) = match key {
+            Some(_) => ("websocket", "sec-websocket-protocol", websocket),
+            None => ("SPDY/3.1", "x-stream-protocol-version", spdy),
+        };
+        let offered = words(header);
+        let protocol = known
+            .iter()
+            .find(|known| offered.contains(known) || known.is_empty() && offered.is_empty());
+        let protocol = protocol.ok_or_else(|| {
+            Status::bad_request(format!(
+                "the {name} subprotocol must be one of: {}",
+                known.join(", ").trim_end_matches(", ")
+            ))
+        })?;
+        let mut reply = Response::new(Empty::new().boxed_unsync());
+        *reply.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        let out = reply.headers_mut();
+        out.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+        out.insert(UPGRADE, HeaderValue::from_static(name));
+        if let Some(key) = key {
+            out.insert(
+                "sec-websocket-accept",
+                HeaderValue::from_str(&accept_key(key)).expect("base64 is ASCII"),
+            );
+        }
+        if !protocol.is_empty() {
+            out.insert(header, HeaderValue::from_static(protocol));
+        }
+        Ok(Self {
+            protocol,
+            is_websocket: key.is_some(),
+            reply,
+            upgrade,
+        })
+    }
+
+    /// The reply. Once it is sent, `serve` gets the connection.
+    pub(super) fn accept<F>(
+        self,
+        state: &State,
+        serve: impl FnOnce(TokioIo<Upgraded>) -> F + Send + 'static,
+    ) -> Result<Reply>
+    where
+        F: Future<Output = orc_base::Result<()>> + Send,
+    {
+        let permit = state.stream_permit()?;
+        tokio::spawn(async move {
+            let _permit = permit;
+            let Ok(upgraded) = self.upgrade.await else {
+                return;
+            };
+            if let Err(error) = serve(TokioIo::new(upgraded)).await {
+                tracing::debug!("stream closed: {error}");
+            }
+        });
+        Ok(self.reply)
+    }
+}

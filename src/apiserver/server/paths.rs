@@ -1,0 +1,138 @@
+//! The paths that name no resource: health, version, discovery, OpenAPI, and the keys of the token issuer.
+
+use futures_util::future::join_all;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use orc_kube::Result;
+use orc_kube::custom::has_condition;
+use serde_json::json;
+
+use crate::auth::jwt::ISSUER;
+use crate::openapi::documents::{Documents, PROTOBUF, V2_PROTOBUF};
+use crate::server::discovery::{self, Catalog};
+use crate::server::negotiate::{self, Form};
+use crate::server::request::{Query, not_found};
+use crate::server::response::{self, Reply};
+use crate::server::state::State;
+
+/// Answers a GET.
+pub(super) async fn answer(
+    state: &State,
+    words: &[&str],
+    accept: &str,
+    query: &Query,
+) -> Result<Reply> {
+    let context = &state.objects().context;
+    let value = match words {
+        ["livez" | "healthz"] => return Ok(response::text(200, "ok")),
+        ["readyz"] => {
+            return Ok(match state.ready() {
+                Ok(()) => response::text(200, "ok"),
+                Err(error) => response::text(503, &format!("not ready: {error}")),
+            });
+        }
+        ["metrics"] => return Ok(response::figures(&state.figures())),
+        ["version"] => discovery::version(),
+        ["api" | "apis"] => {
+            return discover(state, words[0] == "api", negotiate::required(accept)?).await;
+        }
+        ["api", version] => catalog(state, false)
+            .await?
+            .resources("", version)
+            .ok_or_else(not_found)?,
+        ["apis", group] => catalog(state, false)
+            .await?
+            .group(group)
+            .ok_or_else(not_found)?,
+        ["apis", group, version] => catalog(state, false)
+            .await?
+            .resources(group, version)
+            .ok_or_else(not_found)?,
+        ["openapi", "v2"] if accept.contains(PROTOBUF) => {
+            // The type without the `@`, which media types may not have.
+            let media = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
+            return Ok(response::bytes(200, media, V2_PROTOBUF.into()));
+        }
+        ["openapi", "v2"] => {
+            negotiate::required(accept)?;
+            Documents(context.definitions().await?).v2()
+        }
+        ["openapi", "v3"] => Documents(context.definitions().await?).index(),
+        ["openapi", "v3", rest @ ..] => {
+            return document(
+                &Documents(context.definitions().await?),
+                &rest.join("/"),
+                query.text("hash"),
+            );
+        }
+        [".well-known", "openid-configuration"] => json!({
+            "issuer": ISSUER,
+            "jwks_uri": format!("{ISSUER}/openid/v1/jwks"),
+            "response_types_supported": ["id_token"],
+            "subject_types_supported": ["public"],
+            "id_token_signing_alg_values_supported": ["ES256"],
+        }),
+        ["openid", "v1", "jwks"] => state.authenticator().public_keys()?,
+        [""] => {
+            json!({ "paths": ["/api", "/apis", "/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/version"] })
+        }
+        _ => return Err(not_found()),
+    };
+    Ok(response::json(200, &value))
+}
+
+/// With `ask`, the available extension servers are asked for their resources.
+async fn catalog(state: &State, ask: bool) -> Result<Catalog> {
+    let mut catalog = Catalog::new(&state.objects().context.kinds().await?);
+    let (remote, mut asked) = (state.aggregator().remote().await?, Vec::new());
+    for api in &remote {
+        asked.push(async move {
+            (ask && has_condition(api.get(&["status"]), "Available")).then_some(())?;
+            state.aggregator().resources(api).await.ok()?["resources"]
+                .as_array()
+                .cloned()
+        });
+    }
+    for (api, resources) in remote.iter().zip(join_all(asked).await) {
+        catalog.add(
+            api.text(&["spec", "group"]),
+            api.text(&["spec", "version"]),
+            resources,
+        );
+    }
+    Ok(catalog)
+}
+
+async fn discover(state: &State, core: bool, form: Form) -> Result<Reply> {
+    Ok(match form {
+        Form::Discovery { version } => {
+            let mut reply =
+                response::json(200, &catalog(state, !core).await?.aggregated(core, version));
+            let media = match version {
+                "v2" => "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
+                _ => "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList",
+            };
+            reply
+                .headers_mut()
+                .insert(CONTENT_TYPE, HeaderValue::from_static(media));
+            reply
+        }
+        _ if core => response::json(200, &discovery::core_versions()),
+        _ => response::json(200, &catalog(state, false).await?.groups()),
+    })
+}
+
+fn document(documents: &Documents, path: &str, hash: &str) -> Result<Reply> {
+    let mut reply = response::bytes(
+        200,
+        "application/json",
+        documents.v3(path).ok_or_else(not_found)?.into(),
+    );
+    // Under its own hash a document never changes.
+    if documents.hash(path) == hash {
+        reply.headers_mut().insert(
+            "cache-control",
+            HeaderValue::from_static("public, immutable"),
+        );
+    }
+    Ok(reply)
+}

@@ -1,0 +1,321 @@
+//! Passes HTTP requests on: to pods and services by their `proxy` subresource, and to extension API servers.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use http_body_util::{BodyExt as _, Empty, Full, StreamBody};
+use hyper::body::Frame;
+use hyper::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, LOCATION, UPGRADE};
+use hyper::http::request;
+use hyper::upgrade::OnUpgrade;
+use hyper::{Method, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use orc_base::id::random_bytes;
+use orc_kube::json::{items, strings};
+use orc_kube::kinds::{ENDPOINT_SLICE, POD, SERVICE};
+use orc_kube::{
+    LabelSelector, ListOptions, MAX_BYTES, Object, Objects, Reason, Result, Scope, Status, Target,
+};
+use reqwest::RequestBuilder;
+
+use crate::outbound::{Endpoint, Trust, explain};
+use crate::server::response::{self, Reply};
+use crate::server::state::{Call, State};
+
+/// Headers that are of one connection, or that say who the client is.
+const NOT_PASSED: [&str; 8] = [
+    "authorization",
+    "connection",
+    "content-length",
+    "host",
+    "impersonate-",
+    "proxy-",
+    "transfer-encoding",
+    "x-remote-",
+];
+
+/// A request as it came.
+pub(super) struct Incoming<'i> {
+    pub(super) head: &'i request::Parts,
+    pub(super) body: Bytes,
+    pub(super) upgrade: Option<OnUpgrade>,
+}
+
+/// Answers a request for `pods/proxy` or `services/proxy`. The name is `[SCHEME:]NAME[:PORT]`.
+pub(super) async fn to_workload(
+    state: &Arc<State>,
+    call: Call,
+    incoming: Incoming<'_>,
+) -> Result<Reply> {
+    let (head, resource) = (incoming.head, &call.resource);
+    let query = head
+        .uri
+        .query()
+        .map(|query| format!("?{query}"))
+        .unwrap_or_default();
+    if resource.rest.is_empty() && matches!(head.method, Method::GET | Method::HEAD) {
+        let mut reply = response::text(301, "");
+        reply.headers_mut().extend(
+            HeaderValue::from_str(&format!("{}/{query}", head.uri.path()))
+                .ok()
+                .map(|to| (LOCATION, to)),
+        );
+        return Ok(reply);
+    }
+    let (scheme, name, port) = match resource.name.split(':').collect::<Vec<_>>()[..] {
+        [name] => ("http", name, ""),
+        [name, port] | ["", name, port] => ("http", name, port),
+        [scheme @ ("http" | "https"), name, port] => (scheme, name, port),
+        _ => {
+            return Err(Status::bad_request(format!(
+                "invalid proxy target {:?}: expected [SCHEME:]NAME[:PORT]",
+                resource.name
+            )));
+        }
+    };
+    let kind = if resource.plural == POD.plural {
+        &POD
+    } else {
+        &SERVICE
+    };
+    let (objects, target) = (
+        state.objects(),
+        Target::new(kind, &resource.namespace, name),
+    );
+    let options = Object::new("v1", &format!("{}ProxyOptions", kind.kind), "", name);
+    objects
+        .admit_connect(&target, "proxy", &options, &call.user)
+        .await?;
+    let object = objects.get(&target, "").await?;
+    let address = if kind == &POD {
+        of_pod(&object, port)?
+    } else {
+        of_service(objects, &object, port).await?
+    };
+    let url = format!(
+        "{scheme}://{address}/{}{query}",
+        resource.rest.trim_start_matches('/')
+    );
+    let request = objects
+        .context
+        .outbound
+        .request(head.method.clone(), &Endpoint::new(url, Trust::Anyone))?;
+    let prefix = head
+        .uri
+        .path()
+        .strip_suffix(resource.rest.as_str())
+        .unwrap_or_default()
+        .to_owned();
+    pass_on(state, call, request, incoming, Some(&prefix)).await
+}
+
+/// Answers a request for a group that an APIService has registered.
+pub(super) async fn to_extension(
+    state: &Arc<State>,
+    call: Call,
+    api: &Object,
+    incoming: Incoming<'_>,
+) -> Result<Reply> {
+    let path = incoming
+        .head
+        .uri
+        .path_and_query()
+        .map_or("", |path| path.as_str());
+    let request = state
+        .aggregator()
+        .request(api, incoming.head.method.clone(), path, &call.user)
+        .await?;
+    pass_on(state, call, request, incoming, None).await
+}
+
+fn of_pod(pod: &Object, port: &str) -> Result<SocketAddr> {
+    let declared = pod
+        .list(&["spec", "containers"])
+        .iter()
+        .flat_map(|container| items(container, "ports"));
+    let first = declared
+        .filter_map(|port| port["containerPort"].as_u64())
+        .next()
+        .unwrap_or(80);
+    let port = if port.is_empty() {
+        u16::try_from(first).ok()
+    } else {
+        port.parse().ok()
+    };
+    let ip = pod.text(&["status", "podIP"]).parse::<IpAddr>().ok();
+    // A node writes the address, and must not be able to point a manager at its own loopback or link.
+    let is_routable = |ip: &IpAddr| match ip {
+        IpAddr::V4(ip) => {
+            !(ip.is_loopback() || ip.is_link_local() || ip.is_unspecified() || ip.is_multicast())
+        }
+        IpAddr::V6(_) => false,
+    };
+    let address = ip.filter(is_routable).zip(port).map(SocketAddr::from);
+    address.ok_or_else(|| {
+        Status::bad_request(
+            "address not allowed: the pod has no routable IP address, or the port is not a number",
+        )
+    })
+}
+
+/// A random ready endpoint. Only pods count, as users can write any address into a slice.
+async fn of_service(objects: &dyn Objects, service: &Object, port: &str) -> Result<SocketAddr> {
+    let unavailable = |why: String| Status::new(Reason::ServiceUnavailable, why);
+    let is_meant = |one: &&serde_json::Value| {
+        one["name"].as_str().unwrap_or_default() == port
+            || one["port"].as_u64() == port.parse().ok()
+    };
+    let meant = service.list(&["spec", "ports"]).iter().find(is_meant);
+    let meant = meant.ok_or_else(|| {
+        unavailable(format!(
+            "no service port {port:?} found for service {:?}",
+            service.name()
+        ))
+    })?;
+    let labels =
+        LabelSelector::from_labels(&[("kubernetes.io/service-name", service.name())].into());
+    let options = ListOptions {
+        labels,
+        ..ListOptions::default()
+    };
+    let mut ready = Vec::new();
+    for slice in objects
+        .list(
+            &Scope::inside(&ENDPOINT_SLICE, service.namespace()),
+            &options,
+        )
+        .await?
+        .items
+    {
+        let name = |port: &serde_json::Value| port["name"].as_str().unwrap_or_default().to_owned();
+        let Some(port) = slice
+            .list(&["ports"])
+            .iter()
+            .find(|port| name(port) == name(meant))
+        else {
+            continue;
+        };
+        for endpoint in slice
+            .list(&["endpoints"])
+            .iter()
+            .filter(|endpoint| endpoint["conditions"]["ready"] != false)
+        {
+            let pod = endpoint["targetRef"]["name"]
+                .as_str()
+                .filter(|_| strings(endpoint, "addresses").next().is_some());
+            ready.extend(pod.map(|pod| (pod.to_owned(), port["port"].to_string())));
+        }
+    }
+    let chosen = ready.get(usize::from(u16::from_be_bytes(random_bytes())) % ready.len().max(1));
+    let (pod, port) = chosen.ok_or_else(|| {
+        unavailable(format!(
+            "no endpoints available for service {:?}",
+            service.name()
+        ))
+    })?;
+    of_pod(
+        &objects
+            .get(&Target::new(&POD, service.namespace(), pod), "")
+            .await?,
+        port,
+    )
+}
+
+/// With a `prefix`, it is put before the absolute paths in redirects and in HTML links.
+async fn pass_on(
+    state: &Arc<State>,
+    call: Call,
+    mut request: RequestBuilder,
+    incoming: Incoming<'_>,
+    prefix: Option<&str>,
+) -> Result<Reply> {
+    let permit = state.stream_permit()?;
+    for (name, value) in &incoming.head.headers {
+        if !NOT_PASSED
+            .iter()
+            .any(|start| name.as_str().starts_with(start))
+        {
+            request = request.header(name, value);
+        }
+    }
+    if incoming.head.headers.contains_key(UPGRADE) {
+        request = request.header(CONNECTION, "upgrade");
+    }
+    let failed = |error: reqwest::Error| {
+        Status::new(
+            Reason::ServiceUnavailable,
+            format!("error trying to reach service: {}", explain(&error)),
+        )
+    };
+    let answer = request.body(incoming.body).send().await.map_err(failed)?;
+    let mut reply = Response::new(Empty::new().boxed_unsync());
+    (*reply.status_mut(), *reply.headers_mut()) = (answer.status(), answer.headers().clone());
+    let state = state.clone();
+    let refused = async move {
+        let _permit = permit;
+        state.until_refused(&call).await;
+    };
+    if let (StatusCode::SWITCHING_PROTOCOLS, Some(upgrade)) = (answer.status(), incoming.upgrade) {
+        let mut server = answer.upgrade().await.map_err(failed)?;
+        tokio::spawn(async move {
+            let Ok(client) = upgrade.await else { return };
+            let mut client = TokioIo::new(client);
+            tokio::select! {
+                _ = tokio::io::copy_bidirectional(&mut client, &mut server) => {}
+                () = refused => {}
+            }
+        });
+        return Ok(reply);
+    }
+    let header = |name| {
+        answer
+            .headers()
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
+    };
+    if let Some(prefix) = prefix {
+        if header(LOCATION).starts_with('/')
+            && let Ok(location) = HeaderValue::from_str(&format!("{prefix}{}", header(LOCATION)))
+        {
+            reply.headers_mut().insert(LOCATION, location);
+        }
+        let is_plain = !answer.headers().contains_key("content-encoding")
+            && incoming.head.method != Method::HEAD;
+        if header(CONTENT_TYPE).starts_with("text/html")
+            && is_plain
+            && answer
+                .content_length()
+                .is_some_and(|length| length <= MAX_BYTES as u64)
+        {
+            let page = answer.bytes().await.map_err(failed)?;
+            reply.headers_mut().remove(CONTENT_LENGTH);
+            *reply.body_mut() = Full::new(
+                std::str::from_utf8(&page).map_or(page.clone(), |page| relink(page, prefix).into()),
+            )
+            .boxed_unsync();
+            return Ok(reply);
+        }
+    }
+    let chunks = answer
+        .bytes_stream()
+        .take_until(refused)
+        .take_while(|chunk| std::future::ready(chunk.is_ok()));
+    *reply.body_mut() =
+        StreamBody::new(chunks.map(|chunk| Ok(Frame::data(chunk.unwrap_or_default()))))
+            .boxed_unsync();
+    Ok(reply)
+}
+
+fn relink(page: &str, prefix: &str) -> String {
+    let links =
+        regex_lite::Regex::new(r#"\b((?:href|src|action)=")/([^/])"#).expect("a valid pattern");
+    let prefix = prefix.replace('"', "%22");
+    links
+        .replace_all(page, |found: &regex_lite::Captures<'_>| {
+            format!("{}{prefix}/{}", &found[1], &found[2])
+        })
+        .into_owned()
+}

@@ -1,0 +1,184 @@
+//! The streams of exec and attach as SPDY streams, for clients without WebSocket.
+//!
+//! The client opens one stream of each type that it asked for, and one for errors. Then the program starts.
+
+use std::collections::HashMap;
+use std::future::Future;
+use std::time::Duration;
+
+use bytes::Bytes;
+use orc_base::{Error, Result};
+use orc_kube::streams::Terminal;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{Mutex, mpsc};
+
+use crate::server::streams::spdy::{self, Decoder, Encoder, Frame};
+use crate::server::streams::terminal::{self, Ends, Wanted};
+use crate::server::streams::transport::{self, Reader, Writer};
+
+pub(in crate::server) const PROTOCOLS: &[&str] = &["v4.channel.k8s.io", "v3.channel.k8s.io"];
+/// How long a client may take to open its streams, and to close the connection.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+struct Frames<'f, S> {
+    reader: Reader<S>,
+    decoder: Decoder,
+    writer: &'f Mutex<Writer<S>>,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Frames<'_, S> {
+    /// Answers pings on the way. An error when the client is gone.
+    async fn next(&mut self) -> Result<Frame> {
+        loop {
+            match self.decoder.next()? {
+                Some(Frame::Ping { id }) => self.writer.lock().await.send(&spdy::pong(id)).await?,
+                Some(frame) => return Ok(frame),
+                None => self.decoder.push(
+                    &self
+                        .reader
+                        .receive()
+                        .await?
+                        .ok_or_else(|| Error::unavailable("the client is gone"))?,
+                ),
+            }
+        }
+    }
+
+    /// The streams by their type.
+    async fn accept(&mut self, wanted: Wanted) -> Result<HashMap<String, u32>> {
+        let needed = [
+            ("error", true),
+            ("stdin", wanted.stdin),
+            ("stdout", wanted.stdout),
+            ("stderr", wanted.stderr && !wanted.tty),
+            ("resize", wanted.tty),
+        ];
+        let (mut streams, mut encoder) = (HashMap::new(), Encoder::new());
+        while needed
+            .iter()
+            .any(|(name, is_needed)| *is_needed && !streams.contains_key(*name))
+        {
+            if let Frame::Open {
+                stream, headers, ..
+            } = self.next().await?
+            {
+                let is_type = |(key, name): &(String, String)| {
+                    key == "streamtype" && needed.iter().any(|(known, _)| known == name)
+                };
+                streams.extend(
+                    headers
+                        .into_iter()
+                        .find(is_type)
+                        .map(|(_, name)| (name, stream)),
+                );
+                self.writer
+                    .lock()
+                    .await
+                    .send(&encoder.reply(stream)?)
+                    .await?;
+            }
+        }
+        Ok(streams)
+    }
+}
+
+/// Like the `serve` of the WebSocket protocols.
+pub(in crate::server) async fn serve<S, F>(
+    io: S,
+    protocol: &str,
+    wanted: Wanted,
+    run: impl FnOnce(Terminal) -> F,
+    valid: impl Future<Output = ()>,
+) -> Result<()>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    F: Future<Output = Result<i32>>,
+{
+    let (writer, reader) = transport::open(io, false).await;
+    let writer = Mutex::new(writer);
+    let mut frames = Frames {
+        reader,
+        decoder: Decoder::new(),
+        writer: &writer,
+    };
+    let streams = tokio::time::timeout(TIMEOUT, frames.accept(wanted)).await;
+    let streams =
+        streams.map_err(|_| Error::unavailable("the client did not open its streams"))??;
+    let id = |name: &str| streams.get(name).copied();
+    let (
+        terminal,
+        Ends {
+            mut input,
+            stdout,
+            stderr,
+        },
+    ) = terminal::open(wanted);
+    let ended = async {
+        let (exit, out, err) = tokio::join!(
+            run(terminal),
+            pass_on(stdout, id("stdout"), &writer),
+            pass_on(stderr, id("stderr"), &writer)
+        );
+        out.and(err).and(exit)
+    };
+    let mut incoming = std::pin::pin!(async {
+        while let Ok(frame) = frames.next().await {
+            match frame {
+                Frame::Data { stream, data, .. } if Some(stream) == id("resize") => {
+                    input.resize(&data);
+                }
+                Frame::Data {
+                    stream,
+                    data,
+                    is_last,
+                } if Some(stream) == id("stdin") => {
+                    input.write(data).await;
+                    if is_last {
+                        input.close();
+                    }
+                }
+                _ => {}
+            }
+        }
+    });
+    let exit = tokio::select! {
+        exit = ended => exit,
+        () = &mut incoming => return Ok(()),
+        () = valid => Err(Error::denied("the credentials are no longer valid")),
+    };
+    let report = spdy::data(
+        streams["error"],
+        terminal::report(protocol, &exit).as_bytes(),
+        true,
+    );
+    // Closing first could reset the connection before the client has read everything.
+    let closing =
+        async { tokio::join!(async { writer.lock().await.send(&report).await }, incoming).0 };
+    tokio::time::timeout(TIMEOUT, closing)
+        .await
+        .unwrap_or(Ok(()))
+}
+
+async fn pass_on<S: AsyncRead + AsyncWrite + Unpin>(
+    mut from: mpsc::Receiver<Bytes>,
+    stream: Option<u32>,
+    writer: &Mutex<Writer<S>>,
+) -> Result<()> {
+    let Some(stream) = stream else {
+        return Ok(());
+    };
+    while let Some(bytes) = from.recv().await {
+        for chunk in bytes.chunks(1 << 16) {
+            writer
+                .lock()
+                .await
+                .send(&spdy::data(stream, chunk, false))
+                .await?;
+        }
+    }
+    writer
+        .lock()
+        .await
+        .send(&spdy::data(stream, &[], true))
+        .await
+}

@@ -1,0 +1,115 @@
+//! What the protocols of exec and attach share: the streams of a program, and how its end is reported.
+
+use bytes::Bytes;
+use orc_base::Result;
+use orc_kube::streams::{Size, Terminal};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+/// Pieces that wait in each direction, at most.
+const QUEUE: usize = 16;
+
+/// Which streams the client asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(in crate::server) struct Wanted {
+    pub(in crate::server) stdin: bool,
+    pub(in crate::server) stdout: bool,
+    pub(in crate::server) stderr: bool,
+    pub(in crate::server) tty: bool,
+}
+
+/// The client's ends of a [`Terminal`].
+pub(super) struct Ends {
+    pub(super) input: Input,
+    pub(super) stdout: mpsc::Receiver<Bytes>,
+    pub(super) stderr: mpsc::Receiver<Bytes>,
+}
+
+pub(super) struct Input {
+    stdin: Option<mpsc::Sender<Bytes>>,
+    sizes: mpsc::Sender<Size>,
+}
+
+pub(super) fn open(wanted: Wanted) -> (Terminal, Ends) {
+    let (stdin, program_stdin) = mpsc::channel(QUEUE);
+    let (program_stdout, stdout) = mpsc::channel(QUEUE);
+    let (program_stderr, stderr) = mpsc::channel(QUEUE);
+    let (sizes, program_sizes) = mpsc::channel(QUEUE);
+    let terminal = Terminal {
+        stdin: wanted.stdin.then_some(program_stdin),
+        stdout: wanted.stdout.then_some(program_stdout),
+        stderr: (wanted.stderr && !wanted.tty).then_some(program_stderr),
+        sizes: program_sizes,
+        tty: wanted.tty,
+    };
+    (
+        terminal,
+        Ends {
+            input: Input {
+                stdin: Some(stdin),
+                sizes,
+            },
+            stdout,
+            stderr,
+        },
+    )
+}
+
+impl Input {
+    /// What a program no longer reads is thrown away.
+    pub(super) async fn write(&mut self, bytes: Bytes) {
+        if let Some(open) = &self.stdin
+            && !bytes.is_empty()
+            && open.send(bytes).await.is_err()
+        {
+            self.close();
+        }
+    }
+
+    pub(super) fn close(&mut self) {
+        self.stdin = None;
+    }
+
+    pub(super) fn resize(&self, message: &[u8]) {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "PascalCase")]
+        struct Wire {
+            width: u16,
+            height: u16,
+        }
+        if let Ok(Wire { width, height }) = serde_json::from_slice(message) {
+            // A size that finds no room is followed by the next one.
+            let _ = self.sizes.try_send(Size { width, height });
+        }
+    }
+}
+
+fn status(exit: &Result<i32>) -> Value {
+    match exit {
+        Ok(0) => json!({ "metadata": {}, "status": "Success" }),
+        Ok(code) => json!({
+            "metadata": {},
+            "status": "Failure",
+            "message": format!("command terminated with non-zero exit code: exit code {code}"),
+            "reason": "NonZeroExitCode",
+            "details": { "causes": [{ "reason": "ExitCode", "message": code.to_string() }] },
+        }),
+        Err(error) => json!({
+            "metadata": {},
+            "status": "Failure",
+            "message": error.to_string(),
+            "reason": "InternalError",
+            "code": 500,
+        }),
+    }
+}
+
+/// What goes on the error stream: from version 4 on a `Status`, and before that only the text of a failure.
+pub(super) fn report(protocol: &str, exit: &Result<i32>) -> String {
+    let status = status(exit);
+    if protocol.starts_with("v4.") || protocol.starts_with("v5.") {
+        return status.to_string();
+    }
+    status["message"].as_str().unwrap_or_default().to_owned()
+}

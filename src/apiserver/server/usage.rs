@@ -1,0 +1,99 @@
+//! `metrics.k8s.io`, which `kubectl top` reads. Each request asks the nodes, and nothing is stored.
+
+use std::collections::BTreeMap;
+
+use orc_kube::kinds::{NODE, POD};
+use orc_kube::usage::{self, NodeUsage, Usage, node_of};
+use orc_kube::{Object, Objects as _, Result, Scope, Status, Target, seconds};
+use serde_json::{Value, json};
+
+use crate::server::options;
+use crate::server::request::not_found;
+use crate::server::response::{self, Reply};
+use crate::server::state::{Call, State};
+
+const API_VERSION: &str = "metrics.k8s.io/v1beta1";
+
+pub(super) async fn answer(state: &State, call: &Call) -> Result<Reply> {
+    let resource = &call.resource;
+    let (kind, name) = match (
+        resource.version.as_str(),
+        resource.plural.as_str(),
+        resource.below.as_str(),
+    ) {
+        ("v1beta1", "nodes", "") => (&NODE, "NodeMetrics"),
+        ("v1beta1", "pods", "") => (&POD, "PodMetrics"),
+        _ => return Err(not_found()),
+    };
+    let objects = match call.verb {
+        "get" => vec![
+            state
+                .objects()
+                .get(&Target::new(kind, &resource.namespace, &resource.name), "")
+                .await?,
+        ],
+        "list" => {
+            let options = orc_kube::ListOptions {
+                limit: 0,
+                ..options::list(kind, &call.query)?
+            };
+            state
+                .objects()
+                .list(&Scope::inside(kind, &resource.namespace), &options)
+                .await?
+                .items
+        }
+        verb => return Err(Status::not_allowed(kind, verb)),
+    };
+    let measured = usage::of_nodes(state.usage(), objects.iter().map(node).collect()).await;
+    let items: Vec<Value> = objects
+        .iter()
+        .filter_map(|object| metrics(object, name, &measured, &seconds(call.now)))
+        .collect();
+    Ok(match call.verb {
+        "get" => response::json(
+            200,
+            items
+                .first()
+                .ok_or_else(|| Status::not_found(kind, &resource.name))?,
+        ),
+        _ => response::json(
+            200,
+            &json!({ "apiVersion": API_VERSION, "kind": format!("{name}List"), "metadata": {}, "items": items }),
+        ),
+    })
+}
+
+fn node(object: &Object) -> &str {
+    if object.kind() == NODE.kind {
+        object.name()
+    } else {
+        node_of(object)
+    }
+}
+
+fn metrics(
+    object: &Object,
+    kind: &str,
+    measured: &BTreeMap<String, NodeUsage>,
+    now: &str,
+) -> Option<Value> {
+    let amounts = |usage: &Usage| json!({ "cpu": format!("{}n", usage.cpu_nanocores), "memory": format!("{}Ki", usage.memory_bytes >> 10) });
+    let measured = measured.get(node(object))?;
+    let mut metrics = Object::new(API_VERSION, kind, object.namespace(), object.name());
+    metrics.set(&["metadata", "labels"], json!(object.labels()));
+    metrics.set(&["metadata", "creationTimestamp"], now);
+    metrics.set(&["timestamp"], now);
+    metrics.set(&["window"], format!("{}ms", measured.window_ms));
+    if object.kind() == NODE.kind {
+        metrics.set(&["usage"], amounts(&measured.node));
+    } else {
+        let containers = measured
+            .pods
+            .get(object.uid())?
+            .iter()
+            .map(|(name, usage)| json!({ "name": name, "usage": amounts(usage) }));
+        metrics.set(&["containers"], containers.collect::<Value>());
+    }
+    Some(metrics.into_value())
+}
