@@ -17,7 +17,7 @@ use orc_host::image_build::{BuildEvent, BuildRequest};
 use orc_host::network::{EndpointSpec, Network, NetworkSpec};
 use orc_host::proxy::Proxies;
 use orc_host::registry::{Artifact, Found, Login, PulledArtifact, ServeEvent, ServeSpec};
-use orc_host::sandbox::{Connection, Sandbox, SandboxSpec};
+use orc_host::sandbox::{Connection, Destination, PathType, Sandbox, SandboxSpec};
 use orc_host::stats::Stats;
 use orc_host::stop::StopOptions;
 use orc_host::storage::{CachePrune, CheckOptions, CheckReport, DiskUsage, UsageOf};
@@ -35,7 +35,7 @@ use crate::core::{Core, blocking, whole};
 use crate::engine::Engine;
 use crate::image::{images, registries};
 use crate::network::connect;
-use crate::sandbox::namespaces;
+use crate::sandbox::{host_path, namespaces};
 use crate::state::check;
 use crate::stdio::{attach, logs, run_exec};
 use crate::system::{info, usage};
@@ -447,8 +447,18 @@ impl orc_host::Sandboxes for Engine {
             .collect())
     }
 
-    async fn connect_to_sandbox(&self, name: &str, port: u16) -> Result<Box<dyn Connection>> {
-        namespaces::connect(&self.core, name, port).await
+    async fn prepare_path(&self, path: &str, wanted: PathType) -> Result<()> {
+        let path = path.to_owned();
+        crate::core::blocking(move || host_path::prepare(path.as_ref(), wanted)).await
+    }
+
+    async fn connect_to_sandbox(
+        &self,
+        name: &str,
+        to: Destination,
+        port: u16,
+    ) -> Result<Box<dyn Connection>> {
+        namespaces::connect(&self.core, name, to, port).await
     }
 }
 

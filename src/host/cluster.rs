@@ -13,6 +13,14 @@ use orc_base::subnet::Subnet;
 use serde::{Deserialize, Serialize};
 
 use crate::network::{Network, Protocol};
+use crate::policy::Policies;
+
+/// The label of sandboxes and containers with their pod's uid.
+pub const POD_UID: &str = "io.kubernetes.pod.uid";
+/// The label with their pod's namespace.
+pub const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
+/// The label with a container's name in its pod.
+pub const POD_CONTAINER: &str = "io.kubernetes.container.name";
 
 /// What the network of a machine's pods is called on that machine.
 pub const POD_NETWORK: &str = "orc-pods";
@@ -51,6 +59,9 @@ pub struct ClusterNetwork {
     /// Networks whose pods hear each other and none of other networks. Pods on none hear all.
     #[serde(default)]
     pub segments: Vec<Segment>,
+    /// The network policies of this node's pods.
+    #[serde(default, skip_serializing_if = "Policies::is_empty")]
+    pub policies: Policies,
 }
 
 /// A machine of the cluster.

@@ -23,6 +23,7 @@ pub mod image;
 pub mod image_build;
 pub mod label;
 pub mod network;
+pub mod policy;
 pub mod proxy;
 pub mod prune;
 pub mod registry;

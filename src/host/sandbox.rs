@@ -38,6 +38,9 @@ pub struct SandboxSpec {
     pub ports: Vec<PortBinding>,
     /// Servers asked for foreign names instead of the machine's.
     pub dns: Vec<String>,
+    /// Which servers its `resolv.conf` names.
+    #[serde(skip_serializing_if = "DnsPolicy::is_default")]
+    pub dns_policy: DnsPolicy,
     /// Domains tried for short names.
     pub dns_search: Vec<String>,
     /// Options of resolv.conf(5).
@@ -50,6 +53,52 @@ pub struct SandboxSpec {
     pub shares_processes: bool,
     /// Size of the `/dev/shm` that its containers share; 64 MiB by default.
     pub shm_bytes: Option<u64>,
+}
+
+/// The name servers of a sandbox.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DnsPolicy {
+    /// The embedded server, or the host's servers on the host's network.
+    #[default]
+    Default,
+    /// The node's server for cluster names, even on the host's network.
+    Cluster,
+    /// Only the servers, domains and options of the spec.
+    Exact,
+}
+
+impl DnsPolicy {
+    #[expect(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde passes a reference"
+    )]
+    fn is_default(&self) -> bool {
+        *self == Self::Default
+    }
+}
+
+/// Where a connection from inside a sandbox goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Destination {
+    /// Its loopback address, or else its own.
+    Any,
+    /// Its own address, as its peers would connect.
+    Own,
+    /// This address.
+    Address(std::net::Ipv4Addr),
+}
+
+/// The `type` of a `hostPath` volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[expect(missing_docs, reason = "named as in Kubernetes")]
+pub enum PathType {
+    Directory,
+    File,
+    FileOrCreate,
+    Socket,
+    CharDevice,
+    BlockDevice,
 }
 
 /// A sandbox that exists.

@@ -14,6 +14,8 @@ pub struct UsageOf {
     pub only: Vec<String>,
     /// Volumes.
     pub volumes: bool,
+    /// Only these volumes; all when there are none.
+    pub only_volumes: Vec<String>,
     /// What builds may use again.
     pub build_cache: bool,
     /// Everything else below the data root.
@@ -28,6 +30,7 @@ impl UsageOf {
             containers: true,
             only: Vec::new(),
             volumes: true,
+            only_volumes: Vec::new(),
             build_cache: true,
             other: true,
         }

@@ -22,7 +22,7 @@ use crate::addressing::pools::{BridgeAddress, Pool};
 use crate::cluster::overlay::{self, Overlay};
 use crate::cluster::partition::Cut;
 use crate::cluster::segments::{self, Segment};
-use crate::cluster::services;
+use crate::cluster::{policies, services};
 use crate::dns::cluster::ClusterNames;
 use crate::dns::forward::Forwarder;
 use crate::dns::listeners::Listeners;
@@ -39,6 +39,7 @@ use crate::model::{
 use crate::registry::Registry;
 use crate::runner::{Runner, Settings};
 use crate::worker::Worker;
+use orc_host::policy::PodPolicy;
 
 /// After rules were restored, so long nothing is: two programs that undo each other's work must not
 /// take all of a processor.
@@ -242,7 +243,8 @@ impl Net {
         }
     }
 
-    async fn connect_at(&self, container: &Id, ip: Ipv4Addr, port: u16) -> Result<TcpStream> {
+    /// Connects to `ip` from the network namespace of a container.
+    pub async fn connect_at(&self, container: &Id, ip: Ipv4Addr, port: u16) -> Result<TcpStream> {
         let path = self.namespace_path(container);
         let make = move || {
             let namespace = netns::open(&path)?;
@@ -376,6 +378,16 @@ impl Net {
             .await
     }
 
+    /// Makes these the isolated pods of this node, by address.
+    pub async fn set_policies(
+        &self,
+        pods: std::collections::BTreeMap<Ipv4Addr, PodPolicy>,
+    ) -> Result<()> {
+        self.worker
+            .run(move |runner| runner.set_policies(pods))
+            .await
+    }
+
     /// Makes this who hears whom in the cluster, for the pods of this node. It counts while there is an overlay,
     /// which says whose they are.
     pub async fn set_segments(&self, segments: Vec<Segment>) -> Result<()> {
@@ -464,6 +476,7 @@ async fn keep_rules(
     let tables = [
         services::table(&table),
         segments::table(&table),
+        policies::table(&table),
         table,
         forwarding::IPV4.guard.into(),
         forwarding::IPV6.guard.into(),

@@ -24,7 +24,7 @@ use crate::addressing::pools::{BridgeAddress, Pool};
 use crate::cluster::overlay::{self, Overlay};
 use crate::cluster::partition::{self, Cut};
 use crate::cluster::segments::{self, Own, Segment};
-use crate::cluster::services;
+use crate::cluster::{policies, services};
 use crate::dns::cluster::{Cluster, ClusterNames};
 use crate::dns::listeners::Listeners;
 use crate::dns::zone::Zone;
@@ -44,6 +44,7 @@ use crate::ports::node_ports::NodePorts;
 use crate::ports::port::{self, Reach, Reservation};
 use crate::ports::relay::Relays;
 use crate::registry::{Elsewhere, Registry};
+use orc_host::policy::PodPolicy;
 
 /// How this daemon differs from others.
 #[derive(Debug)]
@@ -76,6 +77,8 @@ pub(crate) struct Runner {
     node_ports: NodePorts,
     /// As `services`.
     segments: Option<Arc<[Segment]>>,
+    /// As `services`.
+    policies: Option<BTreeMap<Ipv4Addr, PodPolicy>>,
     cluster: Option<Arc<Cluster>>,
 }
 
@@ -112,6 +115,7 @@ impl Runner {
             services: None,
             node_ports: NodePorts::default(),
             segments: None,
+            policies: None,
             cluster: None,
         })
     }
@@ -280,7 +284,12 @@ impl Runner {
         }
         outcomes.push(self.reconcile_host());
         let own = &self.settings.table;
-        for table in [own.clone(), services::table(own), segments::table(own)] {
+        for table in [
+            own.clone(),
+            services::table(own),
+            segments::table(own),
+            policies::table(own),
+        ] {
             outcomes.push(self.nft.replace(&table, &Ruleset::default()));
         }
         Error::all(outcomes.into_iter().filter_map(Result::err))
@@ -700,6 +709,7 @@ impl Runner {
         self.set_rules()?;
         self.set_service_rules()?;
         self.set_segment_rules()?;
+        self.set_policy_rules()?;
         self.reconcile_host()
     }
 
@@ -804,25 +814,51 @@ impl Runner {
             return Ok(());
         };
         let table = segments::table(&self.settings.table);
-        let pods = self.overlay.as_ref().map(|overlay| overlay.own);
-        let gateway = pods.and_then(|pods| {
-            let registry = self.registry();
-            let mut networks = registry.networks.values();
-            let network = networks.find(|network| network.subnet == pods)?;
-            Some((pods, network.gateway))
-        });
-        let ruleset = match gateway {
-            Some((pods, gateway)) => {
-                let own = Own {
-                    pods,
-                    gateway,
-                    bridge_filter: self.bridge_filter,
-                };
-                segments::render(&table, segments, own)
-            }
-            None => Ruleset::default(),
+        let ruleset = self
+            .own_pods()
+            .map(|own| segments::render(&table, segments, own));
+        self.nft.replace(&table, &ruleset.unwrap_or_default())
+    }
+
+    fn own_pods(&self) -> Option<Own> {
+        let pods = self.overlay.as_ref()?.own;
+        let gateway = self
+            .registry()
+            .networks
+            .values()
+            .find(|network| network.subnet == pods)?
+            .gateway;
+        Some(Own {
+            pods,
+            gateway,
+            bridge_filter: self.bridge_filter,
+        })
+    }
+
+    /// Makes these the isolated pods of this node.
+    pub(crate) fn set_policies(&mut self, pods: BTreeMap<Ipv4Addr, PodPolicy>) -> Result<()> {
+        if self.policies.as_ref() == Some(&pods) {
+            return Ok(());
+        }
+        if !self.bridge_filter && !pods.is_empty() {
+            tracing::warn!(
+                "network policies do not apply between the pods of this node: the kernel lacks nftables for bridges"
+            );
+        }
+        let before = self.policies.replace(pods);
+        self.set_policy_rules()
+            .inspect_err(|_| self.policies = before)
+    }
+
+    fn set_policy_rules(&mut self) -> Result<()> {
+        let Some(pods) = &self.policies else {
+            return Ok(());
         };
-        self.nft.replace(&table, &ruleset)
+        let table = policies::table(&self.settings.table);
+        let ruleset = self
+            .own_pods()
+            .map(|own| policies::render(&table, pods, own));
+        self.nft.replace(&table, &ruleset.unwrap_or_default())
     }
 
     /// Makes these the names of the cluster.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Result};
 use orc_host::container::{ContainerSpec, NetworkMode};
-use orc_host::sandbox::SandboxSpec;
+use orc_host::sandbox::{DnsPolicy, SandboxSpec};
 use orc_net::Config;
 use orc_net::dns::resolv::{EMBEDDED, Resolver, hosts_file, resolv_conf};
 use orc_net::model::Sandbox;
@@ -70,6 +70,10 @@ pub(crate) struct Subject<'a> {
     sysctls: &'a BTreeMap<String, String>,
     /// Whether it is on a network other than the default bridge.
     user_network: bool,
+    /// `None` for a container.
+    policy: Option<DnsPolicy>,
+    /// The only name server, instead of the usual ones.
+    pub(crate) server: Option<Ipv4Addr>,
     config: &'a Config,
 }
 
@@ -94,6 +98,8 @@ impl<'a> Subject<'a> {
             sandbox,
             sysctls: &spec.sysctls,
             user_network: places.iter().any(|place| place.network_name != DEFAULT),
+            policy: None,
+            server: None,
             config,
         }
     }
@@ -123,6 +129,8 @@ impl<'a> Subject<'a> {
             sysctls: &spec.sysctls,
             // A pod's DNS policy decides its options.
             user_network: false,
+            policy: Some(spec.dns_policy),
+            server: None,
             config,
         }
     }
@@ -159,7 +167,7 @@ fn hosts(subject: &Subject<'_>) -> Result<String> {
         .as_ref()
         .and_then(|sandbox| sandbox.primary().or(sandbox.endpoints.first()))
         .map_or(Ipv4Addr::LOCALHOST, |endpoint| endpoint.resolver);
-    let extra: Vec<(String, IpAddr)> = subject
+    let mut extra: Vec<(String, IpAddr)> = subject
         .extra_hosts
         .iter()
         .map(|(name, address)| {
@@ -167,6 +175,15 @@ fn hosts(subject: &Subject<'_>) -> Result<String> {
             (name.clone(), address)
         })
         .collect();
+    if subject.policy.is_some() {
+        // The kubelet writes the names of an address on one line.
+        extra.dedup_by(|next, line| {
+            next.1 == line.1 && {
+                line.0 = format!("{}\t{}", line.0, next.0);
+                true
+            }
+        });
+    }
     if subject.host_network {
         return Ok(machines_hosts(&extra));
     }
@@ -212,14 +229,18 @@ fn resolver(subject: &Subject<'_>) -> Result<String> {
         .dns
         .iter()
         .filter_map(|server| server.parse::<IpAddr>().ok());
-    let mut overrides = subject.config.dns.clone();
-    overrides.override_with(&Resolver {
+    let own = Resolver {
         nameservers: servers.map(Into::into).collect(),
         search: subject.dns_search.to_vec(),
         options: subject.dns_options.to_vec(),
-    });
-    if subject.sandbox.is_some() {
-        overrides.nameservers = vec![IpAddr::V4(EMBEDDED).into()];
+    };
+    if subject.policy == Some(DnsPolicy::Exact) {
+        return resolv_conf(&own);
+    }
+    let mut overrides = subject.config.dns.clone();
+    overrides.override_with(&own);
+    if let Some(server) = subject.server.or(subject.sandbox.map(|_| EMBEDDED)) {
+        overrides.nameservers = vec![IpAddr::V4(server).into()];
     }
     let host_file = &subject.config.resolv_conf;
     if overrides == Resolver::default() {

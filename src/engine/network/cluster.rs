@@ -11,7 +11,9 @@ use std::sync::Arc;
 use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::cluster::{self, ClusterNetwork, POD_NETWORK};
+use orc_host::cluster::{POD_NAMESPACE, POD_UID};
 use orc_host::network::{AddressPool, NetworkSpec};
+use orc_host::policy::PodPolicy;
 use orc_net::ClusterNames;
 use orc_net::cluster::overlay::{OVERHEAD, Overlay, PORT, Peer};
 use orc_net::cluster::segments::Segment;
@@ -68,6 +70,7 @@ pub(crate) async fn set(core: &Arc<Core>, wanted: Option<ClusterNetwork>) -> Res
 pub(crate) async fn confine(core: &Core) -> Result<bool> {
     let now = core.cluster.lock().await;
     if let Some(network) = &*now {
+        core.net.set_policies(policies(core, network)).await?;
         core.net.set_segments(segments(core, network)).await?;
     }
     Ok(now.is_some())
@@ -115,6 +118,7 @@ async fn join(
         core.net.set_overlay(Some(overlay(wanted, mtu))).await?;
     }
     core.net.set_segments(segments(core, wanted)).await?;
+    core.net.set_policies(policies(core, wanted)).await?;
     let refusals = core.net.set_services(wanted.services.clone()).await?;
     let has_same_names = |before: &ClusterNetwork| {
         (&before.domain, &before.names, &before.segments)
@@ -176,6 +180,7 @@ async fn leave(core: &Arc<Core>) -> Result<()> {
     let results = [
         core.net.set_services(Vec::new()).await.map(drop),
         core.net.set_segments(Vec::new()).await,
+        core.net.set_policies(BTreeMap::new()).await,
         core.net.set_cluster_names(None).await,
         core.net.set_overlay(None).await,
         remove(core).await,
@@ -197,6 +202,31 @@ fn overlay(network: &ClusterNetwork, mtu: u32) -> Overlay {
         own: network.own.pods,
         peers: network.peers.iter().map(peer).collect(),
     }
+}
+
+/// The policies of this machine's isolated pods, by address.
+fn policies(core: &Core, network: &ClusterNetwork) -> BTreeMap<Ipv4Addr, PodPolicy> {
+    let mut all = BTreeMap::new();
+    if network.policies.is_empty() {
+        return all;
+    }
+    // The address of one that is being removed may be another's already.
+    for sandbox in core
+        .sandboxes
+        .all()
+        .iter()
+        .filter(|one| core.sandboxes.get(&one.id).is_some())
+    {
+        let label = |key| sandbox.spec.labels.get(key).map_or("", String::as_str);
+        let policy = network.policies.of(label(POD_NAMESPACE), label(POD_UID));
+        let endpoints = sandbox
+            .network
+            .iter()
+            .flat_map(|one| &one.endpoints)
+            .filter(|_| policy != PodPolicy::default());
+        all.extend(endpoints.map(|endpoint| (endpoint.address, policy.clone())));
+    }
+    all
 }
 
 /// Who is on which segment: the sandboxes of this machine as they say themselves, others as the cluster has heard.

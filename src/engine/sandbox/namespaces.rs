@@ -5,11 +5,12 @@
 //! it has on the machine has a name that follows from its id: who finds a directory without a record
 //! undoes it all.
 
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use orc_base::{Context, Error, Id, Name, Result, fs};
-use orc_host::sandbox::{Connection, Sandbox, SandboxSpec};
+use orc_host::sandbox::{Connection, Destination, DnsPolicy, Sandbox, SandboxSpec};
 use orc_net::model::{self, AttachRequest};
 use orc_runtime::sandbox::{Sandbox as Shared, SandboxSpec as SharedSpec};
 use orc_runtime::spec::{Namespace, Namespaces};
@@ -80,7 +81,14 @@ async fn make(core: &Arc<Core>, mut record: SandboxRecord) -> Result<Sandbox> {
     record.network = attached?;
     shared?;
     let (spec, network) = (&record.spec, record.network.as_ref());
-    let subject = Subject::sandbox(spec, &record.hostname, network, core.net.config());
+    let mut subject = Subject::sandbox(spec, &record.hostname, network, core.net.config());
+    if spec.dns_policy == DnsPolicy::Cluster {
+        let cluster = core.cluster.lock().await;
+        let cluster = cluster
+            .as_ref()
+            .ok_or_else(|| Error::unavailable("the cluster network is not ready"))?;
+        subject.server = Some(cluster.own.pods.first_host());
+    }
     etc_files::write(&core.store.sandbox_dir(&record.id), &subject)?;
     core.store.save_sandbox(&record)?;
     admit(core, record).await
@@ -216,13 +224,29 @@ pub(crate) fn present(record: &SandboxRecord) -> Sandbox {
 }
 
 /// Connects to a port inside a sandbox.
-pub(crate) async fn connect(core: &Core, typed: &str, port: u16) -> Result<Box<dyn Connection>> {
+pub(crate) async fn connect(
+    core: &Core,
+    typed: &str,
+    to: Destination,
+    port: u16,
+) -> Result<Box<dyn Connection>> {
     let record = core.sandboxes.find(typed)?;
-    let connected = match record.spec.host_network {
-        true => TcpStream::connect(("127.0.0.1", port))
-            .await
-            .context(|| format!("connect to port {port}")),
-        false => core.net.connect_inside(&record.id, port).await,
+    let address = match to {
+        Destination::Any => None,
+        Destination::Own => record
+            .network
+            .as_ref()
+            .and_then(|network| Some(network.endpoints.first()?.address)),
+        Destination::Address(address) => Some(address),
+    };
+    let connected = match address {
+        _ if record.spec.host_network => {
+            TcpStream::connect((address.unwrap_or(Ipv4Addr::LOCALHOST), port))
+                .await
+                .context(|| format!("connect to port {port}"))
+        }
+        Some(address) => core.net.connect_at(&record.id, address, port).await,
+        None => core.net.connect_inside(&record.id, port).await,
     };
     let connection = connected.context(|| format!("sandbox {}", record.name))?;
     Ok(Box::new(connection))

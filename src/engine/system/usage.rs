@@ -49,7 +49,7 @@ pub(crate) async fn disk_usage(core: &Arc<Core>, of: &UsageOf) -> Result<DiskUsa
             usage.containers = containers(&core, &only)?;
         }
         if of.volumes {
-            usage.volumes = volumes(&core)?;
+            usage.volumes = volumes(&core, &of.only_volumes)?;
         }
         if of.other {
             usage.other_bytes = other(core.store.dirs().data())?;
@@ -75,9 +75,10 @@ fn containers(core: &Core, only: &[Id]) -> Result<Vec<ContainerUsage>> {
         .collect()
 }
 
-fn volumes(core: &Core) -> Result<Vec<VolumeUsage>> {
+fn volumes(core: &Core, only: &[String]) -> Result<Vec<VolumeUsage>> {
     let volumes = core.volumes.list().into_iter();
     volumes
+        .filter(|volume| only.is_empty() || only.contains(&volume.name))
         .map(|volume| {
             // One with options is a mount of something else.
             let bytes = match volume.owns_data() {

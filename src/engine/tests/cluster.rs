@@ -43,6 +43,7 @@ fn unwire() {
 fn cluster(pods: &str, endpoints: &[Ipv4Addr]) -> ClusterNetwork {
     let subnet = |text: &str| text.parse().expect("a subnet");
     ClusterNetwork {
+        policies: Default::default(),
         pods: subnet("10.244.0.0/16"),
         own: Member {
             address: NODE,

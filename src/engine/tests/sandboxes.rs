@@ -50,7 +50,10 @@ const SERVER: &str = "while true; do echo hello | nc -l -p 80; done";
 /// What a port inside a sandbox answers, once somebody listens.
 async fn ask(engine: &Engine, sandbox: &str, port: u16) -> String {
     for _ in 0..200 {
-        match engine.connect_to_sandbox(sandbox, port).await {
+        match engine
+            .connect_to_sandbox(sandbox, orc_host::sandbox::Destination::Any, port)
+            .await
+        {
             Ok(mut connection) => {
                 let mut text = String::new();
                 let read = connection.read_to_string(&mut text).await;

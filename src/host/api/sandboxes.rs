@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use orc_base::{Error, Result};
 
-use crate::sandbox::{Connection, Sandbox, SandboxSpec};
+use crate::sandbox::{Connection, Destination, PathType, Sandbox, SandboxSpec};
 
 /// The namespaces that the containers of a pod share.
 #[async_trait]
@@ -26,9 +26,20 @@ pub trait Sandboxes: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Connects to a TCP port of `127.0.0.1` inside a sandbox. `Unavailable` when nobody listens.
-    async fn connect_to_sandbox(&self, name: &str, port: u16) -> Result<Box<dyn Connection>> {
-        let _ = (name, port);
+    /// Checks the type of a file of the host, and creates it for [`PathType::FileOrCreate`].
+    async fn prepare_path(&self, path: &str, wanted: PathType) -> Result<()> {
+        let _ = (path, wanted);
+        Err(Error::unsupported("this host does not support sandboxes"))
+    }
+
+    /// Connects to a TCP port from inside a sandbox. `Unavailable` when nobody listens.
+    async fn connect_to_sandbox(
+        &self,
+        name: &str,
+        to: Destination,
+        port: u16,
+    ) -> Result<Box<dyn Connection>> {
+        let _ = (name, to, port);
         Err(Error::unsupported("this host does not support sandboxes"))
     }
 }

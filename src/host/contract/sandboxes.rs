@@ -159,9 +159,14 @@ pub(crate) async fn a_sandbox_decides_for_its_containers(bench: Bench) {
 pub(crate) async fn nobody_listens_in_an_empty_sandbox(bench: Bench) {
     let (sandbox, network) = sandbox(&bench).await;
     let host = &bench.host;
-    let connected = host.connect_to_sandbox(&sandbox.id, 80).await.map(drop);
+    let connected = host
+        .connect_to_sandbox(&sandbox.id, crate::sandbox::Destination::Any, 80)
+        .await
+        .map(drop);
     refused(connected, Kind::Unavailable);
-    let connected = host.connect_to_sandbox("no-such-sandbox", 80).await;
+    let connected = host
+        .connect_to_sandbox("no-such-sandbox", crate::sandbox::Destination::Any, 80)
+        .await;
     refused(connected.map(drop), Kind::NotFound);
     remove(&bench, &sandbox, &network).await;
 }

@@ -319,7 +319,12 @@ impl crate::Sandboxes for FakeHost {
         Ok(sandboxes::list(self))
     }
 
-    async fn connect_to_sandbox(&self, name: &str, port: u16) -> Result<Box<dyn Connection>> {
+    async fn connect_to_sandbox(
+        &self,
+        name: &str,
+        _: crate::sandbox::Destination,
+        port: u16,
+    ) -> Result<Box<dyn Connection>> {
         sandboxes::connect(self, name, port)
     }
 }

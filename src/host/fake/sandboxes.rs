@@ -150,14 +150,20 @@ mod tests {
     async fn a_test_answers_on_a_port() {
         let host = machine();
         let mut connections = host.listen("pod", 80).unwrap();
-        let mut client = host.connect_to_sandbox("pod", 80).await.unwrap();
+        let mut client = host
+            .connect_to_sandbox("pod", crate::sandbox::Destination::Any, 80)
+            .await
+            .unwrap();
         let mut server = connections.recv().await.unwrap();
         client.write_all(b"hi").await.unwrap();
         let mut heard = [0; 2];
         server.read_exact(&mut heard).await.unwrap();
         assert_eq!(&heard, b"hi");
         drop(connections);
-        let refused = host.connect_to_sandbox("pod", 80).await.map(drop);
+        let refused = host
+            .connect_to_sandbox("pod", crate::sandbox::Destination::Any, 80)
+            .await
+            .map(drop);
         assert_eq!(refused.unwrap_err().kind(), Kind::Unavailable);
     }
 

@@ -2,5 +2,6 @@
 
 pub mod overlay;
 pub mod partition;
+pub mod policies;
 pub mod segments;
 pub mod services;

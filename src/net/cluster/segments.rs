@@ -143,12 +143,12 @@ fn chain(number: usize) -> String {
     format!("from_{number}")
 }
 
-fn addresses(name: impl Into<Cow<'static, str>>, pods: BTreeSet<Ipv4Addr>) -> Set {
+pub(super) fn addresses(name: impl Into<Cow<'static, str>>, pods: BTreeSet<Ipv4Addr>) -> Set {
     let keys = pods.into_iter().map(|pod| vec![Value::Address(pod.into())]);
     Set::keys(name, &[Type::Address], keys.collect())
 }
 
-fn resolvers(gateway: Ipv4Addr) -> Set {
+pub(super) fn resolvers(gateway: Ipv4Addr) -> Set {
     let key = |protocol| {
         vec![
             Value::Address(gateway.into()),
@@ -168,7 +168,7 @@ fn to(set: impl Into<Cow<'static, str>>, verdict: Verdict) -> Rule {
     ]
 }
 
-fn resolver() -> Rule {
+pub(super) fn resolver() -> Rule {
     let key = vec![Field::Destination, Field::Protocol, Field::DestinationPort];
     vec![
         Statement::In(key, "resolvers".into()),

@@ -169,7 +169,8 @@ pub fn hosts_file(
         );
     }
     for (name, address) in extra {
-        check_word("hostname", name)?;
+        name.split('\t')
+            .try_for_each(|name| check_word("hostname", name))?;
         text.push_str(&format!("{address}\t{name}\n"));
     }
     check_word("hostname", hostname)?;

@@ -15,6 +15,7 @@ use hickory_proto::op::Query;
 use hickory_proto::rr::{DNSClass, Name, RecordType};
 use orc_base::Id;
 use orc_base::subnet::{Subnet, Subnet6};
+use orc_host::cluster::POD_NETWORK;
 
 use crate::cluster::segments::Segment;
 use crate::dns::answer::{Answer, Upstream};
@@ -85,7 +86,12 @@ impl Zone {
                 networks: vec![zone.networks.len()],
                 addresses: Vec::new(),
                 links: HashMap::new(),
-                upstream: Upstream::None,
+                // Pods on the host's network ask here for all names.
+                upstream: if *network.name == *POD_NETWORK {
+                    Upstream::Host
+                } else {
+                    Upstream::None
+                },
             };
             zone.clients.insert(network.gateway.into(), Arc::new(host));
             zone.networks.push(Names::new(network));

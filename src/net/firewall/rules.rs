@@ -441,6 +441,8 @@ fn nat_chains(model: &Model<'_>, side: &Side) -> [Chain; 4] {
                 Some(vec![Choose(vec![OutInterface], "staying")]),
                 // Containers of other nodes see each other with their own addresses.
                 to_nodes.map(|overlay| vec![OutBy(overlay.interface()), Do(Verdict::Accept)]),
+                // The DNS server knows pods on the host's network by the bridge's address.
+                to_nodes.map(|_| vec![OutBy("lo".to_owned()), Do(Verdict::Accept)]),
                 Some(vec![In(vec![side.source], "outgoing".into()), Masquerade]),
             ]
             .into_iter()

@@ -193,6 +193,10 @@ pub(crate) enum Statement {
     FromBridge,
     /// It has this protocol and destination port.
     ToPort(Protocol, u16),
+    /// The number of a protocol, and the first and last of its destination ports.
+    ToPorts(u8, u16, u16),
+    /// Addresses a bridged frame to the bridge itself, which has this MAC address.
+    ToHost(Mac),
     /// It leaves by this interface.
     OutBy(String),
     /// An address field is in the subnet.

@@ -442,6 +442,16 @@ pub(crate) fn put_statement(list: &mut Message, statement: &Statement) {
             load(list, &[Field::DestinationPort]);
             compare(list, EQUAL, &port.to_be_bytes());
         }
+        Statement::ToPorts(protocol, first, last) => {
+            const AT_MOST: u32 = 3;
+            const AT_LEAST: u32 = 5;
+            load(list, &[Field::Protocol]);
+            compare(list, EQUAL, &[*protocol]);
+            load(list, &[Field::DestinationPort]);
+            compare(list, AT_LEAST, &first.to_be_bytes());
+            compare(list, AT_MOST, &last.to_be_bytes());
+        }
+        Statement::ToHost(mac) => to_host(list, mac.octets()),
         Statement::OutBy(name) => {
             load(list, &[Field::OutInterface]);
             compare(list, EQUAL, &interface(name));
@@ -605,6 +615,32 @@ fn rewrite_destination(list: &mut Message, family: Family, address: Type) {
     });
 }
 
+fn immediate(list: &mut Message, bytes: &[u8]) {
+    expression(list, "immediate", |data| {
+        data.put_be32(1, REGISTER).nest(2, |value| {
+            value.put(1, bytes);
+        });
+    });
+}
+
+/// `ether daddr set MAC meta pkttype set host`.
+fn to_host(list: &mut Message, mac: [u8; 6]) {
+    const LINK: u32 = 0;
+    const PACKET_TYPE: u32 = 19;
+    const PACKET_HOST: u8 = 0;
+    immediate(list, &mac);
+    expression(list, "payload", |data| {
+        data.put_be32(5, REGISTER)
+            .put_be32(2, LINK)
+            .put_be32(3, 0)
+            .put_be32(4, 6);
+    });
+    immediate(list, &[PACKET_HOST]);
+    expression(list, "meta", |data| {
+        data.put_be32(2, PACKET_TYPE).put_be32(3, REGISTER);
+    });
+}
+
 /// Overwrites a port in the transport header and updates the checksum.
 fn set_port(list: &mut Message, protocol: Protocol, field: Field, port: u16) {
     const TRANSPORT: u32 = 2;
@@ -614,11 +650,7 @@ fn set_port(list: &mut Message, protocol: Protocol, field: Field, port: u16) {
         Protocol::Tcp => 16,
         Protocol::Udp => 6,
     };
-    expression(list, "immediate", |data| {
-        data.put_be32(1, REGISTER).nest(2, |value| {
-            value.put(1, &port.to_be_bytes());
-        });
-    });
+    immediate(list, &port.to_be_bytes());
     expression(list, "payload", |data| {
         data.put_be32(5, REGISTER)
             .put_be32(2, TRANSPORT)

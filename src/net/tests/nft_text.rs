@@ -113,6 +113,10 @@ impl fmt::Display for Statement {
             Self::Interface(field, name) => write!(f, "{field} \"{}\"", name.replace('+', "*")),
             Self::FromBridge => f.write_str("meta iifkind \"bridge\""),
             Self::ToPort(protocol, port) => write!(f, "{protocol} dport {port}"),
+            Self::ToPorts(protocol, first, last) => {
+                write!(f, "meta l4proto {protocol} th dport {first}-{last}")
+            }
+            Self::ToHost(mac) => write!(f, "ether daddr set {mac} meta pkttype set host"),
             Self::OutBy(interface) => write!(f, "oifname \"{interface}\""),
             Self::Within(field, subnet) => write!(f, "{field} {subnet}"),
             Self::NotWithin(field, subnet) => write!(f, "{field} != {subnet}"),

@@ -1,0 +1,91 @@
+//! Network policies, as a node enforces them for its own pods.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+/// The policies of a node's pods.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Policies {
+    /// The namespaces that have a policy.
+    pub namespaces: BTreeSet<String>,
+    /// The pods of those namespaces, by uid.
+    pub pods: BTreeMap<String, PodPolicy>,
+}
+
+impl Policies {
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.namespaces.is_empty()
+    }
+
+    /// The policy of a pod. One that is not known yet is cut off if a policy could select it.
+    pub fn of(&self, namespace: &str, uid: &str) -> PodPolicy {
+        let unknown = || self.namespaces.contains(namespace).then(Vec::new);
+        self.pods.get(uid).cloned().unwrap_or_else(|| PodPolicy {
+            ingress: unknown(),
+            egress: unknown(),
+        })
+    }
+}
+
+/// The connections that a pod may have. `None` allows all.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct PodPolicy {
+    /// Those that it accepts.
+    pub ingress: Option<Vec<Allowed>>,
+    /// Those that it opens.
+    pub egress: Option<Vec<Allowed>>,
+}
+
+/// Connections that are allowed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Allowed {
+    /// With whom.
+    pub peers: Peers,
+    /// To which ports. `None` is any protocol.
+    pub ports: Option<Ports>,
+}
+
+/// The other ends of connections.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Peers {
+    /// All addresses.
+    Any,
+    /// These addresses.
+    Pods(Vec<Ipv4Addr>),
+    /// A range.
+    Block(Block),
+}
+
+/// A subnet without some of its parts, each as an address and a prefix length.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Block {
+    /// The subnet.
+    pub subnet: (Ipv4Addr, u8),
+    /// The parts.
+    pub except: Vec<(Ipv4Addr, u8)>,
+}
+
+impl Block {
+    /// Whether an address is in it.
+    pub fn contains(&self, address: Ipv4Addr) -> bool {
+        let has = |(network, prefix): &(Ipv4Addr, u8)| {
+            (network.to_bits() ^ address.to_bits()).leading_zeros() >= u32::from(*prefix)
+        };
+        has(&self.subnet) && !self.except.iter().any(has)
+    }
+}
+
+/// A range of ports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ports {
+    /// The number of an IP protocol.
+    pub protocol: u8,
+    /// The first one.
+    pub first: u16,
+    /// The last one.
+    pub last: u16,
+}
