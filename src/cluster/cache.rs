@@ -11,17 +11,21 @@ use k8s_openapi::Resource as _;
 use k8s_openapi::api::apps::v1::{
     ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet,
 };
-use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod,
     ReplicationController, Service,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use orc_base::{Context, Error, Result, Time};
+use orc_kube::custom;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -126,6 +130,14 @@ pub struct Cache {
     pub classes: Table<StorageClass>,
     /// `ClusterRole`s.
     pub cluster_roles: Table<ClusterRole>,
+    /// `CronJob`s.
+    pub cron_jobs: Table<CronJob>,
+    /// `PodDisruptionBudget`s.
+    pub budgets: Table<PodDisruptionBudget>,
+    /// `NetworkPolicy`s.
+    pub policies: Table<NetworkPolicy>,
+    /// The kind of each established `CustomResourceDefinition`, in its storage version.
+    pub definitions: BTreeMap<String, Kind>,
     /// When each node was last seen alive, by the clock of whoever looks.
     pub heartbeats: HashMap<String, Time>,
     kinds: BTreeMap<(String, String), (Kind, bool)>,
@@ -162,8 +174,8 @@ impl Cache {
         &'w self,
         namespace: &'w str,
     ) -> impl Iterator<Item = (&'w Ref, &'w Arc<Seen>)> {
-        self.kinds.values().flat_map(move |(kind, _)| {
-            let kind = *kind;
+        let kinds: BTreeSet<Kind> = self.kinds.values().map(|(kind, _)| *kind).collect();
+        kinds.into_iter().flat_map(move |kind| {
             let first = Ref {
                 kind,
                 namespace: namespace.to_owned(),
@@ -318,9 +330,56 @@ impl Cache {
             put(&mut self.classes, target, object)
         } else if kind == Kind::of::<ClusterRole>() {
             put(&mut self.cluster_roles, target, object)
+        } else if kind == Kind::of::<CronJob>() {
+            put(&mut self.cron_jobs, target, object)
+        } else if kind == Kind::of::<PodDisruptionBudget>() {
+            put(&mut self.budgets, target, object)
+        } else if kind == Kind::of::<NetworkPolicy>() {
+            put(&mut self.policies, target, object)
         } else {
+            if kind == Kind::of::<CustomResourceDefinition>() {
+                self.define(&target.name, object.unwrap_or(&Value::Null));
+            }
             Ok(())
         }
+    }
+
+    /// A kind stays known after its definition is deleted, so that what its objects owned is still collected.
+    fn define(&mut self, name: &str, definition: &Value) {
+        self.definitions.remove(name);
+        let versions = || custom::versions(&definition["spec"]);
+        let storage = versions()
+            .find(|version| version.spec["storage"] == true)
+            .map(|version| version.kind);
+        if let Some(row) =
+            storage.filter(|_| custom::has_condition(&definition["status"], "Established"))
+        {
+            let kind = Kind {
+                group: row.group,
+                version: row.version,
+                name: row.kind,
+                custom: Some(row),
+            };
+            self.definitions.insert(name.to_owned(), kind);
+            for version in versions() {
+                self.kinds.insert(
+                    (version.kind.api_version(), row.kind.to_owned()),
+                    (kind, row.namespaced),
+                );
+            }
+        }
+    }
+
+    /// The objects of a kind.
+    pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&Ref, &Arc<Seen>)> {
+        let first = Ref {
+            kind,
+            namespace: String::new(),
+            name: String::new(),
+        };
+        self.metas
+            .range(first..)
+            .take_while(move |(target, _)| target.kind == kind)
     }
 
     fn note(&mut self, target: Ref, after: Option<Arc<Seen>>) -> Change {

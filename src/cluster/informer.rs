@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{FutureExt as _, StreamExt as _};
 use orc_base::{Context as _, Error, Kind as Failure, Result};
-use orc_kube::kinds::{self, KINDS};
+use orc_kube::kinds;
 use orc_kube::{
     FieldSelector, ListOptions, Object, ObjectKind, Objects, Scope, Watch, WatchEvent, WatchOptions,
 };
@@ -81,12 +81,13 @@ pub(crate) fn everything() -> Vec<Followed> {
 }
 
 fn rows() -> impl Iterator<Item = &'static ObjectKind> {
-    KINDS.iter().copied().filter(|row| row.kind != "Event")
+    kinds::stored().filter(|row| row.kind != "Event")
 }
 
 /// The row of a kind.
 pub(crate) fn row_of(kind: Kind) -> Result<&'static ObjectKind> {
-    kinds::by_kind(&kind.api_version(), kind.name)
+    kind.custom
+        .or_else(|| kinds::by_kind(&kind.api_version(), kind.name))
         .ok_or_else(|| Error::internal(format!("unknown resource kind {}", kind.name)))
 }
 
@@ -96,6 +97,7 @@ pub(crate) fn kind_of(row: &'static ObjectKind) -> Kind {
         group: row.group,
         version: row.version,
         name: row.kind,
+        custom: row.custom.then_some(row),
     }
 }
 
@@ -134,19 +136,51 @@ impl Informers {
         followed: Vec<Followed>,
         mut found: impl FnMut(Kind, Value) + Send,
     ) -> Result<Self> {
-        let mut informers = Vec::new();
+        let mut informers = Self {
+            informers: Vec::new(),
+            buried: BTreeMap::new(),
+        };
         for followed in followed {
-            let mut feed = Informer::new(followed);
-            let mut found = |kind, object| {
-                found(kind, object);
-                Ok(())
-            };
-            feed.list(objects, &mut found).await?;
-            feed.watch = Some(feed.follow(objects).await?);
-            informers.push(feed);
+            informers.add(objects, followed, &mut found).await?;
         }
-        let buried = BTreeMap::new();
-        Ok(Self { informers, buried })
+        Ok(informers)
+    }
+
+    /// Begins to follow one more kind.
+    pub(crate) async fn add(
+        &mut self,
+        objects: &dyn Objects,
+        followed: Followed,
+        mut found: impl FnMut(Kind, Value) + Send,
+    ) -> Result<()> {
+        let mut feed = Informer::new(followed);
+        let mut found = |kind, object| {
+            found(kind, object);
+            Ok(())
+        };
+        feed.list(objects, &mut found).await?;
+        feed.watch = Some(feed.follow(objects).await?);
+        self.informers.push(feed);
+        Ok(())
+    }
+
+    /// Stops following a kind, and reports its objects as gone.
+    pub(crate) fn remove(&mut self, row: &ObjectKind) -> Vec<CacheUpdate> {
+        let removed = self
+            .informers
+            .extract_if(.., |feed| feed.followed.row == row);
+        removed
+            .flat_map(|feed| feed.known)
+            .map(|target| CacheUpdate::Gone {
+                target,
+                uid: String::new(),
+            })
+            .collect()
+    }
+
+    /// The kinds that are followed.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &'static ObjectKind> {
+        self.informers.iter().map(|feed| feed.followed.row)
     }
 
     /// What can be told without waiting.
@@ -243,6 +277,7 @@ impl Informer {
         let mut options = ListOptions {
             fields: self.followed.fields.clone(),
             limit: PAGE,
+            unconverted: true,
             ..ListOptions::default()
         };
         self.known.clear();
@@ -270,6 +305,7 @@ impl Informer {
             fields: self.followed.fields.clone(),
             version: self.version.clone(),
             bookmarks: true,
+            unconverted: true,
             ..WatchOptions::default()
         };
         let watch = objects.watch(&Scope::all(row), &options).await;

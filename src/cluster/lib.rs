@@ -7,6 +7,7 @@
 
 mod after;
 pub mod agent;
+pub mod autoscale;
 pub mod cache;
 pub mod control;
 pub mod driver;

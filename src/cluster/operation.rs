@@ -65,6 +65,13 @@ pub enum Action {
         /// Owners (with their uid) that must be gone: they were not seen, which may mean not yet.
         gone: Vec<(Ref, String)>,
     },
+    /// Delete a pod if its disruption budget allows it.
+    Evict {
+        /// The pod.
+        target: Ref,
+        /// Its uid.
+        uid: String,
+    },
     /// Do this if the owners named are gone.
     Unless {
         /// The owners, with their uid.
@@ -72,9 +79,9 @@ pub enum Action {
         /// What then.
         action: Box<Action>,
     },
-    /// Delete everything in a namespace that rules do not follow, such as events.
+    /// Delete what the cache may not have: the events of a namespace, or all objects of a custom kind.
     Sweep {
-        /// The namespace.
+        /// The namespace, or the kind.
         target: Ref,
     },
 }
@@ -133,6 +140,13 @@ pub struct Decision {
 }
 
 impl EventSpec {
+    pub(crate) fn normal(about: &Ref, object: &impl Facts, reason: &str, message: String) -> Self {
+        Self {
+            warning: false,
+            ..Self::warning(about, object, reason, message)
+        }
+    }
+
     pub(crate) fn warning(about: &Ref, object: &impl Facts, reason: &str, message: String) -> Self {
         Self {
             about: about.clone(),
@@ -176,6 +190,7 @@ impl Action {
             | Self::Patch { target, .. }
             | Self::Bind { target, .. }
             | Self::Delete { target, .. }
+            | Self::Evict { target, .. }
             | Self::Sweep { target } => target,
             Self::Unless { action, .. } => action.target(),
         }
@@ -277,6 +292,7 @@ impl fmt::Display for Action {
                     None => Ok(()),
                 }
             }
+            Self::Evict { target, .. } => write!(f, "evict {target}"),
             Self::Sweep { target } => write!(f, "sweep {target}"),
             Self::Unless { action, .. } => action.fmt(f),
         }

@@ -13,6 +13,8 @@ pub struct Kind {
     pub version: &'static str,
     /// As in `Deployment`.
     pub name: &'static str,
+    /// Its descriptor, if it is not a built-in kind.
+    pub custom: Option<&'static orc_kube::ObjectKind>,
 }
 
 impl Kind {
@@ -22,6 +24,7 @@ impl Kind {
             group: T::GROUP,
             version: T::VERSION,
             name: T::KIND,
+            custom: None,
         }
     }
 

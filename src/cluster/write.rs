@@ -54,7 +54,15 @@ pub(crate) fn write(action: &Action) -> Option<Write> {
                 },
                 uid: Some(guard.uid.clone()),
                 version: guard.version.clone(),
-                dry_run: false,
+                ..DeleteOptions::default()
+            },
+        },
+        Action::Evict { uid, .. } => Write::Delete {
+            target,
+            options: DeleteOptions {
+                uid: Some(uid.clone()),
+                evict: true,
+                ..DeleteOptions::default()
             },
         },
         Action::Unless { action, .. } => return write(action),

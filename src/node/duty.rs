@@ -6,9 +6,11 @@
 use std::time::Duration;
 
 use orc_apiserver::bootstrap;
+use orc_apiserver::certificates::sign_requests;
 use orc_apiserver::event_ttl::forget_events;
 use orc_apiserver::membership::reconcile;
 use orc_base::{Clock, Result};
+use orc_cluster::autoscale::autoscale;
 use orc_cluster::control::node::Nodes;
 use orc_cluster::driver::{Driver, Settings};
 
@@ -65,12 +67,16 @@ async fn govern(outreach: &Outreach) -> Result<()> {
     let heartbeat = cluster.heartbeat;
     wanted.nodes = Nodes::hearing(heartbeat);
     let roots = manager.members.roots().await?;
-    wanted.namespaces.root_certificate = roots.trusted().concat();
+    let roots = roots.trusted().concat();
+    wanted.namespaces.root_certificate.clone_from(&roots);
     let driver = Driver::start(manager.objects.clone(), clock.clone(), wanted).await?;
     tokio::select! {
         ended = driver.run() => ended,
         ended = keep(manager, identity, heartbeat) => ended,
         ended = outreach.run() => ended,
+        ended = autoscale(&*manager.objects, &outreach.calls, &*clock) => ended,
+        ended = sign_requests(&*manager.objects, &manager.members, &*clock) => ended,
+        ended = probe_extensions(manager, identity, &roots) => ended,
         never = forget(manager, &*clock) => never,
     }
 }
@@ -120,5 +126,15 @@ async fn keep(manager: &Manager, identity: &Identity, heartbeat: Duration) -> Re
         }
         // Its sender lives as long as this manager.
         let _ = tokio::time::timeout(UPKEEP, revision.changed()).await;
+    }
+}
+
+async fn probe_extensions(manager: &Manager, identity: &Identity, roots: &str) -> Result<()> {
+    let aggregator = manager.aggregator(identity)?;
+    loop {
+        if let Err(error) = aggregator.upkeep(roots, identity.clock().now()).await {
+            tracing::warn!(%error, "check the extension API servers");
+        }
+        tokio::time::sleep(UPKEEP).await;
     }
 }

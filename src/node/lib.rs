@@ -34,7 +34,11 @@ mod record;
 mod recovery;
 mod running;
 mod tokens;
+mod usage;
 mod wiring;
+
+pub use manager::ManagerOptions;
+pub use orc_apiserver::config::Config as ApiConfig;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -67,7 +71,6 @@ use orc_kube::pki::authority::NODE_LIFE;
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::token::JoinToken;
 use orc_net::doctor::probe::check_node;
-use orc_store::Timing;
 use orc_swarm::id;
 use tokio::sync::{Mutex, mpsc};
 
@@ -96,7 +99,7 @@ pub struct Member {
     clock: Arc<dyn Clock>,
     part: Mutex<Part>,
     tokens: Tokens,
-    timing: Timing,
+    options: ManagerOptions,
     turns: mpsc::Sender<Turn>,
     tasks: Tasks,
 }
@@ -113,7 +116,7 @@ impl Member {
         dirs: &Dirs,
         socket: &Path,
         engine: Arc<Engine>,
-        timing: Timing,
+        options: ManagerOptions,
     ) -> Result<Arc<Self>> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let directory = dirs.cluster();
@@ -131,7 +134,7 @@ impl Member {
             clock,
             part: Mutex::new(part),
             tokens: Tokens::default(),
-            timing,
+            options,
             turns,
             tasks: Tasks::default(),
         });
@@ -162,7 +165,7 @@ impl Member {
             identity,
             beginning,
             turns,
-            self.timing,
+            &self.options,
         )
         .await;
         if started.is_err() {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use orc_apiserver::aggregation::Aggregator;
 use orc_apiserver::auth::authenticator::Authenticator;
 use orc_apiserver::auth::jwt::Keys;
 use orc_apiserver::join::{self, JoinServer};
@@ -29,6 +30,15 @@ const MAX_WATCHES: usize = 10_000;
 /// The free space that the store needs to open.
 const MIN_FREE_MIB: u64 = 8;
 
+/// What the daemon's configuration says about being a manager.
+#[derive(Debug, Clone, Default)]
+pub struct ManagerOptions {
+    /// Of raft.
+    pub timing: Timing,
+    /// Of the Kubernetes API.
+    pub api: Arc<orc_apiserver::config::Config>,
+}
+
 /// A manager's part.
 #[derive(Clone)]
 pub(crate) struct Manager {
@@ -47,7 +57,7 @@ impl Manager {
     pub(crate) async fn open(
         directory: &Path,
         identity: &Identity,
-        timing: Timing,
+        chosen: &ManagerOptions,
     ) -> Result<Self> {
         let record = identity.record();
         let number = record.number()?;
@@ -58,7 +68,7 @@ impl Manager {
             None => record.welcome.store.parse()?,
         };
         let mut options = Options::new(number, store, directory);
-        options.timing = timing;
+        options.timing = chosen.timing;
         options.address = address(&record.node, record.welcome.address);
         let link = Link::new(number, record.cluster(), identity.client()?);
         let store = RaftStore::open(options, Arc::new(link))
@@ -72,10 +82,20 @@ impl Manager {
             objects: Arc::new(LocalObjects::new(
                 shared,
                 clock,
-                settings(&record.welcome.networks),
+                Settings {
+                    config: chosen.api.clone(),
+                    ..settings(&record.welcome.networks)
+                },
             )),
             store,
         })
+    }
+
+    pub(crate) fn aggregator(&self, identity: &Identity) -> Result<Aggregator> {
+        Ok(Aggregator::new(
+            self.objects.clone(),
+            Some(identity.client()?.client_auth_cert_resolver),
+        ))
     }
 
     /// What a manager answers on its port, the API first. Pods' tokens are checked by `keys`.
@@ -92,6 +112,8 @@ impl Manager {
             objects: objects.clone(),
             authenticator: Authenticator::new(objects, keys, self.known.gate(), clock.clone()),
             node_streams: Arc::new(calls.clone()),
+            usage: Arc::new(calls.clone()),
+            aggregator: self.aggregator(identity)?,
             clock,
             audit: audit::to_log(),
             ready: Box::new(move || match store.status().leader {

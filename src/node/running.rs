@@ -67,7 +67,7 @@ impl Running {
         identity: Arc<Identity>,
         beginning: Beginning<'_>,
         turns: mpsc::Sender<Turn>,
-        timing: orc_store::Timing,
+        options: &crate::manager::ManagerOptions,
     ) -> Result<Self> {
         let record = identity.record();
         let listeners =
@@ -82,7 +82,7 @@ impl Running {
             .set_cluster_port(exposed.then_some(record.listen.port()))
             .await;
         let manager = match record.role() {
-            Role::Manager => Some(Manager::open(directory, &identity, timing).await?),
+            Role::Manager => Some(Manager::open(directory, &identity, options).await?),
             Role::Worker => None,
         };
         if let (Some(manager), Beginning::Founding(founding)) = (&manager, &beginning) {
@@ -263,6 +263,7 @@ fn own_door(
             streams: agent,
             images: Arc::new(OwnImages(engine.clone())),
             figures: metrics::of(manager.map(|manager| manager.store.clone())),
+            usage: Arc::new(crate::usage::Meter::new(engine.clone())),
             socket: socket.to_owned(),
         }),
     })

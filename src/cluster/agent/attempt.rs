@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use orc_base::Time;
-use orc_host::container::{Container, Exit, State};
+use orc_host::container::{Container, Exit, Resources, State};
 
 use crate::agent::marks::Mark;
 
@@ -23,6 +23,8 @@ pub(crate) struct Attempt {
     pub(crate) sandbox: String,
     /// Where it is in its life.
     pub(crate) life: Life,
+    /// Its limits now.
+    pub(crate) resources: Box<Resources>,
     /// What it said before it ended.
     pub(crate) message: Option<String>,
     /// Why it ended in the cluster's words, when the machine no longer knows.
@@ -63,6 +65,7 @@ impl Attempt {
             image_id: container.image_id.clone(),
             sandbox: container.spec.sandbox.clone().unwrap_or_default(),
             life,
+            resources: container.spec.resources.clone().into(),
             message: None,
             told: None,
         })

@@ -74,6 +74,12 @@ impl Known {
                 }
                 failure
             }
+            (Some(Outcome::Resized(result)), Operation::Resize { id, resources, .. }) => {
+                if let (Ok(()), Some(attempt)) = (&result, self.attempts.get_mut(id)) {
+                    attempt.resources.clone_from(resources);
+                }
+                result.err().map(Failure::because("ResizeError"))
+            }
             (Some(Outcome::Removed(Ok(()))), Operation::Remove { id, .. }) => {
                 self.forget(id);
                 None
@@ -244,6 +250,7 @@ impl Known {
                 ended.reason.as_deref()
             });
             let attempt = Attempt {
+                resources: Default::default(),
                 id: id.to_owned(),
                 mark: Mark {
                     unit: seen.name.clone(),

@@ -13,13 +13,13 @@ use orc_swarm::id;
 use orc_swarm::keys::{SERVICE, SLOT};
 
 /// The uid of the pod.
-pub(crate) const UID: &str = "io.kubernetes.pod.uid";
+pub(crate) const UID: &str = orc_host::cluster::POD_UID;
 /// The name of the pod.
 pub(crate) const NAME: &str = "io.kubernetes.pod.name";
 /// The namespace of the pod.
-pub(crate) const NAMESPACE: &str = "io.kubernetes.pod.namespace";
+pub(crate) const NAMESPACE: &str = orc_host::cluster::POD_NAMESPACE;
 /// The name of the container in the pod.
-const UNIT: &str = "io.kubernetes.container.name";
+const UNIT: &str = orc_host::cluster::POD_CONTAINER;
 /// How often the container was started before.
 const ATTEMPT: &str = "io.kubernetes.container.restartCount";
 /// Seconds to wait after its end before the next one.

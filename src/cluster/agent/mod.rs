@@ -14,6 +14,7 @@
 mod attempt;
 mod claims;
 mod cluster;
+mod eviction;
 mod execute;
 mod images;
 mod known;

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::agent::parts::Parts;
 use crate::agent::pods::Pods;
 use crate::agent::shared::Shared;
-use crate::agent::{cluster, machine, node};
+use crate::agent::{cluster, eviction, machine, node};
 use crate::events::EventQueue;
 use crate::operation::EventSpec;
 
@@ -53,6 +53,7 @@ impl Agent {
             "released volumes",
             crate::agent::claims::reclaim(shared.clone()),
         );
+        tasks.spawn("disk limits", eviction::enforce(shared.clone()));
         tasks.spawn("events", tell(shared.clone(), notes));
         // What runs is known before anything is decided.
         let (events, found) = loop {

@@ -5,14 +5,20 @@
 
 pub mod binding;
 pub mod conditions;
+pub mod cron_job;
 pub mod daemon_set;
+pub mod definition;
 pub mod deployment;
+pub mod disruption;
 pub(crate) mod failover;
 pub mod job;
+pub mod load_balancer;
+pub mod mirroring;
 pub mod namespace;
 pub mod node;
 pub mod owners;
 pub mod pod_gc;
+pub mod policy_peers;
 pub mod replica_set;
 pub mod role_aggregation;
 pub mod service;

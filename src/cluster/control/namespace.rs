@@ -207,6 +207,13 @@ fn report(
             now,
         ),
     };
+    let says = Says {
+        kind: "NamespaceDeletionContentFailure",
+        status: "False",
+        reason: "ContentDeleted",
+        message: "All content successfully deleted, may be waiting on finalization",
+    };
+    conditions.set(says, now);
     let wanted = json!({ "phase": "Terminating", "conditions": conditions.to_json() });
     if let Some(status) = difference(&old, wanted) {
         let action = Action::Patch {

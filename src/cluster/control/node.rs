@@ -17,12 +17,14 @@ use crate::cache::{Cache, Change};
 use crate::control::conditions::{
     Conditions, Says, is_node_ready as is_ready, of_node as condition,
 };
+use crate::control::disruption::covers;
 use crate::control::failover::{NOT_READY, UNREACHABLE, movable};
 use crate::control::{Controller, pods};
 use crate::object::{Facts, from_kube, to_kube};
 use crate::operation::{Action, Decision, EventSpec};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::tolerated;
+use orc_swarm::keys::DRAINED;
 
 /// How many heartbeats may be missed before a node is held for dead.
 pub const MISSED: u32 = 4;
@@ -206,7 +208,23 @@ impl Nodes {
                     message: text,
                 };
                 let cause = format!("{} has taint {}", me.name, taint.key);
-                decision.push_noted(Action::delete(target, pod), cause, note);
+                let has_budget = cache
+                    .budgets
+                    .inside(pod.namespace())
+                    .any(|budget| covers(budget, pod.labels()));
+                if taint.key == DRAINED && has_budget {
+                    decision.push_noted(
+                        Action::Evict {
+                            target,
+                            uid: pod.uid().to_owned(),
+                        },
+                        cause,
+                        note,
+                    );
+                    decision.look_again(now.plus(Duration::from_secs(1)));
+                } else {
+                    decision.push_noted(Action::delete(target, pod), cause, note);
+                }
             }
         }
         if left == 0 {

@@ -142,3 +142,14 @@ pub(crate) fn from_template(
         "spec": template.spec,
     })
 }
+
+pub(crate) fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
+    let spec = pod.spec.as_ref()?;
+    let sidecars = spec.init_containers.iter().flatten();
+    let containers = spec.containers.iter().chain(sidecars);
+    let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
+    let found = ports.find(|port| {
+        port.name.as_deref() == Some(name) && port.protocol.as_deref().unwrap_or("TCP") == protocol
+    })?;
+    Some(found.container_port)
+}

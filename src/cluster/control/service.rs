@@ -22,8 +22,8 @@ use crate::object::Facts;
 use crate::operation::{Action, Decision};
 use crate::reference::{Kind, Ref};
 
-const NAME: &str = "kubernetes.io/service-name";
-const MANAGED: &str = "endpointslice.kubernetes.io/managed-by";
+pub(super) const NAME: &str = "kubernetes.io/service-name";
+pub(super) const MANAGED: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 const HEADLESS: &str = "service.kubernetes.io/headless";
 /// Endpoints in a slice, and addresses in `Endpoints`, at most.
@@ -73,7 +73,13 @@ impl Controller for Services {
             return decision;
         }
         let backends = backends(cache, service);
-        slices(cache, me, service, &backends, &mut decision);
+        sync_slices(
+            cache,
+            me,
+            MANAGER,
+            &wanted_slices(me, service, &backends),
+            &mut decision,
+        );
         endpoints(cache, me, service, &backends, &mut decision);
         decision
     }
@@ -151,7 +157,7 @@ fn resolve(port: &ServicePort, pod: &Pod) -> Option<Value> {
     let number = match &port.target_port {
         None | Some(IntOrString::Int(0)) => port.port,
         Some(IntOrString::Int(number)) => *number,
-        Some(IntOrString::String(name)) => named_port(pod, name, protocol)?,
+        Some(IntOrString::String(name)) => pods::named_port(pod, name, protocol)?,
     };
     let mut value = json!({
         "name": port.name.as_deref().unwrap_or_default(),
@@ -164,25 +170,14 @@ fn resolve(port: &ServicePort, pod: &Pod) -> Option<Value> {
     Some(value)
 }
 
-fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
-    let spec = pod.spec.as_ref()?;
-    let sidecars = spec.init_containers.iter().flatten();
-    let containers = spec.containers.iter().chain(sidecars);
-    let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
-    let found = ports.find(|port| {
-        port.name.as_deref() == Some(name) && port.protocol.as_deref().unwrap_or("TCP") == protocol
-    })?;
-    Some(found.container_port)
-}
-
-fn slices(
+/// Makes `wanted` the slices that a manager keeps for a service.
+pub(super) fn sync_slices(
     cache: &Cache,
     me: &Ref,
-    service: &Service,
-    backends: &[Backend<'_>],
+    own: &str,
+    wanted: &BTreeMap<String, Value>,
     decision: &mut Decision,
 ) {
-    let wanted = wanted_slices(me, service, backends);
     let there = cache.slices.inside(&me.namespace).filter(|slice| {
         slice
             .labels()
@@ -191,11 +186,11 @@ fn slices(
             && slice
                 .labels()
                 .get(MANAGED)
-                .is_some_and(|manager| manager == MANAGER)
+                .is_some_and(|manager| manager == own)
     });
     let there: BTreeMap<&str, &Arc<EndpointSlice>> =
         there.map(|slice| (slice.name(), slice)).collect();
-    for (name, object) in &wanted {
+    for (name, object) in wanted {
         let target = Ref::to::<EndpointSlice>(&me.namespace, name);
         match there.get(name.as_str()) {
             None => {

@@ -25,6 +25,8 @@ pub(crate) enum Settled {
     Gone {
         /// Which.
         target: Ref,
+        /// Its uid.
+        uid: String,
         /// The last version of it.
         version: u64,
     },
@@ -172,11 +174,20 @@ impl<'o> Carrier<'o> {
         Ok(true)
     }
 
-    async fn sweep(&self, namespace: &Ref) -> Result<()> {
-        let scope = Scope::inside(&CORE_EVENT, &namespace.name);
-        let (which, how) = (ListOptions::default(), DeleteOptions::default());
-        let swept = self.objects.delete_collection(&scope, &which, &how).await;
-        swept.map(|_| ()).map_err(Error::from)
+    async fn sweep(&self, target: &Ref) -> Result<()> {
+        let scope = Scope::inside(target.kind.custom.unwrap_or(&CORE_EVENT), &target.name);
+        let (which, how) = (
+            ListOptions {
+                unconverted: true,
+                ..ListOptions::default()
+            },
+            DeleteOptions::default(),
+        );
+        let swept = self.objects.delete_collection(&scope, &which, &how).await?;
+        if scope.kind.custom && !swept.items.is_empty() {
+            return Err(Error::conflict(format!("{} remained", scope.kind.plural)));
+        }
+        Ok(())
     }
 }
 
@@ -210,6 +221,8 @@ fn is_done(action: &Action, status: &orc_kube::Status) -> bool {
             Action::Delete { .. } | Action::Patch { .. } | Action::Unless { .. },
             Reason::NotFound,
         ) => true,
+        // Whoever evicts asks again, and a budget that refuses must not hold up its other work.
+        (Action::Evict { .. }, _) => true,
         // Another object has the name by now.
         (Action::Delete { guard, .. }, Reason::Conflict) => guard.version.is_none(),
         _ => false,
@@ -229,6 +242,7 @@ fn settled((action, written): (&Action, Written)) -> Settled {
         Action::Delete { grace_s, .. } => {
             !object.is_being_deleted() || free && (*grace_s == Some(0) || !waits)
         }
+        Action::Evict { .. } => !object.is_being_deleted(),
         Action::Create { .. } | Action::Bind { .. } => false,
         _ => object.is_being_deleted() && free && !waits,
     };
@@ -236,6 +250,10 @@ fn settled((action, written): (&Action, Written)) -> Settled {
     match gone {
         true => Settled::Gone {
             target,
+            uid: value["metadata"]["uid"]
+                .as_str()
+                .unwrap_or_default()
+                .to_owned(),
             version: version_of(&value),
         },
         false => Settled::Is(target.kind, value),

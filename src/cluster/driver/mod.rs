@@ -5,16 +5,19 @@
 //! copy at once, so that no rule decides on a world that lacks its own last deed.
 //!
 //! One loop: take in what the watches say, then one piece of work: a subject of a rule, or a batch of
-//! pods for the scheduler, or events to tell.
+//! pods for the scheduler, or events to tell. Slow writes go on concurrently (`slow.rs`).
 
 mod execute;
 pub(crate) mod placing;
 mod queue;
+mod slow;
 mod timing;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::Node;
 use orc_base::{Clock, Result, Time};
 use orc_kube::Objects;
@@ -23,13 +26,19 @@ use serde_json::Value;
 use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::binding::Binding;
+use crate::control::cron_job::CronJobs;
 use crate::control::daemon_set::DaemonSets;
+use crate::control::definition::Definitions;
 use crate::control::deployment::Deployments;
+use crate::control::disruption::Disruption;
 use crate::control::job::Jobs;
+use crate::control::load_balancer::LoadBalancers;
+use crate::control::mirroring::Mirroring;
 use crate::control::namespace::Namespaces;
 use crate::control::node::Nodes;
 use crate::control::owners::Owners;
 use crate::control::pod_gc::PodGc;
+use crate::control::policy_peers::PolicyPeers;
 use crate::control::replica_set::ReplicaSets;
 use crate::control::role_aggregation::RoleAggregation;
 use crate::control::service::Services;
@@ -39,12 +48,13 @@ use crate::control::update::Updates;
 use crate::control::volume::Volumes;
 use crate::driver::execute::Carrier;
 use crate::driver::placing::Placing;
-use crate::driver::queue::Queue;
+use crate::driver::queue::{Key, Queue};
+use crate::driver::slow::{Finished, SlowWrites};
 use crate::driver::timing::backoff;
 use crate::events::EventQueue;
-use crate::informer::{self, Informers};
+use crate::informer::{self, CacheUpdate, Followed, Informers};
 use crate::metrics;
-use crate::operation::{Action, EventSpec};
+use crate::operation::{Action, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
 
 /// What a cluster can choose.
@@ -70,6 +80,7 @@ pub struct Driver {
     queue: Queue,
     placing: Placing,
     notes: EventQueue,
+    slow: SlowWrites,
 }
 
 /// What one turn came to.
@@ -105,11 +116,13 @@ impl Driver {
             queue: Queue::default(),
             placing: Placing::new(settings.seed),
             notes: EventQueue::default(),
+            slow: SlowWrites::default(),
         };
         // Behind all of them: a rule that looked before would see too little.
         for change in &changes {
             driver.follow(change);
         }
+        driver.follow_definitions().await?;
         Ok(driver)
     }
 
@@ -119,10 +132,14 @@ impl Driver {
             self.absorb().await?;
             if let Turn::Idle(until) = self.work().await {
                 let wait = until.since(self.clock.now()).min(CALM);
-                if let Ok(event) = tokio::time::timeout(wait, self.informers.wait()).await {
-                    for news in self.informers.read(&*self.objects, event).await? {
-                        self.learn(news);
+                tokio::select! {
+                    event = self.informers.wait() => {
+                        for news in self.informers.read(&*self.objects, event).await? {
+                            self.learn(news);
+                        }
                     }
+                    finished = self.slow.next() => self.finish_slow(finished),
+                    () = tokio::time::sleep(wait) => {}
                 }
             }
         }
@@ -134,7 +151,37 @@ impl Driver {
         for news in self.informers.ready(&*self.objects).await? {
             any |= self.learn(news);
         }
+        while let Some(finished) = self.slow.next().now_or_never() {
+            self.finish_slow(finished);
+            any = true;
+        }
+        self.follow_definitions().await?;
         Ok(any)
+    }
+
+    /// Follows the objects of exactly the custom kinds that are defined.
+    async fn follow_definitions(&mut self) -> Result<()> {
+        let wanted: BTreeSet<_> = self
+            .cache
+            .definitions
+            .values()
+            .filter_map(|kind| kind.custom)
+            .collect();
+        let followed: BTreeSet<_> = self.informers.rows().filter(|row| row.custom).collect();
+        let mut updates: Vec<_> = followed
+            .difference(&wanted)
+            .flat_map(|row| self.informers.remove(row))
+            .collect();
+        for row in wanted.difference(&followed) {
+            let found = |kind, object| updates.push(CacheUpdate::Is(kind, object));
+            self.informers
+                .add(&*self.objects, Followed::all(row), found)
+                .await?;
+        }
+        for update in updates {
+            self.learn(update);
+        }
+        Ok(())
     }
 
     /// Does one piece of work that is due.
@@ -166,19 +213,56 @@ impl Driver {
     }
 
     async fn decide(&mut self, index: usize, subject: &Ref, now: Time) {
-        let rule = &self.rules[index];
-        let decision = rule.decide(&self.cache, subject, now);
-        if let Some(again) = decision.again {
-            self.queue.push((index, subject.clone()), again);
+        let key = (index, subject.clone());
+        if self.slow.is_busy(&key) {
+            return;
         }
-        let name = rule.name();
-        let mut actions = decision
-            .operations
-            .iter()
-            .flat_map(|operation| &operation.actions);
+        let decision = self.rules[index].decide(&self.cache, subject, now);
+        if let Some(again) = decision.again {
+            self.queue.push(key.clone(), again);
+        }
+        if decision.operations.is_empty() {
+            return self.queue.succeeded(&key);
+        }
+        self.carry(self.rules[index].name(), Some(key), decision.operations)
+            .await;
+    }
+
+    async fn carry(&mut self, manager: &'static str, key: Option<Key>, operations: Vec<Operation>) {
+        let mut actions = operations.iter().flat_map(|operation| &operation.actions);
         let creates = actions.any(|action| matches!(action, Action::Create { .. }));
-        let carrier = Carrier::new(&*self.objects, name);
-        let outcome = carrier.carry(decision.operations).await;
+        let (objects, own) = (self.objects.clone(), key.clone());
+        let writes = async move {
+            let outcome = Carrier::new(&*objects, manager).carry(operations).await;
+            Finished {
+                manager,
+                key: own,
+                creates,
+                outcome,
+            }
+        };
+        if let Some(finished) = self.slow.run(key, writes.boxed()).await {
+            self.finish(finished);
+        }
+    }
+
+    /// Changes that came while the subject was busy were passed over, so it is looked at again.
+    fn finish_slow(&mut self, finished: Finished) {
+        let key = finished.key.clone();
+        self.finish(finished);
+        if let Some(key) = key {
+            self.queue.push(key, self.clock.now());
+        }
+    }
+
+    fn finish(&mut self, finished: Finished) {
+        let Finished {
+            manager: name,
+            key,
+            creates,
+            outcome,
+        } = finished;
+        let now = self.clock.now();
         for written in outcome.written {
             self.settle(written);
         }
@@ -189,7 +273,10 @@ impl Driver {
             }
             self.notes.push(name, note, self.clock.now());
         }
-        let key = (index, subject.clone());
+        let Some(key) = key else {
+            return;
+        };
+        let subject = &key.1.clone();
         match outcome.failed {
             None => self.queue.succeeded(&key),
             Some(error) => {
@@ -197,10 +284,10 @@ impl Driver {
                 metrics::RETRIES.with(&[("name", name)]).inc();
                 tracing::debug!(rule = name, %subject, %error, tries, "reconcile failed, will retry");
                 self.queue.hold(key, now.plus(backoff(tries)));
-                // Only the user can resolve a refusal by admission or validation.
+                // Only the user can resolve a refusal by admission or validation, or a broken webhook.
                 let is_refusal = matches!(
                     error.kind(),
-                    orc_base::Kind::Denied | orc_base::Kind::Invalid
+                    orc_base::Kind::Denied | orc_base::Kind::Invalid | orc_base::Kind::Internal
                 );
                 if let Some(seen) = self.cache.seen(subject).filter(|_| is_refusal && creates) {
                     let note =
@@ -231,26 +318,27 @@ impl Driver {
                 .inc_by(count as u64);
         }
         self.placing.refuse(&bound.refused, now);
-        let told = carrier.carry(placed.tellings).await;
-        for written in bound.written.into_iter().chain(told.written) {
-            self.settle(written);
-        }
-        for note in bound.notes.into_iter().chain(told.notes) {
-            self.notes.push(placing::NAME, note, self.clock.now());
-        }
+        self.finish(Finished {
+            manager: placing::NAME,
+            key: None,
+            creates: false,
+            outcome: bound,
+        });
+        self.carry(placing::NAME, None, placed.tellings).await;
         true
     }
 
     /// Takes in what a watch said; whether it was news.
-    fn learn(&mut self, news: informer::CacheUpdate) -> bool {
+    fn learn(&mut self, news: CacheUpdate) -> bool {
         let change = match news {
-            informer::CacheUpdate::Is(kind, object) => self.take(kind, &object),
-            informer::CacheUpdate::Gone { target, uid } => {
+            CacheUpdate::Is(kind, object) => self.take(kind, &object),
+            CacheUpdate::Gone { target, uid } => {
                 let same = |seen: &Arc<crate::cache::Seen>| {
                     uid.is_empty() || seen.meta.uid.as_deref() == Some(uid.as_str())
                 };
                 let there = self.cache.seen(&target).is_some_and(same);
                 self.informers.forget(&target);
+                self.slow.note_deleted(&uid);
                 there.then(|| self.cache.remove(&target))
             }
         };
@@ -263,8 +351,20 @@ impl Driver {
     /// Takes in what was written just now.
     fn settle(&mut self, written: execute::Settled) {
         let change = match written {
-            execute::Settled::Is(kind, object) => self.take(kind, &object),
-            execute::Settled::Gone { target, version } => {
+            execute::Settled::Is(kind, object) => {
+                let is_gone = self
+                    .slow
+                    .was_deleted(object["metadata"]["uid"].as_str().unwrap_or_default());
+                if is_gone {
+                    None
+                } else {
+                    self.take(kind, &object)
+                }
+            }
+            execute::Settled::Gone { uid, .. } if self.slow.was_deleted(&uid) => None,
+            execute::Settled::Gone {
+                target, version, ..
+            } => {
                 self.informers.bury(&target, version);
                 self.cache
                     .seen(&target)
@@ -328,6 +428,12 @@ fn rules(settings: &Settings) -> Vec<Box<dyn Controller>> {
         Box::new(DaemonSets),
         Box::new(StatefulSets),
         Box::new(Jobs),
+        Box::new(CronJobs),
+        Box::new(Disruption),
+        Box::new(Mirroring),
+        Box::new(LoadBalancers),
+        Box::new(PolicyPeers),
+        Box::new(Definitions),
         Box::new(RoleAggregation),
         Box::new(Updates),
         Box::new(settings.pod_gc.clone()),

@@ -5,6 +5,7 @@
 //! is kept up with every change of a pod, a node or a namespace.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::Job;
@@ -19,7 +20,7 @@ use crate::control::failover::running_predecessor;
 use crate::object::Facts;
 use crate::operation::{Action, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
-use crate::sched::{Assignments, Demand, decide};
+use crate::sched::{Assignments, Demand, decide, preempt};
 use crate::volume::{claims, placement};
 
 /// The scheduler's name.
@@ -216,10 +217,47 @@ impl Placing {
                         actions,
                     });
                 }
-                Err(refusal) => self.postpone(cache, demand, refusal, now, &mut placed),
+                Err(refusal) => {
+                    self.postpone(cache, demand, refusal, now, &mut placed);
+                    self.preempt(cache, demand, &mut placed);
+                }
             }
         }
         placed
+    }
+
+    /// Deletes pods of lower priority to make room, and keeps that room from others until the pod is tried again.
+    fn preempt(&mut self, cache: &Cache, demand: &Arc<Demand>, placed: &mut Placed) {
+        let spec = cache
+            .pods
+            .get(&demand.namespace, &demand.name)
+            .and_then(|pod| pod.spec.as_ref());
+        if spec.is_none_or(|spec| spec.preemption_policy.as_deref() == Some("Never")) {
+            return;
+        }
+        let Some((node, victims)) = preempt::victims(&mut self.book, demand) else {
+            return;
+        };
+        self.book.enter(demand.clone(), &node);
+        let victims = victims.iter().filter(|victim| !victim.leaving);
+        for pod in victims
+            .filter_map(|victim| cache.pods.get(&victim.namespace, &victim.name))
+            .filter(|pod| !waits(pod))
+        {
+            let target = Ref::to::<Pod>(pod.namespace(), pod.name());
+            let cause = format!("Preempted by pod {} on node {node}", demand.uid);
+            let note = Some(EventSpec::normal(
+                &target,
+                &**pod,
+                "Preempted",
+                cause.clone(),
+            ));
+            placed.tellings.push(Operation {
+                actions: vec![Action::delete(target, &**pod)],
+                cause,
+                note,
+            });
+        }
     }
 
     /// Notes that a pod fits nowhere, and why.

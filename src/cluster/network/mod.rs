@@ -4,6 +4,7 @@
 //! everywhere as soon as its slice says so.
 
 pub(crate) mod overlays;
+pub(crate) mod policy;
 mod slices;
 pub(crate) mod table;
 
@@ -13,8 +14,8 @@ use k8s_openapi::api::core::v1::Node;
 use orc_base::subnet::Subnet;
 use orc_base::{Result, Time};
 use orc_host::cluster::ClusterNetwork;
-use orc_kube::Objects;
-use orc_kube::kinds::{ENDPOINT_SLICE, NODE, SERVICE};
+use orc_kube::kinds::{ENDPOINT_SLICE, NETWORK_POLICY, NODE, POD, SERVICE};
+use orc_kube::{FieldSelector, Objects};
 
 use crate::cache::Cache;
 use crate::events::EventQueue;
@@ -70,6 +71,7 @@ impl Networks {
             for news in self.informers.ready(&*self.objects).await? {
                 learn(&mut self.cache, news);
             }
+            self.follow_policies().await?;
             let network = table::network(&self.cache, &self.place);
             if let Some(network) = network.filter(|network| self.told.as_ref() != Some(network)) {
                 self.told = Some(network.clone());
@@ -80,6 +82,45 @@ impl Networks {
                 learn(&mut self.cache, news);
             }
         }
+    }
+
+    /// Follows the policies, and while there are any, this node's pods.
+    async fn follow_policies(&mut self) -> Result<()> {
+        let (objects, cache) = (&*self.objects, &mut self.cache);
+        let follows = |informers: &Informers, kind| informers.rows().any(|row| row == kind);
+        if !follows(&self.informers, &NETWORK_POLICY) {
+            let found = |kind, object| learn(cache, CacheUpdate::Is(kind, object));
+            match self
+                .informers
+                .add(objects, Followed::all(&NETWORK_POLICY), found)
+                .await
+            {
+                // A manager of an earlier release does not serve them.
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        orc_base::Kind::NotFound | orc_base::Kind::Denied
+                    ) => {}
+                added => added?,
+            }
+        }
+        if cache.policies.all().next().is_none() {
+            self.informers
+                .remove(&POD)
+                .into_iter()
+                .for_each(|update| learn(cache, update));
+        } else if !follows(&self.informers, &POD) {
+            let own = Followed {
+                row: &POD,
+                fields: FieldSelector::equal("spec.nodeName", &self.place.node),
+            };
+            self.informers
+                .add(objects, own, |kind, object| {
+                    learn(cache, CacheUpdate::Is(kind, object));
+                })
+                .await?;
+        }
+        Ok(())
     }
 
     /// Tells with the node that a port of it is not a service's, and why.

@@ -15,6 +15,7 @@ use orc_kube::node_keys::ADDRESS;
 use crate::cache::Cache;
 use crate::network::NodeAddressing;
 use crate::network::overlays::{Overlays, virtual_port};
+use crate::network::policy::policies;
 use crate::network::slices::{addresses, is_ready, listed, still_serves};
 use crate::object::Facts;
 use orc_swarm::keys::{ALIASES, LOOPBACK, SERVICE};
@@ -51,7 +52,7 @@ pub(crate) fn network(cache: &Cache, place: &NodeAddressing) -> Option<ClusterNe
     for service in cache.services.all() {
         let of = (service.namespace(), service.name());
         let slices = slices.get(&of).map_or(&[][..], Vec::as_slice);
-        services.extend(ports(service, slices, &place.node));
+        services.extend(ports(service, slices, &place.node, own.address));
         services.extend(virtual_port(service, slices));
         segments.add(service, slices);
         let name = name(service, slices);
@@ -69,6 +70,7 @@ pub(crate) fn network(cache: &Cache, place: &NodeAddressing) -> Option<ClusterNe
         domain: place.domain.clone(),
         names,
         segments: segments.into_list(),
+        policies: policies(cache),
     })
 }
 
@@ -87,7 +89,12 @@ fn member(node: &Node) -> Option<Member> {
 
 /// The ports of a service. Who asks from within the cluster may be led elsewhere than who comes from outside,
 /// when one of them is to stay on the node.
-fn ports(service: &Service, slices: &[&EndpointSlice], node: &str) -> Vec<ServicePort> {
+fn ports(
+    service: &Service,
+    slices: &[&EndpointSlice],
+    node: &str,
+    address: Ipv4Addr,
+) -> Vec<ServicePort> {
     let Some(spec) = &service.spec else {
         return Vec::new();
     };
@@ -110,6 +117,15 @@ fn ports(service: &Service, slices: &[&EndpointSlice], node: &str) -> Vec<Servic
             endpoints: endpoints(port, slices, is_local(&spec.external_traffic_policy), node),
             ..made
         };
+        if balanced(service, true).any(|ip| ip == address.to_string())
+            && from_outside.node_port != Some(from_outside.port)
+        {
+            all.push(ServicePort {
+                addresses: Vec::new(),
+                node_port: Some(from_outside.port),
+                ..from_outside.clone()
+            });
+        }
         if within.endpoints == from_outside.endpoints {
             all.push(ServicePort {
                 addresses: [inside.clone(), outside.clone()].concat(),
@@ -236,14 +252,28 @@ fn own_addresses(service: &Service) -> Vec<Ipv4Addr> {
 /// The addresses by which the world knows it.
 fn outer_addresses(service: &Service) -> Vec<Ipv4Addr> {
     let given = service.spec.iter().flat_map(|spec| &spec.external_ips);
-    let balanced = service
-        .status
-        .as_ref()
-        .and_then(|status| status.load_balancer.as_ref());
-    let balanced = balanced.into_iter().flat_map(|one| &one.ingress).flatten();
-    let balanced = balanced.filter_map(|one| one.ip.clone());
-    let all: Vec<String> = given.flatten().cloned().chain(balanced).collect();
+    let all: Vec<String> = given
+        .flatten()
+        .cloned()
+        .chain(balanced(service, false))
+        .collect();
     addresses(&all).collect()
+}
+
+/// The addresses of a service's load balancer: either those of proxies, such as the nodes, or the virtual ones.
+fn balanced(service: &Service, proxies: bool) -> impl Iterator<Item = String> {
+    let is_balanced = service
+        .spec
+        .as_ref()
+        .is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer"));
+    let all = service
+        .status
+        .iter()
+        .flat_map(|status| &status.load_balancer)
+        .flat_map(|balancer| &balancer.ingress)
+        .flatten();
+    all.filter(move |one| is_balanced && (one.ip_mode.as_deref() == Some("Proxy")) == proxies)
+        .filter_map(|one| one.ip.clone())
 }
 
 fn number(port: Option<i32>) -> Option<u16> {

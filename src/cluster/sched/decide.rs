@@ -57,6 +57,8 @@ fn place(
     seed: u64,
     refused: &mut HashMap<String, (Resources, String)>,
 ) -> Placement {
+    // The room that it has been holding since it preempted others.
+    book.remove_pod(&demand.uid);
     let known = demand.owner.as_ref().and_then(|owner| refused.get(owner));
     if let Some((_, text)) =
         known.filter(|(asked, _)| *asked == demand.resources && demand.volumes.is_empty())

@@ -10,6 +10,7 @@ mod demand;
 mod filter;
 mod peers;
 pub(crate) mod place;
+pub(crate) mod preempt;
 mod refusal;
 mod resources;
 mod score;

@@ -97,9 +97,4 @@ fn suspends_without_failing_and_lets_orphans_go() {
         &format!("pod default/a {POD} phase=Running leaving"),
         "?orphan",
     );
-    let found = decide(&RULE, JOB, "job default/sum spec:podFailurePolicy.rules=[]");
-    assert!(
-        found.contains("UnsupportedField") && found.contains("podFailurePolicy"),
-        "{found}"
-    );
 }

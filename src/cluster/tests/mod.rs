@@ -1,6 +1,7 @@
 //! Tests of decisions: a state as text in, operations as text out.
 
 mod agent;
+mod cron_job;
 mod daemon_set;
 mod deployment;
 mod job;

@@ -10,7 +10,7 @@ use k8s_openapi::Resource;
 use k8s_openapi::api::apps::v1::{
     ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet,
 };
-use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod,
@@ -28,7 +28,7 @@ use crate::reference::{Kind, Ref};
 /// When every test takes place.
 pub(super) const NOW: &str = "2026-01-01T00:10:00Z";
 
-const KINDS: [(&str, Kind, bool); 19] = [
+const KINDS: [(&str, Kind, bool); 20] = [
     ("ns", of::<Namespace>(), false),
     ("node", of::<Node>(), false),
     ("pod", of::<Pod>(), true),
@@ -42,6 +42,7 @@ const KINDS: [(&str, Kind, bool); 19] = [
     ("sc", of::<StorageClass>(), false),
     ("rev", of::<ControllerRevision>(), true),
     ("job", of::<Job>(), true),
+    ("cj", of::<CronJob>(), true),
     ("svc", of::<Service>(), true),
     ("ep", of::<Endpoints>(), true),
     ("slice", of::<EndpointSlice>(), true),
@@ -121,6 +122,10 @@ fn shape(short: &str, name: &str, object: &mut Value) {
         }
         "rc" => object["spec"] = json!({ "selector": labels, "template": template }),
         "job" => object["spec"] = json!({ "template": template }),
+        "cj" => {
+            let job = json!({ "spec": { "template": template } });
+            object["spec"] = json!({ "schedule": "*/4 * * * *", "jobTemplate": job });
+        }
         "pod" => object["spec"] = json!({ "containers": [{ "name": "main" }] }),
         "slice" => {
             *object =

@@ -9,7 +9,7 @@ use crate::operation::{Action, Part};
 use crate::volume::placement::demand;
 
 /// The writes other than those of revisions and of a set's status, as `create db-0`.
-fn steps(controller: &dyn Controller, subject: &str, state: &str) -> String {
+pub(super) fn steps(controller: &dyn Controller, subject: &str, state: &str) -> String {
     let decision = controller.decide(&cache(state), &reference(subject), now());
     let actions = decision
         .operations

@@ -43,6 +43,8 @@ pub(crate) enum Outcome {
     },
     /// A program ended, or did not.
     Stopped(Result<()>),
+    /// Of changing a running container's limits.
+    Resized(Result<()>),
     /// An attempt is gone.
     Removed(Result<()>),
     /// What a look at a container showed.

@@ -59,6 +59,14 @@ pub(crate) async fn furnish(job: &Job, wish: &DesiredPod) -> Result<Projected> {
                 }
             }
             Backing::Image(image) => fetch(job, volume, &image).await,
+            Backing::Place { path, .. } if !done.volumes.contains(name) => {
+                let kind = volume.host_path.as_ref().map(|place| &place.type_);
+                match serde_json::from_value(json!(kind)) {
+                    Ok(kind) => job.shared.parts.host.prepare_path(&path, kind).await,
+                    // The other types need no check.
+                    Err(_) => Ok(()),
+                }
+            }
             // The machine makes these with the first container.
             Backing::Empty(_)
             | Backing::Place { .. }

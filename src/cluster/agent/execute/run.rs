@@ -50,6 +50,20 @@ pub(crate) async fn carry(job: Job, operation: &Operation) -> Option<Outcome> {
         Operation::Stop {
             unit, id, until, ..
         } => Outcome::Stopped(stop::stop(&job, unit, id, *until).await),
+        Operation::Resize { id, resources, .. } => {
+            let update = orc_host::update::ContainerUpdate {
+                resources: (**resources).clone(),
+                restart: None,
+            };
+            Outcome::Resized(
+                job.shared
+                    .parts
+                    .host
+                    .update_container(id, &update)
+                    .await
+                    .map(drop),
+            )
+        }
         Operation::Kill { id, .. } => Outcome::Stopped(stop::kill(&job, id).await),
         Operation::Probe { unit, id, purpose } => {
             let asked = job.shared.now();

@@ -9,6 +9,7 @@ use crate::agent::attempt::Attempt;
 use crate::agent::known::{Busy, Known, Lane};
 use crate::agent::life::operation::{Decision, Operation};
 use crate::agent::life::outcome::{self, deadline};
+use crate::agent::life::resize;
 use crate::agent::lower::volumes;
 use crate::agent::probe::track::Purpose;
 use crate::agent::restart::Next;
@@ -235,7 +236,8 @@ fn watch_over(
     let probes = known.memory.probes.get(&attempt.id);
     let failed = probes.and_then(|probes| probes.failed);
     let replaced = attempt.mark.image != unit.image() && unit.role != Role::Ephemeral;
-    if failed.is_some() || replaced {
+    let resize = resize::pending(wish, unit, attempt);
+    if failed.is_some() || replaced || resize.as_ref().is_some_and(|resize| resize.restarts) {
         let probe = failed.and_then(|purpose| purpose.of(&unit.container));
         let own = probe.and_then(|probe| probe.termination_grace_period_seconds);
         let grace = own.map_or(wish.grace(), seconds_of);
@@ -247,9 +249,22 @@ fn watch_over(
         };
         let cause = match failed {
             Some(purpose) => format!("{} probe failed", purpose.name().to_lowercase()),
-            None => "image changed".to_owned(),
+            None if replaced => "image changed".to_owned(),
+            None => "resources changed".to_owned(),
         };
         return decision.push(stop, cause);
+    }
+    if let Some(resize) = resize {
+        let resize = Operation::Resize {
+            unit: unit.name().to_owned(),
+            id: attempt.id.clone(),
+            resources: resize.resources.into(),
+        };
+        match known.waits(&resize.place(), now) {
+            Some(until) => decision.look_again(until),
+            None if known.is_busy(&resize.place()) => {}
+            None => decision.push(resize, "resources changed"),
+        }
     }
     let Some(probes) = probes else { return };
     for purpose in Purpose::ALL {

@@ -13,3 +13,4 @@ mod end;
 pub(crate) mod go;
 pub(crate) mod operation;
 pub(crate) mod outcome;
+pub(crate) mod resize;

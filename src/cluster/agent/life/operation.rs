@@ -65,6 +65,12 @@ pub(crate) enum Operation {
         /// The container.
         id: String,
     },
+    /// Change the limits of a running container.
+    Resize {
+        unit: String,
+        id: String,
+        resources: Box<orc_host::container::Resources>,
+    },
     /// Removes the sandbox; what ended in it stays to be looked at.
     Release,
     /// Removes all containers, the sandbox and the volumes.
@@ -81,7 +87,9 @@ impl Operation {
             Self::Furnish => Lane::Volumes,
             Self::Fetch { unit } => Lane::Image(unit.clone()),
             Self::Start { unit, .. } | Self::Stop { unit, .. } => Lane::Unit(unit.clone()),
-            Self::Kill { id, .. } | Self::Remove { id, .. } => Lane::Rest(id.clone()),
+            Self::Kill { id, .. } | Self::Resize { id, .. } | Self::Remove { id, .. } => {
+                Lane::Rest(id.clone())
+            }
             Self::Probe { id, purpose, .. } => Lane::Probe(id.clone(), *purpose),
             Self::Delete => Lane::Object,
         }
@@ -104,6 +112,7 @@ impl fmt::Display for Operation {
                 let verb = if *again { "restart" } else { "stop" };
                 write!(f, "{verb} {unit}")
             }
+            Self::Resize { unit, .. } => write!(f, "resize {unit}"),
             Self::Kill { unit, .. } => write!(f, "kill {unit}"),
             Self::Probe { unit, purpose, .. } => {
                 write!(f, "probe {unit} {}", purpose.name().to_lowercase())

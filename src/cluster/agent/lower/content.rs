@@ -135,7 +135,15 @@ pub(crate) fn files(
     given: &Given,
     tokens: &Tokens,
 ) -> Result<Vec<VolumeFile>> {
-    let mut files = written(wish, volume, given, tokens)?;
+    // Of two sources with the same path, the later one counts.
+    let written = written(wish, volume, given, tokens)?;
+    let mut paths = BTreeSet::new();
+    let mut files: Vec<VolumeFile> = written
+        .into_iter()
+        .rev()
+        .filter(|file| paths.insert(file.path.clone()))
+        .collect();
+    files.reverse();
     let extras = wish.extras()?;
     let mounts = wish
         .units

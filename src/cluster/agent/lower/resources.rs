@@ -29,7 +29,7 @@ pub(crate) fn resources(unit: &Unit, warnings: &mut Vec<String>) -> Result<Resou
         resources.cpu_shares = Some((milli * 1024 / 1000).clamp(2, 262_144));
     }
     for name in limits.into_iter().flat_map(BTreeMap::keys) {
-        if !matches!(name.as_str(), "cpu" | "memory") {
+        if !matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage") {
             warnings.push(format!(
                 "container {}: the {name} limit is not enforced",
                 unit.name()

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::PodSpec;
 use orc_base::{Context, Error, Result};
 use orc_host::network::{EndpointSpec, Port, PortBinding, Protocol};
-use orc_host::sandbox::SandboxSpec;
+use orc_host::sandbox::{DnsPolicy, SandboxSpec};
 
 use crate::agent::marks;
 use crate::agent::parts::Settings;
@@ -56,6 +56,11 @@ pub(crate) fn sandbox(wish: &DesiredPod, node: &str, settings: &Settings) -> Res
         },
         ports: if on_host { Vec::new() } else { ports(spec)? },
         dns: names.servers,
+        dns_policy: match spec.dns_policy.as_deref() {
+            Some("None") => DnsPolicy::Exact,
+            Some("ClusterFirstWithHostNet") if on_host => DnsPolicy::Cluster,
+            _ => DnsPolicy::Default,
+        },
         dns_search: names.searches,
         dns_options: names.options,
         extra_hosts: spec
@@ -80,7 +85,12 @@ pub(crate) fn sandbox(wish: &DesiredPod, node: &str, settings: &Settings) -> Res
 /// The name that a pod's containers see.
 pub(crate) fn hostname(wish: &DesiredPod) -> String {
     let spec = wish.spec();
-    let own = spec.hostname.as_deref().filter(|own| !own.is_empty());
+    let own = spec
+        .hostname_override
+        .as_ref()
+        .or(spec.hostname.as_ref())
+        .map(String::as_str)
+        .filter(|own| !own.is_empty());
     let name = own.unwrap_or(wish.pod.name());
     let short = name.get(..MAX_HOSTNAME).unwrap_or(name);
     short.trim_end_matches(['-', '.']).to_owned()

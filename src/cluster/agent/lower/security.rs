@@ -2,7 +2,9 @@
 //!
 //! A container's own word counts before its pod's. Checked at every start, also of a restart (hazard K5).
 
-use k8s_openapi::api::core::v1::{PodSecurityContext, SeccompProfile, SecurityContext};
+use k8s_openapi::api::core::v1::{
+    PodSecurityContext, SELinuxOptions, SeccompProfile, SecurityContext,
+};
 use orc_base::{Error, Result};
 use orc_host::container::ContainerSpec;
 use orc_host::image::ImageConfig;
@@ -62,7 +64,8 @@ pub(crate) fn confine(
             "securityContext.procMount Unmasked is not supported: remove it, or run the container as privileged",
         ));
     }
-    if own.se_linux_options.is_some() || pod.se_linux_options.is_some() {
+    let mut labels = own.se_linux_options.iter().chain(&pod.se_linux_options);
+    if labels.any(|label| *label != SELinuxOptions::default()) {
         let name = unit.name();
         warnings.push(format!("container {name}: seLinuxOptions are ignored"));
     }

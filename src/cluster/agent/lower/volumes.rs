@@ -4,6 +4,7 @@
 //! mounted read-only; `content` says what is in it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Volume, VolumeMount};
 use orc_base::{Error, Result};
@@ -78,12 +79,6 @@ pub(crate) fn backing(wish: &DesiredPod, volume: &Volume) -> Result<Backing> {
             // As in Swarm, a task with a missing bind source is rejected.
             "" => !wish.pod.labels().contains_key(orc_swarm::keys::SERVICE),
             "DirectoryOrCreate" => true,
-            "FileOrCreate" => {
-                return Err(Error::unsupported(format!(
-                    "volume {}: hostPath type FileOrCreate is not supported: create the file and use type File",
-                    volume.name
-                )));
-            }
             _ => false,
         };
         return Ok(Backing::Place {
@@ -218,6 +213,11 @@ pub(crate) fn mounts(
         let claim = volume.persistent_volume_claim.as_ref();
         let read_only = mount.read_only == Some(true)
             || claim.is_some_and(|claim| claim.read_only == Some(true));
+        if let (Backing::Files(options), None) = (&backing, &subpath) {
+            let volume = spec(wish, &mount.name, options.clone());
+            all.directories
+                .extend(nested(unit, mount).map(|path| (volume.clone(), path)));
+        }
         let mounted = one(
             wish,
             mount,
@@ -229,6 +229,24 @@ pub(crate) fn mounts(
         all.mounts.push(mounted);
     }
     Ok(all)
+}
+
+/// The mount points of whole volumes inside `outer`, which cannot be created once that is mounted read-only.
+fn nested<'u>(unit: &'u Unit, outer: &'u VolumeMount) -> impl Iterator<Item = String> + 'u {
+    let whole = mounts_of(unit).filter(|inner| {
+        [&inner.sub_path, &inner.sub_path_expr]
+            .iter()
+            .all(|part| part.as_deref().is_none_or(str::is_empty))
+    });
+    whole
+        .filter_map(|inner| {
+            Path::new(&inner.mount_path)
+                .strip_prefix(&outer.mount_path)
+                .ok()?
+                .to_str()
+        })
+        .filter(|path| !path.is_empty())
+        .map(str::to_owned)
 }
 
 fn one(

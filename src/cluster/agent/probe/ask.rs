@@ -6,11 +6,14 @@
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Probe};
+use k8s_openapi::api::core::v1::{
+    Container, HTTPGetAction, LifecycleHandler, Probe, TCPSocketAction,
+};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::{Context, Error, Result};
 use orc_host::Host;
 use orc_host::exec::ExecSpec;
+use orc_host::sandbox::{Connection, Destination};
 
 use crate::agent::probe::{grpc, http};
 
@@ -27,7 +30,7 @@ pub(crate) enum Question<'q> {
     /// A request, which has to be answered well.
     Get(&'q HTTPGetAction),
     /// A port that takes connections.
-    Connect(&'q IntOrString),
+    Connect(&'q TCPSocketAction),
     /// A gRPC service's own health.
     Health(i32, &'q str),
     /// Nothing, for a while.
@@ -45,7 +48,7 @@ impl<'q> Question<'q> {
             return Some(Self::Health(grpc.port, service));
         }
         let get = probe.http_get.as_ref().map(Self::Get);
-        get.or_else(|| Some(Self::Connect(&probe.tcp_socket.as_ref()?.port)))
+        get.or_else(|| Some(Self::Connect(probe.tcp_socket.as_ref()?)))
     }
 
     /// Of a hook.
@@ -57,7 +60,7 @@ impl<'q> Question<'q> {
             return Some(Self::Sleep(sleep.seconds));
         }
         let get = hook.http_get.as_ref().map(Self::Get);
-        get.or_else(|| Some(Self::Connect(&hook.tcp_socket.as_ref()?.port)))
+        get.or_else(|| Some(Self::Connect(hook.tcp_socket.as_ref()?)))
     }
 }
 
@@ -91,22 +94,30 @@ pub(crate) async fn ask(asked: Asked<'_>, question: Question<'_>) -> Result<()> 
             tokio::time::sleep(Duration::from_secs(seconds)).await;
             Ok(())
         }
-        Question::Connect(port) => {
-            let port = port_of(asked.container, port)?;
-            let connected = asked.host.connect_to_sandbox(asked.sandbox, port).await;
-            connected.map(drop)
+        Question::Connect(socket) => {
+            let port = port_of(asked.container, &socket.port)?;
+            connect(asked, socket.host.as_deref(), port).await.map(drop)
         }
         Question::Get(get) => {
             let port = port_of(asked.container, &get.port)?;
-            let connection = asked.host.connect_to_sandbox(asked.sandbox, port).await?;
+            let connection = connect(asked, get.host.as_deref(), port).await?;
             http::get(connection, get, port).await
         }
         Question::Health(port, service) => {
             let port = port_of(asked.container, &IntOrString::Int(port))?;
-            let connection = asked.host.connect_to_sandbox(asked.sandbox, port).await?;
+            let connection = connect(asked, None, port).await?;
             grpc::check(connection, service).await
         }
     }
+}
+
+/// Connects to the pod's address, or to `host` if that is an address. A name is taken to mean the pod.
+async fn connect(asked: Asked<'_>, host: Option<&str>, port: u16) -> Result<Box<dyn Connection>> {
+    let to = match host.unwrap_or_default() {
+        "" => Destination::Own,
+        host => host.parse().map_or(Destination::Any, Destination::Address),
+    };
+    asked.host.connect_to_sandbox(asked.sandbox, to, port).await
 }
 
 /// A port by its number or its name.

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::agent::attempt::{Attempt, Life};
 use crate::agent::known::{Busy, Known, Lane, Wait};
 use crate::agent::life::outcome;
+use crate::agent::life::resize;
 use crate::agent::restart::Next;
 use crate::agent::unit::{DesiredPod, Role, Unit};
 use crate::object::Facts;
@@ -38,6 +39,26 @@ pub(crate) fn status(known: &Known, wish: &DesiredPod, unit: &Unit, now: Time) -
     });
     if let Some(last) = last {
         status["containerID"] = json!(container_id(&last.id));
+        // Until a resize is done, the status keeps the resources from before.
+        let told = wish
+            .pod
+            .status
+            .iter()
+            .flat_map(|pod| {
+                pod.container_statuses
+                    .iter()
+                    .chain(&pod.init_container_statuses)
+            })
+            .flatten();
+        let resources = match resize::pending(wish, unit, last) {
+            Some(_) => told
+                .filter(|told| told.name == unit.name())
+                .find_map(|told| told.resources.as_ref()),
+            None => unit.container.resources.as_ref(),
+        };
+        if let Some(resources) = resources {
+            status["resources"] = json!(resources);
+        }
     }
     status
 }

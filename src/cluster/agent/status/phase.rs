@@ -29,6 +29,9 @@ pub(crate) fn status(
         "hostIPs": [{ "ip": node.to_string() }],
         "startTime": seconds(started),
     });
+    if let Some(generation) = wish.pod.metadata.generation {
+        status["observedGeneration"] = generation.into();
+    }
     for (field, roles) in [
         ("initContainerStatuses", &[Role::Init, Role::Sidecar][..]),
         ("containerStatuses", &[Role::Main]),

@@ -77,7 +77,9 @@ impl NodeStreams for Agent {
     async fn forward(&self, pod: &Object, port: u16) -> Result<Box<dyn Connection>> {
         let host = self.host();
         let sandbox = find::sandbox(&**host, pod).await?;
-        let connection = host.connect_to_sandbox(&sandbox.id, port).await;
+        let connection = host
+            .connect_to_sandbox(&sandbox.id, orc_host::sandbox::Destination::Any, port)
+            .await;
         let connection = connection.context(|| format!("connect to pod {:?}", pod.name()))?;
         Ok(Box::new(connection))
     }

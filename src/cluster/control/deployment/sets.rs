@@ -51,10 +51,10 @@ impl<'w> Family<'w> {
         mut sets: Vec<&'w Arc<ReplicaSet>>,
     ) -> Self {
         sets.sort_by_key(|set| (set.created(), set.name().to_owned()));
-        let template = bare(Some(&spec.template));
+        let template = effective(Some(&spec.template));
         let new = sets.iter().position(|set| {
             let own = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
-            bare(own) == template
+            effective(own) == template
         });
         let new = new.map(|at| sets.remove(at));
         Self {
@@ -289,4 +289,31 @@ pub(crate) fn bare(template: Option<&PodTemplateSpec>) -> Option<PodTemplateSpec
     }
     meta.creation_timestamp = None;
     Some(template)
+}
+
+/// What a template's pods would be. Templates that differ only in empty values, or in defaults that earlier
+/// releases stored in them, need no rollout.
+fn effective(template: Option<&PodTemplateSpec>) -> Value {
+    fn drop_empty(value: &mut Value) {
+        match value {
+            Value::Object(fields) => {
+                fields.retain(|_, field| {
+                    field != "" && field.as_array().is_none_or(|items| !items.is_empty())
+                });
+                // An empty label value is a value.
+                fields
+                    .iter_mut()
+                    .filter(|(name, _)| !matches!(name.as_str(), "nodeSelector" | "matchLabels"))
+                    .for_each(|(_, field)| drop_empty(field));
+            }
+            Value::Array(items) => items.iter_mut().for_each(drop_empty),
+            _ => {}
+        }
+    }
+    let mut template = json!(bare(template));
+    if let Some(spec) = template.get_mut("spec") {
+        orc_kube::kinds::default_pod(spec);
+        drop_empty(spec);
+    }
+    template
 }

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::cache::Cache;
 use crate::control::job::indexes::{self, failures_after, index};
+use crate::control::job::policy;
 use crate::control::job::view::{TRACKING, View};
 use crate::control::pods;
 use crate::object::Facts;
@@ -26,6 +27,8 @@ pub(crate) struct Tally<'w> {
     pub(crate) done: BTreeSet<i32>,
     /// Those that have failed too often, when each has a limit of its own.
     pub(crate) lost: BTreeSet<i32>,
+    /// Why a `FailJob` rule ends the job.
+    pub(crate) fatal: Option<String>,
     pub(crate) counted: Vec<&'w Arc<Pod>>,
 }
 
@@ -37,10 +40,16 @@ impl<'w> Tally<'w> {
             failed: status.failed.unwrap_or(0),
             done: indexes::read(status.completed_indexes.as_deref().unwrap_or_default()),
             lost: indexes::read(status.failed_indexes.as_deref().unwrap_or_default()),
+            fatal: None,
             counted: view.uncounted.iter().copied().take(MAX_COUNTED).collect(),
         };
         for pod in tally.counted.clone() {
-            tally.judge(view, pod);
+            match policy::on_failure(view.spec, pod).filter(|_| pods::phase(pod) == "Failed") {
+                Some(("Ignore", _)) => continue,
+                Some(("FailJob", why)) => drop(tally.fatal.get_or_insert(why)),
+                Some(("FailIndex", _)) => tally.lost.extend(index(pod)),
+                _ => tally.judge(view, pod),
+            }
             match (pods::phase(pod), index(pod)) {
                 ("Succeeded", Some(index)) if view.is_indexed() => {
                     tally.done.insert(index);
@@ -104,8 +113,21 @@ pub(crate) fn let_orphans_go(cache: &Cache, me: &Ref, uid: Option<&str>, decisio
                 && owner.name == me.name
                 && Some(owner.uid.as_str()) != uid
         });
-        if orphan && pod.has_finalizer(TRACKING) {
+        let is_stray = || {
+            pod.controller().is_none()
+                && !cache
+                    .jobs
+                    .inside(&me.namespace)
+                    .any(|job| adopts(job, &**pod) && !pod.is_leaving())
+        };
+        if pod.has_finalizer(TRACKING) && (orphan || me.name.is_empty() && is_stray()) {
             decision.push(let_go(pod), "job was deleted");
         }
     }
+}
+
+/// Whether a job takes a pod that has no controller.
+pub(crate) fn adopts(job: &Job, pod: &impl Facts) -> bool {
+    let selector = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    !job.is_leaving() && selector.is_some_and(|own| orc_kube::selector::matches(own, pod.labels()))
 }

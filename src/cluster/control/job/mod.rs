@@ -11,6 +11,7 @@
 mod count;
 mod indexes;
 mod make;
+mod policy;
 mod view;
 
 use std::time::Duration;
@@ -21,6 +22,7 @@ use orc_base::Time;
 use serde_json::{Value, json};
 
 use crate::cache::{Cache, Change};
+use crate::control::claim::claim;
 use crate::control::conditions::{Conditions, Says, difference};
 use crate::control::job::view::{TRACKING, View};
 use crate::control::replica_set::owners_of;
@@ -28,6 +30,9 @@ use crate::control::{Controller, pods};
 use crate::object::{Facts, from_kube, to_kube};
 use crate::operation::{Action, Decision, Dependents, EventSpec, Guard, Operation};
 use crate::reference::{Kind, Ref};
+
+/// The reason of a failure by a `FailJob` rule.
+const POLICY: &str = "PodFailurePolicy";
 
 /// The rule.
 #[derive(Debug, Default)]
@@ -38,11 +43,32 @@ impl Controller for Jobs {
         "job-controller"
     }
 
-    fn concerns(&self, _: &Cache, change: &Change) -> Vec<Ref> {
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         let kind = Kind::of::<Job>();
         match change.target.kind {
             own if own == kind => vec![change.target.clone()],
-            pod if pod == Kind::of::<Pod>() => owners_of(change, kind),
+            pod if pod == Kind::of::<Pod>() => {
+                let mut jobs = owners_of(change, kind);
+                let namespace = &change.target.namespace;
+                if let Some(stray) = change
+                    .after
+                    .as_deref()
+                    .filter(|pod| pod.controller().is_none())
+                {
+                    let adopting = cache
+                        .jobs
+                        .inside(namespace)
+                        .filter(|job| count::adopts(job, stray));
+                    jobs.extend(adopting.map(|job| Ref::to::<Job>(namespace, job.name())));
+                    // The job without a name releases the pods that no job has.
+                    jobs.extend(
+                        stray
+                            .has_finalizer(TRACKING)
+                            .then(|| Ref::to::<Job>(namespace, "")),
+                    );
+                }
+                jobs
+            }
             _ => Vec::new(),
         }
     }
@@ -55,6 +81,19 @@ impl Controller for Jobs {
         let Some((job, spec)) = job.and_then(|job| Some((job, job.spec.as_ref()?))) else {
             return decision;
         };
+        if let Some(selector) = &spec.selector {
+            let before = decision.operations.len();
+            claim(
+                me,
+                &**job,
+                selector,
+                cache.pods_around(job.uid(), &me.namespace),
+                &mut decision,
+            );
+            if decision.operations.len() > before {
+                return decision;
+            }
+        }
         let view = View::new(cache, me, job, spec, now);
         if job.is_leaving() {
             view.let_all_go(&mut decision);
@@ -108,11 +147,21 @@ impl View<'_> {
 
     /// Why the job is over, if it is.
     fn end(&self, tally: &count::Tally, decision: &mut Decision) -> Option<End> {
-        if let Some(field) = self.unsupported() {
+        let target = self.conditions().get("FailureTarget").clone();
+        if target["status"] == "True" && target["reason"] == POLICY {
             return Some(End::failed(
-                "UnsupportedField",
-                format!("spec.{field} is not supported for jobs"),
+                POLICY,
+                target["message"].as_str().unwrap_or_default().to_owned(),
             ));
+        }
+        if self
+            .spec
+            .max_failed_indexes
+            .is_some_and(|most| tally.lost.len() > most.unsigned_abs() as usize)
+        {
+            let message =
+                "Job has exceeded the specified maximal number of failed indexes".to_owned();
+            return Some(End::failed("MaxFailedIndexesExceeded", message));
         }
         let limit = self.spec.backoff_limit.unwrap_or(6);
         let restarts: i32 = self.active.iter().map(|pod| pods::restarts(pod)).sum();
@@ -140,6 +189,15 @@ impl View<'_> {
                 "FailedIndexes",
                 "Job has failed indexes".to_owned(),
             ));
+        }
+        if let Some(index) = policy::met_success(self.spec, &tally.done) {
+            let message = format!("Matched rules at index {index}");
+            return Some(End {
+                kind: "Complete",
+                before: "SuccessCriteriaMet",
+                reason: "SuccessPolicy",
+                message,
+            });
         }
         let enough = match self.spec.completions {
             Some(completions) => tally.succeeded >= completions,
@@ -194,8 +252,7 @@ impl View<'_> {
     }
 
     fn let_all_go(&self, decision: &mut Decision) {
-        let kept = self.active.iter().chain(&self.uncounted);
-        for pod in kept.filter(|pod| pod.has_finalizer(TRACKING)) {
+        for pod in &self.tracked {
             decision.push(count::let_go(pod), "job finished");
         }
     }
@@ -224,6 +281,18 @@ impl View<'_> {
     fn status_of(&self, tally: &count::Tally, end: Option<&End>) -> Value {
         let mut conditions = self.conditions();
         self.say_suspended(&mut conditions);
+        // Recorded with the count, as the pod may be gone by the next decision.
+        if let Some(message) = &tally.fatal {
+            conditions.set(
+                Says {
+                    kind: "FailureTarget",
+                    status: "True",
+                    reason: POLICY,
+                    message,
+                },
+                self.now,
+            );
+        }
         if let Some(end) = end {
             for kind in [end.before, end.kind] {
                 let (reason, message) = (end.reason, end.message.as_str());
@@ -281,18 +350,6 @@ impl View<'_> {
             },
             self.now,
         );
-    }
-
-    /// A field of the spec that would change the outcome, and that this rule does not know.
-    fn unsupported(&self) -> Option<&'static str> {
-        let spec = self.spec;
-        [
-            ("maxFailedIndexes", spec.max_failed_indexes.is_some()),
-            ("podFailurePolicy", spec.pod_failure_policy.is_some()),
-            ("successPolicy", spec.success_policy.is_some()),
-        ]
-        .into_iter()
-        .find_map(|(field, set)| set.then_some(field))
     }
 }
 

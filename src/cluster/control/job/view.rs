@@ -34,6 +34,8 @@ pub(crate) struct View<'w> {
     pub(crate) uncounted: Vec<&'w Arc<Pod>>,
     /// On their way out.
     pub(crate) leaving: usize,
+    /// Those with the finalizer.
+    pub(crate) tracked: Vec<&'w Arc<Pod>>,
     /// Those that have failed.
     pub(crate) failed: Vec<&'w Arc<Pod>>,
 }
@@ -64,6 +66,13 @@ impl<'w> View<'w> {
                 .iter()
                 .copied()
                 .filter(|pod| !pods::is_active(pod) && pod.has_finalizer(TRACKING))
+                // A failure policy needs the exit codes.
+                .filter(|pod| pods::has_ended(pod) || spec.pod_failure_policy.is_none())
+                .collect(),
+            tracked: own
+                .iter()
+                .copied()
+                .filter(|pod| pod.has_finalizer(TRACKING))
                 .collect(),
             leaving: own
                 .iter()

@@ -1,0 +1,176 @@
+//! Evicts pods that use more disk than their `ephemeral-storage` limits or an `emptyDir.sizeLimit` allow.
+//!
+//! A pod is evicted by giving it the phase `Failed`; its worker then stops it. Logs are not counted.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use orc_base::Result;
+use orc_host::Host;
+use orc_host::cluster::{POD_CONTAINER, POD_UID};
+use orc_host::container::ContainerFilter;
+use orc_host::storage::UsageOf;
+use orc_kube::kinds::POD;
+use orc_kube::{Patch, Quantity, Subresource, Target, WriteOptions};
+use serde_json::json;
+
+use crate::agent::marks;
+use crate::agent::shared::Shared;
+use crate::agent::unit::{DesiredPod, Role, Unit};
+use crate::object::Facts;
+
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// The running pods that have a limit, by uid.
+#[derive(Default)]
+pub(crate) struct Limited(Mutex<BTreeMap<String, Weak<DesiredPod>>>);
+
+impl Limited {
+    pub(crate) fn update(&self, wish: &Arc<DesiredPod>) {
+        let mut pods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_limit = wish.units.iter().any(|unit| limit(unit).is_some())
+            || empty_dirs(wish).any(|(_, limit)| limit.is_some());
+        if has_limit && wish.phase() == "Running" {
+            pods.insert(wish.pod.uid().to_owned(), Arc::downgrade(wish));
+        } else {
+            pods.remove(wish.pod.uid());
+        }
+    }
+
+    fn all(&self) -> Vec<Arc<DesiredPod>> {
+        let mut pods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pods.retain(|_, wish| wish.strong_count() > 0);
+        pods.values().filter_map(Weak::upgrade).collect()
+    }
+}
+
+/// Runs for ever.
+pub(crate) async fn enforce(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        for wish in shared.limited.all() {
+            if let Err(error) = check(&shared, &wish).await {
+                tracing::debug!(%error, pod = wish.pod.name(), "cannot check the disk usage");
+            }
+        }
+    }
+}
+
+async fn check(shared: &Shared, wish: &DesiredPod) -> Result<()> {
+    let Some(message) = excess(&*shared.parts.host, wish).await? else {
+        return Ok(());
+    };
+    let pod = &wish.pod;
+    let target = Target::new(&POD, pod.namespace(), pod.name()).below(Subresource::Status);
+    let patch = Patch::Merge(json!({
+        "metadata": { "uid": pod.uid() },
+        "status": { "phase": "Failed", "reason": "Evicted", "message": message },
+    }));
+    shared
+        .parts
+        .objects
+        .patch(&target, &patch, &WriteOptions::by("kubelet"))
+        .await?;
+    shared.note(pod, true, "Evicted", message);
+    Ok(())
+}
+
+/// Which limit the pod exceeds, in the kubelet's words.
+async fn excess(host: &dyn Host, wish: &DesiredPod) -> Result<Option<String>> {
+    let uid = wish.pod.uid();
+    let filter = ContainerFilter {
+        labels: vec![(POD_UID.to_owned(), Some(uid.to_owned()))],
+        ..ContainerFilter::default()
+    };
+    let running = host.list_containers(&filter).await?;
+    let only_volumes: Vec<String> = empty_dirs(wish)
+        .map(|(name, _)| marks::volume_name(uid, name))
+        .collect();
+    let of = UsageOf {
+        containers: !running.is_empty(),
+        only: running
+            .iter()
+            .map(|container| container.id.to_string())
+            .collect(),
+        volumes: !only_volumes.is_empty(),
+        only_volumes,
+        ..UsageOf::default()
+    };
+    let usage = host.disk_usage(&of).await?;
+    let mut total = 0;
+    for (name, limit) in empty_dirs(wish) {
+        let volume = usage
+            .volumes
+            .iter()
+            .find(|volume| volume.name == marks::volume_name(uid, name));
+        let used = volume.and_then(|volume| volume.bytes).unwrap_or_default();
+        total += used;
+        if let Some(limit) = limit.filter(|limit| used > bytes(limit)) {
+            return Ok(Some(format!(
+                "Usage of EmptyDir volume {name:?} exceeds the limit {:?}.",
+                limit.0
+            )));
+        }
+    }
+    for container in &running {
+        let layer = usage
+            .containers
+            .iter()
+            .find(|layer| layer.id == container.id.as_str());
+        let used = layer.map_or(0, |layer| layer.bytes);
+        total += used;
+        let name = container
+            .spec
+            .labels
+            .get(POD_CONTAINER)
+            .map_or("", String::as_str);
+        let unit = wish.units.iter().find(|unit| unit.name() == name);
+        if let Some(limit) = unit.and_then(limit).filter(|limit| used > bytes(limit)) {
+            return Ok(Some(format!(
+                "Container {name} exceeded its local ephemeral storage limit {:?}.",
+                limit.0
+            )));
+        }
+    }
+    let sum = |role| {
+        wish.of(role)
+            .filter_map(limit)
+            .map(bytes)
+            .fold(0, u64::saturating_add)
+    };
+    let init = wish.of(Role::Init).filter_map(limit).map(bytes);
+    let most = init.fold(sum(Role::Main).saturating_add(sum(Role::Sidecar)), u64::max);
+    Ok((most > 0 && total > most).then(|| {
+        format!("Pod ephemeral local storage usage exceeds the total limit of containers {most}.")
+    }))
+}
+
+fn limit(unit: &Unit) -> Option<&Text> {
+    let limits = unit.container.resources.as_ref()?.limits.as_ref()?;
+    limits
+        .get("ephemeral-storage")
+        .filter(|limit| bytes(limit) > 0)
+}
+
+/// The names and limits of the `emptyDir` volumes on disk.
+fn empty_dirs(wish: &DesiredPod) -> impl Iterator<Item = (&str, Option<&Text>)> {
+    wish.spec().volumes.iter().flatten().filter_map(|volume| {
+        let empty = volume
+            .empty_dir
+            .as_ref()
+            .filter(|empty| empty.medium.as_deref().is_none_or(str::is_empty))?;
+        Some((
+            volume.name.as_str(),
+            empty.size_limit.as_ref().filter(|limit| bytes(limit) > 0),
+        ))
+    })
+}
+
+fn bytes(limit: &Text) -> u64 {
+    limit
+        .0
+        .parse()
+        .map_or(0, |limit: Quantity| limit.value().unsigned_abs())
+}

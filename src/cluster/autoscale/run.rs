@@ -1,0 +1,271 @@
+//! Measures the pods of each autoscaler, and scales its target.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use orc_base::{Clock, Error, Result, Time};
+use orc_kube::json::{items, text};
+use orc_kube::kinds::{self, AUTOSCALER, CUSTOM_DEFINITION, POD};
+use orc_kube::usage::{self, NodeUsage, UsageSource, node_of};
+use orc_kube::{
+    LabelSelector, ListOptions, Object, ObjectKind, Objects, Patch, Scope, Subresource, Target,
+    WriteOptions, custom,
+};
+use serde_json::{Value, json};
+
+use crate::autoscale::measure::propose;
+use crate::autoscale::policy::History;
+use crate::control::conditions::{Conditions, Says};
+use crate::events::EventQueue;
+use crate::informer::kind_of;
+use crate::object::to_kube;
+use crate::operation::EventSpec;
+use crate::reference::Ref;
+
+const NAME: &str = "horizontal-pod-autoscaler";
+const PERIOD: Duration = Duration::from_secs(5);
+
+/// Runs for ever.
+pub async fn autoscale(
+    objects: &dyn Objects,
+    source: &dyn UsageSource,
+    clock: &dyn Clock,
+) -> Result<()> {
+    let mut autoscaler = Autoscaler {
+        objects,
+        source,
+        histories: HashMap::new(),
+        nodes: BTreeMap::new(),
+        events: EventQueue::default(),
+    };
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        let scalers = objects
+            .list(&Scope::all(&AUTOSCALER), &ListOptions::default())
+            .await?
+            .items;
+        autoscaler
+            .histories
+            .retain(|uid, _| scalers.iter().any(|scaler| scaler.uid() == uid));
+        autoscaler.nodes.clear();
+        for scaler in scalers {
+            if let Err(error) = autoscaler.reconcile(&scaler, clock.now()).await {
+                tracing::debug!(%error, "autoscale {scaler}");
+            }
+        }
+        while autoscaler.events.flush(objects).await {}
+    }
+}
+
+struct Autoscaler<'a> {
+    objects: &'a dyn Objects,
+    source: &'a dyn UsageSource,
+    histories: HashMap<String, History>,
+    /// What was measured in this period.
+    nodes: BTreeMap<String, NodeUsage>,
+    events: EventQueue,
+}
+
+/// The status that is being made.
+struct Report {
+    status: Value,
+    conditions: Conditions,
+    now: Time,
+}
+
+impl Report {
+    fn say(&mut self, kind: &str, holds: bool, reason: &str, message: &str) {
+        self.conditions.set(
+            Says {
+                kind,
+                status: if holds { "True" } else { "False" },
+                reason,
+                message,
+            },
+            self.now,
+        );
+    }
+}
+
+impl Autoscaler<'_> {
+    async fn reconcile(&mut self, scaler: &Object, now: Time) -> Result<()> {
+        let conditions = Conditions::of(scaler.get(&["status", "conditions"]).as_array());
+        let mut report = Report {
+            status: json!({ "observedGeneration": scaler.generation() }),
+            conditions,
+            now,
+        };
+        match self.scale(scaler, &mut report).await {
+            Ok(()) => report.say(
+                "AbleToScale",
+                true,
+                "ReadyForNewScale",
+                "the target can be scaled",
+            ),
+            Err(error) => report.say("AbleToScale", false, "FailedGetScale", &error.to_string()),
+        }
+        report.status["conditions"] = report.conditions.to_json();
+        let target = Target::of(&AUTOSCALER, scaler).below(Subresource::Status);
+        self.objects
+            .patch(
+                &target,
+                &Patch::Merge(json!({ "status": report.status })),
+                &WriteOptions::by(NAME),
+            )
+            .await?;
+        Ok(())
+    }
+
+    async fn scale(&mut self, scaler: &Object, report: &mut Report) -> Result<()> {
+        let spec = scaler.get(&["spec"]);
+        let reference = &spec["scaleTargetRef"];
+        let target = Target::new(
+            self.kind(reference).await?,
+            scaler.namespace(),
+            text(reference, "name"),
+        )
+        .below(Subresource::Scale);
+        let mut scale = self.objects.get(&target, "").await?;
+        let replicas = scale.number(&["spec", "replicas"]).unwrap_or_default();
+        (
+            report.status["currentReplicas"],
+            report.status["desiredReplicas"],
+        ) = (replicas.into(), replicas.into());
+        if replicas == 0 {
+            report.say(
+                "ScalingActive",
+                false,
+                "ScalingDisabled",
+                "scaling is disabled since the replica count of the target is zero",
+            );
+            return Ok(());
+        }
+        let proposed = self.propose(scaler, &scale, replicas, report).await?;
+        let history = self.histories.entry(scaler.uid().to_owned()).or_default();
+        let limited = history.limit(&spec["behavior"], replicas, proposed, report.now);
+        let [least, most] =
+            ["minReplicas", "maxReplicas"].map(|field| spec[field].as_i64().unwrap_or(1));
+        let desired = limited.min(most).max(least);
+        match limited.cmp(&desired) {
+            std::cmp::Ordering::Less => report.say(
+                "ScalingLimited",
+                true,
+                "TooFewReplicas",
+                "the desired replica count is less than the minimum replica count",
+            ),
+            std::cmp::Ordering::Greater => report.say(
+                "ScalingLimited",
+                true,
+                "TooManyReplicas",
+                "the desired replica count is more than the maximum replica count",
+            ),
+            std::cmp::Ordering::Equal => report.say(
+                "ScalingLimited",
+                false,
+                "DesiredWithinRange",
+                "the desired count is within the acceptable range",
+            ),
+        }
+        report.status["desiredReplicas"] = desired.into();
+        if desired != replicas {
+            scale.set(&["spec", "replicas"], desired);
+            self.objects
+                .update(&target, scale, &WriteOptions::by(NAME))
+                .await?;
+            history.changes.push((report.now, desired - replicas));
+            report.status["lastScaleTime"] = json!(to_kube(report.now));
+            let about = Ref {
+                kind: kind_of(&AUTOSCALER),
+                namespace: scaler.namespace().to_owned(),
+                name: scaler.name().to_owned(),
+            };
+            let (reason, message) = (
+                "SuccessfulRescale".to_owned(),
+                format!("New size: {desired}"),
+            );
+            self.events.push(
+                NAME,
+                EventSpec {
+                    about,
+                    uid: scaler.uid().to_owned(),
+                    warning: false,
+                    reason,
+                    message,
+                },
+                report.now,
+            );
+        }
+        Ok(())
+    }
+
+    /// The highest proposal. A metric that fails prevents scaling down.
+    async fn propose(
+        &mut self,
+        scaler: &Object,
+        scale: &Object,
+        replicas: i64,
+        report: &mut Report,
+    ) -> Result<i64> {
+        let labels = LabelSelector::parse(scale.text(&["status", "selector"]))?;
+        if labels.is_empty() {
+            return Err(Error::invalid("the target's scale has no selector"));
+        }
+        let options = ListOptions {
+            labels,
+            ..ListOptions::default()
+        };
+        let pods = self
+            .objects
+            .list(&Scope::inside(&POD, scaler.namespace()), &options)
+            .await?
+            .items;
+        let unknown = pods
+            .iter()
+            .map(node_of)
+            .filter(|node| !self.nodes.contains_key(*node))
+            .collect();
+        self.nodes
+            .extend(usage::of_nodes(self.source, unknown).await);
+        let metrics = items(scaler.get(&["spec"]), "metrics").iter();
+        let outcomes: Vec<_> = metrics
+            .map(|metric| propose(metric, replicas, &pods, &self.nodes))
+            .collect();
+        match outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
+            Some(why) => report.say("ScalingActive", false, "FailedGetResourceMetric", why),
+            None => report.say(
+                "ScalingActive",
+                true,
+                "ValidMetricFound",
+                "the replica count was computed from all metrics",
+            ),
+        }
+        let (proposals, current): (Vec<i64>, Vec<Value>) = outcomes
+            .into_iter()
+            .map(|outcome| outcome.unwrap_or((replicas, json!({ "type": "" }))))
+            .unzip();
+        report.status["currentMetrics"] = current.into();
+        Ok(proposals.into_iter().max().unwrap_or(replicas))
+    }
+
+    async fn kind(&mut self, reference: &Value) -> Result<&'static ObjectKind> {
+        let (api_version, name) = (text(reference, "apiVersion"), text(reference, "kind"));
+        if let Some(kind) = kinds::by_kind(api_version, name) {
+            return Ok(kind);
+        }
+        let definitions = self
+            .objects
+            .list(&Scope::all(&CUSTOM_DEFINITION), &ListOptions::default())
+            .await?
+            .items;
+        let mut kinds = definitions
+            .iter()
+            .flat_map(|definition| custom::versions(definition.get(&["spec"])))
+            .map(|version| version.kind);
+        let found = kinds.find(|kind| kind.kind == name && kind.api_version() == api_version);
+        found.ok_or_else(|| {
+            Error::not_found(format!(
+                "no matches for kind {name:?} in version {api_version:?}"
+            ))
+        })
+    }
+}

@@ -1,0 +1,198 @@
+//! Keeps the status of PodDisruptionBudgets, which eviction reads.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use orc_base::Time;
+use orc_kube::selector::{self, Labels};
+use serde_json::{Value, json};
+
+use crate::cache::{Cache, Change};
+use crate::control::conditions::{Conditions, Says, difference};
+use crate::control::{Controller, pods};
+use crate::object::{Facts, from_kube};
+use crate::operation::{Action, Decision};
+use crate::reference::{Kind, Ref};
+
+/// How long an evicted pod counts as disrupted although its deletion has not been seen.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The controller.
+#[derive(Debug, Default)]
+pub struct Disruption;
+
+/// Whether a budget covers the pods with these labels.
+pub(super) fn covers(budget: &PodDisruptionBudget, labels: &Labels) -> bool {
+    budget
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.selector.as_ref())
+        .is_some_and(|own| selector::matches(own, labels))
+}
+
+impl Controller for Disruption {
+    fn name(&self) -> &'static str {
+        "disruption-controller"
+    }
+
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
+        let target = &change.target;
+        if target.kind == Kind::of::<PodDisruptionBudget>() {
+            return vec![target.clone()];
+        }
+        let is_concerned = |budget: &PodDisruptionBudget| {
+            target.kind.group == "apps"
+                || target.kind == Kind::of::<Pod>()
+                    && change.both().any(|pod| covers(budget, pod.labels()))
+        };
+        let budgets = cache
+            .budgets
+            .inside(&target.namespace)
+            .filter(|budget| is_concerned(budget));
+        budgets
+            .map(|budget| Ref::to::<PodDisruptionBudget>(&target.namespace, budget.name()))
+            .collect()
+    }
+
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
+        let mut decision = Decision::default();
+        let Some(budget) = cache.budgets.get(&me.namespace, &me.name) else {
+            return decision;
+        };
+        let (spec, old) = (
+            budget.spec.clone().unwrap_or_default(),
+            budget.status.clone().unwrap_or_default(),
+        );
+        let own: Vec<&Pod> = cache
+            .pods
+            .inside(&me.namespace)
+            .map(|pod| &**pod)
+            .filter(|pod| covers(budget, pod.labels()))
+            .collect();
+        let (mut disrupted, mut over) = (Vec::new(), BTreeMap::new());
+        for (name, since) in old.disrupted_pods.iter().flatten() {
+            let (since, end) = (from_kube(since), from_kube(since).plus(DELETION_TIMEOUT));
+            // A StatefulSet's replacement has the same name.
+            if now < end
+                && own
+                    .iter()
+                    .any(|pod| pod.name() == name && !pod.is_leaving() && pod.created() < since)
+            {
+                disrupted.push(name.as_str());
+                decision.look_again(end);
+            } else {
+                over.insert(name, Value::Null);
+            }
+        }
+        let healthy = own
+            .iter()
+            .filter(|pod| {
+                pods::is_ready(pod) && !pod.is_leaving() && !disrupted.contains(&pod.name())
+            })
+            .count() as i32;
+        let (expected, desired) = match (&spec.min_available, &spec.max_unavailable) {
+            (Some(IntOrString::Int(least)), _) => (own.len() as i32, *least),
+            (Some(least), _) => (scale(cache, &own), share(least, scale(cache, &own))),
+            (None, Some(most)) => (
+                scale(cache, &own),
+                (scale(cache, &own) - share(most, scale(cache, &own))).max(0),
+            ),
+            (None, None) => (0, 0),
+        };
+        let allowed = if expected > 0 {
+            (healthy - desired).max(0)
+        } else {
+            0
+        };
+        let (status, reason) = if allowed > 0 {
+            ("True", "SufficientPods")
+        } else {
+            ("False", "InsufficientPods")
+        };
+        let mut conditions = Conditions::of(old.conditions.as_ref());
+        conditions.set(
+            Says {
+                kind: "DisruptionAllowed",
+                status,
+                reason,
+                message: "",
+            },
+            now,
+        );
+        let mut status = json!({
+            "observedGeneration": budget.generation(),
+            "currentHealthy": healthy,
+            "desiredHealthy": desired,
+            "expectedPods": expected,
+            "disruptionsAllowed": allowed,
+            "conditions": conditions.to_json(),
+        });
+        if !over.is_empty() {
+            status["disruptedPods"] = if disrupted.is_empty() {
+                Value::Null
+            } else {
+                json!(over)
+            };
+        }
+        if let Some(status) = difference(&old, status) {
+            decision.push(
+                Action::status(me.clone(), &**budget, status),
+                "pods changed",
+            );
+        }
+        decision
+    }
+}
+
+/// A count, or a percentage of `all` that is rounded up.
+fn share(amount: &IntOrString, all: i32) -> i32 {
+    match amount {
+        IntOrString::Int(count) => *count,
+        IntOrString::String(percent) => {
+            ((percent.trim_end_matches('%').parse().unwrap_or(0) * i64::from(all) + 99) / 100)
+                as i32
+        }
+    }
+}
+
+/// The replicas that the pods' controllers want. A pod of another kind of controller counts as one.
+fn scale(cache: &Cache, pods: &[&Pod]) -> i32 {
+    let mut wanted = BTreeMap::new();
+    for pod in pods {
+        let Some(owner) = pod.controller() else {
+            continue;
+        };
+        let namespace = pod.namespace();
+        let found =
+            match owner.kind.as_str() {
+                "StatefulSet" => cache
+                    .stateful_sets
+                    .get(namespace, &owner.name)
+                    .and_then(|set| Some((set.uid(), set.spec.as_ref()?.replicas?))),
+                "ReplicationController" => cache
+                    .replication_controllers
+                    .get(namespace, &owner.name)
+                    .and_then(|set| Some((set.uid(), set.spec.as_ref()?.replicas?))),
+                "ReplicaSet" => cache
+                    .replica_sets
+                    .get(namespace, &owner.name)
+                    .and_then(|set| {
+                        match set
+                            .controller()
+                            .and_then(|owner| cache.deployments.get(namespace, &owner.name))
+                        {
+                            Some(deployment) => {
+                                Some((deployment.uid(), deployment.spec.as_ref()?.replicas?))
+                            }
+                            None => Some((set.uid(), set.spec.as_ref()?.replicas?)),
+                        }
+                    }),
+                _ => None,
+            };
+        wanted.extend([found.unwrap_or((pod.uid(), 1))]);
+    }
+    wanted.into_values().fold(0, i32::saturating_add)
+}

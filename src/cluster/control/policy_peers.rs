@@ -1,0 +1,132 @@
+//! Resolves the selectors in NetworkPolicies to addresses, for the nodes, which may not read each other's pods.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use orc_base::Time;
+use orc_kube::kinds::POLICY_PEERS;
+use orc_kube::selector;
+use serde_json::json;
+
+use crate::cache::{Cache, Change};
+use crate::control::{Controller, pods};
+use crate::network::policy::{Resolved, block, named_port_key, peer_key, protocol};
+use crate::object::Facts;
+use crate::operation::{Action, Decision};
+use crate::reference::{Kind, Ref};
+
+/// The controller.
+#[derive(Debug, Default)]
+pub struct PolicyPeers;
+
+impl Controller for PolicyPeers {
+    fn name(&self) -> &'static str {
+        "network-policy-controller"
+    }
+
+    fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
+        let target = &change.target;
+        if target.kind == Kind::of::<NetworkPolicy>() {
+            return vec![target.clone()];
+        }
+        if ![Kind::of::<Pod>(), Kind::of::<Namespace>()].contains(&target.kind) {
+            return Vec::new();
+        }
+        cache
+            .policies
+            .all()
+            .map(|policy| Ref::to::<NetworkPolicy>(policy.namespace(), policy.name()))
+            .collect()
+    }
+
+    fn decide(&self, cache: &Cache, me: &Ref, _: Time) -> Decision {
+        let mut decision = Decision::default();
+        if let Some(policy) = cache.policies.get(&me.namespace, &me.name) {
+            let resolved = resolve(cache, policy);
+            let text = (!resolved.is_empty()).then(|| json!(resolved).to_string());
+            if text.as_ref() != policy.annotations().get(POLICY_PEERS) {
+                let patch = json!({ "metadata": { "annotations": { POLICY_PEERS: text } } });
+                decision.push(Action::patch(me.clone(), &**policy, patch), "peers changed");
+            }
+        }
+        decision
+    }
+}
+
+fn resolve(cache: &Cache, policy: &NetworkPolicy) -> Resolved {
+    let Some(spec) = &policy.spec else {
+        return Resolved::new();
+    };
+    let mut resolved = BTreeMap::new();
+    let peers = spec
+        .ingress
+        .iter()
+        .flatten()
+        .flat_map(|rule| &rule.from)
+        .chain(spec.egress.iter().flatten().flat_map(|rule| &rule.to));
+    for peer in peers.flatten().filter(|peer| peer.ip_block.is_none()) {
+        let selected = selected(cache, policy, std::slice::from_ref(peer));
+        resolved.insert(
+            peer_key(peer),
+            selected.map(|(_, address)| address.to_string()).collect(),
+        );
+    }
+    // A named port of an egress rule is that of the destination.
+    for rule in spec.egress.iter().flatten() {
+        let peers = rule.to.as_deref().unwrap_or_default();
+        for port in rule.ports.iter().flatten() {
+            if let Some(IntOrString::String(name)) = &port.port {
+                let found = selected(cache, policy, peers).filter_map(|(pod, address)| {
+                    Some(format!(
+                        "{address}:{}",
+                        pods::named_port(pod, name, protocol(port))?
+                    ))
+                });
+                resolved.insert(named_port_key(peers, port), found.collect());
+            }
+        }
+    }
+    resolved
+}
+
+/// The pods that one of the peers selects; all if there is no peer.
+fn selected<'c>(
+    cache: &'c Cache,
+    policy: &'c NetworkPolicy,
+    peers: &'c [NetworkPolicyPeer],
+) -> impl Iterator<Item = (&'c Pod, Ipv4Addr)> {
+    let selects = move |peer: &NetworkPolicyPeer, pod: &Pod, address: Ipv4Addr| {
+        if let Some(given) = &peer.ip_block {
+            return block(given).is_some_and(|block| block.contains(address));
+        }
+        let is_near = match &peer.namespace_selector {
+            Some(own) => cache
+                .namespaces
+                .get("", pod.namespace())
+                .is_some_and(|namespace| selector::matches(own, namespace.labels())),
+            None => pod.namespace() == policy.namespace(),
+        };
+        is_near
+            && peer
+                .pod_selector
+                .as_ref()
+                .is_none_or(|own| selector::matches(own, pod.labels()))
+    };
+    cache.pods.all().filter_map(move |pod| {
+        let has_own_address =
+            !pods::has_ended(pod) && pod.spec.as_ref()?.host_network != Some(true);
+        let address = pod
+            .status
+            .as_ref()?
+            .pod_ip
+            .as_ref()?
+            .parse()
+            .ok()
+            .filter(|_| has_own_address)?;
+        (peers.is_empty() || peers.iter().any(|peer| selects(peer, pod, address)))
+            .then_some((&**pod, address))
+    })
+}

@@ -1,0 +1,142 @@
+//! Measures the CPU and memory of this node and of its pods, when a manager asks.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use orc_base::Result;
+use orc_host::Host;
+use orc_host::cluster::{POD_CONTAINER, POD_UID};
+use orc_host::container::ContainerFilter;
+use orc_kube::usage::{NodeUsage, Usage, UsageSource};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// CPU usage is the average since the last request, or over the shortest window if that was too long ago.
+const MIN_WINDOW: Duration = Duration::from_secs(1);
+const MAX_WINDOW: Duration = Duration::from_secs(60);
+/// `USER_HZ` is 100 on all supported architectures.
+const TICK_NS: u64 = 10_000_000;
+
+pub(crate) struct Meter {
+    host: Arc<dyn Host>,
+    last: Mutex<Option<(Sample, NodeUsage)>>,
+}
+
+/// CPU time so far in nanoseconds, and memory in bytes.
+type Counters = (u64, u64);
+
+struct Sample {
+    at: Instant,
+    node: Counters,
+    /// With the pod's uid and the container's name, by the container's id.
+    containers: HashMap<String, ([String; 2], Counters)>,
+}
+
+impl Meter {
+    pub(crate) fn new(host: Arc<dyn Host>) -> Self {
+        Self {
+            host,
+            last: Mutex::default(),
+        }
+    }
+
+    async fn sample(&self) -> Result<Sample> {
+        let filter = ContainerFilter {
+            labels: vec![(POD_UID.to_owned(), None)],
+            ..ContainerFilter::default()
+        };
+        let mut containers = HashMap::new();
+        for container in self.host.list_containers(&filter).await? {
+            // It may have ended meanwhile.
+            if let Ok(stats) = self.host.stats(container.id.as_str()).await {
+                let names = [POD_UID, POD_CONTAINER]
+                    .map(|key| container.spec.labels.get(key).cloned().unwrap_or_default());
+                containers.insert(
+                    container.id.to_string(),
+                    (
+                        names,
+                        (stats.cpu_ns.unwrap_or_default(), stats.memory_used_bytes()),
+                    ),
+                );
+            }
+        }
+        let (stat, memory) = (
+            std::fs::read_to_string("/proc/stat")?,
+            std::fs::read_to_string("/proc/meminfo")?,
+        );
+        Ok(Sample {
+            at: Instant::now(),
+            node: machine(&stat, &memory),
+            containers,
+        })
+    }
+}
+
+fn machine(stat: &str, memory: &str) -> Counters {
+    let numbers = |text: &str, start: &str| -> Vec<u64> {
+        let line = text
+            .lines()
+            .find(|line| line.starts_with(start))
+            .unwrap_or_default();
+        line.split_whitespace()
+            .filter_map(|word| word.parse().ok())
+            .collect()
+    };
+    // user, nice, system, irq and softirq; not idle, iowait or steal.
+    let ticks = numbers(stat, "cpu ");
+    let busy: u64 = [0, 1, 2, 5, 6]
+        .iter()
+        .filter_map(|column| ticks.get(*column))
+        .sum();
+    let kib = |name| numbers(memory, name).first().copied().unwrap_or_default();
+    (
+        busy * TICK_NS,
+        kib("MemTotal:").saturating_sub(kib("MemFree:") + kib("Inactive(file):")) << 10,
+    )
+}
+
+#[async_trait]
+impl UsageSource for Meter {
+    async fn usage(&self, _: &str) -> Result<NodeUsage> {
+        let mut last = self.last.lock().await;
+        if let Some((_, usage)) = last
+            .as_ref()
+            .filter(|(sample, _)| sample.at.elapsed() < MIN_WINDOW)
+        {
+            return Ok(usage.clone());
+        }
+        let before = match last
+            .take()
+            .filter(|(sample, _)| sample.at.elapsed() < MAX_WINDOW)
+        {
+            Some((sample, _)) => sample,
+            None => self.sample().await?,
+        };
+        tokio::time::sleep_until(before.at + MIN_WINDOW).await;
+        let now = self.sample().await?;
+        let window = now.at - before.at;
+        let between = |(cpu_before, _): Counters, (cpu, memory_bytes): Counters| Usage {
+            cpu_nanocores: (cpu.saturating_sub(cpu_before) as f64 / window.as_secs_f64()) as u64,
+            memory_bytes,
+        };
+        let mut usage = NodeUsage {
+            window_ms: window.as_millis() as u64,
+            node: between(before.node, now.node),
+            ..NodeUsage::default()
+        };
+        for (id, ([pod, name], counters)) in &now.containers {
+            // A container that started within the window has no rate yet.
+            if let Some((_, earlier)) = before.containers.get(id) {
+                usage
+                    .pods
+                    .entry(pod.clone())
+                    .or_default()
+                    .insert(name.clone(), between(*earlier, *counters));
+            }
+        }
+        *last = Some((now, usage.clone()));
+        Ok(usage)
+    }
+}
