@@ -8,8 +8,10 @@
 
 pub mod batch;
 pub mod connect;
+pub mod custom;
 pub mod deletion;
 pub mod files;
+pub mod grant;
 pub mod kubeconfig;
 pub mod kubeconfig_file;
 pub mod manifest;

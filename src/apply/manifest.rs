@@ -2,8 +2,6 @@
 //!
 //! All that is wrong is told at once, with its file and line, before anything is sent.
 
-use std::collections::BTreeSet;
-
 use orc_base::{Error, Time, spelling};
 use orc_compose::yaml::documents::Document;
 use orc_kube::kinds::{self, KINDS};
@@ -87,11 +85,18 @@ pub fn manifests(
     documents: Vec<Document>,
     namespace: Namespace<'_>,
     now: Time,
+    custom: &[&'static ObjectKind],
 ) -> Result<Vec<Manifest>, Vec<Error>> {
     let mut all = Vec::new();
     let mut mistakes = Vec::new();
     for document in documents {
-        collect(document, namespace, MAX_LISTS, &mut all, &mut mistakes);
+        collect(
+            document,
+            (namespace, custom),
+            MAX_LISTS,
+            &mut all,
+            &mut mistakes,
+        );
     }
     for manifest in &all {
         if let Err(status) = examine(manifest.kind, &manifest.object, now) {
@@ -111,7 +116,7 @@ pub fn manifests(
 /// A list is its items.
 fn collect(
     document: Document,
-    namespace: Namespace<'_>,
+    (namespace, custom): (Namespace<'_>, &[&'static ObjectKind]),
     lists: usize,
     all: &mut Vec<Manifest>,
     mistakes: &mut Vec<Error>,
@@ -126,15 +131,19 @@ fn collect(
         }
         Some(items) => items
             .into_iter()
-            .for_each(|item| collect(item, namespace, lists - 1, all, mistakes)),
-        None => match one(document, namespace) {
+            .for_each(|item| collect(item, (namespace, custom), lists - 1, all, mistakes)),
+        None => match one(document, namespace, custom) {
             Ok(manifest) => all.push(manifest),
             Err(mistake) => mistakes.push(mistake),
         },
     }
 }
 
-fn one(document: Document, namespace: Namespace<'_>) -> Result<Manifest, Error> {
+fn one(
+    document: Document,
+    namespace: Namespace<'_>,
+    custom: &[&'static ObjectKind],
+) -> Result<Manifest, Error> {
     let json = document.json();
     let wrong = |field: &str, why: &str| Err(document.mistake(field, why));
     let text = |field: &str| json[field].as_str().unwrap_or_default().to_owned();
@@ -151,7 +160,13 @@ fn one(document: Document, namespace: Namespace<'_>) -> Result<Manifest, Error> 
             "not a Kubernetes object: `apiVersion` and `kind` are required",
         );
     }
-    let Some(known) = kinds::by_kind(&api, &kind) else {
+    let defined = || {
+        custom
+            .iter()
+            .copied()
+            .find(|one| one.kind == kind && one.api_version() == api)
+    };
+    let Some(known) = kinds::by_kind(&api, &kind).or_else(defined) else {
         return wrong("kind", &unknown(&api, &kind));
     };
     let mut object =
@@ -222,14 +237,9 @@ fn unknown(api: &str, kind: &str) -> String {
     let near = spelling::nearest(kind, KINDS.iter().map(|known| known.kind));
     match near {
         Some(near) => format!("unknown kind {kind}: did you mean {near}?"),
-        None => {
-            let all: BTreeSet<&str> = KINDS.iter().map(|known| known.kind).collect();
-            let all: Vec<&str> = all.into_iter().collect();
-            format!(
-                "unknown kind {kind} in {api}; supported kinds: {}",
-                all.join(", ")
-            )
-        }
+        None => format!(
+            "unknown kind {kind} in {api}: apply its CustomResourceDefinition, or list the kinds with `orc kube api-resources`"
+        ),
     }
 }
 
@@ -256,13 +266,20 @@ fn twice(all: &[Manifest]) -> Vec<Error> {
 
 /// What others need comes first; what needs others, last.
 pub(crate) fn rank(kind: &ObjectKind) -> usize {
-    const ORDER: [&str; 5] = [
+    const ORDER: [&str; 7] = [
         "Namespace",
+        "CustomResourceDefinition",
+        "PriorityClass",
         "ServiceAccount",
         "Secret",
         "ConfigMap",
         "Service",
     ];
     let own = ORDER.iter().position(|first| *first == kind.kind);
-    own.unwrap_or(ORDER.len())
+    // A webhook that is registered before its server would refuse the objects that follow.
+    own.unwrap_or(
+        ORDER.len()
+            + usize::from(kind.custom)
+            + 2 * usize::from(kind.kind.ends_with("WebhookConfiguration")),
+    )
 }

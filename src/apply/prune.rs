@@ -10,13 +10,13 @@ use orc_kube::{
 use crate::manifest::{Manifest, rank, title};
 
 /// An object by kind, namespace and name.
-pub type Place = (&'static str, String, String);
+pub type Place = (String, String, String);
 
 /// Where a manifest's object is.
 pub fn place(manifest: &Manifest) -> Place {
     let object = &manifest.object;
     (
-        manifest.kind.place,
+        manifest.kind.storage(),
         object.namespace().to_owned(),
         object.name().to_owned(),
     )
@@ -41,7 +41,7 @@ pub async fn prune(
         for object in objects.list(scope, &options).await?.items {
             let target = Target::of(scope.kind, &object);
             let place = (
-                scope.kind.place,
+                scope.kind.storage(),
                 target.namespace.clone(),
                 target.name.clone(),
             );

@@ -78,7 +78,10 @@ impl Set {
         dry_run: bool,
     ) -> Result<Vec<String>> {
         let inside = self.held(objects).await?;
-        let kinds = KINDS.iter().copied();
+        let kinds = KINDS
+            .iter()
+            .copied()
+            .chain(crate::custom::in_cluster(objects).await?);
         let kinds = kinds.filter(|kind| inside.kinds.contains(&group_kind(kind)));
         let own = std::iter::once(self.namespace.as_str());
         let namespaces: Vec<&str> = own

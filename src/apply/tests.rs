@@ -23,7 +23,7 @@ const DEFAULT: Namespace<'static> = Namespace {
 fn read(text: &str) -> Result<Vec<Manifest>, Vec<String>> {
     let documents = documents::read("a.yaml", text).map_err(|error| vec![error.to_string()])?;
     let texts = |mistakes: Vec<Error>| mistakes.iter().map(ToString::to_string).collect();
-    manifests(documents, DEFAULT, Time::EPOCH).map_err(texts)
+    manifests(documents, DEFAULT, Time::EPOCH, &[]).map_err(texts)
 }
 
 /// The first lines of all mistakes.
@@ -215,7 +215,7 @@ services: {web: {image: nginx}}
     assert_eq!(
         mistakes(text),
         [
-            "a.yaml:11:18: kind: unknown kind Confg in v1; supported kinds: ClusterRole, ClusterRoleBinding, ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, Event, Job, Lease, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicaSet, ReplicationController, Role, RoleBinding, Secret, Service, ServiceAccount, StatefulSet, StorageClass",
+            "a.yaml:11:18: kind: unknown kind Confg in v1: apply its CustomResourceDefinition, or list the kinds with `orc kube api-resources`",
             "a.yaml:13:34: kind: Deployment requires `apiVersion: apps/v1`, not extensions/v1beta1",
             "a.yaml:17:35: metadata.name: a name is required: objects with generated names cannot be reapplied",
             "a.yaml:21:1: services: this is a Compose file: deploy it to the cluster with `orc stack deploy -c FILE NAME`",
@@ -239,7 +239,7 @@ fn an_object_is_there_once_and_where_it_says() {
         name: "c",
         is_typed: true,
     };
-    let told = manifests(documents, typed, Time::EPOCH).unwrap_err();
+    let told = manifests(documents, typed, Time::EPOCH, &[]).unwrap_err();
     assert!(
         told[0]
             .to_string()

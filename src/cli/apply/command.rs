@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use orc_apply::connect::{Cluster, nowhere};
+use orc_apply::custom;
 use orc_apply::manifest::{Manifest, Namespace, manifests};
 use orc_apply::send::{self, Became, Sent};
 use orc_apply::sets::Set;
@@ -99,6 +100,7 @@ impl FileFlags {
     pub(super) async fn read(
         &self,
         session: &Session,
+        cluster: &ClusterFlags,
         usual: &str,
     ) -> std::result::Result<Vec<Manifest>, Failure> {
         let documents = files::read(&self.files, self.recursive).await;
@@ -107,7 +109,17 @@ impl FileFlags {
             name: self.namespace.as_deref().unwrap_or(usual),
             is_typed: self.namespace.is_some(),
         };
-        let all = manifests(documents, namespace, session.now())
+        let mut kinds = custom::in_files(&documents);
+        if custom::are_used(&documents)
+            && let Some(cluster) = cluster.connect(session).await?
+        {
+            kinds.extend(
+                custom::in_cluster(&*cluster.objects)
+                    .await
+                    .map_err(Error::from)?,
+            );
+        }
+        let all = manifests(documents, namespace, session.now(), &kinds)
             .map_err(|mistakes| all_told(&mistakes))?;
         match all.is_empty() {
             true => Err(
@@ -132,12 +144,12 @@ impl Apply {
 
     async fn apply(self, session: &Session) -> Outcome {
         if self.dry_run == DryRun::Client {
-            let all = self.what.read(session, "default").await?;
+            let all = self.what.read(session, &self.cluster, "default").await?;
             return self.rehearse(&all);
         }
         let cluster = self.cluster.connect(session).await?;
         let usual = cluster.as_ref().map_or("default", |found| &found.namespace);
-        let mut all = self.what.read(session, usual).await?;
+        let mut all = self.what.read(session, &self.cluster, usual).await?;
         let cluster = match cluster {
             Some(cluster) => cluster,
             None if self.dry_run == DryRun::Server => return Err(nowhere().into()),

@@ -39,7 +39,10 @@ impl Delete {
 
     async fn delete(self, session: &Session) -> Outcome {
         let cluster = self.cluster.require(session).await?;
-        let mut all = self.what.read(session, &cluster.namespace).await?;
+        let mut all = self
+            .what
+            .read(session, &self.cluster, &cluster.namespace)
+            .await?;
         all.reverse();
         let mut code = OK;
         for manifest in &all {

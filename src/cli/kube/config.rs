@@ -2,10 +2,13 @@
 
 use std::ffi::OsString;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use clap::Args;
 use orc_apply::connect::nowhere;
+use orc_apply::grant::Grant;
 use orc_apply::{kubeconfig, kubeconfig_file};
+use orc_base::units;
 use orc_client::exit::{OK, Outcome};
 use orc_compose::output::render::document;
 use orc_ui::out;
@@ -24,6 +27,18 @@ pub(super) struct Config {
     /// Name of the cluster, user and context in the kubeconfig
     #[arg(long, value_name = "NAME", default_value = "orc")]
     name: String,
+    /// Print a kubeconfig for this user, with a new client certificate, instead of the administrator's
+    #[arg(long = "for", value_name = "USER", conflicts_with = "merge")]
+    user: Option<String>,
+    /// ClusterRole to bind to the user, such as view, edit, admin or cluster-admin
+    #[arg(long, value_name = "ROLE", default_value = "view", requires = "user")]
+    role: String,
+    /// Bind the role in this namespace only [default: all namespaces]
+    #[arg(long, value_name = "NAMESPACE", requires = "user")]
+    scope: Option<String>,
+    /// Validity of the user's certificate, from 1h to 8760h
+    #[arg(long, value_name = "DURATION", default_value = "720h", value_parser = units::parse_duration, requires = "user")]
+    expires: Duration,
     // `orc kube config get-contexts` is kubectl's.
     #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
     rest: Vec<OsString>,
@@ -63,7 +78,21 @@ impl Config {
             ));
         }
         if !self.merge {
-            let named = kubeconfig::merge(kubeconfig::empty(), &own, &self.name);
+            let mut named = kubeconfig::merge(kubeconfig::empty(), &own, &self.name);
+            if let Some(user) = &self.user {
+                let grant = Grant {
+                    user,
+                    role: &self.role,
+                    namespace: self.scope.as_deref(),
+                    life: self.expires,
+                };
+                let (credentials, binding) =
+                    grant.issue(&*flags.require(session).await?.objects).await?;
+                named["users"] = serde_json::json!([{ "name": self.name, "user": credentials }]);
+                named["contexts"][0]["context"]["namespace"] =
+                    self.scope.as_deref().unwrap_or("default").into();
+                out::note(&format!("To revoke this access, delete the {binding}"));
+            }
             out::bytes(document(&named)?.as_bytes());
             return Ok(OK);
         }

@@ -1,0 +1,63 @@
+//! The custom kinds that manifests can use: those that the files define, and those of the cluster.
+
+use orc_kube::kinds::{self, CUSTOM_DEFINITION};
+use orc_kube::{ListOptions, Object, ObjectKind, Objects, Reason, Result, Scope, custom};
+use serde_json::Value;
+
+use orc_compose::yaml::documents::Document;
+
+fn defined_by(definition: &Object) -> Vec<&'static ObjectKind> {
+    let served = custom::versions(definition.get(&["spec"]))
+        .filter(|version| version.spec["served"] == true);
+    served.map(|version| version.kind).collect()
+}
+
+fn objects_in(document: &Value) -> &[Value] {
+    document["items"]
+        .as_array()
+        .map_or(std::slice::from_ref(document), Vec::as_slice)
+}
+
+/// The kinds that the documents define.
+pub fn in_files(documents: &[Document]) -> Vec<&'static ObjectKind> {
+    let mut kinds = Vec::new();
+    for document in documents {
+        for object in objects_in(&document.json())
+            .iter()
+            .filter(|object| object["kind"] == CUSTOM_DEFINITION.kind)
+        {
+            let mut definition = Object::from_value(object.clone()).unwrap_or_default();
+            (CUSTOM_DEFINITION.default)(&mut definition);
+            kinds.extend(defined_by(&definition));
+        }
+    }
+    kinds
+}
+
+/// Whether a document is of a group that only a definition can add.
+pub fn are_used(documents: &[Document]) -> bool {
+    let is_custom = |object: &Value| {
+        let group = object["apiVersion"]
+            .as_str()
+            .and_then(|version| version.split_once('/'))
+            .unwrap_or_default()
+            .0;
+        group.contains('.') && !kinds::KINDS.iter().any(|kind| kind.group == group)
+    };
+    documents
+        .iter()
+        .any(|document| objects_in(&document.json()).iter().any(is_custom))
+}
+
+/// The kinds that a cluster defines; none if the user may not list them.
+pub async fn in_cluster(objects: &dyn Objects) -> Result<Vec<&'static ObjectKind>> {
+    match objects
+        .list(&Scope::all(&CUSTOM_DEFINITION), &ListOptions::default())
+        .await
+    {
+        Err(status) if matches!(status.reason(), Reason::Forbidden | Reason::NotFound) => {
+            Ok(Vec::new())
+        }
+        listed => Ok(listed?.items.iter().flat_map(defined_by).collect()),
+    }
+}

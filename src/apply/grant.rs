@@ -1,0 +1,117 @@
+//! Credentials for another user: a client certificate that expires, and a role.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use orc_base::{Context as _, Error, Result};
+use orc_kube::kinds::{
+    CERTIFICATE_REQUEST, CLIENT_SIGNER, CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE_BINDING,
+    request_is,
+};
+use orc_kube::pki::authority::user_request;
+use orc_kube::{Object, Objects, Patch, Scope, Subresource, Target, WriteOptions};
+use serde_json::{Value, json};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// What a user is given.
+#[derive(Debug)]
+pub struct Grant<'g> {
+    /// The user's name.
+    pub user: &'g str,
+    /// A ClusterRole.
+    pub role: &'g str,
+    /// Where the role applies; everywhere without one.
+    pub namespace: Option<&'g str>,
+    /// How long the certificate is valid.
+    pub life: Duration,
+}
+
+impl Grant<'_> {
+    /// Issues the certificate and binds the role. Returns the `user` of a kubeconfig, and the binding as kubectl names it.
+    pub async fn issue(&self, objects: &dyn Objects) -> Result<(Value, String)> {
+        if !(HOUR..=HOUR * 24 * 365).contains(&self.life) {
+            return Err(Error::invalid("--expires must be between 1h and 8760h"));
+        }
+        objects
+            .get(&Target::new(&CLUSTER_ROLE, "", self.role), "")
+            .await?;
+        let (request, key) = user_request(self.user)?;
+        let certificate = tokio::time::timeout(TIMEOUT, self.certificate(objects, &request)).await;
+        let certificate = certificate.map_err(|_| {
+            Error::unavailable("the cluster did not issue the certificate within 30s")
+        })??;
+        let kind = if self.namespace.is_some() {
+            &ROLE_BINDING
+        } else {
+            &CLUSTER_ROLE_BINDING
+        };
+        let name = format!("orc:{}:{}", self.user, self.role);
+        let mut binding = Object::new(
+            &kind.api_version(),
+            kind.kind,
+            self.namespace.unwrap_or_default(),
+            &name,
+        );
+        binding.set(
+            &["roleRef"],
+            json!({ "apiGroup": kind.group, "kind": CLUSTER_ROLE.kind, "name": self.role }),
+        );
+        binding.set(
+            &["subjects"],
+            json!([{ "apiGroup": kind.group, "kind": "User", "name": self.user }]),
+        );
+        let bound = objects
+            .patch(
+                &Target::of(kind, &binding),
+                &Patch::Apply(binding.clone().into_value()),
+                &WriteOptions::by("orc"),
+            )
+            .await;
+        bound.map_err(Error::from).context(|| "bind the role")?;
+        let user = json!({ "client-certificate-data": certificate, "client-key-data": BASE64_STANDARD.encode(key) });
+        Ok((user, format!("{} {name}", kind.singular)))
+    }
+
+    async fn certificate(&self, objects: &dyn Objects, pem: &str) -> Result<String> {
+        let (kind, options) = (&CERTIFICATE_REQUEST, WriteOptions::by("orc"));
+        let request = json!({
+            "apiVersion": kind.api_version(),
+            "kind": kind.kind,
+            "metadata": { "generateName": "orc-" },
+            "spec": { "request": BASE64_STANDARD.encode(pem), "signerName": CLIENT_SIGNER, "usages": ["client auth"], "expirationSeconds": self.life.as_secs() },
+        });
+        let target = Target::of(
+            kind,
+            &objects
+                .create(&Scope::all(kind), Object::from_value(request)?, &options)
+                .await?
+                .object,
+        );
+        let approval = json!({ "status": { "conditions": [{ "type": "Approved", "status": "True", "reason": "OrcKubeConfig" }] } });
+        objects
+            .patch(
+                &target.clone().below(Subresource::Approval),
+                &Patch::Merge(approval),
+                &options,
+            )
+            .await?;
+        loop {
+            let request = objects.get(&target, "").await?;
+            if request_is(&request, "Failed") {
+                return Err(Error::invalid(
+                    request.get(&["status", "conditions"])[1]["message"]
+                        .as_str()
+                        .unwrap_or_default()
+                        .to_owned(),
+                ));
+            }
+            match request.text(&["status", "certificate"]) {
+                "" => tokio::time::sleep(Duration::from_millis(50)).await,
+                certificate => return Ok(certificate.to_owned()),
+            }
+        }
+    }
+}
