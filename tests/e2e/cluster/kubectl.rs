@@ -6,8 +6,12 @@
 use std::path::Path;
 
 use crate::e2e::cluster::CLUSTER;
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, Shared};
+use crate::support::lab::Lab;
 use crate::support::session::replay;
+
+/// For sessions that change the API, or that listen on the only manager.
+static SMALL: Shared = Shared::new("small", 1, 1);
 
 /// Gives the session's kubectl a namespace of its own by default.
 const BEGIN: &str = "\
@@ -31,7 +35,16 @@ fn plays(cluster: &Cluster, name: &str) {
         .host()
         .command(["orc", "lab", "exec", "n1", "--", "bash"]);
     let around = |text: &str| text.replace("NAME", &namespace);
-    replay(&mut bash, directory, &[around(BEGIN), text, around(END)]);
+    let root = env!("CARGO_MANIFEST_DIR");
+    let paths = format!(
+        "$ SESSIONS='{}' EXAMPLES='{root}/kubernetes-examples'\n",
+        tests.display()
+    );
+    replay(
+        &mut bash,
+        directory,
+        &[around(BEGIN), paths, text, around(END)],
+    );
 }
 
 #[test]
@@ -99,8 +112,66 @@ fn serves_python() {
     plays(&CLUSTER.get(), "python");
 }
 
+#[test]
+fn applies_limits() {
+    plays(&CLUSTER.get(), "limits");
+}
+
+#[test]
+fn applies_job_policies() {
+    plays(&CLUSTER.get(), "job-policies");
+}
+
+#[test]
+fn applies_pod_fields() {
+    plays(&CLUSTER.get(), "pod-fields");
+}
+
+#[test]
+fn admits() {
+    plays(&SMALL.get(), "admission");
+}
+
+#[test]
+fn adds_custom_resources() {
+    plays(&SMALL.get(), "custom");
+}
+
+#[test]
+fn adds_extensions() {
+    plays(&SMALL.get(), "extension");
+}
+
+#[test]
+fn autoscales() {
+    plays(&SMALL.get(), "autoscale");
+}
+
+#[test]
+fn allows_by_network_policy() {
+    plays(&SMALL.get(), "network-policy");
+}
+
+#[test]
+fn accepts_proxies_and_old_protocols() {
+    plays(&SMALL.get(), "proxy");
+}
+
+/// The manager has a configuration file of its own.
+#[test]
+fn accepts_other_users() {
+    let lab = Lab::with_busybox("users");
+    let mut bash = lab.command(["bash"]);
+    let tests = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/cluster/kubectl");
+    bash.env("SESSIONS", tests);
+    let session = [include_str!("kubectl/users.txt").to_owned()];
+    replay(&mut bash, lab.path().join("work"), &session);
+}
+
 /// Others would miss a node that is drained, so this has a cluster of its own.
 #[test]
 fn tends_nodes() {
-    plays(&Cluster::new("nodes", 1, 1), "nodes");
+    let cluster = Cluster::new("nodes", 1, 1);
+    plays(&cluster, "disruption");
+    plays(&cluster, "nodes");
 }

@@ -73,7 +73,8 @@ fn leads_to_every_pod() {
 
     // Names without an address of their own.
     for name in ["peers", "host.peers"] {
-        let count = format!("nslookup {name}.pods-network.svc.cluster.local | grep -c 'Address: 10'");
+        let count =
+            format!("nslookup {name}.pods-network.svc.cluster.local | grep -c 'Address: 10'");
         until("all five addresses", || {
             (ask(&format!("{count}; true")) == "5\n").then_some(())
         });
