@@ -101,7 +101,7 @@ impl Names {
             let since = shared.now();
             pods.hint(&before, |mail| mail.wanted = Some(Wanted::Gone { since }));
         }
-        shared.limited.update(&wish);
+        pods.limited.update(&wish);
         pods.tell(&uid, |mail| mail.wanted = Some(Wanted::Pod(wish)));
     }
 

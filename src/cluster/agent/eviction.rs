@@ -47,10 +47,10 @@ impl Limited {
 }
 
 /// Runs for ever.
-pub(crate) async fn enforce(shared: Arc<Shared>) {
+pub(crate) async fn enforce(shared: Arc<Shared>, limited: Arc<Limited>) {
     loop {
         tokio::time::sleep(PERIOD).await;
-        for wish in shared.limited.all() {
+        for wish in limited.all() {
             if let Err(error) = check(&shared, &wish).await {
                 tracing::debug!(%error, pod = wish.pod.name(), "cannot check the disk usage");
             }

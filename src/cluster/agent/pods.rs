@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use orc_base::task::Tasks;
 
+use crate::agent::eviction::Limited;
 use crate::agent::known::Wanted;
 use crate::agent::mailbox::{Mail, Mailbox};
 use crate::agent::shared::Shared;
@@ -12,6 +13,8 @@ use crate::agent::worker::Worker;
 
 /// The workers of all pods, by uid. They end with this.
 pub(crate) struct Pods {
+    /// Those whose disk usage is limited.
+    pub(crate) limited: Arc<Limited>,
     shared: Arc<Shared>,
     boxes: Arc<Mutex<BTreeMap<String, Arc<Mailbox>>>>,
     workers: Tasks,
@@ -21,6 +24,7 @@ impl Pods {
     /// No pods yet.
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Self {
+            limited: Arc::default(),
             shared,
             boxes: Arc::default(),
             workers: Tasks::default(),

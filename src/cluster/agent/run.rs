@@ -53,7 +53,6 @@ impl Agent {
             "released volumes",
             crate::agent::claims::reclaim(shared.clone()),
         );
-        tasks.spawn("disk limits", eviction::enforce(shared.clone()));
         tasks.spawn("events", tell(shared.clone(), notes));
         // What runs is known before anything is decided.
         let (events, found) = loop {
@@ -68,6 +67,10 @@ impl Agent {
             node::report::report(shared.clone(), changed.clone()),
         );
         let pods = Arc::new(Pods::new(shared.clone()));
+        tasks.spawn(
+            "disk limits",
+            eviction::enforce(shared.clone(), pods.limited.clone()),
+        );
         for (uid, observed) in found {
             pods.tell(&uid, |mail| mail.observed = Some(observed));
         }

@@ -7,7 +7,6 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use orc_base::Time;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::agent::eviction::Limited;
 use crate::agent::images::pull::Images;
 use crate::agent::lower::links::links;
 use crate::agent::parts::Parts;
@@ -36,8 +35,6 @@ pub(crate) struct Shared {
     pub(crate) images: Images,
     /// Who makes sandboxes and containers takes one.
     pub(crate) turns: Semaphore,
-    /// The pods whose disk usage is limited.
-    pub(crate) limited: Limited,
     services: Mutex<BTreeMap<(String, String), Arc<Service>>>,
     capacity: Mutex<Capacity>,
     notes: mpsc::Sender<(EventSpec, Time)>,
@@ -50,7 +47,6 @@ impl Shared {
         let shared = Self {
             images: Images::new(parts.clone()),
             turns: Semaphore::new(parts.settings.parallel.max(1)),
-            limited: Limited::default(),
             services: Mutex::default(),
             capacity: Mutex::default(),
             notes,
