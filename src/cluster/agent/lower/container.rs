@@ -102,6 +102,8 @@ pub(crate) fn container(
     spec.env = env.collect();
     let facts = variables::of_task(&wish.pod, &given.node);
     wish.extras()?.add(unit.name(), &mut spec, &facts)?;
+    // No annotation may make a container look like that of another pod.
+    spec.labels.extend(mark.labels(&wish.pod));
     Ok(Lowered {
         spec,
         directories,
