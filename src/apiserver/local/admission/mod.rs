@@ -34,6 +34,7 @@ const PLUGINS: &[&dyn Plugin] = &[
     &storage::StorageProtection,
     &isolation::Isolation,
     &pod_security::PodSecurity,
+    &pod_security::TemplateSecurity,
     &escalation::RoleEscalation,
     &certificates::Certificates,
     &definitions::Definitions,

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::local::admission::request::{Plugin, Request};
 
 const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
+const WARN: &str = "pod-security.kubernetes.io/warn";
 const LEVELS: [&str; 3] = ["privileged", "baseline", "restricted"];
 /// The annotation with Docker's container options, which nodes apply like the pod's own fields.
 const EXTRAS: &str = "orc.dev/extras";
@@ -61,31 +62,63 @@ impl Plugin for PodSecurity {
             .objects
             .get(&Target::new(&NAMESPACE, "", object.namespace()), "")
             .await?;
-        let level = match namespace.label(ENFORCE) {
-            None | Some("privileged") => return Ok(()),
-            Some("baseline") => "baseline",
-            Some(_) => "restricted",
-        };
-        let checks = baseline(object).into_iter();
-        let checks = checks.chain(
-            restricted(object)
-                .into_iter()
-                .filter(|_| level == "restricted"),
-        );
-        let violations: Vec<&str> = checks
-            .filter(|(_, violated)| *violated)
-            .map(|(name, _)| name)
-            .collect();
-        if violations.is_empty() {
-            return Ok(());
+        if let Some(fault) = violation(namespace.label(ENFORCE), object) {
+            return request.forbid(object, &format!("violates {fault}"));
         }
-        request.forbid(
-            object,
-            &format!(
-                "violates PodSecurity \"{level}:latest\": {}",
-                violations.join(", ")
-            ),
-        )
+        if let Some(fault) = violation(namespace.label(WARN), object) {
+            request.warn(format!("would violate {fault}"));
+        }
+        Ok(())
+    }
+}
+
+/// What a pod lacks for a level.
+fn violation(level: Option<&str>, pod: &Object) -> Option<String> {
+    let level = match level? {
+        "privileged" => return None,
+        "baseline" => "baseline",
+        _ => "restricted",
+    };
+    let stricter = restricted(pod)
+        .into_iter()
+        .filter(|_| level == "restricted");
+    let checks = baseline(pod).into_iter().chain(stricter);
+    let violations: Vec<&str> = checks
+        .filter(|(_, violated)| *violated)
+        .map(|(name, _)| name)
+        .collect();
+    (!violations.is_empty())
+        .then(|| format!("PodSecurity \"{level}:latest\": {}", violations.join(", ")))
+}
+
+/// Warns about the template of a workload. Only its pods are refused.
+pub(super) struct TemplateSecurity;
+
+#[async_trait]
+impl Plugin for TemplateSecurity {
+    fn handles(&self, request: &Request<'_>) -> bool {
+        request.user.is_some()
+            && request.subresource.is_empty()
+            && matches!(request.kind.group, "apps" | "batch")
+    }
+
+    async fn validate(&self, request: &Request<'_>, workload: &Object) -> Result<()> {
+        let template = workload
+            .at(&["spec", "jobTemplate", "spec", "template"])
+            .or_else(|| workload.at(&["spec", "template"]));
+        let Some(pod) = template.and_then(|template| Object::from_value(template.clone()).ok())
+        else {
+            return Ok(());
+        };
+        let namespace = request
+            .objects
+            .get(&Target::new(&NAMESPACE, "", workload.namespace()), "")
+            .await
+            .unwrap_or_default();
+        if let Some(fault) = violation(namespace.label(WARN).or(namespace.label(ENFORCE)), &pod) {
+            request.warn(format!("would violate {fault}"));
+        }
+        Ok(())
     }
 }
 
