@@ -20,6 +20,7 @@ use crate::image::Credentials;
 use crate::network::{Network, NetworkSpec, Protocol};
 use crate::stream::{Bytes, LogLine, LogOptions, Stream};
 
+pub mod autoscale;
 mod machines;
 pub mod volumes;
 

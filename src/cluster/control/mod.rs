@@ -3,6 +3,7 @@
 //! A [`Controller`] is pure: the world and the time in, a [`Decision`] out. It remembers nothing, so it may be
 //! asked at any time, twice, or by another process after a crash. Who asks, and when, is the driver.
 
+pub mod autoscaled;
 pub mod binding;
 pub mod conditions;
 pub mod cron_job;

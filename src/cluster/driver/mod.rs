@@ -25,6 +25,7 @@ use serde_json::Value;
 
 use crate::cache::{Cache, Change};
 use crate::control::Controller;
+use crate::control::autoscaled::Autoscaled;
 use crate::control::binding::Binding;
 use crate::control::cron_job::CronJobs;
 use crate::control::daemon_set::DaemonSets;
@@ -432,6 +433,7 @@ fn rules(settings: &Settings) -> Vec<Box<dyn Controller>> {
         Box::new(Disruption),
         Box::new(Mirroring),
         Box::new(LoadBalancers),
+        Box::new(Autoscaled),
         Box::new(PolicyPeers),
         Box::new(Definitions),
         Box::new(RoleAggregation),

@@ -17,6 +17,9 @@ pub struct Service {
     /// Its key in the file.
     #[serde(skip)]
     pub name: String,
+    /// Checked when it is deployed to a cluster.
+    #[serde(rename = "x-orc-autoscale")]
+    pub autoscale: Option<serde_json::Value>,
     /// Digest of what the file says about its containers: docker compose's.
     #[serde(skip)]
     pub hash: String,

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use orc_host::network::Network;
-use orc_host::swarm::{STACK, Service, ServiceSpec, Source, SourceKind};
+use orc_host::swarm::autoscale::Autoscale;
+use orc_host::swarm::{STACK, Service, ServiceMode, ServiceSpec, Source, SourceKind};
 
 use crate::state::labels;
 
@@ -100,6 +101,13 @@ pub fn services(wanted: &[ServiceSpec], seen: &[Service], anew: bool) -> Vec<Ste
             Some(service) => {
                 // Somebody else's wish to replace all tasks is none of the files'.
                 spec_now.task.force_update = service.spec.task.force_update + u64::from(anew);
+                // The autoscaler's count stays.
+                if let (ServiceMode::Replicated(_), ServiceMode::Replicated(count @ 1..)) =
+                    (&spec.mode, &service.spec.mode)
+                    && Autoscale::of(&spec.labels).is_ok_and(|found| found.is_some())
+                {
+                    spec_now.mode = ServiceMode::Replicated(*count);
+                }
                 // Credentials cannot be read back, and sending them again restarts nothing.
                 let credentials = spec_now.task.credentials.take();
                 let difference = difference(&service.spec, &spec_now);

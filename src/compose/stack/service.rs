@@ -12,7 +12,7 @@ use orc_host::exec::ExecSpec;
 use orc_host::network::EndpointSpec;
 use orc_host::swarm::{
     FailureAction, Hooks, Resolution, STACK, STACK_IMAGE, ServiceMode, ServiceSpec, SourceFile,
-    SourceKind, TaskSpec, UpdatePolicy,
+    SourceKind, TaskSpec, UpdatePolicy, autoscale,
 };
 
 use crate::lower::{self, grants};
@@ -52,6 +52,20 @@ pub(super) fn service(
     }
     let deploy = service.deploy.clone().unwrap_or_default();
     let mut labels = deploy.labels;
+    if let Some(settings) = &service.autoscale {
+        let settings = settings.as_object().ok_or_else(|| {
+            Error::invalid(format!(
+                "service {}: x-orc-autoscale must be a mapping, such as {{max: 5}}",
+                service.name
+            ))
+        })?;
+        labels.extend(settings.iter().map(|(key, value)| {
+            let value = value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned);
+            (format!("{}{key}", autoscale::PREFIX), value)
+        }));
+    }
     labels.insert(STACK.to_owned(), project.name.clone());
     labels.insert(STACK_IMAGE.to_owned(), named);
     Ok(ServiceSpec {

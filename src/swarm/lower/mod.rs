@@ -19,8 +19,9 @@ pub mod warnings;
 
 use std::collections::BTreeSet;
 
-use orc_base::Result;
+use orc_base::{Error, Result};
 use orc_host::container::RestartPolicy;
+use orc_host::swarm::autoscale::Autoscale;
 use orc_host::swarm::{Resolution, ServiceMode, ServiceSpec};
 use orc_kube::Object;
 use orc_kube::kinds::VIRTUAL_IP;
@@ -48,12 +49,32 @@ pub struct Lowered {
 pub fn lower(spec: &ServiceSpec, me: &Identity, known: &References) -> Result<Lowered> {
     let mut notes = Warnings::default();
     let template = template::template(spec, me, known, &mut notes)?;
+    check_autoscale(spec, &template)?;
     let mut objects = vec![workload(spec, me, &template)];
     objects.extend(services(spec, me, known, &mut notes)?);
     Ok(Lowered {
         objects,
         warnings: notes.into_sentences(),
     })
+}
+
+/// The labels reach the Deployment, where a controller acts on them.
+fn check_autoscale(spec: &ServiceSpec, template: &Value) -> Result<()> {
+    let Some(autoscale) = Autoscale::of(&spec.labels)? else {
+        return Ok(());
+    };
+    if !matches!(spec.mode, ServiceMode::Replicated(_)) {
+        return Err(Error::invalid("only a replicated service can autoscale"));
+    }
+    let resources = &template["spec"]["containers"][0]["resources"];
+    let is_unknown =
+        |name: &&str| resources["requests"][name].is_null() && resources["limits"][name].is_null();
+    match autoscale.targets().map(|(name, _)| name).find(is_unknown) {
+        Some(name) => Err(Error::invalid(format!(
+            "autoscaling on {name} needs a {name} reservation or limit"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// An object of the service with the labels that an object can have.

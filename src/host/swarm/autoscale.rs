@@ -1,0 +1,64 @@
+//! The labels of a service that ask for autoscaling.
+
+use std::collections::BTreeMap;
+
+use orc_base::{Error, Result};
+
+/// What the labels start with.
+pub const PREFIX: &str = "orc.dev/autoscale-";
+
+/// A range of replicas, and the usage to keep as a percentage of the reservation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Autoscale {
+    /// The fewest replicas.
+    pub min: u16,
+    /// The most replicas.
+    pub max: u16,
+    cpu: Option<u16>,
+    memory: Option<u16>,
+}
+
+impl Autoscale {
+    /// `None` without such labels.
+    pub fn of(labels: &BTreeMap<String, String>) -> Result<Option<Self>> {
+        let mut all = [None; 4];
+        for (key, value) in labels {
+            let Some(key) = key.strip_prefix(PREFIX) else {
+                continue;
+            };
+            let index = ["min", "max", "cpu", "memory"]
+                .iter()
+                .position(|known| *known == key);
+            let index = index.ok_or_else(|| {
+                Error::invalid(format!(
+                    "unknown autoscale setting {key:?}: use min, max, cpu or memory"
+                ))
+            })?;
+            let number = value.parse().ok().filter(|number| *number > 0);
+            all[index] = Some(number.ok_or_else(|| {
+                Error::invalid(format!(
+                    "autoscale {key} must be a number from 1 to 65535, not {value:?}"
+                ))
+            })?);
+        }
+        match all {
+            [None, None, None, None] => Ok(None),
+            [min, Some(max), cpu, memory] if min <= Some(max) => Ok(Some(Self {
+                min: min.unwrap_or(1),
+                max,
+                // Kubernetes' default.
+                cpu: cpu.or(memory.is_none().then_some(80)),
+                memory,
+            })),
+            _ => Err(Error::invalid(
+                "autoscale needs a max that is at least its min",
+            )),
+        }
+    }
+
+    /// The resources that are measured, with their percentages.
+    pub fn targets(self) -> impl Iterator<Item = (&'static str, u16)> {
+        let all = [("cpu", self.cpu), ("memory", self.memory)].into_iter();
+        all.filter_map(|(name, percent)| Some((name, percent?)))
+    }
+}
