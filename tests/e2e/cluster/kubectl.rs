@@ -137,9 +137,10 @@ fn adds_custom_resources() {
     plays(&SMALL.get(), "custom");
 }
 
+/// Until its APIService is available, discovery fails for every client of the cluster.
 #[test]
 fn adds_extensions() {
-    plays(&SMALL.get(), "extension");
+    plays(&Cluster::new("extension", 1, 0), "extension");
 }
 
 #[test]
