@@ -45,6 +45,7 @@ async fn follow_once(shared: &Shared, pods: &Pods) -> Result<()> {
         fields: FieldSelector::equal("spec.nodeName", &shared.parts.node),
     };
     let mut names = Names::default();
+    pods.limited.lock().clear();
     // Services first, so that the first container of a pod knows them.
     let followed = vec![Followed::all(&SERVICE), own];
     let learn = |kind, object| names.take(shared, pods, CacheUpdate::Is(kind, object));
@@ -96,17 +97,18 @@ impl Names {
         };
         let uid = wish.pod.uid().to_owned();
         let name = (wish.pod.namespace().to_owned(), wish.pod.name().to_owned());
+        pods.limited.update(&name, &wish);
         let before = self.0.insert(name, uid.clone());
         if let Some(before) = before.filter(|before| *before != uid) {
             let since = shared.now();
             pods.hint(&before, |mail| mail.wanted = Some(Wanted::Gone { since }));
         }
-        pods.limited.update(&wish);
         pods.tell(&uid, |mail| mail.wanted = Some(Wanted::Pod(wish)));
     }
 
     fn gone(&mut self, shared: &Shared, pods: &Pods, target: &Ref) {
         let name = (target.namespace.clone(), target.name.clone());
+        pods.limited.lock().remove(&name);
         if let Some(uid) = self.0.remove(&name) {
             let since = shared.now();
             pods.hint(&uid, |mail| mail.wanted = Some(Wanted::Gone { since }));

@@ -3,7 +3,7 @@
 //! A pod is evicted by giving it the phase `Failed`; its worker then stops it. Logs are not counted.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
@@ -23,26 +23,25 @@ use crate::object::Facts;
 
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// The running pods that have a limit, by uid.
+type ByName = BTreeMap<(String, String), Arc<DesiredPod>>;
+
+/// The running pods that have a limit, by namespace and name.
 #[derive(Default)]
-pub(crate) struct Limited(Mutex<BTreeMap<String, Weak<DesiredPod>>>);
+pub(crate) struct Limited(Mutex<ByName>);
 
 impl Limited {
-    pub(crate) fn update(&self, wish: &Arc<DesiredPod>) {
-        let mut pods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn update(&self, name: &(String, String), wish: &Arc<DesiredPod>) {
         let has_limit = wish.units.iter().any(|unit| limit(unit).is_some())
             || empty_dirs(wish).any(|(_, limit)| limit.is_some());
         if has_limit && wish.phase() == "Running" {
-            pods.insert(wish.pod.uid().to_owned(), Arc::downgrade(wish));
+            self.lock().insert(name.clone(), wish.clone());
         } else {
-            pods.remove(wish.pod.uid());
+            self.lock().remove(name);
         }
     }
 
-    fn all(&self) -> Vec<Arc<DesiredPod>> {
-        let mut pods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        pods.retain(|_, wish| wish.strong_count() > 0);
-        pods.values().filter_map(Weak::upgrade).collect()
+    pub(crate) fn lock(&self) -> MutexGuard<'_, ByName> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -50,7 +49,8 @@ impl Limited {
 pub(crate) async fn enforce(shared: Arc<Shared>, limited: Arc<Limited>) {
     loop {
         tokio::time::sleep(PERIOD).await;
-        for wish in limited.all() {
+        let all: Vec<_> = limited.lock().values().cloned().collect();
+        for wish in all {
             if let Err(error) = check(&shared, &wish).await {
                 tracing::debug!(%error, pod = wish.pod.name(), "cannot check the disk usage");
             }
