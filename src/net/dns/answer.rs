@@ -10,6 +10,8 @@ use hickory_proto::rr::RecordType;
 pub(crate) enum Answer {
     Addresses(Vec<IpAddr>),
     Pointer(String),
+    /// The target of an `ExternalName` service.
+    Canonical(String),
     Text(String),
     /// Ports and the names of who has them.
     Services(Vec<(u16, String)>),

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use hickory_proto::op::{
     Edns, Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode,
 };
-use hickory_proto::rr::rdata::{PTR, SRV, TXT};
+use hickory_proto::rr::rdata::{CNAME, PTR, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record};
 use hickory_proto::serialize::binary::{BinDecodable, BinEncoder};
 use hickory_server::net::xfer::Protocol;
@@ -99,6 +99,9 @@ impl Handler {
         Outcome::Respond(match answer {
             Answer::Addresses(all) => encode(&request, found, all.into_iter().map(RData::from)),
             Answer::Pointer(name) => encode(&request, found, fqdn(&name).map(PTR).map(RData::PTR)),
+            Answer::Canonical(name) => {
+                encode(&request, found, fqdn(&name).map(CNAME).map(RData::CNAME))
+            }
             Answer::Text(text) => encode(
                 &request,
                 found,

@@ -188,6 +188,7 @@ impl Zone {
             found.or_else(|| cluster.resolve(name, kind, turn))
         };
         match found {
+            _ if name != asked && kind == RecordType::CNAME => Answer::Canonical(name.to_owned()),
             None if let Some(answer) = service() => answer,
             Some(addresses) => Answer::of(addresses, kind, turn),
             // A name of one label is a container's that is not there (any more): asking the world
