@@ -273,8 +273,13 @@ impl Cgroup {
             let name = tree.name();
             (Some(name), tree.mount.join(&self.path))
         });
-        let v2 = self.layout.unified().map(|tree| {
-            let hybrid = self.layout.v1().next().is_some();
+        let hybrid = self.layout.v1().next().is_some();
+        // As with runc, a hybrid host's empty v2 tree is hidden: programs take it to mean that the limits are there.
+        let v2 = self
+            .layout
+            .unified()
+            .filter(|tree| !hybrid || LIMITING.iter().any(|name| tree.has(name)));
+        let v2 = v2.map(|tree| {
             let name = hybrid.then(|| "unified".to_owned());
             (name, tree.mount.join(&self.path))
         });
