@@ -200,7 +200,11 @@ fn hosts(subject: &Subject<'_>) -> Result<String> {
         Some(domain) => format!("{}.{domain}", subject.hostname),
         None => subject.hostname.to_owned(),
     };
-    Ok(hosts_file(&name, &addresses, &extra, has_ipv6(subject.sysctls))? + subject.link_hosts)
+    let header = subject
+        .policy
+        .map_or("", |_| "# Kubernetes-managed hosts file.\n");
+    let entries = hosts_file(&name, &addresses, &extra, has_ipv6(subject.sysctls))?;
+    Ok([header, &entries, subject.link_hosts].concat())
 }
 
 /// Whether the container's loopback will have `::1`. The sysctl of `lo` is applied after `all`.
