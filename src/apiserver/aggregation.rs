@@ -129,10 +129,11 @@ impl Aggregator {
                 .as_ref()
                 .err()
                 .map_or_else(|| "all checks passed".to_owned(), Error::to_string);
-            let old = &api.get(&["status", "conditions"])[0];
-            if old["status"] != status || old["message"] != message {
+            let mut conditions = api.list(&["status", "conditions"]).iter();
+            let old = conditions.find(|condition| condition["type"] == "Available");
+            if old.is_none_or(|old| old["status"] != status || old["message"] != message) {
                 let condition = json!({ "type": "Available", "status": status, "reason": reason, "message": message, "lastTransitionTime": seconds(now) });
-                let patch = Patch::Merge(json!({ "status": { "conditions": [condition] } }));
+                let patch = Patch::Strategic(json!({ "status": { "conditions": [condition] } }));
                 let target = Target::of(&API_SERVICE, &api).below(Subresource::Status);
                 self.objects
                     .patch(&target, &patch, &WriteOptions::by("orc"))

@@ -1,7 +1,7 @@
 //! Writes the tables of protobuf messages and of merge rules, from the Go types of the Kubernetes API.
 //!
-//! `kube-tables API APIMACHINERY APIEXTENSIONS`, from the root of the repository. The arguments are checkouts of kubernetes/api,
-//! kubernetes/apimachinery and kubernetes/apiextensions-apiserver, at the release that the `k8s-openapi` feature in `Cargo.toml` names.
+//! `kube-tables API APIMACHINERY APIEXTENSIONS AGGREGATOR`, from the root of the repository. The arguments are checkouts of kubernetes/api,
+//! kubernetes/apimachinery, kubernetes/apiextensions-apiserver and kubernetes/kube-aggregator, at the release that the `k8s-openapi` feature in `Cargo.toml` names.
 
 mod go;
 
@@ -19,8 +19,8 @@ const GROUPS: &str = "admissionregistration apps authentication authorization au
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [api, apimachinery, apiextensions] = &arguments[..] else {
-        return Err("usage: kube-tables API APIMACHINERY APIEXTENSIONS".into());
+    let [api, apimachinery, apiextensions, aggregator] = &arguments[..] else {
+        return Err("usage: kube-tables API APIMACHINERY APIEXTENSIONS AGGREGATOR".into());
     };
     let mut types = Types::new();
     let mut read = |root: &Path, group: &str, file: &str| -> Result<()> {
@@ -43,6 +43,11 @@ fn main() -> Result<()> {
             file,
         )?;
     }
+    read(
+        &Path::new(aggregator).join("pkg/apis"),
+        "apiregistration",
+        "types.go",
+    )?;
     for group in GROUPS.split(' ') {
         read(Path::new(api), group, "types.go")?;
     }
@@ -164,6 +169,9 @@ fn merge_rules(types: &Types, name: &str) -> Result<String> {
         Some(rest) => format!("io.k8s.apimachinery.pkg.apis.meta.{rest}"),
         None if name.starts_with("apiextensions.") => {
             format!("io.k8s.apiextensions-apiserver.pkg.apis.{name}")
+        }
+        None if name.starts_with("apiregistration.") => {
+            format!("io.k8s.kube-aggregator.pkg.apis.{name}")
         }
         None => format!("io.k8s.api.{name}"),
     };

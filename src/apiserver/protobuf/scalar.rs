@@ -1,10 +1,13 @@
 //! Messages that are one value in JSON: times, quantities, numbers or texts, JSON itself, durations.
 
-use orc_base::{Error, Result, Time};
+use chrono::{DateTime, Datelike as _, SecondsFormat, Utc};
+use orc_base::{Error, Result};
 use serde_json::Value;
 
 use crate::protobuf::wire::{Fields, Raw};
-use orc_kube::object;
+
+/// The start of the year 1, which Go uses for a time that is not set.
+const GO_ZERO: i64 = -62_135_596_800;
 
 /// Nesting of the JSON inside `raw` is bounded by serde_json (128).
 pub(super) fn raw(bytes: &[u8]) -> Result<Value> {
@@ -16,12 +19,12 @@ pub(super) fn raw(bytes: &[u8]) -> Result<Value> {
 
 /// `metav1.Time`: whole seconds. Nothing for the zero time, which Go writes as an empty message.
 pub(super) fn time(bytes: &[u8]) -> Result<Option<String>> {
-    Ok(moment(bytes)?.map(object::seconds))
+    Ok(moment(bytes)?.map(|time| time.to_rfc3339_opts(SecondsFormat::Secs, true)))
 }
 
 /// `metav1.MicroTime`: always six digits of fraction.
 pub(super) fn micro_time(bytes: &[u8]) -> Result<Option<String>> {
-    Ok(moment(bytes)?.map(object::microseconds))
+    Ok(moment(bytes)?.map(|time| time.to_rfc3339_opts(SecondsFormat::Micros, true)))
 }
 
 /// `resource.Quantity`: its text.
@@ -92,7 +95,7 @@ fn seconds(nanos: i64) -> String {
 }
 
 /// A timestamp; nothing for the zero time.
-fn moment(bytes: &[u8]) -> Result<Option<Time>> {
+fn moment(bytes: &[u8]) -> Result<Option<DateTime<Utc>>> {
     let (mut secs, mut nanos) = (0, 0);
     let mut fields = Fields::of(bytes);
     while let Some(field) = fields.next()? {
@@ -102,16 +105,17 @@ fn moment(bytes: &[u8]) -> Result<Option<Time>> {
             _ => {}
         }
     }
-    // The years 1970 to 2261: what a `Time` can hold. Go's zero time is year 1.
-    if secs <= 0 && nanos == 0 {
-        return Ok(None);
-    }
-    if !(0..=9_200_000_000).contains(&secs) || !(0..1_000_000_000).contains(&nanos) {
-        return Err(Error::invalid(format!(
+    let time = u32::try_from(nanos)
+        .ok()
+        .filter(|nanos| *nanos < 1_000_000_000);
+    let time = time.and_then(|nanos| DateTime::from_timestamp(secs, nanos));
+    match time.filter(|time| (1..=9999).contains(&time.year())) {
+        Some(_) if nanos == 0 && [0, GO_ZERO].contains(&secs) => Ok(None),
+        Some(time) => Ok(Some(time)),
+        None => Err(Error::invalid(format!(
             "protobuf: timestamp out of range: {secs} seconds, {nanos} nanoseconds"
-        )));
+        ))),
     }
-    Ok(Some(Time::from_nanos(secs * 1_000_000_000 + nanos)))
 }
 
 fn field_bytes(bytes: &[u8], wanted: u32) -> Result<Option<&[u8]>> {
@@ -138,6 +142,10 @@ mod tests {
         let micro = micro_time(&bytes).unwrap().unwrap();
         assert_eq!(micro, "2025-11-24T14:43:12.001000Z");
         assert_eq!(time(&[]).unwrap(), None);
+        let year_one = [
+            0x08, 0x82, 0x92, 0xb8, 0xc3, 0x98, 0xfe, 0xff, 0xff, 0xff, 0x01,
+        ];
+        assert_eq!(time(&year_one).unwrap().unwrap(), "0001-01-01T00:00:02Z");
         let far = [0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
         assert!(time(&far).is_err());
     }

@@ -17,6 +17,9 @@ use crate::schema::shape::{Definition, Leaf, Shape, Shapes};
 use crate::schema::shapes;
 use crate::status::{Result, Status};
 
+/// The message of a cause that names an unknown field.
+pub const UNKNOWN_FIELD: &str = "unknown field";
+
 /// Unknown fields that are told, at most.
 const MAX_TOLD: usize = 50;
 
@@ -75,7 +78,7 @@ pub fn check_as(
         FieldValidation::Strict => {
             let why = format!("strict decoding error: {}", unknown.join(", "));
             let fields = decoder.unknown.iter();
-            let causes = fields.map(|field| cause(field, "unknown field")).collect();
+            let causes = fields.map(|field| cause(field, UNKNOWN_FIELD)).collect();
             Err(cannot(&why).with_causes(causes))
         }
     }
@@ -262,6 +265,8 @@ fn leaf(leaf: Leaf, value: &mut Value, place: &FieldPosition) -> Result<(), Wron
         Leaf::Time => match value {
             Value::String(text) => match text.parse::<Time>() {
                 Ok(_) => Ok(()),
+                // Years that a `Time` cannot hold.
+                Err(_) if chrono::DateTime::parse_from_rfc3339(text).is_ok() => Ok(()),
                 Err(error) => Err(place.wrong(format!("parsing time at {}: {error}", place.path))),
             },
             _ => Err(place.mismatch(value, "v1.Time")),

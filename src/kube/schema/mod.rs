@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use crate::kind::ObjectKind;
 use crate::kinds::KINDS;
 
-pub use check::{check, check_as};
+pub use check::{UNKNOWN_FIELD, check, check_as};
 pub use lists::key_default;
 pub use lists::{ListRule, list_rules};
 pub use shape::{Definition, Field, Leaf, Merging, Name, Shape, Shapes};
