@@ -6,18 +6,6 @@ use serde_json::{Value, json};
 use orc_kube::Object;
 use orc_kube::kind::{Format, ObjectKind};
 
-/// What of each object comes with its row.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Include {
-    /// Its metadata.
-    #[default]
-    Metadata,
-    /// All of it.
-    Object,
-    /// Nothing.
-    None,
-}
-
 /// A table without its rows. `metadata` is the list's, as in the answer to a plain list.
 pub(crate) fn head(kind: &ObjectKind, metadata: &Value) -> Value {
     let columns: Vec<Value> = kind.columns.iter().map(definition).collect();
@@ -29,16 +17,13 @@ pub(crate) fn head(kind: &ObjectKind, metadata: &Value) -> Value {
     })
 }
 
-/// An object's row.
-pub(crate) fn row(kind: &ObjectKind, object: &Object, include: Include, now: Time) -> Value {
-    let cells = kind.columns.iter().map(|column| (column.cell)(object, now));
-    let mut row = json!({ "cells": cells.collect::<Vec<Value>>() });
-    match include {
-        Include::None => {}
-        Include::Object => row["object"] = object.clone().into_value(),
-        Include::Metadata => row["object"] = object.metadata(),
-    }
-    row
+/// The cells of an object's row.
+pub(crate) fn cells(kind: &ObjectKind, object: &Object, now: Time) -> Vec<Value> {
+    let summary = object.summary();
+    kind.columns
+        .iter()
+        .map(|column| (column.cell)(&summary, now))
+        .collect()
 }
 
 fn definition(column: &orc_kube::kind::Column) -> Value {
@@ -75,8 +60,7 @@ mod tests {
                 .collect::<Vec<_>>(),
         );
         for object in &objects {
-            let row = row(kind, object, Include::None, now);
-            let cells = row["cells"].as_array().unwrap().iter();
+            let cells = cells(kind, object, now).into_iter();
             lines.push(
                 cells
                     .map(|cell| cell.to_string().replace('"', ""))

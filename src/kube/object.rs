@@ -13,7 +13,7 @@ use orc_base::{Context, Error, Result, Time};
 use orc_store::Revision;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::stored::Stored;
 
@@ -130,13 +130,33 @@ impl Object {
         }
     }
 
-    /// `PartialObjectMetadata`: nothing but its metadata.
-    pub fn metadata(&self) -> Value {
-        json!({
-            "kind": "PartialObjectMetadata",
-            "apiVersion": "meta.k8s.io/v1",
-            "metadata": self.at(&["metadata"]),
-        })
+    /// `PartialObjectMetadata` as JSON text: nothing but its metadata.
+    pub fn metadata(&self) -> Vec<u8> {
+        let metadata = match &self.0.stored {
+            Some(stored) => stored.metadata(),
+            None => self.get(&["metadata"]).to_string().into(),
+        };
+        let head = br#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":"#;
+        [head, &metadata[..], b"}"].concat()
+    }
+
+    /// A copy for readers that ignore `managedFields`, which takes much of the time to decode an object.
+    #[must_use]
+    pub fn summary(&self) -> Self {
+        let undecoded = self
+            .0
+            .stored
+            .as_ref()
+            .filter(|_| self.0.fields.get().is_none());
+        undecoded.and_then(Stored::unmanaged).map_or_else(
+            || self.clone(),
+            |stored| {
+                Self(Arc::new(Json {
+                    fields: OnceLock::new(),
+                    stored: Some(stored),
+                }))
+            },
+        )
     }
 
     /// What stands at a path of field names.
@@ -385,6 +405,7 @@ pub fn microseconds(time: Time) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     fn parse(bytes: &[u8]) -> Result<Object> {
         Object::from_value(serde_json::from_slice(bytes).unwrap())

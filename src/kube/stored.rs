@@ -16,12 +16,20 @@ pub(crate) struct Stored {
     revision: Revision,
     /// Where the fields of its metadata begin.
     metadata: usize,
+    /// Where its metadata ends.
+    metadata_end: usize,
 }
 
 #[derive(Deserialize)]
 struct Outline<'t> {
     #[serde(borrow)]
     metadata: &'t RawValue,
+}
+
+#[derive(Deserialize)]
+struct Managed<'t> {
+    #[serde(borrow, rename = "managedFields")]
+    fields: &'t RawValue,
 }
 
 impl Stored {
@@ -32,10 +40,12 @@ impl Stored {
         if !metadata.starts_with("{\"") {
             return Err(Error::invalid("object has no metadata"));
         }
+        let start = metadata.as_ptr().addr() - text.as_ptr().addr();
         Ok(Self {
             text: text.clone(),
             revision,
-            metadata: metadata.as_ptr().addr() - text.as_ptr().addr() + 1,
+            metadata: start + 1,
+            metadata_end: start + metadata.len(),
         })
     }
 
@@ -49,9 +59,43 @@ impl Stored {
 
     /// The text, with the version.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        let (before, behind) = self.text.split_at(self.metadata);
+        self.part(0, self.text.len())
+    }
+
+    /// The text of the metadata, with the version.
+    pub(crate) fn metadata(&self) -> Vec<u8> {
+        self.part(self.metadata - 1, self.metadata_end)
+    }
+
+    fn part(&self, start: usize, end: usize) -> Vec<u8> {
         let version = format!("\"resourceVersion\":\"{}\",", self.revision);
-        [before, version.as_bytes(), behind].concat()
+        [
+            &self.text[start..self.metadata],
+            version.as_bytes(),
+            &self.text[self.metadata..end],
+        ]
+        .concat()
+    }
+
+    /// The same with an empty `managedFields`; `None` if it has no such field.
+    pub(crate) fn unmanaged(&self) -> Option<Self> {
+        let metadata = &self.text[self.metadata - 1..self.metadata_end];
+        let fields = serde_json::from_slice::<Managed<'_>>(metadata)
+            .ok()?
+            .fields
+            .get();
+        let start = fields.as_ptr().addr() - self.text.as_ptr().addr();
+        let text = [
+            &self.text[..start],
+            b"[]",
+            &self.text[start + fields.len()..],
+        ]
+        .concat();
+        Some(Self {
+            text: text.into(),
+            metadata_end: self.metadata_end + 2 - fields.len(),
+            ..*self
+        })
     }
 }
 
@@ -69,6 +113,22 @@ mod tests {
             serde_json::from_slice::<Map<_, _>>(&stored.to_bytes()).unwrap(),
             map
         );
+    }
+
+    #[test]
+    fn cuts_out_the_metadata_and_the_managed_fields() {
+        let text = br#"{"a":1,"metadata":{"managedFields":[{"manager":"m"}],"name":"a"},"z":2}"#;
+        let stored = Stored::new(&Bytes::from_static(text), Revision(7)).unwrap();
+        assert_eq!(
+            stored.metadata(),
+            br#"{"resourceVersion":"7","managedFields":[{"manager":"m"}],"name":"a"}"#
+        );
+        let unmanaged = stored.unmanaged().unwrap();
+        assert_eq!(
+            unmanaged.metadata(),
+            br#"{"resourceVersion":"7","managedFields":[],"name":"a"}"#
+        );
+        assert_eq!(unmanaged.read()["z"], 2);
     }
 
     #[test]

@@ -3,11 +3,10 @@
 use std::collections::HashSet;
 
 use orc_kube::field::Path;
-use orc_kube::{Result, Status};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-/// 400 if an object in a JSON body has a key twice. For strict field validation.
-pub(super) fn refuse(body: &[u8]) -> Result<()> {
+/// An error message for each key that an object in a JSON body has twice.
+pub(super) fn find(body: &[u8]) -> Vec<String> {
     let mut duplicates = Vec::new();
     // What is not JSON is refused elsewhere, or is not meant to be.
     let _ = Keys {
@@ -15,13 +14,7 @@ pub(super) fn refuse(body: &[u8]) -> Result<()> {
         duplicates: &mut duplicates,
     }
     .deserialize(&mut serde_json::Deserializer::from_slice(body));
-    if duplicates.is_empty() {
-        return Ok(());
-    }
-    Err(Status::bad_request(format!(
-        "strict decoding error: {}",
-        duplicates.join(", ")
-    )))
+    duplicates
 }
 
 struct Keys<'k> {
@@ -32,17 +25,14 @@ struct Keys<'k> {
 impl<'de> DeserializeSeed<'de> for Keys<'_> {
     type Value = ();
 
-    fn deserialize<D: Deserializer<'de>>(
-        self,
-        deserializer: D,
-    ) -> std::result::Result<(), D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
         deserializer.deserialize_any(self)
     }
 }
 
 macro_rules! ignore {
     ($($visit:ident($($value:ty)?))*) => {$(
-        fn $visit<E>(self $(, _: $value)?) -> std::result::Result<(), E> {
+        fn $visit<E>(self $(, _: $value)?) -> Result<(), E> {
             Ok(())
         }
     )*};
@@ -57,7 +47,7 @@ impl<'de> Visitor<'de> for Keys<'_> {
 
     ignore!(visit_unit() visit_bool(bool) visit_i64(i64) visit_u64(u64) visit_f64(f64) visit_str(&str));
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> std::result::Result<(), A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
         let mut index = 0;
         while items
             .next_element_seed(Keys {
@@ -71,7 +61,7 @@ impl<'de> Visitor<'de> for Keys<'_> {
         Ok(())
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> std::result::Result<(), A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
         let mut seen = HashSet::new();
         while let Some(key) = fields.next_key::<String>()? {
             let path = self.path.child(&key);

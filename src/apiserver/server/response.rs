@@ -26,7 +26,7 @@ pub(super) fn json(code: u16, value: &Value) -> Reply {
 
 /// A list: what its head says, then its items below this field. They come as text one after the other, so that no more
 /// than one of them takes the room of what was read.
-pub(super) fn list(head: &Value, field: &str, items: impl Iterator<Item = Vec<u8>>) -> Reply {
+pub(super) fn list(head: &Value, field: &str, items: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
     let mut text = head.to_string().into_bytes();
     text.pop();
     text.extend_from_slice(format!(",\"{field}\":[").as_bytes());
@@ -37,7 +37,7 @@ pub(super) fn list(head: &Value, field: &str, items: impl Iterator<Item = Vec<u8
         text.extend_from_slice(&item);
     }
     text.extend_from_slice(b"]}");
-    bytes(200, "application/json", text.into())
+    text
 }
 
 pub(super) fn text(code: u16, text: &str) -> Reply {

@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
+use crate::server::response;
 use crate::server::state::Call;
-use crate::table::{self, Include};
+use crate::table;
 use orc_kube::Object;
 use orc_kube::kind::ObjectKind;
 
@@ -13,11 +14,10 @@ pub(super) fn of_one(
     kind: &'static ObjectKind,
     version: &str,
     object: &Object,
-) -> Value {
+) -> Vec<u8> {
     let about = json!({ "resourceVersion": object.resource_version() });
-    let mut table = head(call, kind, version, &about);
-    table["rows"] = json!([row(call, kind, object)]);
-    table
+    let rows = std::iter::once(row(call, kind, object));
+    response::list(&head(call, kind, version, &about), "rows", rows)
 }
 
 /// The table of a list, without its rows.
@@ -30,16 +30,17 @@ pub(super) fn head(call: &Call, kind: &'static ObjectKind, version: &str, about:
     table
 }
 
-/// An object's row.
-pub(super) fn row(call: &Call, kind: &'static ObjectKind, object: &Object) -> Value {
-    let include = match call.query.text("includeObject") {
-        "Object" => Include::Object,
-        "None" => Include::None,
-        _ => Include::Metadata,
+/// An object's row, as JSON text.
+pub(super) fn row(call: &Call, kind: &'static ObjectKind, object: &Object) -> Vec<u8> {
+    let cells = match &call.custom {
+        Some(custom) => custom.columns.cells(object, call.now),
+        None => table::cells(kind, object, call.now),
     };
-    let mut row = table::row(kind, object, include, call.now);
-    if let Some(custom) = &call.custom {
-        row["cells"] = custom.columns.cells(object, call.now).into();
-    }
-    row
+    let included = match call.query.text("includeObject") {
+        "Object" => object.to_bytes(),
+        "None" => b"null".to_vec(),
+        _ => object.metadata(),
+    };
+    let head = format!("{{\"cells\":{},\"object\":", Value::from(cells));
+    [head.as_bytes(), &included, b"}"].concat()
 }

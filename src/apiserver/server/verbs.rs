@@ -34,7 +34,7 @@ pub(super) async fn answer(
     if options::write(&call.query, &call.agent)
         .is_ok_and(|options| options.validation == FieldValidation::Strict)
     {
-        duplicates::refuse(body)?;
+        request.refuse_duplicates(body).await?;
     }
     if !call.resource.below.is_empty() {
         return request.below(body).await;
@@ -105,6 +105,24 @@ impl Request<'_> {
         let version = self.call.query.text("resourceVersion");
         let object = self.service.objects().get(&target, version).await?;
         Ok(self.one(200, &object))
+    }
+
+    /// 400 if a JSON body has a key twice. The error also names the unknown fields of an object.
+    async fn refuse_duplicates(&self, body: &Bytes) -> Result<()> {
+        let duplicates = duplicates::find(body);
+        if duplicates.is_empty() {
+            return Ok(());
+        }
+        let strategy = self.service.objects().context.strategy(self.kind).await?;
+        let unknown = self
+            .object(body)
+            .and_then(|mut object| strategy.decode(&mut object, FieldValidation::Warn));
+        let errors = [unknown.unwrap_or_default(), duplicates]
+            .concat()
+            .join(", ");
+        Err(Status::bad_request(format!(
+            "strict decoding error: {errors}"
+        )))
     }
 
     async fn list(&self) -> Result<Reply> {
@@ -327,16 +345,13 @@ impl Request<'_> {
         if let Some(remaining) = list.remaining {
             about["remainingItemCount"] = remaining.into();
         }
+        let reply = |text: Vec<u8>| response::bytes(200, "application/json", text.into());
         let items = list.items.into_iter();
         let (api_version, kind) = match self.call.form {
             Form::Table { version } => {
                 let head = tables::head(self.call, self.kind, version, &about);
-                let row = |object| {
-                    tables::row(self.call, self.kind, &object)
-                        .to_string()
-                        .into()
-                };
-                return response::list(&head, "rows", items.map(row));
+                let row = |object| tables::row(self.call, self.kind, &object);
+                return reply(response::list(&head, "rows", items.map(row)));
             }
             Form::Metadata => (
                 "meta.k8s.io/v1".to_owned(),
@@ -349,17 +364,15 @@ impl Request<'_> {
         };
         let head = json!({ "kind": kind, "apiVersion": api_version, "metadata": about });
         let item = |object| text(self.call, self.kind, &object);
-        response::list(&head, "items", items.map(item))
+        reply(response::list(&head, "items", items.map(item)))
     }
 }
 
 /// One object in the form the client asked for.
 pub(super) fn text(call: &Call, kind: &'static ObjectKind, object: &Object) -> Vec<u8> {
     match call.form {
-        Form::Table { version } => tables::of_one(call, kind, version, object)
-            .to_string()
-            .into(),
-        Form::Metadata => object.metadata().to_string().into(),
+        Form::Table { version } => tables::of_one(call, kind, version, object),
+        Form::Metadata => object.metadata(),
         _ => object.to_bytes(),
     }
 }

@@ -9,7 +9,7 @@ use orc_store::Limits;
 use serde_json::{Value, json};
 
 use super::world;
-use crate::table::{self, Include};
+use crate::table;
 use orc_kube::kinds::KINDS;
 use orc_kube::{ListOptions, Objects as _, Scope};
 
@@ -145,8 +145,7 @@ async fn examples_are_created_and_shown() {
             .unwrap();
         // The kubectl sessions create the kinds that have no example here.
         let [object] = &list.items[..] else { continue };
-        let row = table::row(kind, object, Include::None, now);
-        let cells = row["cells"].as_array().unwrap();
+        let cells = table::cells(kind, object, now);
         assert_eq!(cells.len(), kind.columns.len());
         let cells: Vec<String> = cells
             .iter()
