@@ -140,6 +140,8 @@ pub struct Cache {
     pub definitions: BTreeMap<String, Kind>,
     /// When each node was last seen alive, by the clock of whoever looks.
     pub heartbeats: HashMap<String, Time>,
+    /// Why the API refused the last creation of a controller, by the controller's name and its subject.
+    pub refusals: BTreeMap<(&'static str, Ref), String>,
     kinds: BTreeMap<(String, String), (Kind, bool)>,
     metas: BTreeMap<Ref, Arc<Seen>>,
     by_uid: HashMap<String, Ref>,

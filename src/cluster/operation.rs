@@ -62,6 +62,8 @@ pub enum Action {
         grace_s: Option<i64>,
         /// What becomes of what belongs to it.
         dependents: Dependents,
+        /// The reason of the `DisruptionTarget` condition that a pod gets.
+        disruption: Option<&'static str>,
         /// Owners (with their uid) that must be gone: they were not seen, which may mean not yet.
         gone: Vec<(Ref, String)>,
     },
@@ -203,6 +205,19 @@ impl Action {
             guard: Guard::same(object),
             grace_s: None,
             dependents: Dependents::Background,
+            disruption: None,
+            gone: Vec::new(),
+        }
+    }
+
+    /// Deletes a pod through no fault of its own, which a Job's failure policy can see.
+    pub(crate) fn disrupt(target: Ref, pod: &impl Facts, reason: &'static str) -> Self {
+        Self::Delete {
+            target,
+            guard: Guard::same(pod),
+            grace_s: None,
+            dependents: Dependents::Background,
+            disruption: Some(reason),
             gone: Vec::new(),
         }
     }

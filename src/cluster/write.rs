@@ -42,11 +42,13 @@ pub(crate) fn write(action: &Action) -> Option<Write> {
             guard,
             grace_s,
             dependents,
+            disruption,
             ..
         } => Write::Delete {
             target,
             options: DeleteOptions {
                 grace_s: *grace_s,
+                disruption: *disruption,
                 propagation: match dependents {
                     // Not said: a finalizer that asks for another order stays.
                     Dependents::Background => None,

@@ -286,6 +286,8 @@ pub struct DeleteOptions {
     pub dry_run: bool,
     /// Makes it the eviction of a pod: 429 if a disruption budget does not allow it.
     pub evict: bool,
+    /// Gives a pod the condition `DisruptionTarget` with this reason. Only for controllers: it is not sent over the network.
+    pub disruption: Option<&'static str>,
     /// Who asks, as in [`WriteOptions`].
     pub user: Option<crate::user::User>,
 }

@@ -74,13 +74,12 @@ pub(super) async fn spend(context: &Context, pod: &Object, now: Time) -> Result<
     }]))
 }
 
-/// Adds the condition by which a Job's failure policy knows an eviction.
-pub(super) fn note(pod: &mut Object, now: Time) {
+/// Adds the condition by which a Job's failure policy knows a disruption.
+pub(super) fn note(pod: &mut Object, reason: &str, now: Time) {
     let mut conditions = pod.list(&["status", "conditions"]).to_vec();
     conditions.retain(|condition| condition["type"] != "DisruptionTarget");
     conditions.push(serde_json::json!({
-        "type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
-        "message": "Eviction API: evicting", "lastTransitionTime": seconds(now),
+        "type": "DisruptionTarget", "status": "True", "reason": reason, "lastTransitionTime": seconds(now),
     }));
     pod.set(&["status", "conditions"], conditions);
 }

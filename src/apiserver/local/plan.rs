@@ -319,7 +319,9 @@ impl Planner<'_> {
         let mut config = Object::from_value(config.clone()).map_err(Status::from)?;
         fits(kind, &config)?;
         named(target, &mut config)?;
-        let warnings = self.strategy.decode(&mut config, self.options.validation)?;
+        let warnings = self
+            .strategy
+            .decode_applied(&mut config, self.options.validation)?;
         let current = self.current(target).await?;
         let live = current.as_ref().map(|current| &current.object);
         if let Some(live) = live {
@@ -508,8 +510,9 @@ impl Planner<'_> {
         match removal {
             Removal::Wait => return Ok(plan),
             Removal::Mark(mut marked) => {
-                if options.evict {
-                    evict::note(&mut marked, self.now);
+                let eviction = options.evict.then_some("EvictionByEvictionAPI");
+                if let Some(reason) = eviction.or(options.disruption) {
+                    evict::note(&mut marked, reason, self.now);
                 }
                 let bytes = self.cluster.encode(&self.strategy, &marked).await?;
                 plan.changes.push(Change::Put(entry.key.clone(), bytes));

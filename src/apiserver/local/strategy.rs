@@ -45,6 +45,31 @@ impl Strategy {
         )
     }
 
+    /// The same for server-side apply, which has other words for an unknown field.
+    pub(crate) fn decode_applied(
+        &self,
+        object: &mut Object,
+        validation: FieldValidation,
+    ) -> Result<Vec<String>> {
+        self.decode(object, validation).map_err(|status| {
+            let unknown = status
+                .causes()
+                .iter()
+                .filter(|cause| cause.message == schema::UNKNOWN_FIELD);
+            let errors: Vec<String> = unknown
+                .map(|cause| format!(".{}: field not declared in schema", cause.field))
+                .collect();
+            if errors.is_empty() {
+                return status;
+            }
+            let why = format!(
+                "failed to create typed patch object ({object}): {}",
+                errors.join("; ")
+            );
+            Status::bad_request(why).with_causes(status.causes().to_vec())
+        })
+    }
+
     pub(crate) fn default(&self, object: &mut Object) {
         match self.version() {
             Some(version) => version.default(object),

@@ -243,7 +243,7 @@ impl<'w> View<'w> {
 
     fn create(&self, cache: &Cache, node: &str, cause: &str, decision: &mut Decision) {
         let taken = |name: &str| cache.pods.get(&self.me.namespace, name).is_some();
-        let uid = format!("{}/{node}", self.set.uid());
+        let uid = format!("{}/{node}", names::seed(self.set));
         for name in names::free(&self.me.name, &uid, 1, taken) {
             self.create_named(&name, node, cause, decision);
         }

@@ -6,6 +6,8 @@
 use orc_base::{Error, Result};
 use serde::Serialize;
 
+use crate::object::Facts;
+
 /// What Kubernetes makes suffixes of: no vowels, so no words.
 const ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 /// Bytes of a name that has a suffix, before the suffix: with it 63 are a label's limit.
@@ -20,6 +22,13 @@ pub(crate) fn child(base: &str, uid: &str, slot: usize) -> String {
         hash /= 27;
     }
     format!("{}-{suffix}", cut(base, BASE))
+}
+
+/// The seed of an owner's pod names. With the version, a replacement does not get the name of a pod that was just
+/// deleted, since the owner's status has changed. Nothing changes the status while a creation is being retried.
+pub(crate) fn seed(owner: &impl Facts) -> String {
+    let version = owner.meta().resource_version.as_deref();
+    format!("{}/{}", owner.uid(), version.unwrap_or_default())
 }
 
 /// The names of the next `count` things of `uid`: the first slots whose names are free.

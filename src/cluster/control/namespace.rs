@@ -1,6 +1,6 @@
 //! Namespaces: what every one of them has, and the end of one with all that is in it.
 
-use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, ServiceAccount};
 use orc_base::Time;
 use serde_json::json;
 
@@ -116,7 +116,13 @@ impl Namespaces {
 /// Deletes everything in a namespace, and lets it go when nothing is left.
 fn empty(cache: &Cache, me: &Ref, namespace: &Namespace, now: Time, decision: &mut Decision) {
     let inside: Vec<_> = cache.inside(&me.name).collect();
-    for (target, seen) in inside.iter().filter(|(_, seen)| !seen.is_leaving()) {
+    // Pods go first: they must not outlive the policies that restrict them, nor what they need to shut down.
+    let is_pod = |target: &Ref| target.kind == Kind::of::<Pod>();
+    let has_pods = inside.iter().any(|(target, _)| is_pod(target));
+    let due = inside
+        .iter()
+        .filter(|(target, _)| is_pod(target) || !has_pods);
+    for (target, seen) in due.filter(|(_, seen)| !seen.is_leaving()) {
         let action = Action::delete((*target).clone(), &***seen);
         decision.push(action, format!("namespace {} is being deleted", me.name));
     }

@@ -223,7 +223,8 @@ impl Nodes {
                     );
                     decision.look_again(now.plus(Duration::from_secs(1)));
                 } else {
-                    decision.push_noted(Action::delete(target, pod), cause, note);
+                    let action = Action::disrupt(target, pod, "DeletionByTaintManager");
+                    decision.push_noted(action, cause, note);
                 }
             }
         }

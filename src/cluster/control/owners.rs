@@ -161,6 +161,7 @@ fn follow_owners(cache: &Cache, me: &Ref, seen: &Seen, decision: &mut Decision) 
         _ => "all owners were deleted".to_owned(),
     };
     let action = Action::Delete {
+        disruption: None,
         target: me.clone(),
         guard: Guard::same(seen),
         grace_s: None,

@@ -105,6 +105,7 @@ fn end(pod: &Pod, cause: &str, decision: &mut Decision) {
         guard: Guard::same(pod),
         grace_s: Some(0),
         dependents: Dependents::Background,
+        disruption: None,
         gone: Vec::new(),
     };
     decision.push(action, cause);

@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::claim::{claim, reference};
-use crate::control::conditions::difference;
+use crate::control::conditions::{Conditions, Says, difference};
 use crate::control::{failover, names, pods, slots};
 use crate::object::Facts;
 use crate::operation::{Action, Decision, EventSpec};
@@ -84,11 +84,18 @@ impl Controller for ReplicaSets {
         let (active, ended): (Vec<_>, Vec<_>) = own
             .into_iter()
             .partition(|pod| pods::is_active(pod) || pods::rests(pod));
+        let leaving = ended.iter().filter(|pod| pod.is_leaving()).count();
+        let refusal = cache.refusals.get(&(self.name(), me.clone()));
+        // Nothing is written after a creation that fails, so a known failure is reported first.
+        if refusal.is_some() {
+            report(me, set, &active, (leaving, refusal), now, &mut decision);
+        }
         if !set.is_leaving() {
             scale(cache, me, set, &active, &ended, &mut decision);
         }
-        let leaving = ended.iter().filter(|pod| pod.is_leaving()).count();
-        report(me, set, &active, leaving, now, &mut decision);
+        if refusal.is_none() {
+            report(me, set, &active, (leaving, None), now, &mut decision);
+        }
         decision
     }
 }
@@ -181,7 +188,7 @@ fn create(
     let whole = whole.unwrap_or(u64::try_from(wanted).unwrap_or(0));
     let mut numbers = slots::free(active, &related(cache, me, set), whole);
     let taken = |name: &str| cache.pods.get(&me.namespace, name).is_some();
-    for name in names::free(&me.name, set.uid(), count, taken) {
+    for name in names::free(&me.name, &names::seed(set), count, taken) {
         let target = Ref::to::<Pod>(&me.namespace, &name);
         let prefix = format!("{}-", me.name);
         let mut object = pods::from_template(template, &target, &prefix, &owner);
@@ -249,7 +256,7 @@ fn report(
     me: &Ref,
     set: &ReplicaSet,
     active: &[&Arc<Pod>],
-    leaving: usize,
+    (leaving, refusal): (usize, Option<&String>),
     now: Time,
     decision: &mut Decision,
 ) {
@@ -274,7 +281,27 @@ fn report(
     if let Some(first) = soon.into_iter().min() {
         decision.look_again(first);
     }
+    let mut conditions = Conditions::of(
+        set.status
+            .as_ref()
+            .and_then(|status| status.conditions.as_ref()),
+    );
+    let kind = "ReplicaFailure";
+    if active.len() >= usize::try_from(wanted(set)).unwrap_or(0) {
+        conditions.remove(kind);
+    } else if let Some(message) = refusal {
+        conditions.set(
+            Says {
+                kind,
+                status: "True",
+                reason: "FailedCreate",
+                message,
+            },
+            now,
+        );
+    }
     let mut wanted = json!({
+        "conditions": conditions.to_json(),
         "replicas": active.len(),
         "fullyLabeledReplicas": labelled.count(),
         "readyReplicas": active.iter().filter(|pod| pods::is_ready(pod)).count(),

@@ -61,14 +61,17 @@ impl<T: Facts> History<'_, T> {
         }
         own.retain(|revision| revision.is_governed_by(self.owner.uid()));
         own.sort_by_key(|revision| revision.revision);
+        // A stateful set refers to its revisions by name; for a daemon set any copy will do.
         let is_current = |revision: &ControllerRevision| {
             revision
                 .labels()
                 .get(HASH)
                 .is_some_and(|hash| hash == self.hash)
+                || self.me.kind.name == "DaemonSet"
+                    && template(revision).as_ref() == Some(self.template)
         };
         let newest = own.last().map_or(0, |revision| revision.revision);
-        match own.iter().find(|revision| is_current(revision)) {
+        match own.iter().rfind(|revision| is_current(revision)) {
             None => decision.push(self.create(newest + 1), "new template"),
             Some(current) if current.revision < newest => {
                 let patch = json!({ "revision": newest + 1 });

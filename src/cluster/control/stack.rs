@@ -65,6 +65,7 @@ impl Controller for Stacks {
                     guard: Guard::unchanged(&**namespace),
                     grace_s: None,
                     dependents: Dependents::Background,
+                    disruption: None,
                     gone: Vec::new(),
                 };
                 decision.push(action, "stack was removed");

@@ -223,7 +223,7 @@ impl Driver {
             self.queue.push(key.clone(), again);
         }
         if decision.operations.is_empty() {
-            return self.queue.succeeded(&key);
+            return self.succeeded(&key);
         }
         self.carry(self.rules[index].name(), Some(key), decision.operations)
             .await;
@@ -279,7 +279,7 @@ impl Driver {
         };
         let subject = &key.1.clone();
         match outcome.failed {
-            None => self.queue.succeeded(&key),
+            None => self.succeeded(&key),
             Some(error) => {
                 let tries = self.queue.failed(&key);
                 metrics::RETRIES.with(&[("name", name)]).inc();
@@ -294,9 +294,19 @@ impl Driver {
                     let note =
                         EventSpec::warning(subject, &**seen, "FailedCreate", error.to_string());
                     self.notes.push(name, note, now);
+                    self.cache
+                        .refusals
+                        .insert((name, subject.clone()), error.to_string());
                 }
             }
         }
+    }
+
+    fn succeeded(&mut self, key: &Key) {
+        self.queue.succeeded(key);
+        self.cache
+            .refusals
+            .remove(&(self.rules[key.0].name(), key.1.clone()));
     }
 
     async fn place(&mut self, now: Time) -> bool {

@@ -253,7 +253,7 @@ impl Placing {
                 cause.clone(),
             ));
             placed.tellings.push(Operation {
-                actions: vec![Action::delete(target, &**pod)],
+                actions: vec![Action::disrupt(target, &**pod, "PreemptionByScheduler")],
                 cause,
                 note,
             });

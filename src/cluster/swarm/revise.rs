@@ -74,6 +74,7 @@ pub(crate) fn delete(there: &Object) -> Result<Action> {
         },
         grace_s: None,
         dependents: Dependents::Background,
+        disruption: None,
         gone: Vec::new(),
     })
 }

@@ -49,6 +49,13 @@ fn waits_longer_after_each_failure_and_gives_up() {
     check(&RULE, JOB, &state, "?give-up");
     let state = format!("job default/sum {STARTED} spec:backoffLimit=2 status:failed=3");
     check(&RULE, JOB, &state, "?failed");
+    // Only once its last pod has stopped.
+    let state = format!("{state}\npod default/a owner=job/sum phase=Running leaving");
+    let found = decide(&RULE, JOB, &state);
+    assert!(
+        found.contains(r#""type":"FailureTarget""#) && !found.contains(r#""type":"Failed""#),
+        "{found}"
+    );
 }
 
 #[test]

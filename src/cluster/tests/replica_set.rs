@@ -16,8 +16,8 @@ fn makes_what_is_missing_under_names_that_follow_from_the_set() {
         pod default/web-b owner=rs/web label:app=web phase=Failed
         pod default/other label:app=other";
     let expected = r#"
-        create Pod default/web-lz92p  (2 of 3 missing)
-        create Pod default/web-2pjjp  (2 of 3 missing)
+        create Pod default/web-f2gtz  (2 of 3 missing)
+        create Pod default/web-svhwz  (2 of 3 missing)
         patch ReplicaSet default/web status {"availableReplicas":1,"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1}  (pods changed)"#;
     check(&ReplicaSets::RULE, "rs default/web", state, expected);
 }

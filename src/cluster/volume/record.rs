@@ -213,6 +213,7 @@ impl<'w> Record<'w> {
             guard: Guard::unchanged(self.object),
             grace_s: None,
             dependents: Dependents::Background,
+            disruption: None,
             gone: Vec::new(),
         }
     }

@@ -34,6 +34,7 @@ pub async fn distrust_node(objects: &dyn Objects, name: &str) -> Result<()> {
         guard: Guard::same(&**pod),
         grace_s: Some(0),
         dependents: Dependents::Background,
+        disruption: None,
         gone: Vec::new(),
     }));
     for action in actions {

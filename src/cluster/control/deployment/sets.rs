@@ -110,7 +110,7 @@ impl<'w> Family<'w> {
     pub(crate) fn revise(&self, decision: &mut Decision) {
         let Some(new) = self.new else { return };
         let next = self.next_revision();
-        let own = number(new.annotations(), REVISION).unwrap_or(0);
+        let own = revision_of(new);
         let mut changes = Map::new();
         for (key, value) in self.inherited() {
             if new.annotations().get(key) != Some(value) {
@@ -216,7 +216,7 @@ impl<'w> Family<'w> {
                 && !set.is_leaving()
         };
         let mut spent: Vec<_> = self.old.iter().filter(empty).collect();
-        spent.sort_by_key(|set| number(set.annotations(), REVISION).unwrap_or(0));
+        spent.sort_by_key(|set| revision_of(set));
         let surplus = spent.len().saturating_sub(limit);
         for set in &spent[..surplus] {
             let target = Ref::to::<ReplicaSet>(set.namespace(), set.name());
@@ -248,12 +248,10 @@ impl<'w> Family<'w> {
     }
 
     /// The revision of the new set: one more than every old one's.
-    fn next_revision(&self) -> i32 {
+    fn next_revision(&self) -> i64 {
         let old = self.old.iter();
-        let highest = old
-            .filter_map(|set| number(set.annotations(), REVISION))
-            .max();
-        highest.unwrap_or(0) + 1
+        let highest = old.map(|set| revision_of(set)).max();
+        highest.unwrap_or(0).saturating_add(1)
     }
 
     fn inherited(&self) -> impl Iterator<Item = (&String, &String)> {
@@ -316,4 +314,9 @@ fn effective(template: Option<&PodTemplateSpec>) -> Value {
         drop_empty(spec);
     }
     template
+}
+
+fn revision_of(set: &ReplicaSet) -> i64 {
+    let text = set.annotations().get(REVISION);
+    text.and_then(|text| text.parse().ok()).unwrap_or(0)
 }

@@ -78,9 +78,10 @@ fn create(
 ) {
     let namespace = &view.me.namespace;
     let taken = |name: &str| cache.pods.get(namespace, name).is_some();
+    let seed = names::seed(view.job);
     let cause = format!("{missing} missing");
     if !view.is_indexed() {
-        for name in names::free(&view.me.name, view.job.uid(), missing, taken) {
+        for name in names::free(&view.me.name, &seed, missing, taken) {
             let note = view.note("SuccessfulCreate", format!("Created pod: {name}"));
             decision.push_noted(pod(view, &name, None), cause.clone(), note);
         }
@@ -107,7 +108,7 @@ fn create(
         }
         left -= 1;
         let base = format!("{}-{index}", names::cut(&view.me.name, 50));
-        let uid = format!("{}/{index}", view.job.uid());
+        let uid = format!("{seed}/{index}");
         for name in names::free(&base, &uid, 1, taken) {
             let note = view.note("SuccessfulCreate", format!("Created pod: {name}"));
             let cause = format!("index {index} is missing");

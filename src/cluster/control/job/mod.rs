@@ -110,7 +110,7 @@ impl Controller for Jobs {
 struct End {
     kind: &'static str,
     before: &'static str,
-    reason: &'static str,
+    reason: String,
     message: String,
 }
 
@@ -123,7 +123,7 @@ impl View<'_> {
             return;
         }
         if let Some(end) = self.end(&tally, decision) {
-            self.finish(&tally, &end, decision);
+            self.finish(&tally, end, decision);
             return;
         }
         make::adjust(cache, self, &tally, decision);
@@ -132,9 +132,8 @@ impl View<'_> {
 
     /// Writes the count, and lets the counted pods go, at once.
     fn count(&self, tally: &count::Tally, decision: &mut Decision) {
-        let status = self.status_of(tally, None);
         let mut actions = Vec::new();
-        if let Some(status) = difference(&self.status, status) {
+        if let Some(status) = self.status_patch(tally, None) {
             actions.push(Action::status(self.me.clone(), self.job, status));
         }
         actions.extend(tally.counted.iter().map(|pod| count::let_go(pod)));
@@ -147,12 +146,22 @@ impl View<'_> {
 
     /// Why the job is over, if it is.
     fn end(&self, tally: &count::Tally, decision: &mut Decision) -> Option<End> {
-        let target = self.conditions().get("FailureTarget").clone();
-        if target["status"] == "True" && target["reason"] == POLICY {
-            return Some(End::failed(
-                POLICY,
-                target["message"].as_str().unwrap_or_default().to_owned(),
-            ));
+        // Once it is announced, the outcome no longer depends on the pods.
+        let conditions = self.conditions();
+        for (kind, before) in [
+            ("Failed", "FailureTarget"),
+            ("Complete", "SuccessCriteriaMet"),
+        ] {
+            if conditions.is_true(before) {
+                let [reason, message] = ["reason", "message"]
+                    .map(|field| orc_kube::json::text(conditions.get(before), field).to_owned());
+                return Some(End {
+                    kind,
+                    before,
+                    reason,
+                    message,
+                });
+            }
         }
         if self
             .spec
@@ -195,7 +204,7 @@ impl View<'_> {
             return Some(End {
                 kind: "Complete",
                 before: "SuccessCriteriaMet",
-                reason: "SuccessPolicy",
+                reason: "SuccessPolicy".to_owned(),
                 message,
             });
         }
@@ -206,18 +215,23 @@ impl View<'_> {
         enough.then(|| End {
             kind: "Complete",
             before: "SuccessCriteriaMet",
-            reason: "CompletionsReached",
+            reason: "CompletionsReached".to_owned(),
             message: "Reached expected number of succeeded pods".to_owned(),
         })
     }
 
-    /// Ends what still runs; says so when nothing does.
-    fn finish(&self, tally: &count::Tally, end: &End, decision: &mut Decision) {
-        for pod in &self.active {
-            count::give_up(pod, end.reason, decision);
+    /// Announces the outcome and ends what still runs. The job is finished when no pod is left running.
+    fn finish(&self, tally: &count::Tally, end: End, decision: &mut Decision) {
+        if self.active.is_empty() && self.leaving == 0 {
+            return self.report(tally, Some(&end), decision);
         }
-        if decision.operations.is_empty() {
-            self.report(tally, Some(end), decision);
+        let interim = End {
+            kind: end.before,
+            ..end
+        };
+        self.report(tally, Some(&interim), decision);
+        for pod in &self.active {
+            count::give_up(pod, &interim.reason, decision);
         }
     }
 
@@ -238,6 +252,7 @@ impl View<'_> {
             guard: Guard::unchanged(self.job),
             grace_s: None,
             dependents: Dependents::Foreground,
+            disruption: None,
             gone: Vec::new(),
         };
         decision.push(action, "ttlSecondsAfterFinished expired");
@@ -257,12 +272,22 @@ impl View<'_> {
         }
     }
 
+    /// Clients tell a zero in `ready` and `terminating` from their absence, so each patch has both.
+    fn status_patch(&self, tally: &count::Tally, end: Option<&End>) -> Option<Value> {
+        let status = self.status_of(tally, end);
+        let mut patch = difference(&self.status, status.clone())?;
+        for field in ["ready", "terminating"] {
+            patch[field] = status[field].clone();
+        }
+        Some(patch)
+    }
+
     fn report(&self, tally: &count::Tally, end: Option<&End>, decision: &mut Decision) {
-        if let Some(status) = difference(&self.status, self.status_of(tally, end)) {
+        if let Some(status) = self.status_patch(tally, end) {
             let action = Action::status(self.me.clone(), self.job, status);
-            match end {
+            match end.filter(|end| end.kind != end.before) {
                 None => decision.push(action, "pods changed"),
-                Some(end) => decision.push_noted(action, end.reason, self.told(end)),
+                Some(end) => decision.push_noted(action, &end.reason, self.told(end)),
             }
         }
     }
@@ -273,7 +298,7 @@ impl View<'_> {
             "Complete" => self.note("Completed", "Job completed".to_owned()),
             _ => EventSpec {
                 warning: true,
-                ..self.note(end.reason, end.message.clone())
+                ..self.note(&end.reason, end.message.clone())
             },
         }
     }
@@ -295,7 +320,7 @@ impl View<'_> {
         }
         if let Some(end) = end {
             for kind in [end.before, end.kind] {
-                let (reason, message) = (end.reason, end.message.as_str());
+                let (reason, message) = (end.reason.as_str(), end.message.as_str());
                 conditions.set(
                     Says {
                         kind,
@@ -354,11 +379,11 @@ impl View<'_> {
 }
 
 impl End {
-    fn failed(reason: &'static str, message: String) -> Self {
+    fn failed(reason: &str, message: String) -> Self {
         Self {
             kind: "Failed",
             before: "FailureTarget",
-            reason,
+            reason: reason.to_owned(),
             message,
         }
     }
