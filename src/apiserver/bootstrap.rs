@@ -37,6 +37,12 @@ pub async fn begin(objects: &dyn Objects, settings: &Settings, port: u16) -> Res
         class.set(&["value"], value);
         make(objects, class).await?;
     }
+    let mut range = Object::new("networking.k8s.io/v1", "ServiceCIDR", "", "kubernetes");
+    range.set(
+        &["spec", "cidrs"],
+        vec![settings.service_network.to_string()],
+    );
+    make(objects, range).await?;
     let mut service = Object::new("v1", "Service", "default", "kubernetes");
     service.set(
         &["metadata", "labels"],

@@ -174,7 +174,10 @@ pub(crate) async fn read_json(
     timeout: Duration,
 ) -> Result<Value> {
     let failed = |error: reqwest::Error| match error.is_timeout() {
-        true => Error::unavailable(format!("{url} did not respond within {timeout:?}")),
+        // Clients recognize a timeout by Go's words for it.
+        true => Error::unavailable(format!(
+            "{url} did not respond within {timeout:?}: context deadline exceeded"
+        )),
         false => explain(&error),
     };
     let mut response = request

@@ -22,6 +22,7 @@ use crate::record::Identity;
 const AGAIN: Duration = Duration::from_millis(200);
 /// How often the records are looked at although nothing changed.
 const UPKEEP: Duration = Duration::from_secs(5);
+const QUOTA_RESYNC: Duration = Duration::from_secs(30);
 /// How often old events are looked for.
 const FORGETTING: Duration = Duration::from_secs(300);
 
@@ -77,6 +78,7 @@ async fn govern(outreach: &Outreach) -> Result<()> {
         ended = autoscale(&*manager.objects, &outreach.calls, &*clock) => ended,
         ended = sign_requests(&*manager.objects, &manager.members, &*clock) => ended,
         ended = probe_extensions(manager, identity, &roots) => ended,
+        never = restore_quotas(manager) => never,
         never = forget(manager, &*clock) => never,
     }
 }
@@ -96,6 +98,15 @@ async fn forget(manager: &Manager, clock: &dyn Clock) -> Result<()> {
             tracing::debug!(%error, "delete expired events");
         }
         tokio::time::sleep(FORGETTING).await;
+    }
+}
+
+async fn restore_quotas(manager: &Manager) -> Result<()> {
+    loop {
+        tokio::time::sleep(QUOTA_RESYNC).await;
+        if let Err(error) = manager.objects.restore_quotas().await {
+            tracing::debug!(%error, "restore the status of resource quotas");
+        }
     }
 }
 

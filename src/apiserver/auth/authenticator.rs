@@ -90,10 +90,11 @@ impl Authenticator {
             "authentication.kubernetes.io/credential-id".to_owned(),
             credential,
         );
-        if let Some(pod) = &binding.pod {
-            let extra = |name: &str| format!("authentication.kubernetes.io/pod-{name}");
-            user.extra.insert(extra("name"), vec![pod.name.clone()]);
-            user.extra.insert(extra("uid"), vec![pod.uid.clone()]);
+        for (kind, bound) in [("pod", &binding.pod), ("node", &binding.node)] {
+            let Some(bound) = bound else { continue };
+            let extra = |name: &str| format!("authentication.kubernetes.io/{kind}-{name}");
+            user.extra.insert(extra("name"), vec![bound.name.clone()]);
+            user.extra.insert(extra("uid"), vec![bound.uid.clone()]);
         }
         Ok((user, claims))
     }

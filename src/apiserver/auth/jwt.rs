@@ -52,6 +52,9 @@ pub struct Binding {
     /// The secret with which it ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Bound>,
+    /// The node of that pod. It is only information: the token does not end with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<Bound>,
 }
 
 /// What a token says.
@@ -243,6 +246,7 @@ mod tests {
             serviceaccount: bound("robot"),
             pod: Some(bound("web")),
             secret: None,
+            node: None,
         }
     }
 

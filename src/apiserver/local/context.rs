@@ -15,6 +15,7 @@ use crate::outbound::Outbound;
 
 pub(crate) struct Context {
     pub(crate) store: Arc<dyn Store>,
+    pub(crate) clock: Arc<dyn orc_base::Clock>,
     pub(crate) settings: Settings,
     pub(crate) decoded: Decoded,
     pub(crate) registry: Registry,

@@ -44,7 +44,6 @@ pub use settings::Settings;
 /// Objects in a store.
 #[derive(Clone)]
 pub struct LocalObjects {
-    clock: Arc<dyn Clock>,
     pub(crate) context: Arc<Context>,
 }
 
@@ -53,13 +52,37 @@ impl LocalObjects {
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>, settings: Settings) -> Self {
         let context = Arc::new(Context {
             store,
+            clock,
             settings,
             decoded: Default::default(),
             registry: Default::default(),
             outbound: Default::default(),
             quota_lock: Default::default(),
         });
-        Self { clock, context }
+        Self { context }
+    }
+
+    /// Restores the status of each resource quota whose limits a client overwrote through `/status`.
+    pub async fn restore_quotas(&self) -> Result<()> {
+        let kind = &orc_kube::kinds::RESOURCE_QUOTA;
+        for quota in self
+            .context
+            .stored(kind, "", orc_store::Read::Local)
+            .await?
+        {
+            let [wanted, reported] = ["spec", "status"]
+                .map(|part| orc_kube::resources::amounts(quota.get(&[part]), "hard"));
+            if wanted != reported {
+                let nothing = Patch::Merge(serde_json::json!({}));
+                self.patch(
+                    &Target::of(kind, &quota),
+                    &nothing,
+                    &WriteOptions::by("orc"),
+                )
+                .await?;
+            }
+        }
+        Ok(())
     }
 
     /// Passes a request for a stream or a proxy through admission. `options` is its object, such as `PodExecOptions`.
@@ -213,7 +236,7 @@ impl LocalObjects {
         writes: &[Write],
         options: &WriteOptions,
     ) -> std::result::Result<Vec<Plan>, Refused> {
-        commit::commit(&self.cluster(), writes, options, self.clock.now()).await
+        commit::commit(&self.cluster(), writes, options, self.context.clock.now()).await
     }
 
     /// What a writer of a subresource is answered.

@@ -18,6 +18,8 @@ use orc_kube::{Result, Status};
 
 /// Entries that are taken from the store at once for a list that leaves some out.
 const PAGE: usize = 500;
+/// How long a continue token is valid at most, as in Kubernetes.
+const TOKEN_SECONDS: i64 = 300;
 
 /// Reads of a store with the patience to wait for a version.
 pub(crate) struct Reader(pub(crate) Cluster);
@@ -29,6 +31,9 @@ struct Token {
     rv: i64,
     /// Behind which key, without the prefix.
     start: String,
+    /// When it expires, in seconds since 1970; 0 for never.
+    #[serde(default)]
+    expires: i64,
 }
 
 impl Reader {
@@ -83,7 +88,12 @@ impl Reader {
                 .map(|entry| entry.key.as_str()[base(scope).len()..].to_owned());
             if !left || full || options.limit == 0 {
                 if left && let Some(start) = after {
-                    list.continue_token = token(page.revision.0, start);
+                    list.continue_token = Token {
+                        rv: i64::try_from(page.revision.0).unwrap_or(-1),
+                        start,
+                        expires: self.0.clock.now().secs() + TOKEN_SECONDS,
+                    }
+                    .encode();
                     list.remaining = (!filtered).then_some(page.remaining);
                 }
                 return Ok(list);
@@ -99,19 +109,23 @@ impl Reader {
         start: Option<&str>,
     ) -> Result<Listing> {
         let answer = self.waiting(read, self.0.store.list(range, read)).await;
-        match answer {
-            Err(status) if status.code() == 410 && !options.continue_token.is_empty() => {
-                let again = Token {
-                    rv: -1,
-                    start: start.unwrap_or_default().to_owned(),
-                };
-                Err(Status::expired(
+        let is_expired = |token: Token| {
+            (1..self.0.clock.now().secs()).contains(&token.expires)
+                || answer.as_ref().is_err_and(|status| status.code() == 410)
+        };
+        if options.continue_token.is_empty() || !is_expired(Token::decode(&options.continue_token)?)
+        {
+            return answer;
+        }
+        let again = Token {
+            rv: -1,
+            start: start.unwrap_or_default().to_owned(),
+            expires: 0,
+        };
+        Err(Status::expired(
                     "The provided continue parameter is too old to display a consistent list result. You can start a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the time the first chunk was returned and now may show up in the list.",
                 )
                 .with_continue(again.encode()))
-            }
-            answer => answer,
-        }
     }
 
     /// Adds the wanted objects of a page until the list is full; how many entries were looked at.
@@ -263,11 +277,6 @@ pub(crate) fn parse_version(version: &str) -> Result<Option<u64>> {
             ))
         }),
     }
-}
-
-fn token(revision: u64, start: String) -> String {
-    let rv = i64::try_from(revision).unwrap_or(-1);
-    Token { rv, start }.encode()
 }
 
 impl Token {

@@ -40,12 +40,16 @@ pub(super) fn written(
     // Custom kinds refer to the metadata of any built-in one.
     let mut all = definitions(&[built_in, &[&CONFIG_MAP]].concat());
     let common = all[&definition_name(&CONFIG_MAP)]["properties"].clone();
-    for version in custom {
-        let mut schema = version.schema();
+    for served in custom {
+        let mut schema = served.schema();
         for field in ["apiVersion", "kind", "metadata"] {
             schema["properties"][field] = common[field].clone();
         }
-        all.insert(definition_name(version.kind), schema);
+        // Clients of version 2 refuse every field that a list of properties lacks.
+        if version == Version::V2 && schema["x-kubernetes-preserve-unknown-fields"] == true {
+            schema = json!({ "type": "object" });
+        }
+        all.insert(definition_name(served.kind), schema);
     }
     for rule in list_rules() {
         if let Some(schema) = all.get_mut(rule.definition) {

@@ -16,7 +16,7 @@ use crate::server::negotiate::{Form, not_acceptable};
 use crate::server::resources::{REVIEWS, Review};
 use crate::server::response::{self, Reply};
 use crate::server::state::{Call, State};
-use orc_kube::kinds::{POD, SECRET, SERVICE_ACCOUNT};
+use orc_kube::kinds::{NODE, POD, SECRET, SERVICE_ACCOUNT};
 use orc_kube::user::User;
 use orc_kube::{Object, seconds};
 use orc_kube::{Objects as _, Target};
@@ -172,6 +172,7 @@ pub(super) async fn token_request(service: &State, call: &Call, body: &Bytes) ->
         serviceaccount: bound(&account),
         pod: None,
         secret: None,
+        node: None,
     };
     if object
         .at(&["spec", "boundObjectRef"])
@@ -256,6 +257,14 @@ async fn bind(service: &State, object: &Object, binding: &mut Binding) -> Result
         )));
     }
     binding.pod = Some(bound(&found));
+    let node = Target::new(&NODE, "", found.text(&["spec", "nodeName"]));
+    binding.node = service
+        .objects()
+        .get(&node, "0")
+        .await
+        .ok()
+        .as_ref()
+        .map(bound);
     Ok(())
 }
 

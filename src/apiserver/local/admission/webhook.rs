@@ -157,7 +157,8 @@ async fn exchange(
     let version = version.unwrap_or("v1");
     let body = json!({ "apiVersion": format!("admission.k8s.io/{version}"), "kind": "AdmissionReview", "request": review });
     let timeout = Duration::from_secs(webhook["timeoutSeconds"].as_u64().unwrap_or(10));
-    let endpoint = Endpoint::of(request.objects, &webhook["clientConfig"]).await?;
+    let mut endpoint = Endpoint::of(request.objects, &webhook["clientConfig"]).await?;
+    endpoint.url += &format!("?timeout={}s", timeout.as_secs());
     let answer = request
         .cluster
         .outbound

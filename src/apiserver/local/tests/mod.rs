@@ -88,3 +88,25 @@ async fn keeps_the_contract() {
     orc_kube::contract::check(&world.objects, "a").await;
     orc_kube::contract::check_transactions(&world.objects, "a").await;
 }
+
+#[tokio::test]
+async fn restores_the_status_of_a_quota() {
+    use orc_kube::{Patch, Subresource, Target};
+    let world = world(Limits::default()).await;
+    let quota = json!({ "apiVersion": "v1", "kind": "ResourceQuota", "metadata": { "name": "q" }, "spec": { "hard": { "cpu": "1" } } });
+    let target = Target::of(
+        &orc_kube::kinds::RESOURCE_QUOTA,
+        &world.create(quota).await.unwrap(),
+    );
+    let patch = Patch::Merge(json!({ "status": { "hard": { "cpu": "2" } } }));
+    let status = target.clone().below(Subresource::Status);
+    let written = world
+        .objects
+        .patch(&status, &patch, &options())
+        .await
+        .unwrap();
+    assert_eq!(written.object.text(&["status", "hard", "cpu"]), "2");
+    world.objects.restore_quotas().await.unwrap();
+    let quota = world.objects.get(&target, "").await.unwrap();
+    assert_eq!(quota.text(&["status", "hard", "cpu"]), "1");
+}

@@ -102,3 +102,34 @@ async fn bookmarks_follow_what_happens_elsewhere() {
     assert_eq!(bookmark.resource_version(), other.resource_version());
     assert_eq!(bookmark.kind(), "ConfigMap");
 }
+
+#[tokio::test]
+async fn a_continue_token_expires_after_five_minutes() {
+    let world = world(Limits::default()).await;
+    for name in ["a", "b"] {
+        world.create(config_map(name)).await.unwrap();
+    }
+    let scope = Scope::inside(&CONFIG_MAP, "a");
+    let mut options = ListOptions {
+        limit: 1,
+        ..ListOptions::default()
+    };
+    options.continue_token = world
+        .objects
+        .list(&scope, &options)
+        .await
+        .unwrap()
+        .continue_token;
+    world.clock.advance(std::time::Duration::from_secs(299));
+    world.objects.list(&scope, &options).await.unwrap();
+    world.clock.advance(std::time::Duration::from_secs(2));
+    assert_eq!(
+        world
+            .objects
+            .list(&scope, &options)
+            .await
+            .unwrap_err()
+            .code(),
+        410
+    );
+}
