@@ -25,6 +25,7 @@ pub(crate) enum AdmissionPlugin {
 #[derive(Deserialize, Default)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 struct Keys {
+    allowed_unsafe_sysctls: Vec<String>,
     audit_log_path: Option<PathBuf>,
     authorization_policy_file: Option<PathBuf>,
     authorization_webhook_ca_file: Option<PathBuf>,
@@ -37,6 +38,7 @@ struct Keys {
     oidc_issuer_url: Option<String>,
     oidc_username_claim: Option<String>,
     oidc_username_prefix: Option<String>,
+    runtime_handlers: Vec<String>,
     token_auth_file: Option<PathBuf>,
 }
 
@@ -45,6 +47,8 @@ struct Keys {
 pub struct Config {
     pub(crate) audit_log: Option<PathBuf>,
     pub(crate) admission_plugins: Vec<AdmissionPlugin>,
+    pub(crate) unsafe_sysctls: Vec<String>,
+    pub(crate) runtime_handlers: Vec<String>,
     pub(crate) tokens: StaticTokens,
     pub(crate) oidc: Option<Oidc>,
     pub(crate) abac: Abac,
@@ -81,6 +85,8 @@ impl Config {
         Ok(Self {
             audit_log: keys.audit_log_path,
             admission_plugins: keys.enable_admission_plugins,
+            unsafe_sysctls: keys.allowed_unsafe_sysctls,
+            runtime_handlers: keys.runtime_handlers,
             tokens: parsed(keys.token_auth_file.as_deref())?,
             abac: parsed(keys.authorization_policy_file.as_deref())?,
             webhook: webhook.transpose()?.map(WebhookAuthorizer::new),

@@ -4,6 +4,27 @@
 
 use serde_json::{Map, Value};
 
+/// Parses one YAML document with Kubernetes' YAML 1.1 scalars. The error quotes no value, as the text may be a Secret.
+pub fn from_yaml(text: &str) -> Result<Value, String> {
+    let options = serde_saphyr::options! { legacy_octal_numbers: true };
+    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+        if let serde_saphyr::Error::DuplicateMappingKey {
+            key: Some(key),
+            location,
+        } = error.without_snippet()
+        {
+            return format!(
+                "not valid YAML: line {}: key {key:?} already set in map",
+                location.line()
+            );
+        }
+        let place = error.location().map_or_else(String::new, |location| {
+            format!(" at line {} column {}", location.line(), location.column())
+        });
+        format!("not valid YAML{place}")
+    })
+}
+
 /// The text of a field; empty when there is none.
 pub fn text<'v>(value: &'v Value, name: &str) -> &'v str {
     value[name].as_str().unwrap_or_default()

@@ -19,6 +19,7 @@ pub mod node_keys;
 pub mod object;
 mod objects;
 pub mod pki;
+pub mod pod_rules;
 mod quantity;
 pub mod remote;
 pub mod resources;

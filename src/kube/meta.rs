@@ -42,7 +42,8 @@ pub(crate) fn fill_new(kind: &ObjectKind, object: &mut Object, now: Time) {
             object.set(&["metadata", "name"], made_name(&base));
         }
     }
-    object.set(&["metadata", "uid"], uid());
+    let uid = crate::pod_rules::mirror_uid(object).unwrap_or_else(uid);
+    object.set(&["metadata", "uid"], uid);
     object.set(&["metadata", "creationTimestamp"], seconds(now));
     if kind.has_generation {
         object.set(&["metadata", "generation"], 1);

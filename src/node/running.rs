@@ -32,6 +32,8 @@ use crate::outreach::Outreach;
 use crate::record::Identity;
 use crate::{duty, metrics, overlays, wiring};
 
+/// The directory of static pods, in the data root.
+const MANIFESTS: &str = "pod-manifests";
 /// A pause after a failure.
 const AGAIN: Duration = Duration::from_millis(200);
 
@@ -97,7 +99,10 @@ impl Running {
         };
         let find = Arc::new(Nodes(objects.clone(), identity.clone()));
         let calls = NodeClient::new(record.cluster(), identity.client()?, find);
-        let settings = agent::Settings::default();
+        let settings = agent::Settings {
+            manifests: Some(directory.with_file_name(MANIFESTS)),
+            ..agent::Settings::default()
+        };
         let place = NodeAddressing {
             node: record.node.clone(),
             pods: record.welcome.networks.all_pods(),

@@ -47,6 +47,8 @@ pub(crate) fn decide(node: &str, wanted: &Attributes) -> Decision {
             "create" | "update" | "patch"
         )),
         ("", "pods", "") if reads => of_pod_reads(node, wanted),
+        // Only its mirror pods: see `check_mirror_pod`.
+        ("", "pods", "") if wanted.verb == "create" => yes,
         ("", "pods", "status") if changes || wanted.verb == "get" => on_node(node, wanted),
         ("", "pods", "") if wanted.verb == "delete" => on_node(node, wanted),
         ("", "configmaps", "")
@@ -159,6 +161,21 @@ fn names(value: &Value, keys: &[&str], field: &str, wanted: &str) -> bool {
     }
 }
 
+/// What is wrong with a pod that a node creates. Admission checks that it refers to no other object.
+pub(crate) fn check_mirror_pod(node: &str, pod: &Object) -> Result<(), &'static str> {
+    if pod.annotation(orc_kube::pod_rules::MIRROR).is_none()
+        || pod.text(&["spec", "nodeName"]) != node
+    {
+        return Err("a node may only create mirror pods that are bound to itself");
+    }
+    let owners = pod.list(&["metadata", "ownerReferences"]);
+    if !matches!(owners, [owner] if owner["kind"] == "Node" && owner["name"] == node && owner["controller"] == true)
+    {
+        return Err("a mirror pod must be controlled by its node");
+    }
+    Ok(())
+}
+
 /// What is wrong with a node's write to its own Node: `next` is the object as it would be, `current` as it is.
 pub(crate) fn check_own_node(current: Option<&Object>, next: &Object) -> Result<(), String> {
     let owners = |object: &Object| !object.list(&["metadata", "ownerReferences"]).is_empty();
@@ -240,7 +257,7 @@ mod tests {
         assert_eq!(allowed("patch", "nodes/status", "n2"), Decision::Deny);
         assert_eq!(allowed("delete", "nodes", "n1"), Decision::Deny);
         assert_eq!(allowed("update", "nodes", "n2"), Decision::Deny);
-        assert_eq!(allowed("create", "pods", ""), Decision::Deny);
+        assert_eq!(allowed("update", "pods", "p"), Decision::Deny);
         assert_eq!(allowed("list", "secrets", ""), Decision::Deny);
         assert_eq!(allowed("create", "secrets", "s"), Decision::Deny);
         assert_eq!(allowed("list", "pods", ""), Decision::Deny);
@@ -254,6 +271,23 @@ mod tests {
 
     fn object(value: Value) -> Object {
         Object::from_value(value).unwrap()
+    }
+
+    #[test]
+    fn creates_only_its_own_mirror_pods() {
+        let mut pod = object(json!({
+            "metadata": { "ownerReferences": [{ "kind": "Node", "name": "n1", "controller": true }] },
+            "spec": { "nodeName": "n1" },
+        }));
+        assert!(check_mirror_pod("n1", &pod).is_err());
+        pod.set(
+            &["metadata", "annotations", orc_kube::pod_rules::MIRROR],
+            "x",
+        );
+        assert_eq!(check_mirror_pod("n1", &pod), Ok(()));
+        assert!(check_mirror_pod("n2", &pod).is_err());
+        pod.remove(&["metadata", "ownerReferences"]);
+        assert!(check_mirror_pod("n1", &pod).is_err());
     }
 
     #[test]

@@ -108,6 +108,12 @@ pub(super) async fn check_write(
     let Some(own) = user.node() else {
         return Ok(());
     };
+    if let NodeWrite::Whole(pod) = write
+        && target.kind == &orc_kube::kinds::POD
+        && target.subresource.is_none()
+    {
+        return node::check_mirror_pod(own, pod).map_err(|why| forbidden(wanted, why));
+    }
     let is_own_kind = target.kind == &NODE || target.kind == &LEASE;
     if is_own_kind && target.name != own {
         return Err(forbidden(

@@ -105,13 +105,8 @@ fn yaml(body: &[u8]) -> Result<Value> {
     }
     let text = std::str::from_utf8(body)
         .map_err(|_| Status::bad_request("the request body is not valid UTF-8"))?;
-    let options = serde_saphyr::options! { legacy_octal_numbers: true };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
-        let place = error.location().map_or_else(String::new, |location| {
-            format!(" at line {} column {}", location.line(), location.column())
-        });
-        Status::bad_request(format!("the request body is not valid YAML{place}"))
-    })
+    orc_kube::json::from_yaml(text)
+        .map_err(|why| Status::bad_request(format!("the request body is {why}")))
 }
 
 #[cfg(test)]

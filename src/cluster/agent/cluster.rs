@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use orc_base::Result;
-use orc_kube::FieldSelector;
 use orc_kube::kinds::{POD, SERVICE};
+use orc_kube::pod_rules::is_static;
+use orc_kube::{FieldSelector, Object};
 use serde::Deserialize as _;
 use serde_json::Value;
 
@@ -46,11 +47,13 @@ async fn follow_once(shared: &Shared, pods: &Pods) -> Result<()> {
     };
     let mut names = Names::default();
     pods.limited.lock().clear();
+    shared.statics.lock().mirrors.clear();
     // Services first, so that the first container of a pod knows them.
     let followed = vec![Followed::all(&SERVICE), own];
     let learn = |kind, object| names.take(shared, pods, CacheUpdate::Is(kind, object));
     let mut informers = Informers::open(objects, followed, learn).await?;
-    pods.keep(&names.uids());
+    let uids = names.uids();
+    pods.keep(|uid| is_static(uid) || uids.contains(uid));
     loop {
         let event = informers.wait().await;
         for news in informers.read(objects, event).await? {
@@ -83,6 +86,8 @@ impl Names {
             },
             CacheUpdate::Gone { target, .. } if target.kind == Kind::of::<Pod>() => {
                 self.gone(shared, pods, &target);
+                let name = (target.namespace, target.name);
+                shared.statics.change(|state| state.mirrors.remove(&name));
             }
             CacheUpdate::Gone { target, .. } => {
                 shared.set_service(&target.namespace, &target.name, None);
@@ -97,6 +102,14 @@ impl Names {
         };
         let uid = wish.pod.uid().to_owned();
         let name = (wish.pod.namespace().to_owned(), wish.pod.name().to_owned());
+        if is_static(&uid) {
+            self.gone(shared, pods, &Ref::to::<Pod>(&name.0, &name.1));
+            let mirror = Object::from_value(wish.object.clone()).unwrap_or_default();
+            shared
+                .statics
+                .change(|state| state.mirrors.insert(name, mirror));
+            return;
+        }
         pods.limited.update(&name, &wish);
         let before = self.0.insert(name, uid.clone());
         if let Some(before) = before.filter(|before| *before != uid) {

@@ -12,13 +12,11 @@ use orc_host::Host;
 use orc_host::cluster::{POD_CONTAINER, POD_UID};
 use orc_host::container::ContainerFilter;
 use orc_host::storage::UsageOf;
-use orc_kube::kinds::POD;
-use orc_kube::{Patch, Quantity, Subresource, Target, WriteOptions};
-use serde_json::json;
+use orc_kube::Quantity;
 
-use crate::agent::marks;
 use crate::agent::shared::Shared;
 use crate::agent::unit::{DesiredPod, Role, Unit};
+use crate::agent::{marks, reject};
 use crate::object::Facts;
 
 const PERIOD: Duration = Duration::from_secs(10);
@@ -62,19 +60,7 @@ async fn check(shared: &Shared, wish: &DesiredPod) -> Result<()> {
     let Some(message) = excess(&*shared.parts.host, wish).await? else {
         return Ok(());
     };
-    let pod = &wish.pod;
-    let target = Target::new(&POD, pod.namespace(), pod.name()).below(Subresource::Status);
-    let patch = Patch::Merge(json!({
-        "metadata": { "uid": pod.uid() },
-        "status": { "phase": "Failed", "reason": "Evicted", "message": message },
-    }));
-    shared
-        .parts
-        .objects
-        .patch(&target, &patch, &WriteOptions::by("kubelet"))
-        .await?;
-    shared.note(pod, true, "Evicted", message);
-    Ok(())
+    reject::fail(shared, &wish.pod, "Evicted", &message).await
 }
 
 /// Which limit the pod exceeds, in the kubelet's words.

@@ -1,6 +1,7 @@
 //! What an agent is made of: its machine, the cluster's objects, and how it speaks to other nodes.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ pub struct Settings {
     pub refresh: Duration,
     /// Pods whose sandboxes and containers are made at the same time, at most.
     pub parallel: usize,
+    /// The directory with the manifests of static pods.
+    pub manifests: Option<PathBuf>,
 }
 
 impl Default for Settings {
@@ -61,6 +64,7 @@ impl Default for Settings {
             status: Duration::from_secs(10),
             refresh: Duration::from_secs(30),
             parallel: 16,
+            manifests: None,
         }
     }
 }

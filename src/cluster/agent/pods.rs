@@ -1,6 +1,6 @@
 //! The pods of a node, each with its worker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use orc_base::task::Tasks;
@@ -62,11 +62,16 @@ impl Pods {
         }
     }
 
-    /// All pods but these are gone from the cluster.
-    pub(crate) fn keep(&self, uids: &BTreeSet<String>) {
+    /// Whether the pod has a worker.
+    pub(crate) fn has(&self, uid: &str) -> bool {
+        lock(&self.boxes).contains_key(uid)
+    }
+
+    /// Ends all pods whose uid is not wanted.
+    pub(crate) fn keep(&self, is_wanted: impl Fn(&str) -> bool) {
         let since = self.shared.now();
         for (uid, mail) in lock(&self.boxes).iter() {
-            if !uids.contains(uid) {
+            if !is_wanted(uid) {
                 mail.put(|mail| mail.wanted = Some(Wanted::Gone { since }));
             }
         }

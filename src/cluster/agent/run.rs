@@ -11,7 +11,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::agent::parts::Parts;
 use crate::agent::pods::Pods;
 use crate::agent::shared::Shared;
-use crate::agent::{cluster, eviction, machine, node};
+use crate::agent::{cluster, eviction, machine, node, statics};
 use crate::events::EventQueue;
 use crate::operation::EventSpec;
 
@@ -78,6 +78,11 @@ impl Agent {
             "machine",
             machine::follow(host, events, pods.clone(), changed),
         );
+        if let Some(directory) = shared.parts.settings.manifests.clone() {
+            let files = statics::files::follow(shared.clone(), pods.clone(), directory);
+            tasks.spawn("static pods", files);
+            tasks.spawn("mirror pods", statics::mirror::sync(shared.clone()));
+        }
         cluster::follow(shared.clone(), pods).await;
         Ok(())
     }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use orc_base::Time;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::agent::images::pull::Images;
 use crate::agent::lower::links::links;
 use crate::agent::parts::Parts;
+use crate::agent::statics::state::Statics;
 use crate::agent::unit::DesiredPod;
 use crate::object::Facts;
 use crate::operation::EventSpec;
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) images: Images,
     /// Who makes sandboxes and containers takes one.
     pub(crate) turns: Semaphore,
+    pub(crate) statics: Statics,
     services: Mutex<BTreeMap<(String, String), Arc<Service>>>,
     capacity: Mutex<Capacity>,
     notes: mpsc::Sender<(EventSpec, Time)>,
@@ -47,6 +49,7 @@ impl Shared {
         let shared = Self {
             images: Images::new(parts.clone()),
             turns: Semaphore::new(parts.settings.parallel.max(1)),
+            statics: Statics::default(),
             services: Mutex::default(),
             capacity: Mutex::default(),
             notes,
@@ -86,6 +89,18 @@ impl Shared {
         let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
         let all = services.values().map(|service| &**service);
         links(all, wish.pod.namespace(), wanted)
+    }
+
+    /// Records a warning event of the node. Its uid is the name, as with the kubelet.
+    pub(crate) fn warn_of_node(&self, reason: &str, message: String) {
+        let event = EventSpec {
+            about: Ref::to::<Node>("", &self.parts.node),
+            uid: self.parts.node.clone(),
+            warning: true,
+            reason: reason.to_owned(),
+            message,
+        };
+        let _ = self.notes.try_send((event, self.now()));
     }
 
     /// Tells something about a pod.

@@ -15,6 +15,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use orc_base::metrics::Held;
 use orc_base::{Error, Result, Time};
 use orc_kube::kinds::POD;
+use orc_kube::pod_rules::is_static;
 use orc_kube::{Object, Patch, Subresource, Target, WriteOptions};
 use serde_json::{Value, json};
 
@@ -281,6 +282,9 @@ impl Worker {
         let leaves = wish.leaves_within().is_some();
         if leaves && self.known.is_clear() {
             self.known.memory.told = true;
+            if is_static(&self.uid) {
+                self.known.wanted = Wanted::Gone { since: now };
+            }
             return None;
         }
         let status = phase::status(
@@ -310,7 +314,13 @@ impl Worker {
         }
         self.telling = true;
         self.untold = None;
-        let write = write(self.shared.clone(), wish, changed);
+        let write = if is_static(&self.uid) {
+            let pod = self.shared.statics.set_status(&self.uid, status);
+            std::future::ready(pod.ok_or_else(|| Error::not_found("the static pod is gone")))
+                .boxed()
+        } else {
+            write(self.shared.clone(), wish, changed).boxed()
+        };
         self.work.push(write.map(Done::Told).boxed());
         None
     }

@@ -105,7 +105,12 @@ impl Demand {
             uid: pod.uid().to_owned(),
             namespace: pod.namespace().to_owned(),
             name: pod.name().to_owned(),
-            priority: spec.priority.unwrap_or_default(),
+            // Deleting a mirror pod frees nothing.
+            priority: if orc_kube::pod_rules::is_static(pod.uid()) && spec.node_name.is_some() {
+                i32::MAX
+            } else {
+                spec.priority.unwrap_or_default()
+            },
             created: pod.created(),
             resources: Resources::of_pod(spec),
             labels: pod.labels().clone(),

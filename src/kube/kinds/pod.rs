@@ -110,6 +110,9 @@ fn admit(pod: &mut Object) {
         &["status"],
         json!({ "phase": "Pending", "qosClass": qos_class(pod) }),
     );
+    if pod.annotation(crate::pod_rules::MIRROR).is_some() {
+        return;
+    }
     pod.set_default(&["spec", "serviceAccountName"], "default");
     let account = pod.text(&["spec", "serviceAccountName"]).to_owned();
     pod.set_default(&["spec", "serviceAccount"], account);

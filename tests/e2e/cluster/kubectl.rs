@@ -128,6 +128,11 @@ fn applies_pod_fields() {
 }
 
 #[test]
+fn matches_kube_apiserver_in_details() {
+    plays(&CLUSTER.get(), "details");
+}
+
+#[test]
 fn admits() {
     plays(&SMALL.get(), "admission");
 }

@@ -154,9 +154,10 @@ impl Plugin for RuntimeClass {
             );
         };
         let handler = class.text(&["handler"]);
-        if !HANDLERS.contains(&handler) {
+        let aliases = &request.cluster.settings.config.runtime_handlers;
+        if !HANDLERS.contains(&handler) && !aliases.iter().any(|alias| alias == handler) {
             let why = format!(
-                "pod rejected: RuntimeClass {name:?} has the handler {handler:?}, but orc has only its built-in runtime"
+                "pod rejected: RuntimeClass {name:?} has the handler {handler:?}, but orc has only its built-in runtime; to use that, add the handler to kubernetes.runtime-handlers in the managers' daemon.json"
             );
             return request.forbid(pod, &why);
         }

@@ -1,11 +1,15 @@
-//! Refuses pods that ask for isolation which no node provides, so that they never run without it.
+//! Refuses pods that ask for isolation which no node provides, or for sysctls that can affect other pods.
 
 use async_trait::async_trait;
+use orc_kube::json::text;
 use orc_kube::kinds::POD;
-use orc_kube::{Object, Result};
-use serde_json::Value;
+use orc_kube::{Object, Result, pod_rules};
 
+use crate::local::admission::pod_security::is_safe_sysctl;
 use crate::local::admission::request::{Plugin, Request};
+
+/// The label of the pods of Swarm and Compose services, which may set any namespaced sysctl, as in Docker.
+const SWARM_SERVICE: &str = "com.docker.swarm.service.name";
 
 pub(super) struct Isolation;
 
@@ -16,19 +20,23 @@ impl Plugin for Isolation {
     }
 
     async fn validate(&self, request: &Request<'_>, pod: &Object) -> Result<()> {
-        if pod.at(&["spec", "hostUsers"]) == Some(&Value::Bool(false)) {
-            return request.forbid(pod, "spec.hostUsers: user namespaces are not supported");
+        pod_rules::check_isolation(pod).or_else(|why| request.forbid(pod, &why))?;
+        if pod.label(SWARM_SERVICE).is_some() || pod_rules::is_static(pod.uid()) {
+            return Ok(());
         }
-        if pod.text(&["spec", "os", "name"]) == "windows" {
-            return request.forbid(pod, "spec.os.name: all nodes run Linux");
-        }
-        let containers = ["initContainers", "containers"].map(|list| pod.list(&["spec", list]));
-        let mut specs = containers.into_iter().flatten().chain(pod.at(&["spec"]));
-        if specs.any(|spec| spec["securityContext"]["appArmorProfile"]["type"] == "Localhost") {
-            return request.forbid(
-                pod,
-                "securityContext.appArmorProfile: AppArmor profiles are not supported",
-            );
+        let allowed = &request.cluster.settings.config.unsafe_sysctls;
+        for sysctl in pod.list(&["spec", "securityContext", "sysctls"]) {
+            let name = text(sysctl, "name").replace('/', ".");
+            let is_listed = allowed.iter().any(|pattern| {
+                let prefix = pattern.strip_suffix('*');
+                prefix.map_or(*pattern == name, |prefix| name.starts_with(prefix))
+            });
+            if !is_listed && !is_safe_sysctl(&name) {
+                let why = format!(
+                    "forbidden sysctl: {name:?} not allowlisted; add it to kubernetes.allowed-unsafe-sysctls in the managers' daemon.json"
+                );
+                return request.forbid(pod, &why);
+            }
         }
         Ok(())
     }

@@ -14,8 +14,10 @@ mod optional;
 mod pod_security;
 mod policy;
 mod request;
+mod resize;
 mod service_account;
 mod storage;
+mod warnings;
 mod webhook;
 
 use orc_kube::kinds::{CORE_EVENT, LEASE, POD, RESOURCE_QUOTA, VALIDATING_WEBHOOKS, qos_class};
@@ -33,12 +35,14 @@ const PLUGINS: &[&dyn Plugin] = &[
     &classes::DefaultClass,
     &storage::StorageProtection,
     &isolation::Isolation,
+    &resize::PodResize,
     &pod_security::PodSecurity,
     &pod_security::TemplateSecurity,
     &escalation::RoleEscalation,
     &certificates::Certificates,
     &definitions::Definitions,
     &policy::Expressions,
+    &warnings::Warnings,
 ];
 
 impl Request<'_> {

@@ -142,6 +142,10 @@ fn is_in(words: &str, word: &str) -> bool {
     words.split_whitespace().any(|one| one == word)
 }
 
+pub(super) fn is_safe_sysctl(name: &str) -> bool {
+    SYSCTLS.split(' ').any(|safe| safe == name)
+}
+
 /// Whether a value is a text that is neither empty nor one of `allowed`.
 fn is_other(value: &Value, allowed: &str) -> bool {
     value
@@ -228,7 +232,8 @@ fn baseline(pod: &Object) -> [(&'static str, bool); 12] {
         ),
         (
             "forbidden sysctls",
-            items(&spec["securityContext"]["sysctls"]).any(|one| is_other(&one["name"], SYSCTLS)),
+            items(&spec["securityContext"]["sysctls"])
+                .any(|one| !is_safe_sysctl(orc_kube::json::text(one, "name"))),
         ),
         (
             "host access in orc.dev/extras",

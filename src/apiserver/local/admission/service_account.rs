@@ -1,13 +1,13 @@
 //! Gives a new pod what it needs to call the API: the token of its service account, as the real server's
 //! admission does.
 //!
-//! An account that is not there yet is no refusal: the pod waits on its node until it is.
+//! The account must exist, except `default`: a controller creates that shortly after its namespace, and the pod waits.
 
 use serde_json::{Value, json};
 
 use async_trait::async_trait;
 use orc_kube::kinds::{POD, SERVICE_ACCOUNT};
-use orc_kube::{Object, Reason, Result, Target};
+use orc_kube::{Object, Reason, Result, Target, pod_rules};
 
 use crate::local::admission::request::{Plugin, Request};
 
@@ -26,7 +26,17 @@ impl Plugin for ServiceAccount {
         request.creates(&POD)
     }
 
+    async fn validate(&self, request: &Request<'_>, pod: &Object) -> Result<()> {
+        if pod_rules::is_static(pod.uid()) {
+            pod_rules::check_static(pod).or_else(|why| request.forbid(pod, &why))?;
+        }
+        Ok(())
+    }
+
     async fn mutate(&self, request: &Request<'_>, pod: &mut Object) -> Result<()> {
+        if pod_rules::is_static(pod.uid()) {
+            return Ok(());
+        }
         if pod.text(&["spec", "serviceAccountName"]).is_empty() {
             pod.set(&["spec", "serviceAccountName"], "default");
             pod.set(&["spec", "serviceAccount"], "default");
@@ -37,6 +47,13 @@ impl Plugin for ServiceAccount {
             Err(status) if status.reason() == Reason::NotFound => None,
             found => Some(found?),
         };
+        if account.is_none() && name != "default" {
+            let why = format!(
+                "error looking up service account {}/{name}: serviceaccount {name:?} not found",
+                pod.namespace()
+            );
+            return request.forbid(pod, &why);
+        }
         if is_wanted(pod, account.as_ref()) {
             mount(pod);
         }

@@ -28,8 +28,8 @@ use crate::agent::lower::{container, env, sandbox};
 use crate::agent::marks;
 use crate::agent::probe::ask::Asked;
 use crate::agent::projected::Projected;
-use crate::agent::sources;
 use crate::agent::unit::{DesiredPod, Role, Unit};
+use crate::agent::{reject, sources};
 use crate::object::Facts;
 use crate::volume::inventory::{self, Inventory};
 use crate::volume::mounts::may_have_volumes;
@@ -38,8 +38,8 @@ use crate::volume::mounts::may_have_volumes;
 pub(crate) async fn sandbox(job: &Job) -> Option<Result<Sandbox, Failure>> {
     let wish = job.wish()?;
     let shared = &job.shared;
-    let _turn = shared.turns.acquire().await;
     let made = async {
+        let _turn = shared.turns.acquire().await;
         let spec = sandbox::sandbox(wish, &shared.parts.node, &shared.parts.settings)?;
         match shared.parts.host.create_sandbox(&spec).await {
             Err(error) if error.kind() == Kind::Conflict => {
@@ -55,6 +55,9 @@ pub(crate) async fn sandbox(job: &Job) -> Option<Result<Sandbox, Failure>> {
     if let Err(error) = &made {
         let text = format!("Failed to create pod sandbox: {error}");
         shared.note(&wish.pod, true, "FailedCreatePodSandBox", text);
+        if let Err(error) = reject::on_port_conflict(shared, wish).await {
+            tracing::debug!(%error, "cannot check for a conflict of host ports");
+        }
     }
     Some(made.map_err(Failure::because("FailedCreatePodSandBox")))
 }

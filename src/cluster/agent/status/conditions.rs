@@ -11,8 +11,12 @@ use serde_json::{Value, json};
 use crate::agent::attempt::Attempt;
 use crate::agent::known::Known;
 use crate::agent::life::go::has_started;
+use crate::agent::life::resize;
 use crate::agent::status::containers::is_ready;
 use crate::agent::unit::{DesiredPod, Role, Unit};
+
+/// The condition that a pod has only while it holds.
+pub(super) const RESIZING: &str = "PodResizeInProgress";
 
 /// What a condition says.
 struct Says {
@@ -39,7 +43,21 @@ pub(crate) fn conditions(known: &Known, wish: &DesiredPod, phase: &str, now: Tim
         with_gates(&ready, wish, old),
         ready,
     ];
-    all.iter().map(|says| says.to_json(old, now)).collect()
+    let is_resizing = |unit: &Unit| {
+        known
+            .last(unit.name())
+            .is_some_and(|last| resize::pending(wish, unit, last).is_some())
+    };
+    let resizing = wish.units.iter().any(is_resizing).then(|| Says {
+        kind: RESIZING,
+        holds: true,
+        reason: "",
+        message: String::new(),
+    });
+    all.iter()
+        .chain(&resizing)
+        .map(|says| says.to_json(old, now))
+        .collect()
 }
 
 impl Says {

@@ -59,6 +59,14 @@ pub(crate) fn status(known: &Known, wish: &DesiredPod, unit: &Unit, now: Time) -
         if let Some(resources) = resources {
             status["resources"] = json!(resources);
         }
+        if let Some(requests) = unit
+            .container
+            .resources
+            .as_ref()
+            .and_then(|own| own.requests.as_ref())
+        {
+            status["allocatedResources"] = json!(requests);
+        }
     }
     status
 }

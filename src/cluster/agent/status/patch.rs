@@ -5,6 +5,8 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::agent::status::conditions::RESIZING;
+
 /// The fields that an agent takes back when it has nothing to say in them.
 const OWN: [&str; 2] = ["reason", "message"];
 
@@ -48,6 +50,10 @@ fn conditions(old: &Value, new: &Value) -> Vec<Value> {
     let old = old.as_array().unwrap_or(&none);
     let new = new.as_array().unwrap_or(&none);
     let mut changed = Vec::new();
+    let is_resizing = |all: &[Value]| all.iter().any(|one| one["type"] == RESIZING);
+    if is_resizing(old) && !is_resizing(new) {
+        changed.push(json!({ "type": RESIZING, "$patch": "delete" }));
+    }
     for condition in new {
         let before = old.iter().find(|old| old["type"] == condition["type"]);
         let before = before.unwrap_or(&Value::Null);

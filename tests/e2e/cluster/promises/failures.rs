@@ -13,6 +13,13 @@ use crate::support::lab::until;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
+#[test]
+fn static_pods_need_no_manager() {
+    let cluster = Cluster::new("static", 1, 1);
+    cluster.import("n2");
+    super::session(&cluster, include_str!("static_pods.txt"));
+}
+
 /// Writes config maps until there is a file `stop`: a line for each that was accepted, with the time in
 /// milliseconds and its name.
 const WRITE: &str = r#"

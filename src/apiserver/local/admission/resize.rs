@@ -1,0 +1,38 @@
+//! Refuses to resize a pod beyond what its node has.
+
+use async_trait::async_trait;
+use orc_kube::kinds::NODE;
+use orc_kube::resources::{amounts, of_pod};
+use orc_kube::{Object, Result, Subresource, Target};
+
+use crate::local::admission::request::{Plugin, Request};
+
+pub(super) struct PodResize;
+
+#[async_trait]
+impl Plugin for PodResize {
+    fn handles(&self, request: &Request<'_>) -> bool {
+        request.subresource == Subresource::Resize.name()
+    }
+
+    async fn validate(&self, request: &Request<'_>, pod: &Object) -> Result<()> {
+        let name = pod.text(&["spec", "nodeName"]);
+        if name.is_empty() {
+            return Ok(());
+        }
+        let node = request
+            .objects
+            .get(&Target::new(&NODE, "", name), "")
+            .await?;
+        let allocatable = amounts(node.get(&["status"]), "allocatable");
+        for (resource, requested) in of_pod(pod.get(&["spec"]), "requests") {
+            if let Some(most) = allocatable.get(&resource).filter(|most| **most < requested) {
+                let why = format!(
+                    "node didn't have enough allocatable resources: {resource}, requested: {requested}, allocatable: {most}"
+                );
+                return request.forbid(pod, &why);
+            }
+        }
+        Ok(())
+    }
+}

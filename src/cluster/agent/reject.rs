@@ -1,0 +1,81 @@
+//! Fails pods that this node will not run. Their workers then stop them, and their controllers replace them.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use orc_base::Result;
+use orc_kube::kinds::POD;
+use orc_kube::{FieldSelector, ListOptions, Patch, Scope, Subresource, Target, WriteOptions};
+use serde_json::json;
+
+use crate::agent::shared::Shared;
+use crate::agent::unit::DesiredPod;
+use crate::control::phase;
+use crate::object::Facts;
+
+/// Slows down a controller that replaces the pod at once, on the same node.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Gives the pod the phase `Failed`, and records an event.
+pub(crate) async fn fail(shared: &Shared, pod: &Pod, reason: &str, message: &str) -> Result<()> {
+    let target = Target::new(&POD, pod.namespace(), pod.name()).below(Subresource::Status);
+    let patch = Patch::Merge(json!({
+        "metadata": { "uid": pod.uid() },
+        "status": { "phase": "Failed", "reason": reason, "message": message },
+    }));
+    let options = WriteOptions::by("kubelet");
+    shared
+        .parts
+        .objects
+        .patch(&target, &patch, &options)
+        .await?;
+    shared.note(pod, true, reason, message);
+    Ok(())
+}
+
+/// Fails a new pod without a sandbox if a running pod has one of its host ports, which `nodeName` makes possible.
+pub(crate) async fn on_port_conflict(shared: &Shared, wish: &DesiredPod) -> Result<()> {
+    let own = host_ports(wish.spec());
+    if own.is_empty() || wish.phase() != "Pending" || orc_kube::pod_rules::is_static(wish.pod.uid())
+    {
+        return Ok(());
+    }
+    let here = ListOptions {
+        fields: FieldSelector::equal("spec.nodeName", &shared.parts.node),
+        ..ListOptions::default()
+    };
+    for other in shared
+        .parts
+        .objects
+        .list(&Scope::all(&POD), &here)
+        .await?
+        .items
+    {
+        let other: Pod = other.to()?;
+        let stays =
+            other.uid() != wish.pod.uid() && phase(&other) == "Running" && !other.is_leaving();
+        if stays
+            && other
+                .spec
+                .iter()
+                .flat_map(host_ports)
+                .any(|port| own.contains(&port))
+        {
+            tokio::time::sleep(PAUSE).await;
+            let why =
+                "Pod was rejected: node(s) didn't have free ports for the requested pod ports";
+            return fail(shared, &wish.pod, "NodePorts", why).await;
+        }
+    }
+    Ok(())
+}
+
+fn host_ports(spec: &PodSpec) -> Vec<(i32, Option<&str>)> {
+    let ports = spec
+        .containers
+        .iter()
+        .flat_map(|container| container.ports.iter().flatten());
+    ports
+        .filter_map(|port| Some((port.host_port?, port.protocol.as_deref())))
+        .collect()
+}

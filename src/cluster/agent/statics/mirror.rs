@@ -1,0 +1,81 @@
+//! Keeps a mirror pod of each static pod in the API. Nothing done to a mirror pod affects the static pod.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_kube::kinds::{NODE, POD};
+use orc_kube::{
+    DeleteOptions, Object, Patch, Reason, Result, Scope, Subresource, Target, WriteOptions,
+};
+use serde_json::json;
+
+use crate::agent::shared::Shared;
+use crate::agent::status::patch::patch;
+
+const RETRY: Duration = Duration::from_secs(5);
+
+/// Runs for ever.
+pub(crate) async fn sync(shared: Arc<Shared>) {
+    loop {
+        let state = shared.statics.lock().clone();
+        let mut results = Vec::new();
+        for (name, mirror) in &state.mirrors {
+            let pod = state.pods.get(name).filter(|pod| pod.uid() == mirror.uid());
+            let result = match pod.filter(|_| !mirror.is_being_deleted()) {
+                Some(pod) => copy_status(&shared, pod, mirror).await,
+                None => delete(&shared, mirror).await,
+            };
+            results.push((mirror, result));
+        }
+        for (name, pod) in &state.pods {
+            if !state.mirrors.contains_key(name) {
+                results.push((pod, create(&shared, pod).await));
+            }
+        }
+        for (pod, result) in results {
+            match result {
+                Err(status) if matches!(status.reason(), Reason::Forbidden | Reason::Invalid) => {
+                    shared.warn_of_node("FailedMirrorPod", format!("{pod}: {status}"));
+                }
+                Err(error) => tracing::debug!(%error, %pod, "cannot write the mirror pod"),
+                Ok(()) => {}
+            }
+        }
+        let _ = tokio::time::timeout(RETRY, shared.statics.changed.notified()).await;
+    }
+}
+
+async fn create(shared: &Shared, pod: &Object) -> Result<()> {
+    let objects = &shared.parts.objects;
+    let node = Target::new(&NODE, "", &shared.parts.node);
+    let node = objects.get(&node, "").await?;
+    let mut mirror = pod.clone();
+    mirror.remove(&["metadata", "resourceVersion"]);
+    let owner = json!({ "apiVersion": "v1", "kind": "Node", "name": node.name(), "uid": node.uid(), "controller": true });
+    mirror.set(&["metadata", "ownerReferences"], vec![owner]);
+    let scope = Scope::inside(&POD, pod.namespace());
+    let options = WriteOptions::by("kubelet");
+    objects.create(&scope, mirror, &options).await.map(drop)
+}
+
+async fn copy_status(shared: &Shared, pod: &Object, mirror: &Object) -> Result<()> {
+    let Some(status) = patch(mirror.get(&["status"]), pod.get(&["status"])) else {
+        return Ok(());
+    };
+    let target = Target::of(&POD, mirror).below(Subresource::Status);
+    let change = Patch::Strategic(json!({ "metadata": { "uid": pod.uid() }, "status": status }));
+    let options = WriteOptions::by("kubelet");
+    let written = shared.parts.objects.patch(&target, &change, &options);
+    written.await.map(drop)
+}
+
+async fn delete(shared: &Shared, mirror: &Object) -> Result<()> {
+    let options = DeleteOptions {
+        grace_s: Some(0),
+        uid: Some(mirror.uid().to_owned()),
+        ..DeleteOptions::default()
+    };
+    let target = Target::of(&POD, mirror);
+    let deleted = shared.parts.objects.delete(&target, &options);
+    deleted.await.map(drop)
+}

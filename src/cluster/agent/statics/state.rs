@@ -1,0 +1,53 @@
+//! The static pods of this node with their status, and their mirror pods as last seen in the API.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use orc_kube::Object;
+use serde_json::Value;
+use tokio::sync::Notify;
+
+/// Pods by namespace and name.
+pub(crate) type ByName = BTreeMap<(String, String), Object>;
+
+#[derive(Default, Clone)]
+pub(crate) struct State {
+    pub(crate) pods: ByName,
+    pub(crate) mirrors: ByName,
+}
+
+#[derive(Default)]
+pub(crate) struct Statics {
+    state: Mutex<State>,
+    /// Notified after each [`Statics::change`].
+    pub(crate) changed: Notify,
+}
+
+impl Statics {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut self.lock());
+        self.changed.notify_one();
+        result
+    }
+
+    /// Stores a pod's status, and returns the next version of the pod.
+    pub(crate) fn set_status(&self, uid: &str, mut status: Value) -> Option<Object> {
+        self.change(|state| {
+            let pod = state.pods.values_mut().find(|pod| pod.uid() == uid)?;
+            status["qosClass"] = pod.get(&["status", "qosClass"]).clone();
+            Some(revise(pod, &["status"], status))
+        })
+    }
+}
+
+/// Sets a field and counts the version up, as the API server would.
+pub(crate) fn revise(pod: &mut Object, path: &[&str], value: impl Into<Value>) -> Object {
+    let version = pod.revision().map_or(0, |revision| revision.0) + 1;
+    pod.set(path, value);
+    pod.set(&["metadata", "resourceVersion"], version.to_string());
+    pod.clone()
+}

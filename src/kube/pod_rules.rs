@@ -1,0 +1,81 @@
+//! Rules for pods that both the API server and a node apply, since a static pod passes no admission.
+//!
+//! A static pod runs from a file on its node, and the API has a mirror pod of it. The two have the same uid, so logs,
+//! metrics and network policies need no special case. That uid is 32 hexadecimal digits without dashes, and covers the
+//! namespace and the name, so a forged mirror pod cannot reach the containers of another.
+
+use orc_base::id::hex;
+use ring::digest::{SHA256, digest};
+use serde_json::Value;
+
+use crate::json::{fields, items};
+use crate::object::Object;
+
+/// The annotation of a mirror pod, with a hash of the manifest.
+pub const MIRROR: &str = "kubernetes.io/config.mirror";
+
+/// The fields through which a pod reads other objects.
+const REFERENCES: &str = "clusterTrustBundle configMap configMapKeyRef configMapRef csi ephemeral imagePullSecrets \
+    persistentVolumeClaim podCertificate resourceClaims secret secretKeyRef secretRef serviceAccount serviceAccountName \
+    serviceAccountToken";
+
+/// The uid that a new pod gets if it is a mirror pod.
+pub fn mirror_uid(pod: &Object) -> Option<String> {
+    let hash = pod.annotation(MIRROR).filter(|_| pod.kind() == "Pod")?;
+    let identity = format!("{}/{}/{hash}", pod.namespace(), pod.name());
+    Some(hex(&digest(&SHA256, identity.as_bytes()).as_ref()[..16]))
+}
+
+/// Whether this is the uid of a static pod and its mirror pod.
+pub fn is_static(uid: &str) -> bool {
+    uid.len() == 32 && uid.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Refuses a static pod that refers to another object. Its mirror pod would give the node access to that object.
+pub fn check_static(pod: &Object) -> Result<(), String> {
+    reference(pod.get(&["spec"])).map_or(Ok(()), |field| {
+        Err(format!(
+            "{field}: a static pod may not refer to other API objects"
+        ))
+    })
+}
+
+fn reference(value: &Value) -> Option<&str> {
+    match value {
+        Value::Object(map) => map.iter().find_map(|(key, below)| match key.as_str() {
+            // Its keys are the user's.
+            "nodeSelector" => None,
+            _ if REFERENCES.split(' ').any(|field| field == key) && below != "" => {
+                Some(key.as_str())
+            }
+            _ => reference(below),
+        }),
+        Value::Array(list) => list.iter().find_map(reference),
+        _ => None,
+    }
+}
+
+/// Refuses a pod that asks for isolation which no node provides, so that it never runs without it.
+pub fn check_isolation(pod: &Object) -> Result<(), String> {
+    let spec = pod.get(&["spec"]);
+    let containers = ["initContainers", "containers"].map(|list| items(spec, list));
+    let mut specs = containers.into_iter().flatten().chain([spec]);
+    let annotated = fields(pod.get(&["metadata"]), "annotations").any(|(key, profile)| {
+        key.starts_with("container.apparmor.security.beta.kubernetes.io/")
+            && profile
+                .as_str()
+                .is_some_and(|name| name.starts_with("localhost/"))
+    });
+    let why = if spec["hostUsers"] == false {
+        "spec.hostUsers: user namespaces are not supported"
+    } else if spec["os"]["name"] == "windows" {
+        "spec.os.name: all nodes run Linux"
+    } else if annotated
+        || specs.any(|spec| spec["securityContext"]["appArmorProfile"]["type"] == "Localhost")
+    {
+        "securityContext.appArmorProfile: AppArmor profiles are not supported"
+    } else {
+        return Ok(());
+    };
+    Err(why.to_owned())
+}
