@@ -17,6 +17,8 @@ TEST_PACKAGES += acl attr
 TEST_PACKAGES += dnsmasq-base fish man-db zsh
 # The scenarios of tests/compat use it.
 TEST_PACKAGES += jq
+# The StatefulSet test uses psql.
+TEST_PACKAGES += postgresql-client
 
 export DEBIAN_FRONTEND = noninteractive
 install = @missing=; for package in $(1); do \
@@ -24,7 +26,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images clean
+.PHONY: all dist demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images app-images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -68,6 +70,9 @@ kubectl:
 images: ## Makes the example images' root file systems: target/images/*.tar
 	@images/build.sh
 
+app-images: images ## Makes images with PostgreSQL, nginx and Flask: target/vm/images/*.tar
+	@tests/vm/app/images.sh target/vm/images
+
 # What is built for development is ready in a third of the time.
 demo: deps-demo ## Runs compose-examples/counter and visits on this machine, and counter on a cluster
 	$(MAKE) --no-print-directory --jobs=2 images target/debug/orc
@@ -78,7 +83,7 @@ target/debug/orc:
 	$(CARGO) build --locked --bin orc
 
 test: deps-test format ## Lints and all tests, as CI runs them
-	$(MAKE) --no-print-directory --jobs=2 images all-targets
+	$(MAKE) --no-print-directory --jobs=2 app-images all-targets
 	$(LINTED) CARGO=$(CARGO) tests/run.sh
 
 all-targets:
@@ -99,7 +104,7 @@ check: format ## Format and lints
 unit: ## Unit tests of all crates
 	$(LINTED) $(CARGO) test --workspace --all-features --locked --lib --bins
 
-e2e: deps-test images ## End-to-end tests; FILTER=NAME selects some
+e2e: deps-test app-images ## End-to-end tests; FILTER=NAME selects some
 	$(E2E) $(FILTER)
 
 # tests/compat/README.md describes these.
@@ -121,9 +126,7 @@ SIM_FIRST ?= 1
 # How often the example goes up and down.
 CYCLES ?= 300
 
-soak: deps-test images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, and hundreds of cycles of one
-	$(call install,postgresql-client)
-	tests/vm/app/images.sh target/vm/images
+soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, and hundreds of cycles of one
 	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps a_busy_host
 
 # The previous release. Building it needs the repository's history.
@@ -167,7 +170,7 @@ fuzz: ## Fuzzes the parsers that docs/fuzzing.md lists
 
 # Each stage is a script in tests/vm; tests/vm/README.md describes them.
 VM_STAGES ?= runtime engine systemd drivers package app power
-VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client postgresql-client qemu-utils xz-utils
+VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils
 
 vm: deps-test images dist ## Tests the packages on Debian 12 in QEMU, with systemd, cgroup v2, ufw and dockerd
 	$(call install,$(VM_PACKAGES))

@@ -22,7 +22,6 @@ fn postgres_keeps_its_rows() {
 }
 
 #[test]
-#[ignore = "run `make soak`"]
 fn postgres_keeps_its_rows_in_a_stateful_set() {
     let root = env!("CARGO_MANIFEST_DIR");
     let steps = format!(
