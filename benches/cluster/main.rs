@@ -49,7 +49,12 @@ fn main() {
 
 /// Each part has a cluster of its own. `cargo bench --bench cluster -- loss` is that part alone.
 fn compare(words: &[String]) {
-    let parts: [(&str, fn()); 3] = [("load", load), ("loss", loss), ("failover", failover)];
+    let parts: [(&str, fn()); 4] = [
+        ("load", load),
+        ("admission", admission),
+        ("loss", loss),
+        ("failover", failover),
+    ];
     let only = parts
         .iter()
         .find(|(name, _)| words.iter().any(|word| word == name));
@@ -73,6 +78,39 @@ fn load() {
     memory(&cluster, "idle");
     replicas(&cluster);
     many(&cluster);
+}
+
+/// Pod creation by a user with a role, in new clusters. With `ORC_PREVIOUS`, it alternates with the administrator of that release.
+fn admission() {
+    let rate = |cluster: &Cluster, file: &str| -> f64 {
+        let ran = cluster
+            .host()
+            .host([&this(), "client", file, "pods", &PODS.to_string()]);
+        ran.ok().trim().parse().expect("a rate")
+    };
+    let previous = std::env::var("ORC_PREVIOUS").ok();
+    let (mut rates, mut baselines) = (Vec::new(), Vec::new());
+    for _ in 0..3 {
+        if let Some(orc) = &previous {
+            let cluster = Cluster::of_program(orc, "previous", 3, 1);
+            baselines.push(rate(&cluster, &kubeconfig(&cluster, "n1")));
+        }
+        let cluster = Cluster::new("admission", 3, 1);
+        let script = "orc kube config --for bench --role edit --scope default >bench.yaml
+            kubectl --kubeconfig bench.yaml config view --raw -o json";
+        cluster.file("bench.json", &cluster.sh(script).ok());
+        let file = cluster.host().path().join("bench.json");
+        rates.push(rate(&cluster, &file.display().to_string()));
+    }
+    rates.sort_by(f64::total_cmp);
+    baselines.sort_by(f64::total_cmp);
+    println!("pods created per second with RBAC and admission: {rates:?}");
+    if let Some(baseline) = baselines.get(1) {
+        println!(
+            "  previous release: {baselines:?}; ratio of the medians {:.2}",
+            rates[1] / baseline
+        );
+    }
 }
 
 /// Kills a worker and looks how its pods fare.
@@ -194,6 +232,7 @@ fn replicas(cluster: &Cluster) {
 fn many(cluster: &Cluster) {
     let rate = client(cluster, "n1", "pods", PODS);
     println!("{PODS} pods: made {} a second by 32 clients", rate[0]);
+    let mut whole = None;
     for (what, path, accept) in [
         ("JSON, whole", "", "application/json"),
         ("JSON, limit=500", "?limit=500", "application/json"),
@@ -207,7 +246,8 @@ fn many(cluster: &Cluster) {
     ] {
         let times: Vec<Duration> = (0..ROUNDS).map(|_| list(cluster, path, accept)).collect();
         let time = median(&times).as_secs_f64() * 1e3;
-        println!("  list as {what:17} {time:8.1} ms");
+        let ratio = time / *whole.get_or_insert(time);
+        println!("  list as {what:17} {time:8.1} ms {ratio:5.2}×");
     }
     client(cluster, "n1", "writes", 0);
     for watches in [1, 50] {

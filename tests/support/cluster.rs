@@ -25,9 +25,14 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// A fresh one, all machines ready. `test` becomes part of its name. It ends with this value.
     pub(crate) fn new(test: &str, managers: usize, workers: usize) -> Self {
+        Self::of_program("orc", test, managers, workers)
+    }
+
+    /// The same with nodes that run this program, such as an earlier release.
+    pub(crate) fn of_program(orc: &str, test: &str, managers: usize, workers: usize) -> Self {
         let host = Lab::new(test);
         let line = format!("lab create --managers {managers} --workers {workers}");
-        host.orc_line(&line).ok();
+        host.host([orc].into_iter().chain(line.split(' '))).ok();
         let cluster = Self {
             host,
             machines: managers + workers,
