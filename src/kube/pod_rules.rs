@@ -21,9 +21,14 @@ const REFERENCES: &str = "clusterTrustBundle configMap configMapKeyRef configMap
 
 /// The uid that a new pod gets if it is a mirror pod.
 pub fn mirror_uid(pod: &Object) -> Option<String> {
-    let hash = pod.annotation(MIRROR).filter(|_| pod.kind() == "Pod")?;
-    let identity = format!("{}/{}/{hash}", pod.namespace(), pod.name());
-    Some(hex(&digest(&SHA256, identity.as_bytes()).as_ref()[..16]))
+    let manifest = pod.annotation(MIRROR).filter(|_| pod.kind() == "Pod")?;
+    let identity = format!("{}/{}/{manifest}", pod.namespace(), pod.name());
+    Some(hash(identity.as_bytes()))
+}
+
+/// 32 hexadecimal digits.
+pub fn hash(bytes: &[u8]) -> String {
+    hex(&digest(&SHA256, bytes).as_ref()[..16])
 }
 
 /// Whether this is the uid of a static pod and its mirror pod.

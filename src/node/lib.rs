@@ -24,6 +24,7 @@ mod listeners;
 pub mod lock;
 pub mod log;
 mod manager;
+mod manifests;
 mod metrics;
 mod node;
 mod nodes;

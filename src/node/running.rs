@@ -99,10 +99,7 @@ impl Running {
         };
         let find = Arc::new(Nodes(objects.clone(), identity.clone()));
         let calls = NodeClient::new(record.cluster(), identity.client()?, find);
-        let settings = agent::Settings {
-            manifests: Some(directory.with_file_name(MANIFESTS)),
-            ..agent::Settings::default()
-        };
+        let settings = agent::Settings::default();
         let place = NodeAddressing {
             node: record.node.clone(),
             pods: record.welcome.networks.all_pods(),
@@ -192,8 +189,16 @@ impl Running {
         engine.set_overlay_lookup(overlays::lookup(&objects));
         let attached = overlays::advertise(engine.clone(), objects.clone(), record.node.clone());
         tasks.spawn("attached containers", attached);
+        let (sender, manifests) = mpsc::channel(1);
+        let files = crate::manifests::follow(
+            directory.with_file_name(MANIFESTS),
+            record.node.clone(),
+            identity.clock(),
+            sender,
+        );
+        tasks.spawn("static pod manifests", files);
         tasks.spawn("agent", async move {
-            if let Err(error) = agent.run().await {
+            if let Err(error) = agent.run(manifests).await {
                 tracing::error!(%error, "run the node agent");
             }
         });

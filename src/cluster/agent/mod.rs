@@ -41,5 +41,5 @@ mod tell;
 mod unit;
 mod worker;
 
-pub use parts::{Parts, Peers, Settings};
+pub use parts::{Manifests, Parts, Peers, Settings};
 pub use run::Agent;

@@ -1,7 +1,6 @@
 //! What an agent is made of: its machine, the cluster's objects, and how it speaks to other nodes.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +35,15 @@ pub struct Parts {
     pub settings: Settings,
 }
 
+/// The static pods that a node should run now.
+#[derive(Debug)]
+pub struct Manifests {
+    /// Complete and valid, in the order of their files.
+    pub pods: Vec<Object>,
+    /// What was found wrong with files since the last time.
+    pub errors: Vec<String>,
+}
+
 /// What can be chosen for an agent.
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -51,8 +59,6 @@ pub struct Settings {
     pub refresh: Duration,
     /// Pods whose sandboxes and containers are made at the same time, at most.
     pub parallel: usize,
-    /// The directory with the manifests of static pods.
-    pub manifests: Option<PathBuf>,
 }
 
 impl Default for Settings {
@@ -64,7 +70,6 @@ impl Default for Settings {
             status: Duration::from_secs(10),
             refresh: Duration::from_secs(30),
             parallel: 16,
-            manifests: None,
         }
     }
 }

@@ -8,7 +8,7 @@ use orc_base::{Error, Result, Time};
 use orc_host::Host;
 use tokio::sync::{Notify, mpsc};
 
-use crate::agent::parts::Parts;
+use crate::agent::parts::{Manifests, Parts};
 use crate::agent::pods::Pods;
 use crate::agent::shared::Shared;
 use crate::agent::{cluster, eviction, machine, node, statics};
@@ -37,7 +37,8 @@ impl Agent {
     }
 
     /// Works until it is dropped, whatever cannot be reached. `Conflict` when it does already.
-    pub async fn run(&self) -> Result<()> {
+    /// `manifests` must repeat itself: a changed static pod starts once the old one has gone.
+    pub async fn run(&self, manifests: mpsc::Receiver<Manifests>) -> Result<()> {
         let notes = self
             .notes
             .lock()
@@ -78,11 +79,11 @@ impl Agent {
             "machine",
             machine::follow(host, events, pods.clone(), changed),
         );
-        if let Some(directory) = shared.parts.settings.manifests.clone() {
-            let files = statics::files::follow(shared.clone(), pods.clone(), directory);
-            tasks.spawn("static pods", files);
-            tasks.spawn("mirror pods", statics::mirror::sync(shared.clone()));
-        }
+        tasks.spawn(
+            "static pods",
+            statics::apply::follow(shared.clone(), pods.clone(), manifests),
+        );
+        tasks.spawn("mirror pods", statics::mirror::sync(shared.clone()));
         cluster::follow(shared.clone(), pods).await;
         Ok(())
     }

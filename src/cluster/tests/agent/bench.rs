@@ -131,7 +131,7 @@ impl Bench {
             settings: Settings::default(),
         });
         let own = agent.clone();
-        let work = async move { own.run().await.unwrap() };
+        let work = async move { own.run(tokio::sync::mpsc::channel(1).1).await.unwrap() };
         self.work = Some((agent, tokio::spawn(work)));
     }
 

@@ -1,0 +1,68 @@
+//! Starts and ends static pods as their manifests change.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use orc_kube::{Object, pod_rules, seconds};
+use tokio::sync::mpsc;
+
+use crate::agent::known::Wanted;
+use crate::agent::parts::Manifests;
+use crate::agent::pods::Pods;
+use crate::agent::shared::Shared;
+use crate::agent::statics::state::{ByName, revise};
+use crate::agent::unit::DesiredPod;
+
+/// Runs as long as manifests come.
+pub(crate) async fn follow(
+    shared: Arc<Shared>,
+    pods: Arc<Pods>,
+    mut source: mpsc::Receiver<Manifests>,
+) {
+    while let Some(manifests) = source.recv().await {
+        for error in manifests.errors {
+            shared.warn_of_node("InvalidStaticPod", error);
+        }
+        apply(&shared, &pods, manifests.pods);
+    }
+}
+
+/// Ends the pods that no manifest has any more, and starts the others once their name is free.
+fn apply(shared: &Shared, pods: &Pods, manifests: Vec<Object>) {
+    let mut wanted = ByName::new();
+    // Of two files with the same pod name, the first counts.
+    for pod in manifests.into_iter().rev() {
+        let name = (pod.namespace().to_owned(), pod.name().to_owned());
+        wanted.insert(name, pod);
+    }
+    let mut state = shared.statics.lock();
+    let before = state.pods.len();
+    state.pods.retain(|_, pod| pods.has(pod.uid()));
+    let mut changed = Vec::new();
+    for (name, pod) in &mut state.pods {
+        if wanted.get(name).map(Object::uid) != Some(pod.uid()) && !pod.is_being_deleted() {
+            let grace = pod.get(&["spec", "terminationGracePeriodSeconds"]).clone();
+            pod.set(&["metadata", "deletionGracePeriodSeconds"], grace);
+            let now = seconds(shared.now());
+            changed.push(revise(pod, &["metadata", "deletionTimestamp"], now));
+        }
+    }
+    for (name, pod) in wanted {
+        state.pods.entry(name).or_insert_with(|| {
+            changed.push(pod.clone());
+            pod
+        });
+    }
+    if !changed.is_empty() || state.pods.len() != before {
+        shared.statics.changed.notify_one();
+    }
+    for pod in changed {
+        let uid = pod.uid().to_owned();
+        match DesiredPod::read(pod.into_value()) {
+            Ok(wish) => pods.tell(&uid, |mail| mail.wanted = Some(Wanted::Pod(Arc::new(wish)))),
+            Err(error) => tracing::warn!(%error, "ignoring a pod that cannot be decoded"),
+        }
+    }
+    let uids: BTreeSet<&str> = state.pods.values().map(Object::uid).collect();
+    pods.keep(|uid| !pod_rules::is_static(uid) || uids.contains(uid));
+}
