@@ -9,6 +9,9 @@ use orc_kube::Quantity;
 
 use crate::agent::unit::{DesiredPod, Unit};
 
+/// The kernel's smallest quota is 1 ms per period of 100 ms.
+const MIN_NANO_CPUS: u64 = 10_000_000;
+
 /// The limits of a container. What asks for processors weighs as much against others; what says nothing
 /// weighs as any container of the machine. What is not kept is told in `warnings`.
 pub(crate) fn resources(unit: &Unit, warnings: &mut Vec<String>) -> Result<Resources> {
@@ -17,7 +20,8 @@ pub(crate) fn resources(unit: &Unit, warnings: &mut Vec<String>) -> Result<Resou
     let requests = asked.and_then(|asked| asked.requests.as_ref());
     let mut resources = Resources::default();
     if let Some(cpu) = amount(limits, "cpu")? {
-        resources.nano_cpus = u64::try_from(cpu.nanos()).ok().filter(|nanos| *nanos > 0);
+        let nanos = u64::try_from(cpu.nanos()).ok().filter(|nanos| *nanos > 0);
+        resources.nano_cpus = nanos.map(|nanos| nanos.max(MIN_NANO_CPUS));
     }
     if let Some(memory) = amount(limits, "memory")? {
         resources.memory_bytes = u64::try_from(memory.value())
