@@ -140,7 +140,7 @@ impl Object {
         [head, &metadata[..], b"}"].concat()
     }
 
-    /// A copy for readers that ignore `managedFields`, which takes much of the time to decode an object.
+    /// A copy for the columns of a table. It may lack the version, `managedFields` and `spec.volumes`, which are slow to decode.
     #[must_use]
     pub fn summary(&self) -> Self {
         let undecoded = self
@@ -148,12 +148,12 @@ impl Object {
             .stored
             .as_ref()
             .filter(|_| self.0.fields.get().is_none());
-        undecoded.and_then(Stored::unmanaged).map_or_else(
+        undecoded.and_then(Stored::summary).map_or_else(
             || self.clone(),
-            |stored| {
+            |map| {
                 Self(Arc::new(Json {
-                    fields: OnceLock::new(),
-                    stored: Some(stored),
+                    fields: map.into(),
+                    stored: None,
                 }))
             },
         )

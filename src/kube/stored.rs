@@ -6,7 +6,8 @@
 use bytes::Bytes;
 use orc_base::{Error, Result};
 use orc_store::Revision;
-use serde::Deserialize;
+use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
@@ -26,10 +27,38 @@ struct Outline<'t> {
     metadata: &'t RawValue,
 }
 
-#[derive(Deserialize)]
-struct Managed<'t> {
-    #[serde(borrow, rename = "managedFields")]
-    fields: &'t RawValue,
+/// Decodes an object at this depth, without the large fields that no column shows.
+struct Summary(u8);
+
+impl<'de> DeserializeSeed<'de> for Summary {
+    type Value = Map<String, Value>;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_map(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Summary {
+    type Value = Map<String, Value>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
+        let mut map = Map::new();
+        while let Some(key) = fields.next_key::<String>()? {
+            let value = match (self.0, key.as_str()) {
+                (0, "metadata" | "spec") => fields.next_value_seed(Self(1))?.into(),
+                (1, "managedFields" | "volumes") => {
+                    fields.next_value::<IgnoredAny>().map(|_| Value::Null)?
+                }
+                _ => fields.next_value()?,
+            };
+            map.insert(key, value);
+        }
+        Ok(map)
+    }
 }
 
 impl Stored {
@@ -77,25 +106,11 @@ impl Stored {
         .concat()
     }
 
-    /// The same with an empty `managedFields`; `None` if it has no such field.
-    pub(crate) fn unmanaged(&self) -> Option<Self> {
-        let metadata = &self.text[self.metadata - 1..self.metadata_end];
-        let fields = serde_json::from_slice::<Managed<'_>>(metadata)
-            .ok()?
-            .fields
-            .get();
-        let start = fields.as_ptr().addr() - self.text.as_ptr().addr();
-        let text = [
-            &self.text[..start],
-            b"[]",
-            &self.text[start + fields.len()..],
-        ]
-        .concat();
-        Some(Self {
-            text: text.into(),
-            metadata_end: self.metadata_end + 2 - fields.len(),
-            ..*self
-        })
+    /// The fields without the version, `metadata.managedFields` and `spec.volumes`; `None` if `spec` is no object.
+    pub(crate) fn summary(&self) -> Option<Map<String, Value>> {
+        let mut deserializer =
+            serde_json::Deserializer::from_str(std::str::from_utf8(&self.text).ok()?);
+        Summary(0).deserialize(&mut deserializer).ok()
     }
 }
 
@@ -123,12 +138,8 @@ mod tests {
             stored.metadata(),
             br#"{"resourceVersion":"7","managedFields":[{"manager":"m"}],"name":"a"}"#
         );
-        let unmanaged = stored.unmanaged().unwrap();
-        assert_eq!(
-            unmanaged.metadata(),
-            br#"{"resourceVersion":"7","managedFields":[],"name":"a"}"#
-        );
-        assert_eq!(unmanaged.read()["z"], 2);
+        let summary = serde_json::json!({ "a": 1, "metadata": { "managedFields": null, "name": "a" }, "z": 2 });
+        assert_eq!(Value::from(stored.summary().unwrap()), summary);
     }
 
     #[test]
