@@ -127,7 +127,7 @@ SIM_FIRST ?= 1
 CYCLES ?= 300
 
 soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, and hundreds of cycles of one
-	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps a_busy_host
+	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps a_busy_host a_cron_job
 
 # The previous release. Building it needs the repository's history.
 PREVIOUS = 82b3be8

@@ -358,6 +358,13 @@ mod tests {
     }
 
     #[test]
+    fn reads_an_api_service() {
+        let spec = bytes(2, &bytes(2, b"example.com"));
+        let api = object(&body("apiregistration.k8s.io/v1", "APIService", &spec)).unwrap();
+        assert_eq!(api["spec"]["group"], "example.com");
+    }
+
+    #[test]
     fn names_what_it_does_not_know() {
         let error = object(&body("example.com/v1", "Thing", &[])).unwrap_err();
         assert_eq!(error.kind(), orc_base::Kind::Unsupported);

@@ -20,6 +20,12 @@ fn static_pods_need_no_manager() {
     super::session(&cluster, include_str!("static_pods.txt"));
 }
 
+#[test]
+#[ignore = "run `make soak`"]
+fn a_cron_job_runs_once_across_leader_changes() {
+    super::session(&Cluster::new("cron", 3, 0), include_str!("cron_job.txt"));
+}
+
 /// Writes config maps until there is a file `stop`: a line for each that was accepted, with the time in
 /// milliseconds and its name.
 const WRITE: &str = r#"
