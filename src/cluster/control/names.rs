@@ -25,7 +25,7 @@ pub(crate) fn child(base: &str, uid: &str, slot: usize) -> String {
 }
 
 /// The seed of an owner's pod names. With the version, a replacement does not get the name of a pod that was just
-/// deleted, since the owner's status has changed. Nothing changes the status while a creation is being retried.
+/// deleted, since the owner's status has changed. A retry gets the same names unless the owner changed meanwhile.
 pub(crate) fn seed(owner: &impl Facts) -> String {
     let version = owner.meta().resource_version.as_deref();
     format!("{}/{}", owner.uid(), version.unwrap_or_default())
