@@ -208,6 +208,10 @@ impl Follower {
 
     /// The object of an entry, if the watch's selectors match it.
     async fn selected(&mut self, entry: &Entry) -> Result<Option<Object>> {
+        // Every node watches the pods that are bound to it. Those of other nodes need no decoding.
+        if !self.kind.custom && !self.options.fields.could_match(&entry.value) {
+            return Ok(None);
+        }
         let mut objects = [self.cluster.decoded.of(self.kind, entry)?];
         if self.kind.custom && !self.options.unconverted {
             // The last deletions of a kind may arrive after that of its definition.

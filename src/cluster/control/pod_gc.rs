@@ -39,7 +39,15 @@ impl Controller for PodGc {
 
     fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
         match change.target.kind {
-            own if own == Kind::of::<Pod>() => vec![change.target.clone(), everyone()],
+            own if own == Kind::of::<Pod>() => {
+                // Trimming scans all pods, and only a terminated pod can make it necessary.
+                let Ref {
+                    namespace, name, ..
+                } = &change.target;
+                let pod = cache.pods.get(namespace, name);
+                let trim = pod.filter(|pod| pods::has_ended(pod)).map(|_| everyone());
+                [change.target.clone()].into_iter().chain(trim).collect()
+            }
             own if own == Kind::of::<Node>() => {
                 let pods = cache.pods_on(&change.target.name);
                 pods.map(|pod| Ref::to::<Pod>(pod.namespace(), pod.name()))
