@@ -329,17 +329,23 @@ impl Informer {
                 return Ok(Vec::new());
             }
         };
-        self.version = event.object().resource_version().to_owned();
+        // Converted before anything is read from it: that would decode the shared copy, which is then cloned.
+        let object = plain(event.object().clone());
+        let metadata = |field: &str| {
+            object["metadata"][field]
+                .as_str()
+                .unwrap_or_default()
+                .to_owned()
+        };
+        self.version = metadata("resourceVersion");
         Ok(match event {
             WatchEvent::Bookmark(_) => Vec::new(),
-            WatchEvent::Added(object) | WatchEvent::Modified(object) => {
-                let object = plain(object);
+            WatchEvent::Added(_) | WatchEvent::Modified(_) => {
                 self.known.insert(target_of(kind, &object));
                 vec![CacheUpdate::Is(kind, object)]
             }
-            WatchEvent::Deleted(object) => {
-                let uid = object.uid().to_owned();
-                let target = target_of(kind, &plain(object));
+            WatchEvent::Deleted(_) => {
+                let (uid, target) = (metadata("uid"), target_of(kind, &object));
                 self.known.remove(&target);
                 vec![CacheUpdate::Gone { target, uid }]
             }

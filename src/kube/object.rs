@@ -117,9 +117,9 @@ impl Object {
 
     /// The JSON as a value.
     pub fn into_value(self) -> Value {
-        self.as_map();
-        let fields = Arc::unwrap_or_clone(self.0).fields.into_inner();
-        Value::Object(fields.expect("read above"))
+        let Json { fields, stored } = Arc::unwrap_or_clone(self.0);
+        let fields = fields.into_inner().or_else(|| Some(stored?.read()));
+        Value::Object(fields.unwrap_or_default())
     }
 
     /// The JSON as text.

@@ -1,6 +1,7 @@
 //! One rule of a role, and the requests that it allows.
 
 use orc_kube::Object;
+use serde::de::value::MapDeserializer;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -24,12 +25,16 @@ pub(crate) struct Rule {
 impl Rule {
     /// The rules of a role. A list that is `null` is empty.
     pub(crate) fn of(role: &Object) -> Vec<Self> {
-        let read = |rule: &Value| {
-            let mut members = rule.as_object()?.clone();
-            members.retain(|_, list| !list.is_null());
-            Self::deserialize(Value::Object(members)).ok()
-        };
-        role.list(&["rules"]).iter().filter_map(read).collect()
+        role.list(&["rules"])
+            .iter()
+            .filter_map(Self::read)
+            .collect()
+    }
+
+    fn read(rule: &Value) -> Option<Self> {
+        let members = rule.as_object()?.iter().filter(|(_, list)| !list.is_null());
+        let members = members.map(|(name, list)| (name.as_str(), list));
+        Self::deserialize(MapDeserializer::<_, serde_json::Error>::new(members)).ok()
     }
 
     /// A `*` in `wanted` is allowed only by a `*` in the rule, which is what the escalation check needs.
