@@ -110,6 +110,8 @@ pub(crate) enum ExitAction {
     Retry(Id),
     /// It ended and is removed when it ends.
     Remove(Id),
+    /// It is unhealthy, and is to be stopped so that it restarts.
+    Unhealthy(Id),
 }
 
 impl Core {

@@ -25,6 +25,7 @@ use crate::builder::running_builds::RunningBuilds;
 use crate::container::registry::Registry;
 use crate::container::remove::remove;
 use crate::container::start::retry;
+use crate::container::stop::for_shutdown;
 use crate::core::{Core, ExitAction, blocking, whole};
 use crate::image::pulls::Pulls;
 use crate::network::networks::Networks;
@@ -268,6 +269,10 @@ async fn fulfil(core: &Arc<Core>, wish: ExitAction) {
         ExitAction::Retry(id) => match core.containers.get(&id) {
             Some(cell) => (id, retry(core, &cell).await),
             None => return,
+        },
+        ExitAction::Unhealthy(id) => match core.containers.get(&id) {
+            Some(cell) if cell.restarts_as_unhealthy() => (id, for_shutdown(core, &cell).await),
+            _ => return,
         },
         ExitAction::Remove(id) => match core.containers.get(&id) {
             Some(cell) => {

@@ -17,6 +17,8 @@ use crate::system_mounts::SystemMounts;
 
 /// The label of a container that only exposes its image's files, and so gets no `/.dockerenv` or `/etc/mtab`.
 pub const IMAGE_VIEW_LABEL: &str = "orc.dev/image-view";
+/// The label that makes the engine restart a container when it becomes unhealthy, with the value `restart`.
+pub const HEALTH_ON_FAILURE_LABEL: &str = "orc.dev/health-on-failure";
 /// The label of a container whose bind sources need to exist only when it starts.
 pub const LATE_BINDS_LABEL: &str = "orc.dev/late-binds";
 

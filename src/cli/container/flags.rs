@@ -269,6 +269,9 @@ pub(crate) struct CreateFlags {
 
     #[command(flatten)]
     pub(crate) health: HealthFlags,
+    /// Action when the container becomes unhealthy [default: none]
+    #[arg(long, alias = "health-action", value_name = "ACTION", value_parser = ["none", "restart"], help_heading = "Health")]
+    pub(crate) health_on_failure: Option<String>,
 
     // What Docker's flags ask for and is always so here; `spec.rs` refuses anything else.
     #[arg(long, hide = true)]

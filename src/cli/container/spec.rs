@@ -125,7 +125,12 @@ fn labels(
     for file in &flags.label_file {
         lines.extend(env::label_lines(file, &(environment.read)(file)?)?);
     }
-    env::pairs("label", lines.iter().chain(&flags.label))
+    let label = orc_host::container::HEALTH_ON_FAILURE_LABEL;
+    let action = flags
+        .health_on_failure
+        .as_ref()
+        .map(|action| format!("{label}={action}"));
+    env::pairs("label", lines.iter().chain(&flags.label).chain(&action))
 }
 
 /// The addresses and aliases given beside `--network` are for the first network.

@@ -30,6 +30,14 @@ pub(crate) fn validate(spec: &ContainerSpec) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
     lifetime(spec)?;
     spec.healthcheck.iter().try_for_each(healthcheck)?;
+    let action = spec
+        .labels
+        .get(orc_host::container::HEALTH_ON_FAILURE_LABEL);
+    if let Some(action) = action.filter(|action| !["none", "restart"].contains(&action.as_str())) {
+        return Err(Error::invalid(format!(
+            "invalid value {action:?} of the label orc.dev/health-on-failure: use `restart` or `none`"
+        )));
+    }
     if spec.sandbox.is_some() {
         check_member(spec)?;
     }

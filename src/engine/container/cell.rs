@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use orc_base::fs::Durability;
 use orc_base::{Error, Id, Result, Time};
-use orc_host::container::{Exit, Health};
+use orc_host::container::{Exit, HEALTH_ON_FAILURE_LABEL, Health, HealthStatus, RestartPolicy};
 use orc_net::model::Sandbox;
 use orc_runtime::Monitor;
 use tokio::sync::watch;
@@ -35,6 +35,20 @@ struct Inner {
     run: Option<Arc<Run>>,
     /// See [`Cell::bridge`].
     bridged: Option<Phase>,
+}
+
+impl Inner {
+    fn restarts_as_unhealthy(&self) -> bool {
+        let action = self.record.effective.labels.get(HEALTH_ON_FAILURE_LABEL);
+        // The node agent replaces the containers of pods.
+        self.record.sandbox.is_none()
+            && action.is_some_and(|action| action == "restart")
+            && self
+                .state
+                .health
+                .as_ref()
+                .is_some_and(|health| health.status == HealthStatus::Unhealthy)
+    }
 }
 
 /// A container's program while it runs.
@@ -120,6 +134,11 @@ impl Cell {
         self.lock().bridged = phase;
     }
 
+    /// Whether it is unhealthy and has asked to be restarted then, whatever its restart policy.
+    pub(crate) fn restarts_as_unhealthy(&self) -> bool {
+        self.lock().restarts_as_unhealthy()
+    }
+
     /// Its phase.
     pub(crate) fn phase(&self) -> Phase {
         self.lock().state.life.phase.clone()
@@ -179,7 +198,10 @@ impl Cell {
     pub(crate) fn step(&self, event: Event, now: Time) -> Result<Vec<Action>> {
         let ends = matches!(event, Event::Ended { .. } | Event::StartFailed { .. });
         let mut inner = self.lock();
-        let rules = inner.record.rules();
+        let mut rules = inner.record.rules();
+        if matches!(event, Event::Ended { .. }) && inner.restarts_as_unhealthy() {
+            rules.restart = RestartPolicy::Always;
+        }
         let (life, actions) = lifecycle::step(&inner.state.life, rules, event, now)?;
         inner.state.life = life;
         let phase = &inner.state.life.phase;

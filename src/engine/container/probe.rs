@@ -15,7 +15,7 @@ use crate::config::{cdi, translate};
 use crate::container::cell::{Cell, Run};
 use crate::container::health::{self, MAX_OUTPUT, Schedule};
 use crate::container::lifecycle::Phase;
-use crate::core::Core;
+use crate::core::{Core, ExitAction};
 use crate::stdio::pipes::Reader;
 use crate::system::info::hostname;
 
@@ -52,6 +52,11 @@ pub(crate) async fn probe(core: &Arc<Core>, cell: &Arc<Cell>, run: &Arc<Run>) ->
             );
         }
         cell.save_or_warn(&core.store, Durability::Process);
+        if cell.restarts_as_unhealthy() {
+            let _ = core.wishes.send(ExitAction::Unhealthy(cell.id().clone()));
+            // It has to be unhealthy still when it exits.
+            return std::future::pending().await;
+        }
     }
 }
 
