@@ -15,7 +15,7 @@ use orc_compose::model::Project;
 use orc_compose::plan::Up;
 use orc_project::execute::Work;
 use orc_project::options::{RunOptions, environment};
-use orc_project::providers::provide;
+use orc_project::providers::{has_providers, provide};
 use orc_project::remote::consent;
 use orc_project::remote::fetcher::Fetcher;
 use orc_ui::color::Ansi;
@@ -247,8 +247,7 @@ impl ProjectFlags {
         wanted: &Up,
         verb: &str,
     ) -> std::result::Result<Project, Failure> {
-        let mut all = project.services.values().chain(project.disabled.values());
-        if self.dry_run || !all.any(|one| one.provider.is_some() || !one.models.is_empty()) {
+        if self.dry_run || !has_providers(&project) {
             return Ok(project);
         }
         let host = session.host().await?;

@@ -15,6 +15,12 @@ use orc_ui::out;
 use crate::execute::Work;
 use crate::options::RunOptions;
 
+/// Whether any service has a provider or a model.
+pub fn has_providers(project: &Project) -> bool {
+    let mut all = project.services.values().chain(project.disabled.values());
+    all.any(|one| one.provider.is_some() || !one.models.is_empty())
+}
+
 /// Runs providers and models until all their variables are in `project`.
 pub async fn provide(
     host: &Arc<dyn Host>,

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
-use orc_compose::plan::{Goal, Up as Wanted};
-use orc_project::revisions;
-use orc_project::rollback::as_it_was;
+use orc_client::exit::{OK, Outcome, or_interrupted};
+use orc_compose::plan::Up as Wanted;
+use orc_project::rollback::roll_back;
 use orc_spec::flags::time;
 use orc_ui::out;
 
@@ -43,29 +42,21 @@ impl Rollback {
     /// See the flags.
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
         let name = flags.load_or_name(&[])?.name;
-        let history = revisions::read(session, &name).await?;
-        let revision = history.find(self.revision)?;
-        let host = session.host().await?;
-        let project = as_it_was(&*host, &name, revision).await?;
         let wanted = Wanted {
-            back: true,
             wait: self.wait,
             wait_timeout: self.wait_timeout.map(Duration::from_secs),
             timeout: time::timeout(self.timeout),
             remove_orphans: flags.removes_orphans(self.remove_orphans),
             ..Wanted::default()
         };
-        let project = flags
-            .run_providers(session, project, &wanted, "rollback")
-            .await?;
-        let work = flags.work(session, &project).await?;
-        let _lock = work.lock(session).await?;
-        work.reach(&Goal::Up(wanted), "rollback").await?;
-        if !flags.dry_run {
-            let by = format!("rollback to {}", revision.number);
-            revisions::record(session, &project, &by).await;
-            out::note(&format!("Rolled back to revision {}", revision.number));
-        }
-        Ok(OK)
+        or_interrupted(async {
+            let number =
+                roll_back(session, flags.run_options(), &name, self.revision, wanted).await?;
+            if !flags.dry_run {
+                out::note(&format!("Rolled back to revision {number}"));
+            }
+            Ok(OK)
+        })
+        .await
     }
 }
