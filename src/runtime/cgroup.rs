@@ -189,6 +189,15 @@ impl Cgroup {
         stats::read(&self.layout, |tree, file| self.read(tree, file))
     }
 
+    /// The CPU time of the group, from a single file.
+    pub(crate) fn cpu_ns(&self) -> Option<u64> {
+        if let Some(tree) = self.layout.v1_tree_of("cpuacct") {
+            return self.read(tree, "cpuacct.usage").ok()?.trim().parse().ok();
+        }
+        let text = self.read(self.layout.unified()?, "cpu.stat").ok()?;
+        Some(stats::field(&text, "usage_usec")?.saturating_mul(1000))
+    }
+
     /// The processes of the group and of groups below it.
     pub fn processes(&self) -> Result<Vec<i32>> {
         let mut pids = Vec::new();

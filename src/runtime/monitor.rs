@@ -195,6 +195,7 @@ async fn lost(pidfd: &OwnedFd, state: StateDir) -> Exit {
     let exit = Exit {
         code: 128 + crate::signal::KILL,
         oom_killed: false,
+        cpu_ns: None,
         at: orc_base::clock::SystemClock.now(),
     };
     let clean_up = move || -> Result<()> {

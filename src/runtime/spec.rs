@@ -469,4 +469,7 @@ pub struct Exit {
     pub oom_killed: bool,
     /// When.
     pub at: Time,
+    /// The CPU time of its cgroup, which is gone by now. The shims of the previous release do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_ns: Option<u64>,
 }

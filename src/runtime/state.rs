@@ -166,6 +166,7 @@ mod tests {
         let exit = Exit {
             code: 137,
             oom_killed: true,
+            cpu_ns: Some(7),
             at: Time::from_secs(5),
         };
         state.save_exit(&exit).unwrap();

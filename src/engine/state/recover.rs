@@ -227,6 +227,7 @@ async fn bring_up_to_date(core: &Arc<Core>, cell: &Arc<Cell>, found: Found) -> R
         }
         (Phase::Running { .. }, Found::Lost) => {
             let exit = Exit {
+                cpu_ns: None,
                 code: 137,
                 oom_killed: false,
                 at: core.now(),

@@ -221,11 +221,16 @@ impl Watch {
     }
 
     fn finish(mut self, alone: &Alone, code: i32) {
+        let cpu_ns = self
+            .container
+            .as_ref()
+            .and_then(|container| container.cgroup.cpu_ns());
         let oom_killed = self.container.as_mut().is_some_and(Container::clean_up);
         let exit = Exit {
             code,
             oom_killed,
             at: SystemClock.now(),
+            cpu_ns,
         };
         if let Some(hooks) = &self.hooks {
             // The OCI runtime specification continues after a failed poststop hook.
