@@ -4,6 +4,7 @@
 
 pub(crate) mod autostart;
 pub(crate) mod config;
+mod exporter;
 pub(crate) mod install;
 mod log;
 mod network_config;
@@ -94,7 +95,12 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
     if let Some(parent) = config.cgroup_parent.or(unit_cgroup) {
         config.engine.cgroup_parent = parent;
     }
-    block_on(serve(config.engine, config.manager, &socket))?;
+    block_on(serve(
+        config.engine,
+        config.manager,
+        config.metrics_address,
+        &socket,
+    ))?;
     drop(socket);
     if let Some(Err(error)) = unit.map(|unit| unit.stop_if_empty()) {
         tracing::warn!("{error}");
@@ -129,6 +135,7 @@ fn block_on(work: impl Future<Output = Result<()>>) -> Result<()> {
 async fn serve(
     options: orc_engine::Options,
     manager: orc_node::ManagerOptions,
+    metrics_address: Option<std::net::SocketAddr>,
     socket: &Socket,
 ) -> Result<()> {
     let (dirs, path) = (options.dirs.clone(), options.socket.clone());
@@ -137,6 +144,10 @@ async fn serve(
     let engine = Engine::open(options).await?;
     let member = Member::open(&dirs, &path, engine.clone(), manager).await?;
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
+    let tasks = orc_base::task::Tasks::default();
+    if let Some(address) = metrics_address {
+        tasks.spawn("metrics exporter", exporter::serve(address, member.clone()));
+    }
     // Only systemd listens, and it reports a missing notification itself.
     let _ = sd_notify::notify(&[NotifyState::Ready]);
     tracing::info!(

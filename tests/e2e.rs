@@ -40,6 +40,7 @@ mod registry_proxies;
 mod remote;
 mod serving;
 mod storage;
+mod telemetry;
 mod tutorial;
 mod unprivileged;
 mod updates;

@@ -23,6 +23,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "base", "linux", "host", "spec", "image", "build", "runtime", "net",
         ],
     ),
+    ("telemetry", &["base", "host", "net", "engine"]),
     ("docker", &["base", "host", "spec"]),
     (
         "buildkit",
@@ -47,6 +48,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "apiserver",
             "swarm",
             "cluster",
+            "telemetry",
         ],
     ),
     ("ui", &["base", "compose", "host", "spec"]),
@@ -93,7 +95,7 @@ fn rust_files(directory: &Path) -> Vec<PathBuf> {
         let path = entry.expect("an entry").path();
         let of_its_own_tests = path
             .file_name()
-            .is_some_and(|name| name == "tests" || name == "testdata");
+            .is_some_and(|name| name == "tests" || name == "testdata" || name == "node_modules");
         if path.is_dir() && !of_its_own_tests {
             files.extend(rust_files(&path));
         } else if path.extension().is_some_and(|extension| extension == "rs") {

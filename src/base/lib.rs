@@ -15,6 +15,7 @@ pub mod name;
 mod random_name;
 mod seal;
 pub mod server;
+pub mod sockets;
 pub mod spelling;
 pub mod subnet;
 pub mod task;

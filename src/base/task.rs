@@ -5,6 +5,8 @@ use std::sync::Mutex;
 
 use tokio::task::JoinSet;
 
+use crate::error::{Error, Result};
+
 /// Tasks that are aborted when this is dropped. A task that panics is logged under its name, and the
 /// others go on.
 #[derive(Debug, Default)]
@@ -28,6 +30,16 @@ impl Tasks {
             }
         });
     }
+}
+
+/// Runs work that blocks on a thread of its own.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| {
+        Error::internal(format!("internal error (this is a bug in orc): {error}"))
+    })?
 }
 
 struct AbortOnDrop(tokio::task::AbortHandle);

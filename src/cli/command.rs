@@ -28,7 +28,7 @@ use crate::cli::stacks::command::Stack;
 use crate::cli::swarm::sources::Sources;
 use crate::cli::swarm::{self, nodes, why};
 use crate::cli::system::daemon::Daemon;
-use crate::cli::system::{self, doctor};
+use crate::cli::system::{self, doctor, metering};
 use crate::cli::{groups, help, inspect, lab, networks, usage, volumes};
 
 /// A container engine with built-in Compose, Swarm and Kubernetes
@@ -71,7 +71,7 @@ enum Command {
     Exec(exec::Exec),
     /// List containers
     Ps(ps::Ps),
-    /// Show the logs of a container
+    /// Show or search the logs of containers
     Logs(logs::Logs),
     /// Create a container without starting it
     Create(Box<run::Create>),
@@ -196,6 +196,8 @@ enum Command {
     Inspect(inspect::Inspect),
     /// Stream events from the daemon
     Events(status::Events),
+    /// Show the CPU time and memory used by each project or namespace
+    Usage(metering::Usage),
     /// Show system-wide information
     Info(system::Info),
     /// Check this host for container and cluster setup problems
@@ -328,6 +330,7 @@ impl Command {
             Self::Kube(verb) => verb.run(session).await,
             Self::Why(verb) => verb.run(session).await,
             Self::Lab(verb) => verb.run(session).await,
+            Self::Usage(verb) => verb.run(session).await,
             Self::Inspect(verb) => verb.run(session).await,
             Self::Events(verb) => verb.run(session).await,
             Self::Info(verb) => verb.run(session).await,

@@ -33,7 +33,7 @@ pub(crate) enum Containers {
     Inspect(inspect::Of),
     /// Send a signal to running containers
     Kill(lifecycle::Kill),
-    /// Show the logs of a container
+    /// Show or search the logs of containers
     Logs(logs::Logs),
     /// List containers
     #[command(visible_aliases = ["list", "ps"])]

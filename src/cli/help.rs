@@ -55,6 +55,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         &[
             "inspect",
             "events",
+            "usage",
             "info",
             "doctor",
             "version",

@@ -35,6 +35,8 @@ pub(crate) enum Networks {
     Connect(Connect),
     /// Disconnect a container from a network
     Disconnect(Disconnect),
+    /// Find out what stops a connection from a container
+    Trace(crate::cli::network_trace::Trace),
     /// Remove all unused networks
     Prune(prune::Networks),
 }
@@ -49,6 +51,7 @@ impl Networks {
             Self::Inspect(verb) => verb.run(session).await,
             Self::Connect(verb) => verb.run(session).await,
             Self::Disconnect(verb) => verb.run(session).await,
+            Self::Trace(verb) => verb.run(session).await,
             Self::Prune(verb) => verb.run(session).await,
         }
     }

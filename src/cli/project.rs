@@ -117,7 +117,7 @@ pub(crate) struct ServiceFlags {
     file: Vec<PathBuf>,
     /// Project name, when NAME is a service
     #[arg(short, long, value_name = "NAME", help_heading = "Project")]
-    project_name: Option<String>,
+    pub(crate) project_name: Option<String>,
 }
 
 impl From<ServiceFlags> for ProjectFlags {

@@ -11,7 +11,7 @@ use orc_docker::Client;
 use orc_docker::storage::Storage;
 use orc_host::Host;
 use orc_host::image::Credentials;
-use orc_host::swarm::Membership;
+use orc_host::swarm::{LocalState, Membership};
 use orc_host::volume::VolumeData;
 use orc_project::connection::Connection;
 use tokio::sync::OnceCell;
@@ -45,6 +45,12 @@ impl Session {
     pub(crate) async fn membership(&self) -> Result<Arc<dyn Membership>> {
         let client: Arc<dyn Membership> = self.client().await?;
         Ok(client)
+    }
+
+    /// Whether the daemon is a manager of a cluster.
+    pub(crate) async fn is_manager(&self) -> bool {
+        let state = async { self.membership().await?.state().await };
+        matches!(state.await, Ok(LocalState::Active(node)) if node.is_manager)
     }
 
     /// What the daemon stores for the CLI; the daemon is started when none answers.

@@ -5,6 +5,7 @@ mod dial_stdio;
 pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod install;
+pub(crate) mod metering;
 pub(crate) mod prune;
 
 use clap::{Args, Subcommand};

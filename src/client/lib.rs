@@ -18,6 +18,7 @@ mod copy_paths;
 pub mod exit;
 pub mod image;
 pub mod input;
+pub mod log_search;
 pub mod login;
 pub mod prune;
 pub mod remote;

@@ -2,6 +2,7 @@
 //!
 //! Reading it has no side effects, so a bad file is rejected before anything on the host changes.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use orc_base::dirs::Dirs;
@@ -53,6 +54,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("log-driver", r#""json-file""#),
     ("log-level", r#""warn""#),
     ("log-opts", r#"{"max-size": "10m", "max-file": "3"}"#),
+    ("metrics-addr", r#""127.0.0.1:9323""#),
     ("mtu", "1400"),
     (
         "proxies",
@@ -79,7 +81,6 @@ const IGNORED: &[&str] = &[
     "max-concurrent-downloads",
     "max-concurrent-uploads",
     "max-download-attempts",
-    "metrics-addr",
     "runtimes",
     "shutdown-timeout",
     "storage-driver",
@@ -92,6 +93,8 @@ pub(crate) struct Config {
     /// Unset, it depends on whether the host runs systemd.
     pub(crate) cgroup_parent: Option<String>,
     pub(crate) manager: orc_node::ManagerOptions,
+    /// Where Prometheus scrapes.
+    pub(crate) metrics_address: Option<SocketAddr>,
     pub(crate) log_level: &'static str,
     /// One for each ignored key.
     pub(crate) warnings: Vec<String>,
@@ -116,6 +119,7 @@ impl Config {
             engine: orc_engine::Options::new(dirs),
             cgroup_parent: None,
             manager: Default::default(),
+            metrics_address: None,
             log_level: "info",
             warnings: Vec::new(),
             text,
@@ -177,6 +181,7 @@ impl Config {
                 engine.log.options = typed(value)?;
                 orc_engine::check_log_config(&engine.log)?;
             }
+            "metrics-addr" => self.metrics_address = listen_address(&typed::<String>(value)?)?,
             "mtu" => engine.net.bridge_mtu = network::mtu(typed(value)?)?,
             "proxies" => engine.registries.proxies = proxy::from_json(value)?,
             "raft" => self.manager.timing = raft_timing(value)?,
@@ -191,6 +196,20 @@ impl Config {
         }
         Ok(())
     }
+}
+
+/// As in dockerd, an empty value is off, and an empty host is all addresses.
+fn listen_address(text: &str) -> Result<Option<SocketAddr>> {
+    let address = match text.split_once(':') {
+        None if text.is_empty() => return Ok(None),
+        Some(("", port)) => format!("0.0.0.0:{port}"),
+        Some(("localhost", port)) => format!("127.0.0.1:{port}"),
+        _ => text.to_owned(),
+    };
+    address
+        .parse()
+        .map(Some)
+        .map_err(|_| Error::invalid("expected an IP address and a port"))
 }
 
 fn raft_timing(value: &Value) -> Result<Timing> {

@@ -12,6 +12,7 @@ mod request;
 mod services;
 mod settings;
 mod storage;
+mod telemetry;
 mod volumes;
 
 use std::path::Path;
@@ -103,6 +104,13 @@ impl Client {
     /// A new connection to the daemon, on which nothing has been sent.
     pub async fn dial(&self) -> Result<Box<dyn Connection>> {
         self.connections.daemon.dial().await
+    }
+
+    /// The body of a `GET` of `target`, an encoded path and query, as it arrives.
+    pub async fn get(&self, target: &str) -> Result<Stream<Bytes>> {
+        Ask::get(Address::new(target))
+            .bytes(&self.connections)
+            .await
     }
 
     /// Whether the daemon may be on another host, where this one's paths mean nothing.

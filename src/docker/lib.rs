@@ -21,3 +21,4 @@ mod wire;
 pub use crate::client::Client;
 pub use crate::server::alone::Alone;
 pub use crate::server::listen::{Options, serve};
+pub use crate::server::websocket::websocket_accept;

@@ -3,19 +3,21 @@
 //! No lock here is held while something waits. Long work belongs to the engine, not to the caller
 //! that asked for it: [`whole`] finishes it even when the caller goes away half-way.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use orc_base::task::Tasks;
+pub(crate) use orc_base::task::blocking;
 use orc_base::{Clock, Error, Id, Result, Time};
 use orc_build::builder::Builder;
 use orc_host::cluster::{AttachedContainer, ClusterNetwork, ListOverlays};
 use orc_host::container::LogConfig;
 use orc_host::event::Subject;
 use orc_host::proxy::Proxies;
+use orc_host::stats::Reading;
 use orc_image::images::Images;
 use orc_net::Net;
 use orc_runtime::Runtime;
@@ -97,6 +99,8 @@ pub(crate) struct Core {
     pub log_defaults: LogConfig,
     /// The directories with CDI specs.
     pub cdi_spec_dirs: Vec<PathBuf>,
+    /// The last readings of runs that have ended, until they are taken.
+    pub final_readings: Mutex<VecDeque<Reading>>,
     /// What is to be done later, by the engine's own loop.
     pub wishes: mpsc::UnboundedSender<ExitAction>,
     /// Work that ends with the engine.
@@ -250,17 +254,4 @@ pub(crate) async fn whole<T: Send + 'static>(
             "internal error (this is a bug in orc): {error}"
         )))
     })
-}
-
-/// Runs work that blocks on a thread of its own.
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .unwrap_or_else(|error| {
-            Err(Error::internal(format!(
-                "internal error (this is a bug in orc): {error}"
-            )))
-        })
 }

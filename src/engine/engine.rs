@@ -14,6 +14,7 @@ use orc_host::cluster::{AttachedContainer, ClusterNetwork, ListOverlays};
 use orc_host::container::LogConfig;
 use orc_host::container::RemoveOptions;
 use orc_host::proxy::Proxies;
+use orc_host::stats::Reading;
 use orc_image::images::Images;
 use orc_image::registry::config::RegistryConfig;
 use orc_image::unpack::limits::Limits;
@@ -22,6 +23,7 @@ use orc_runtime::Runtime;
 use tokio::sync::mpsc;
 
 use crate::builder::running_builds::RunningBuilds;
+use crate::container::readings::{self, LogState};
 use crate::container::registry::Registry;
 use crate::container::remove::remove;
 use crate::container::start::retry;
@@ -160,6 +162,7 @@ impl Engine {
             sandboxes: Sandboxes::default(),
             pauses: Default::default(),
             replicas: Mutex::default(),
+            final_readings: Mutex::default(),
             cluster: Default::default(),
             list_overlays: Mutex::default(),
             attached: Default::default(),
@@ -210,6 +213,34 @@ impl Engine {
             cluster::set(&core, network).await
         })
         .await
+    }
+
+    /// What [`Self::set_cluster_network`] has applied.
+    pub async fn cluster_network(&self) -> Option<ClusterNetwork> {
+        self.core.cluster.lock().await.clone()
+    }
+
+    /// The counters of all running containers. Blocks.
+    pub fn readings(&self) -> Vec<Reading> {
+        let (cells, now) = (self.core.containers.all(), self.core.now());
+        cells
+            .iter()
+            .filter_map(|cell| readings::read(&self.core, cell, now))
+            .collect()
+    }
+
+    /// The CPU time of the runs that have ended since the last call.
+    pub fn take_final_readings(&self) -> Vec<Reading> {
+        readings::take_final(&self.core).into()
+    }
+
+    /// The state of the logs of all pod containers.
+    pub fn pod_logs(&self) -> Vec<LogState> {
+        let cells = self.core.containers.all();
+        cells
+            .iter()
+            .filter_map(|cell| readings::log_state(&self.core, cell))
+            .collect()
     }
 
     /// Lets containers join the attachable overlay networks that `list` returns, until the node leaves its cluster.

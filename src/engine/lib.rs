@@ -22,6 +22,7 @@ mod system;
 pub mod tar_stream;
 mod volume;
 
+pub use crate::container::readings::LogState;
 pub use crate::engine::{Engine, Options};
 pub use crate::stdio::log_config::check_log_config;
 pub use crate::system::doctor::check_machine;

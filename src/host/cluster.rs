@@ -17,10 +17,17 @@ use crate::policy::Policies;
 
 /// The label of sandboxes and containers with their pod's uid.
 pub const POD_UID: &str = "io.kubernetes.pod.uid";
+/// The label with their pod's name.
+pub const POD_NAME: &str = "io.kubernetes.pod.name";
+/// The label of a container with the name of the Deployment, StatefulSet, DaemonSet or Job of its pod.
+pub const POD_WORKLOAD: &str = "orc.dev/workload";
 /// The label with their pod's namespace.
 pub const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
 /// The label with a container's name in its pod.
 pub const POD_CONTAINER: &str = "io.kubernetes.container.name";
+
+/// The label of all that belongs to a stack: its name. Docker's.
+pub const STACK: &str = "com.docker.stack.namespace";
 
 /// What the network of a machine's pods is called on that machine.
 pub const POD_NETWORK: &str = "orc-pods";

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use orc_base::Time;
 
+use crate::origin::Origin;
+
 /// A moment's use. What the machine does not count is none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stats {
@@ -43,6 +45,23 @@ pub struct Stats {
     pub written_bytes: Option<u64>,
     /// By the name of the interface in the container; none with the machine's own network.
     pub networks: BTreeMap<String, NetworkUse>,
+}
+
+/// The counters of one run of a container.
+#[derive(Debug, Clone, Default)]
+pub struct Reading {
+    /// The container.
+    pub origin: Origin,
+    /// Its image, by name.
+    pub image: String,
+    /// Its cgroup.
+    pub cgroup: String,
+    /// Those of its labels that name its project and service.
+    pub labels: Vec<(&'static str, String)>,
+    /// When the run began.
+    pub started: Time,
+    /// Without the members about the host. No memory limit is `u64::MAX`.
+    pub stats: Stats,
 }
 
 /// The counters of the CPU bandwidth controller.

@@ -14,6 +14,7 @@ use orc_base::{Error, Result, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::Host;
+pub use crate::cluster::STACK;
 use crate::container::{ContainerSpec, Content, NetworkMode, Resources};
 use crate::exec::ExecSpec;
 use crate::image::Credentials;
@@ -31,8 +32,6 @@ pub use machines::{
 
 /// The port that the members of a cluster listen on, and kubectl's way in.
 pub const PORT: u16 = 2377;
-/// The label of all that belongs to a stack: its name. Docker's.
-pub const STACK: &str = "com.docker.stack.namespace";
 /// The label of a stack's service: its image as the file names it. Docker's.
 pub const STACK_IMAGE: &str = "com.docker.stack.image";
 /// The only template driver of secrets and configs.
@@ -112,6 +111,11 @@ pub trait Membership: Send + Sync {
     async fn host_of(&self, container: &str) -> Result<Option<Arc<dyn Host>>> {
         let _ = container;
         Ok(None)
+    }
+
+    /// Metrics, usage, log search and traces: of this machine, and on a manager of all nodes.
+    async fn telemetry(&self) -> Result<Arc<dyn crate::telemetry::Telemetry>> {
+        Err(Error::unsupported("this host has no telemetry"))
     }
 
     /// All that the cluster remembers, sealed by a key of 64 hexadecimal digits.

@@ -30,10 +30,13 @@ mod node;
 mod nodes;
 mod outreach;
 mod overlays;
+mod peers;
 mod pipe;
 mod record;
 mod recovery;
 mod running;
+mod task_logs;
+mod telemetry;
 mod tokens;
 mod usage;
 mod wiring;
@@ -68,11 +71,13 @@ use orc_host::swarm::{
     Cluster, ClusterSettings, InitSpec, Invitation, JoinSpec, LocalNode, LocalState, Membership,
     Node, NodeSpec, PORT, Rotate, Services, Survivors,
 };
+use orc_host::telemetry::Telemetry;
 use orc_kube::pki::authority::NODE_LIFE;
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::token::JoinToken;
 use orc_net::doctor::probe::check_node;
 use orc_swarm::id;
+use orc_telemetry::Meter;
 use tokio::sync::{Mutex, mpsc};
 
 use crate::addresses::Wanted;
@@ -82,6 +87,7 @@ use crate::node::OtherDaemon;
 use crate::outreach::Outreach;
 use crate::record::{Identity, Record};
 use crate::running::{Beginning, Running};
+use crate::telemetry::Sources;
 use crate::tokens::Tokens;
 
 /// How long after a failure a node tries again to begin.
@@ -98,6 +104,7 @@ pub struct Member {
     socket: PathBuf,
     engine: Arc<Engine>,
     clock: Arc<dyn Clock>,
+    meter: Arc<Meter>,
     part: Mutex<Part>,
     tokens: Tokens,
     options: ManagerOptions,
@@ -131,6 +138,7 @@ impl Member {
         let member = Arc::new(Self {
             directory,
             socket: socket.to_owned(),
+            meter: Meter::open(engine.clone(), dirs, clock.clone()),
             engine,
             clock,
             part: Mutex::new(part),
@@ -141,7 +149,16 @@ impl Member {
         });
         let turning = keep(Arc::downgrade(&member), taken, begins);
         member.tasks.spawn("node state transitions", turning);
+        member
+            .tasks
+            .spawn("resource meter", member.meter.clone().run());
         Ok(member)
+    }
+
+    /// The metrics of the daemon and of its containers, for Prometheus.
+    pub async fn scrape(&self) -> Result<String> {
+        let store = self.manager().await.ok().map(|manager| manager.store);
+        Ok(metrics::of(store)() + &orc_telemetry::cadvisor::scrape(self.engine.clone()).await?)
     }
 
     /// Ends the work in an orderly way: a leader hands over.
@@ -151,6 +168,9 @@ impl Member {
             && let Err(error) = running.stop().await
         {
             tracing::warn!(%error, "shut down the cluster node gracefully");
+        }
+        if let Err(error) = self.meter.close().await {
+            tracing::warn!(%error, "save the usage ledger");
         }
     }
 
@@ -682,6 +702,21 @@ impl Membership for Member {
         let node = swarm::node_of(&*objects, container).await?;
         let other = node.filter(|node| *node != own);
         Ok(other.map(|node| Arc::new(Client::through(OtherDaemon { calls, node })) as _))
+    }
+
+    async fn telemetry(&self) -> Result<Arc<dyn Telemetry>> {
+        let (node, manager) = match &*self.part.lock().await {
+            Part::None => (String::new(), None),
+            Part::Halted(identity, _) => (identity.record().node, None),
+            Part::AtWork(running) => (running.identity.record().node, running.collector.clone()),
+        };
+        Ok(Arc::new(Sources {
+            engine: self.engine.clone(),
+            meter: self.meter.clone(),
+            clock: self.clock.clone(),
+            node,
+            manager,
+        }))
     }
 
     async fn back_up(&self, key: &str) -> Result<Stream<Bytes>> {

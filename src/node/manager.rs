@@ -17,12 +17,15 @@ use orc_apiserver::server::state::Parts;
 use orc_apiserver::server::{audit, listen};
 use orc_apiserver::{LocalObjects, Settings};
 use orc_base::{Context, Error, Kind, Result};
+use orc_docker::Client;
+use orc_host::telemetry::Telemetry as _;
 use orc_kube::pki::tls::ClientCertificates::{Accepted, Required};
 use orc_kube::pki::trust::open_gate;
 use orc_store::{ClusterId, Options, RaftStore, Store, Timing};
 use rustix::fs::FallocateFlags;
 
 use crate::metrics;
+use crate::node::OtherDaemon;
 use crate::record::Identity;
 
 /// Watches of the API at once, at most.
@@ -121,9 +124,16 @@ impl Manager {
                 None => Err(Error::unavailable("the cluster has no leader")),
             }),
             figures: metrics::of(Some(self.store.clone())),
-            node_figures: Box::new(move |node| {
-                let (others, node) = (others.clone(), node.to_owned());
-                Box::pin(async move { others.figures(&node).await })
+            node_figures: Box::new(move |node, of_containers| {
+                let (calls, node) = (others.clone(), node.to_owned());
+                Box::pin(async move {
+                    if of_containers {
+                        return Client::through(OtherDaemon { calls, node })
+                            .container_metrics()
+                            .await;
+                    }
+                    calls.figures(&node).await
+                })
             }),
             max_watches: MAX_WATCHES,
         });

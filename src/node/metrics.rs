@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn are_documented_as_they_are() {
         let mut text = HEAD.to_owned();
-        let scraped = of(None)();
+        let scraped = of(None)() + &orc_telemetry::cadvisor::encode(Vec::new(), Default::default());
         let after = |prefix: &'static str| {
             scraped
                 .lines()

@@ -20,6 +20,7 @@ use orc_kube::pki::identity::Role;
 use orc_kube::pki::tls::ClientCertificates;
 use orc_kube::pki::trust::open_gate;
 use orc_kube::remote::RemoteObjects;
+use orc_telemetry::logs::Archive;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -29,7 +30,9 @@ use crate::listeners::{self, Listeners};
 use crate::manager::Manager;
 use crate::node::{Nodes, Others, OwnImages, members, silence};
 use crate::outreach::Outreach;
+use crate::peers::Peers;
 use crate::record::Identity;
+use crate::task_logs::{self, Collector};
 use crate::{duty, metrics, overlays, wiring};
 
 /// The directory of static pods, in the data root.
@@ -45,6 +48,8 @@ pub(crate) struct Running {
     pub(crate) manager: Option<Manager>,
     /// The way to other nodes.
     pub(crate) calls: NodeClient,
+    /// On a manager: the other nodes, and the last log lines of their tasks.
+    pub(crate) collector: Option<Arc<Collector>>,
     stop: watch::Sender<bool>,
     port: JoinHandle<()>,
     tasks: Tasks,
@@ -184,6 +189,20 @@ impl Running {
                 ensure_node(&*objects, &manager.members, &name, &record).await?;
             }
         }
+        let collector = manager.as_ref().map(|_| {
+            let collector = Collector {
+                archive: Arc::new(Archive::open(directory.join(task_logs::DIRECTORY))),
+                peers: Peers {
+                    own: record.node.clone(),
+                    objects: objects.clone(),
+                    calls: calls.clone(),
+                },
+                engine: engine.clone(),
+                clock: identity.clock(),
+            };
+            tasks.spawn("task logs", collector.clone().run());
+            Arc::new(collector)
+        });
         let wires = wiring::wire(engine.clone(), objects.clone(), place);
         tasks.spawn("pod network", wires);
         engine.set_overlay_lookup(overlays::lookup(&objects));
@@ -219,6 +238,7 @@ impl Running {
             identity,
             manager,
             calls,
+            collector,
             stop,
             port,
             tasks,

@@ -10,14 +10,13 @@ use orc_host::Host;
 use orc_host::cluster::{POD_CONTAINER, POD_UID};
 use orc_host::container::ContainerFilter;
 use orc_kube::usage::{NodeUsage, Usage, UsageSource};
+use orc_telemetry::machine::Machine;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 /// CPU usage is the average since the last request, or over the shortest window if that was too long ago.
 const MIN_WINDOW: Duration = Duration::from_secs(1);
 const MAX_WINDOW: Duration = Duration::from_secs(60);
-/// `USER_HZ` is 100 on all supported architectures.
-const TICK_NS: u64 = 10_000_000;
 
 pub(crate) struct Meter {
     host: Arc<dyn Host>,
@@ -62,39 +61,13 @@ impl Meter {
                 );
             }
         }
-        let (stat, memory) = (
-            std::fs::read_to_string("/proc/stat")?,
-            std::fs::read_to_string("/proc/meminfo")?,
-        );
+        let machine = Machine::read()?;
         Ok(Sample {
             at: Instant::now(),
-            node: machine(&stat, &memory),
+            node: (machine.cpu_ns, machine.working_set_bytes),
             containers,
         })
     }
-}
-
-fn machine(stat: &str, memory: &str) -> Counters {
-    let numbers = |text: &str, start: &str| -> Vec<u64> {
-        let line = text
-            .lines()
-            .find(|line| line.starts_with(start))
-            .unwrap_or_default();
-        line.split_whitespace()
-            .filter_map(|word| word.parse().ok())
-            .collect()
-    };
-    // user, nice, system, irq and softirq; not idle, iowait or steal.
-    let ticks = numbers(stat, "cpu ");
-    let busy: u64 = [0, 1, 2, 5, 6]
-        .iter()
-        .filter_map(|column| ticks.get(*column))
-        .sum();
-    let kib = |name| numbers(memory, name).first().copied().unwrap_or_default();
-    (
-        busy * TICK_NS,
-        kib("MemTotal:").saturating_sub(kib("MemFree:") + kib("Inactive(file):")) << 10,
-    )
 }
 
 #[async_trait]

@@ -74,6 +74,8 @@ impl Query {
 
 /// What of a node's proxy there is: its figures, at `nodes/NAME/proxy/metrics`.
 pub(super) const NODE_FIGURES: &str = "proxy/metrics";
+/// The metrics of a node's containers, where the kubelet has them.
+pub(super) const CONTAINER_METRICS: &str = "proxy/metrics/cadvisor";
 
 /// A resource in a path.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -153,8 +155,15 @@ pub(super) fn place(path: &str) -> Result<RequestTarget> {
     let more = (next(), next());
     match (resource.below.as_str(), more.0.as_str(), more.1.as_str()) {
         (_, "", "") => Ok(RequestTarget::Resource(resource)),
-        ("proxy", "metrics", "") if resource.plural == "nodes" => {
-            let below = NODE_FIGURES.to_owned();
+        ("proxy", "metrics", last @ ("" | "cadvisor"))
+            if resource.plural == "nodes" && next().is_empty() =>
+        {
+            let below = if last.is_empty() {
+                NODE_FIGURES
+            } else {
+                CONTAINER_METRICS
+            }
+            .to_owned();
             Ok(RequestTarget::Resource(Resource { below, ..resource }))
         }
         _ => Err(not_found()),

@@ -46,8 +46,7 @@ pub(super) fn text(code: u16, text: &str) -> Reply {
 
 /// What Prometheus reads.
 pub(super) fn figures(text: &str) -> Reply {
-    let media = "text/plain; version=0.0.4; charset=utf-8";
-    bytes(200, media, text.to_owned().into())
+    bytes(200, orc_base::metrics::CONTENT_TYPE, text.to_owned().into())
 }
 
 pub(super) fn bytes(code: u16, media: &'static str, bytes: Bytes) -> Reply {

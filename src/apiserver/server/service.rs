@@ -186,7 +186,11 @@ impl Service {
             return reviews::answer(&self.state, &call, review, &body).await;
         }
         if call.verb == "get" && is_node_figures(&call.resource) {
-            let text = self.state.figures_of(&call.resource.name).await?;
+            let of_containers = call.resource.below == asked::CONTAINER_METRICS;
+            let text = self
+                .state
+                .figures_of(&call.resource.name, of_containers)
+                .await?;
             return Ok(response::figures(&text));
         }
         let kind = verbs::kind_of(&self.state, &mut call).await?;
@@ -296,7 +300,8 @@ fn credential(headers: &HeaderMap, peer: Option<Peer>) -> Result<Credential> {
 /// Whether a path names the figures of a node, where the kubelet's are found through the API.
 fn is_node_figures(resource: &Resource) -> bool {
     let kind = (&*resource.group, &*resource.version, &*resource.plural);
-    kind == ("", "v1", "nodes") && resource.below == asked::NODE_FIGURES
+    kind == ("", "v1", "nodes")
+        && [asked::NODE_FIGURES, asked::CONTAINER_METRICS].contains(&&*resource.below)
 }
 
 fn attributes(verb: &str, resource: &Resource, query: &Query) -> Result<Attributes> {

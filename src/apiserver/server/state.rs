@@ -34,8 +34,9 @@ const RECHECK: Duration = Duration::from_secs(20);
 pub type Metrics = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// Asks a node for its figures.
+/// With `true`, those of its containers.
 pub type NodeMetrics =
-    Box<dyn Fn(&str) -> BoxFuture<'static, orc_base::Result<String>> + Send + Sync>;
+    Box<dyn Fn(&str, bool) -> BoxFuture<'static, orc_base::Result<String>> + Send + Sync>;
 
 /// What a server stands on.
 pub struct Parts {
@@ -122,8 +123,8 @@ impl State {
         (self.parts.figures)()
     }
 
-    pub(super) async fn figures_of(&self, node: &str) -> Result<String> {
-        Ok((self.parts.node_figures)(node).await?)
+    pub(super) async fn figures_of(&self, node: &str, of_containers: bool) -> Result<String> {
+        Ok((self.parts.node_figures)(node, of_containers).await?)
     }
 
     pub(super) fn audit(&self, line: &Line) {

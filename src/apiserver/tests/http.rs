@@ -67,7 +67,7 @@ async fn server() -> Server {
         audit: Box::new(move |line| lines.lock().unwrap().push(line.to_string())),
         ready: Box::new(|| Err(Error::unavailable("no leader"))),
         figures: Arc::new(|| orc_base::metrics::encode(orc_apiserver::metrics::METRICS)),
-        node_figures: Box::new(|_| Box::pin(async { Ok("up 1\n".to_owned()) })),
+        node_figures: Box::new(|_, _| Box::pin(async { Ok("up 1\n".to_owned()) })),
         max_watches: 3,
     });
     Server {

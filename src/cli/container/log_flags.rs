@@ -3,6 +3,7 @@
 use clap::Args;
 use orc_base::{Result, Time};
 use orc_host::stream::LogOptions;
+use orc_host::telemetry::LogQuery;
 use orc_spec::flags::time;
 
 /// Which lines are wanted.
@@ -40,6 +41,24 @@ impl LogFlags {
             since: time::parse_optional(self.since.as_deref(), now)?,
             until: time::parse_optional(self.until.as_deref(), now)?,
             only: None,
+        })
+    }
+
+    /// The same as a search of all containers.
+    pub(crate) fn query(&self, now: Time) -> Result<LogQuery> {
+        let LogOptions {
+            follow,
+            tail,
+            since,
+            until,
+            only: _,
+        } = self.options(now)?;
+        Ok(LogQuery {
+            follow,
+            tail,
+            since,
+            until,
+            ..LogQuery::default()
         })
     }
 }

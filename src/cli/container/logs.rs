@@ -1,54 +1,104 @@
-//! `logs` of a container, or of a service of the project here (`compose/logs.rs`).
+//! `logs` of a container, of a service of the project here (`compose/logs.rs`), or a search over many.
 
 use clap::Args;
 use futures_util::StreamExt;
-use orc_base::Time;
+use orc_base::{Error, Kind, Time};
 use orc_client::exit::{OK, Outcome};
 use orc_host::Host;
+use orc_host::origin::Selector;
+use orc_host::telemetry::Telemetry as _;
 use orc_project::containers::{self, Target};
-use orc_ui::{out, prefix};
+use orc_ui::out;
+use orc_ui::prefix::{self, Prefixes};
 
 use crate::cli::compose::logs as project_logs;
 use crate::cli::container::log_flags::LogFlags;
 use crate::cli::project::{ProjectFlags, ServiceFlags};
 use crate::cli::session::Session;
 
-/// Show the logs of a container
+/// Show or search the logs of containers
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc logs -f web              follow the logs of a container or Compose service\n  \
-    orc logs --tail 20 --since 10m web")]
+    orc logs -f web                follow a container, service, workload or pod\n  \
+    orc logs --tail 20 --since 10m web\n  \
+    orc logs -a --grep 'error|panic' --since 1h    search all containers\n\n\
+    On a manager, a search covers all nodes, and the last lines of failed tasks that are gone.")]
 pub(crate) struct Logs {
     #[command(flatten)]
     logs: LogFlags,
     /// Show the tag, labels and variables that the container's log options select
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["all", "grep", "namespace"])]
     details: bool,
+    /// Search all containers, or all that match NAME in any project
+    #[arg(short, long)]
+    all: bool,
+    /// Show only lines that match a regular expression
+    #[arg(long, value_name = "PATTERN")]
+    grep: Option<String>,
+    /// Search only this Kubernetes namespace
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
     #[command(flatten)]
     project: ServiceFlags,
-    /// Container, or service of the current Compose project
-    #[arg(value_name = "NAME")]
-    name: String,
+    /// Container, service of the current Compose project, or cluster service, workload or pod
+    #[arg(value_name = "NAME", required_unless_present_any = ["all", "namespace"])]
+    name: Option<String>,
 }
 
 impl Logs {
     /// A container's lines as they are, a service's with the names of its containers.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let host = session.host().await?;
-        let project = ProjectFlags::from(self.project);
-        match containers::find(&*host, &self.name, || project.load_or_name(&[])).await? {
-            Target::Container(container) => {
-                let mut details = String::new();
-                if self.details {
-                    details = orc_spec::log_options::details(&container, &host.info().await?.name)?;
+        let mut query = self.logs.query(session.now())?;
+        query.pattern = self.grep.unwrap_or_default();
+        query.selector = Selector {
+            name: self.name.unwrap_or_default(),
+            project: self.project.project_name.clone().unwrap_or_default(),
+            namespace: self.namespace.unwrap_or_default(),
+        };
+        let (project, name) = (
+            ProjectFlags::from(self.project),
+            query.selector.name.clone(),
+        );
+        let mut prefixes = Prefixes::new(project.ansi.stdout(), false, self.logs.timestamps);
+        let mut missing = None;
+        if !self.all && query.selector.namespace.is_empty() {
+            match containers::find(&*host, &name, || project.load_or_name(&[])).await {
+                Ok(Target::Container(container)) if query.pattern.is_empty() => {
+                    let mut details = String::new();
+                    if self.details {
+                        details =
+                            orc_spec::log_options::details(&container, &host.info().await?.name)?;
+                    }
+                    return show(&*host, &container.id, &self.logs, &details, session.now()).await;
                 }
-                show(&*host, &container.id, &self.logs, &details, session.now()).await
-            }
-            Target::Service(_) => {
-                let logs = project_logs::Logs::of_service(self.logs, self.name);
-                logs.run(session, &project).await
+                Ok(Target::Service(_)) if query.pattern.is_empty() => {
+                    return project_logs::Logs::of_service(self.logs, name)
+                        .run(session, &project)
+                        .await;
+                }
+                Ok(Target::Container(container)) => {
+                    query.selector = Selector {
+                        name: container.id,
+                        ..Selector::default()
+                    };
+                    prefixes = Prefixes::new(false, true, self.logs.timestamps);
+                }
+                Ok(Target::Service(_)) => query.selector.project = project.load_or_name(&[])?.name,
+                Err(error) if error.kind() == Kind::NotFound && session.is_manager().await => {
+                    missing = Some(error);
+                }
+                Err(error) => return Err(error.into()),
             }
         }
+        let missing = missing.or_else(|| {
+            let error =
+                || Error::not_found(format!("no container, service or pod matches `{name}`"));
+            (!name.is_empty()).then(error)
+        });
+        let events = session.client().await?.search_logs(&query, false).await?;
+        orc_client::log_search::print(events, prefixes, missing).await?;
+        Ok(OK)
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::Id;
+use orc_host::cluster::POD_WORKLOAD;
 
 use crate::object::Facts;
 use orc_swarm::id;
@@ -15,7 +16,7 @@ use orc_swarm::keys::{SERVICE, SLOT};
 /// The uid of the pod.
 pub(crate) const UID: &str = orc_host::cluster::POD_UID;
 /// The name of the pod.
-pub(crate) const NAME: &str = "io.kubernetes.pod.name";
+pub(crate) const NAME: &str = orc_host::cluster::POD_NAME;
 /// The namespace of the pod.
 pub(crate) const NAMESPACE: &str = orc_host::cluster::POD_NAMESPACE;
 /// The name of the container in the pod.
@@ -57,6 +58,7 @@ impl Mark {
             (IMAGE, self.image.clone()),
         ];
         labels.extend(own.map(|(key, value)| (key.to_owned(), value)));
+        labels.extend(workload(pod).map(|name| (POD_WORKLOAD.to_owned(), name.to_owned())));
         labels
     }
 
@@ -70,6 +72,15 @@ impl Mark {
             image: labels.get(IMAGE).cloned().unwrap_or_default(),
         })
     }
+}
+
+/// The name of a pod's controller, or of the Deployment above its ReplicaSet.
+fn workload(pod: &Pod) -> Option<&str> {
+    let mut owners = pod.metadata.owner_references.iter().flatten();
+    let owner = owners.find(|owner| owner.controller == Some(true) && owner.kind != "Node")?;
+    let hash = pod.labels().get("pod-template-hash");
+    let deployment = hash.and_then(|hash| owner.name.strip_suffix(hash)?.strip_suffix('-'));
+    Some(deployment.unwrap_or(&owner.name))
 }
 
 /// The labels of all that belongs to a pod.

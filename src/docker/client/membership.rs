@@ -156,6 +156,10 @@ impl Membership for Client {
         ask.read(&self.connections).await.map_err(outdated)
     }
 
+    async fn telemetry(&self) -> Result<Arc<dyn orc_host::telemetry::Telemetry>> {
+        Ok(Arc::new(self.clone()))
+    }
+
     async fn services(&self) -> Result<Arc<dyn Services>> {
         Ok(Arc::new(self.clone()))
     }

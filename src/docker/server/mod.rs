@@ -34,6 +34,7 @@ pub(crate) mod stats;
 pub(crate) mod storage;
 pub(crate) mod system;
 pub(crate) mod tasks;
+pub(crate) mod telemetry;
 pub(crate) mod transfers;
 pub(crate) mod volume_data;
 pub(crate) mod volumes;

@@ -7,8 +7,8 @@ use crate::server::route::Route;
 use crate::server::sources::{Configs, Secrets};
 use crate::server::{
     archive, builds, cluster_volumes, clusters, containers, disk, execs, images, networks, nodes,
-    output, plugins, registries, services, sources, stats, storage, system, tasks, transfers,
-    volume_data, volumes,
+    output, plugins, registries, services, sources, stats, storage, system, tasks, telemetry,
+    transfers, volume_data, volumes,
 };
 
 macro_rules! table {
@@ -22,7 +22,7 @@ macro_rules! table {
 }
 
 /// All rows.
-pub(crate) static ROUTES: [Route; 139] = table! {
+pub(crate) static ROUTES: [Route; 148] = table! {
     GET "/_ping" system::ping;
     GET "/version" system::version;
     GET "/info" system::info;
@@ -39,6 +39,15 @@ pub(crate) static ROUTES: [Route; 139] = table! {
     POST "/orc/system/check" disk::check;
     POST "/orc/v1/doctor" system::doctor;
     GET "/orc/v1/blocked-ports" system::blocked_ports;
+    GET "/orc/v1/metrics" telemetry::metrics;
+    GET "/orc/v1/resources" telemetry::resources;
+    GET "/orc/v1/resources/{}" telemetry::history;
+    GET "/orc/v1/usage" telemetry::usage;
+    GET "/orc/v1/logs" telemetry::search_logs;
+    GET "/orc/v1/logs/tails" telemetry::log_tails;
+    POST "/orc/v1/trace" telemetry::trace;
+    POST "/orc/v1/trace/source" telemetry::trace_source;
+    POST "/orc/v1/trace/listener" telemetry::trace_listener;
     GET "/orc/tags" registries::tags;
     GET "/orc/artifact" registries::pull_artifact;
     POST "/orc/artifact" registries::push_artifact;

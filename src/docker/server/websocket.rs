@@ -23,6 +23,14 @@ const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The largest message that a client may send.
 const MAX_MESSAGE: usize = 1 << 20;
 
+/// The `Sec-WebSocket-Accept` for a client's `Sec-WebSocket-Key`.
+pub fn websocket_accept(key: &str) -> String {
+    STANDARD.encode(digest(
+        &SHA1_FOR_LEGACY_USE_ONLY,
+        format!("{key}{GUID}").as_bytes(),
+    ))
+}
+
 /// A valid request to open a WebSocket.
 pub(crate) struct Handshake {
     upgrade: OnUpgrade,
@@ -34,9 +42,8 @@ impl Handshake {
     pub(crate) fn of(call: &mut Call) -> Result<Self> {
         let missing = || Error::invalid("this endpoint requires a WebSocket handshake");
         let key = call.header("sec-websocket-key").ok_or_else(missing)?;
-        let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{GUID}").as_bytes());
         Ok(Self {
-            accept: HeaderValue::from_str(&STANDARD.encode(hash)).map_err(|_| missing())?,
+            accept: HeaderValue::from_str(&websocket_accept(key)).map_err(|_| missing())?,
             upgrade: call.upgrade.take().ok_or_else(missing)?,
         })
     }

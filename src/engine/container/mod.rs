@@ -11,6 +11,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod names;
 pub(crate) mod probe;
 pub(crate) mod ps;
+pub(crate) mod readings;
 pub(crate) mod registry;
 pub(crate) mod remove;
 pub(crate) mod resource_events;

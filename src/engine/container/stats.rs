@@ -22,15 +22,20 @@ const TICK_NS: u64 = 10_000_000;
 pub(crate) fn look(group: &Cgroup, pid: Option<i32>, now: Time) -> Result<Stats> {
     let used = group.stats()?;
     let (machine_cpu_ns, cpus) = processors(&read("/proc/stat"));
-    let interfaces = pid.map(|pid| read(format!("/proc/{pid}/net/dev")));
     Ok(Stats {
         read: now,
         machine_cpu_ns,
         cpus,
         memory_limit_bytes: used.memory_limit_bytes.min(info::memory_bytes()),
-        networks: networks(&interfaces.unwrap_or_default()),
+        networks: interfaces(pid),
         ..used
     })
+}
+
+/// The counters of the interfaces in a process's network namespace.
+pub(crate) fn interfaces(pid: Option<i32>) -> BTreeMap<String, NetworkUse> {
+    let table = pid.map(|pid| read(format!("/proc/{pid}/net/dev")));
+    networks(&table.unwrap_or_default())
 }
 
 /// The time all processors have spent, and how many they are (proc_stat(5)). Guests' time is in the

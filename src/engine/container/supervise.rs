@@ -9,7 +9,7 @@ use orc_runtime::spec::Exit;
 use crate::container::actions::perform;
 use crate::container::cell::{Cell, Run};
 use crate::container::lifecycle::{Event, Phase};
-use crate::container::{probe, restart_marker};
+use crate::container::{probe, readings, restart_marker};
 use crate::core::Core;
 
 pub(crate) const SHIM_LOST: &str = "the shim exited unexpectedly, so the container was killed";
@@ -31,6 +31,7 @@ pub(crate) fn supervise(core: &Arc<Core>, cell: &Arc<Cell>, run: Arc<Run>) {
 
 /// Deals with the end of a program. `error` says what is odd about it.
 pub(crate) async fn ended(core: &Arc<Core>, cell: &Arc<Cell>, exit: Exit, error: Option<String>) {
+    readings::keep_final(core, cell, exit);
     let event = Event::Ended {
         code: exit.code,
         oom_killed: exit.oom_killed,

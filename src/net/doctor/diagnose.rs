@@ -6,15 +6,13 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsFd, OwnedFd};
-use std::time::Duration;
 
-use hickory_proto::op::{Message, Query};
-use hickory_proto::rr::{Name, RecordType};
 use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Id, Result};
 
 use crate::addressing::address::Mac;
 use crate::addressing::ipam;
+use crate::doctor::trace::{TIMEOUT, query};
 use crate::firewall::Mode;
 use crate::firewall::forwarding::{IPV4, IPV6};
 use crate::firewall::reconcile::Report;
@@ -25,8 +23,6 @@ use crate::model::{
 };
 use crate::net::{Net, blocking};
 
-/// Long enough for one retransmission.
-const TIMEOUT: Duration = Duration::from_millis(2500);
 const PORT: u16 = 80;
 /// The simulated host's link gets a /30 of these ranges, reserved by RFC 5737 and RFC 2544.
 const TEST_RANGES: [Subnet; 2] = [
@@ -374,26 +370,8 @@ impl Topology {
 
     /// Looks the server up as the client would.
     fn resolve(&self) -> Result<()> {
-        let malformed = |error: &dyn std::fmt::Display| Error::internal(error.to_string());
-        let name = Name::from_ascii(format!("{}.", self.server.name))
-            .map_err(|error| malformed(&error))?;
-        let mut query = Message::query();
-        query.add_query(Query::query(name, RecordType::A));
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-        socket.set_read_timeout(Some(TIMEOUT))?;
-        socket.connect((crate::dns::resolv::EMBEDDED, 53))?;
-        socket.send(&query.to_vec().map_err(|error| malformed(&error))?)?;
-        let mut buffer = [0; 512];
-        let length = socket
-            .recv(&mut buffer)
-            .map_err(|_| Error::timeout("the DNS server did not respond"))?;
-        let response = Message::from_vec(&buffer[..length]).map_err(|error| malformed(&error))?;
-        if response.answers.is_empty() {
-            return Err(Error::not_found(
-                "the DNS server returned no records for the test container",
-            ));
-        }
-        Ok(())
+        let name = format!("{}.", self.server.name);
+        query(crate::dns::resolv::EMBEDDED.into(), &name).map(drop)
     }
 }
 

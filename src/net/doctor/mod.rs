@@ -2,3 +2,4 @@
 
 pub mod diagnose;
 pub mod probe;
+pub mod trace;

@@ -1,0 +1,69 @@
+//! Serves `/metrics` over plain HTTP on the `metrics-addr` of the configuration, as dockerd does.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use orc_base::{metrics, server};
+use orc_node::Member;
+use tokio::net::TcpListener;
+
+const MAX_CONNECTIONS: usize = 32;
+/// Also how long an idle connection is kept.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A busy port is only a warning: the configuration may be a copy of that of a running dockerd.
+pub(crate) async fn serve(address: SocketAddr, member: Arc<Member>) {
+    let listener = match TcpListener::bind(address).await {
+        Ok(listener) => listener,
+        Err(error) => return tracing::warn!(%error, %address, "cannot listen on `metrics-addr`"),
+    };
+    let handle = |(stream, _)| {
+        let member = member.clone();
+        let service = service_fn(move |request| {
+            let (member, is_scrape) = (member.clone(), request.uri().path() == "/metrics");
+            async move { Ok::<_, Infallible>(respond(&member, is_scrape).await) }
+        });
+        http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(HEAD_TIMEOUT)
+            .serve_connection(TokioIo::new(stream), service)
+    };
+    server::serve(
+        "metrics",
+        listener,
+        MAX_CONNECTIONS,
+        std::future::pending(),
+        handle,
+    )
+    .await;
+}
+
+async fn respond(member: &Member, is_scrape: bool) -> Response<Full<Bytes>> {
+    let (status, text) = if is_scrape {
+        match member.scrape().await {
+            Ok(text) => (StatusCode::OK, text),
+            Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        }
+    } else {
+        (
+            StatusCode::NOT_FOUND,
+            "not found: metrics are at /metrics\n".into(),
+        )
+    };
+    let mut response = Response::new(text.into());
+    *response.status_mut() = status;
+    response.headers_mut().insert(
+        CONTENT_TYPE,
+        HeaderValue::from_static(metrics::CONTENT_TYPE),
+    );
+    response
+}

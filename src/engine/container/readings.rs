@@ -1,0 +1,116 @@
+//! Cheap views of all containers for periodic sampling. They read files, so callers must be able to block.
+
+use std::collections::VecDeque;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::PoisonError;
+
+use orc_base::Time;
+use orc_host::cluster::POD_UID;
+use orc_host::origin::{Origin, PROJECT_LABELS, SERVICE_LABELS};
+use orc_host::stats::{Reading, Stats};
+use orc_runtime::spec::Exit;
+
+use crate::container::cell::Cell;
+use crate::container::lifecycle::Phase;
+use crate::container::stats;
+use crate::core::Core;
+use crate::state::records::ContainerRecord;
+use crate::system::info;
+
+/// How many final readings wait to be taken; more drop the oldest.
+const MAX_FINAL: usize = 10_000;
+
+/// What tells whether the log of a container has changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogState {
+    /// The container.
+    pub origin: Origin,
+    /// It exited with an error.
+    pub has_failed: bool,
+    /// The log file's inode and size.
+    file: Option<(u64, u64)>,
+}
+
+fn origin(record: &ContainerRecord) -> Origin {
+    Origin::new(
+        record.id.as_str(),
+        record.name.as_str(),
+        &record.effective.labels,
+    )
+}
+
+/// `None` if it is not running, or has just exited.
+pub(crate) fn read(core: &Core, cell: &Cell, now: Time) -> Option<Reading> {
+    let Phase::Running {
+        pid, started_at, ..
+    } = cell.phase()
+    else {
+        return None;
+    };
+    let (record, cgroup) = (cell.record(), core.cgroup_of(cell.id()));
+    let used = core.runtime.cgroup(&cgroup).ok()?.stats().ok()?;
+    // The files of a cgroup that has just been removed count as missing, not as an error.
+    used.cpu_ns?;
+    let pid = Some(pid).filter(|_| !info::has_hosts_network(core, &record));
+    let keys = PROJECT_LABELS.into_iter().chain(SERVICE_LABELS);
+    let labels = keys.filter_map(|key| Some((key, record.effective.labels.get(key)?.clone())));
+    Some(Reading {
+        origin: origin(&record),
+        image: record.spec.image.clone(),
+        cgroup,
+        labels: labels.collect(),
+        started: started_at,
+        stats: Stats {
+            read: now,
+            networks: stats::interfaces(pid),
+            ..used
+        },
+    })
+}
+
+/// Keeps the CPU time of the run that has just ended.
+pub(crate) fn keep_final(core: &Core, cell: &Cell, exit: Exit) {
+    let Phase::Running { started_at, .. } = cell.phase() else {
+        return;
+    };
+    let reading = Reading {
+        origin: origin(&cell.record()),
+        started: started_at,
+        stats: Stats {
+            read: exit.at,
+            cpu_ns: exit.cpu_ns,
+            ..Stats::default()
+        },
+        ..Reading::default()
+    };
+    let mut kept = core
+        .final_readings
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
+    if kept.len() == MAX_FINAL {
+        kept.pop_front();
+    }
+    kept.push_back(reading);
+}
+
+pub(crate) fn take_final(core: &Core) -> VecDeque<Reading> {
+    std::mem::take(
+        &mut core
+            .final_readings
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner),
+    )
+}
+
+/// `None` if it is not in a pod.
+pub(crate) fn log_state(core: &Core, cell: &Cell) -> Option<LogState> {
+    let record = cell.record();
+    record.effective.labels.get(POD_UID)?;
+    let file = core.store.log(cell.id()).metadata();
+    Some(LogState {
+        origin: origin(&record),
+        has_failed: cell.pulse().exit.is_some_and(|exit| exit.code != 0)
+            && !cell.phase().is_running(),
+        file: file.ok().map(|file| (file.ino(), file.len())),
+    })
+}

@@ -1,0 +1,87 @@
+//! The daemons of the other nodes, as a manager reaches them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use orc_apiserver::node_rpc::NodeClient;
+use orc_base::{Error, Result};
+use orc_docker::Client;
+use orc_kube::kinds::NODE;
+use orc_kube::{ListOptions, Object, ObjectKind, Objects, Scope};
+
+use crate::node::OtherDaemon;
+
+/// Long enough for the probes of a network trace.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The way to the other nodes.
+#[derive(Clone)]
+pub(crate) struct Peers {
+    /// This node's name.
+    pub(crate) own: String,
+    pub(crate) objects: Arc<dyn Objects>,
+    pub(crate) calls: NodeClient,
+}
+
+impl Peers {
+    pub(crate) fn client(&self, node: &str) -> Client {
+        Client::through(OtherDaemon {
+            calls: self.calls.clone(),
+            node: node.to_owned(),
+        })
+    }
+
+    /// From this manager's copy of the store, which needs no quorum.
+    pub(crate) async fn list(
+        &self,
+        kind: &'static ObjectKind,
+        namespace: &str,
+    ) -> Result<Vec<Object>> {
+        let options = ListOptions {
+            version: "0".into(),
+            ..ListOptions::default()
+        };
+        Ok(self
+            .objects
+            .list(&Scope::inside(kind, namespace), &options)
+            .await?
+            .items)
+    }
+
+    /// Each other node with its daemon, or with an error if it is known to be down.
+    pub(crate) async fn others(&self) -> Result<Vec<(String, Result<Client>)>> {
+        let nodes = self.list(&NODE, "").await?;
+        let others = nodes.iter().filter(|node| node.name() != self.own);
+        let reach = |node: &Object| {
+            let mut conditions = node.list(&["status", "conditions"]).iter();
+            if conditions.any(|one| one["type"] == "Ready" && one["status"] == "Unknown") {
+                return Err(Error::unavailable("the node is down"));
+            }
+            Ok(self.client(node.name()))
+        };
+        Ok(others
+            .map(|node| (node.name().to_owned(), reach(node)))
+            .collect())
+    }
+
+    /// Asks all other nodes at the same time.
+    pub(crate) async fn ask_all<T, F>(
+        &self,
+        ask: impl Fn(Client) -> F,
+    ) -> Result<Vec<(String, Result<T>)>>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let asked = self.others().await?.into_iter().map(|(node, client)| {
+            let request = client.map(&ask);
+            async move { (node, async { within_timeout(request?).await }.await) }
+        });
+        Ok(join_all(asked).await)
+    }
+}
+
+pub(crate) async fn within_timeout<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Error::timeout(format!("no response within {}s", TIMEOUT.as_secs()));
+    tokio::time::timeout(TIMEOUT, request).await.map_err(late)?
+}

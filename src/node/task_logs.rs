@@ -1,0 +1,86 @@
+//! Fills a manager's log archive from all nodes. Every manager does, so losing one loses nothing.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use orc_base::{Clock, Result};
+use orc_engine::Engine;
+use orc_host::telemetry::Telemetry as _;
+use orc_kube::kinds::NODE;
+use orc_kube::{Scope, WatchEvent, WatchOptions};
+use orc_telemetry::logs::{Archive, tails};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::peers::Peers;
+
+/// The archive's directory in the cluster's.
+pub(crate) const DIRECTORY: &str = "task-logs";
+const RETRY: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(crate) struct Collector {
+    pub(crate) archive: Arc<Archive>,
+    pub(crate) peers: Peers,
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+impl Collector {
+    /// Follows each node for as long as it is in the cluster.
+    pub(crate) async fn run(self) {
+        let mut followers = HashMap::new();
+        let options = WatchOptions {
+            version: "0".into(),
+            ..WatchOptions::default()
+        };
+        loop {
+            if let Ok(mut watch) = self.peers.objects.watch(&Scope::all(&NODE), &options).await {
+                while let Some(Ok(event)) = watch.next().await {
+                    let node = event.object().name();
+                    if matches!(event, WatchEvent::Deleted(_)) {
+                        followers.remove(node);
+                        self.lose(node);
+                    } else if !node.is_empty() && !followers.contains_key(node) {
+                        let follower = tokio::spawn(self.clone().follow(node.to_owned()));
+                        followers.insert(node.to_owned(), AbortOnDropHandle::new(follower));
+                    }
+                }
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    async fn follow(self, node: String) {
+        loop {
+            if let Err(error) = self.collect(&node).await {
+                tracing::debug!(%error, node, "collect the last log lines");
+            }
+            self.lose(&node);
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    async fn collect(&self, node: &str) -> Result<()> {
+        let mut updates = if node == self.peers.own {
+            tails(self.engine.clone())
+        } else {
+            self.peers.client(node).log_tails().await?
+        };
+        while let Some(update) = updates.try_next().await? {
+            report(self.archive.update(node, update, self.clock.now()));
+        }
+        Ok(())
+    }
+
+    fn lose(&self, node: &str) {
+        report(self.archive.lose_node(node, self.clock.now()));
+    }
+}
+
+fn report(saved: Result<()>) {
+    if let Err(error) = saved {
+        tracing::warn!(%error, "save the last log lines of a task");
+    }
+}

@@ -1,0 +1,268 @@
+//! [`Telemetry`] of a daemon: its own host's, and on a manager that of all nodes.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::future::try_join_all;
+use futures_util::stream;
+use orc_base::error::excerpt;
+use orc_base::{Clock, Error, Kind, Result, Time};
+use orc_docker::Client;
+use orc_engine::Engine;
+use orc_host::Containers as _;
+use orc_host::origin::Origin;
+use orc_host::stream::Stream;
+use orc_host::telemetry::{
+    LogEvent, LogQuery, NodeSample, Report, Sample, TailUpdate, Telemetry, Usage,
+};
+use orc_host::trace::{Attempt, Listener, ListenerQuery, Rules, Trace, TraceRequest};
+use orc_kube::kinds::{NETWORK_POLICY, POD};
+use orc_kube::{Object, Target, selector};
+use orc_telemetry::logs::{self, Filter};
+use orc_telemetry::{Meter, trace};
+
+use crate::peers::{Peers, within_timeout};
+use crate::task_logs::Collector;
+
+/// A daemon's telemetry, in its cluster role at the time of a request.
+pub(crate) struct Sources {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) meter: Arc<Meter>,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// Empty outside a cluster.
+    pub(crate) node: String,
+    pub(crate) manager: Option<Arc<Collector>>,
+}
+
+impl Sources {
+    fn peers(&self, local: bool) -> Option<&Peers> {
+        self.manager
+            .as_ref()
+            .filter(|_| !local)
+            .map(|manager| &manager.peers)
+    }
+
+    /// The warning of a worker that is asked about the whole cluster.
+    fn partial(&self, local: bool) -> Option<String> {
+        (!local && !self.node.is_empty() && self.manager.is_none()).then(|| {
+            format!(
+                "this covers only node {}: run the command on a manager for the whole cluster",
+                self.node
+            )
+        })
+    }
+
+    /// Adds the items of the other nodes to this one's.
+    async fn report<T, F>(
+        &self,
+        items: Vec<T>,
+        local: bool,
+        ask: impl Fn(Client) -> F,
+    ) -> Result<Report<T>>
+    where
+        F: Future<Output = Result<Report<T>>>,
+    {
+        let warnings = self.partial(local).into_iter().collect();
+        let mut report = Report { items, warnings };
+        if let Some(peers) = self.peers(local) {
+            for (node, part) in peers.ask_all(ask).await? {
+                match part {
+                    Ok(part) => report.items.extend(part.items),
+                    Err(error) => report
+                        .warnings
+                        .push(format!("node {node} is not included: {error}")),
+                }
+            }
+        }
+        Ok(report)
+    }
+
+    /// The source's side of a trace, and the daemon that has the source unless it is this one.
+    async fn find_source(&self, request: &TraceRequest) -> Result<(Attempt, Option<Client>)> {
+        if let Some(attempt) = self.trace_source(request).await? {
+            return Ok((attempt, None));
+        }
+        let mut missing = String::new();
+        if let Some(peers) = self.peers(false) {
+            // One by one, because a node that has the source sends packets.
+            for (node, client) in peers.others().await? {
+                let ask = async {
+                    let client = client?;
+                    Ok(client
+                        .trace_source(request)
+                        .await?
+                        .map(|attempt| (attempt, Some(client))))
+                };
+                match within_timeout(ask).await {
+                    Ok(Some(found)) => return Ok(found),
+                    Ok(None) => {}
+                    Err(error) if error.kind() == Kind::Invalid => return Err(error),
+                    Err(error) => missing += &format!("; node {node} was not searched: {error}"),
+                }
+            }
+        }
+        // Not `NotFound`, which a client takes for a daemon without this route.
+        Err(Error::invalid(format!(
+            "no running container, service or pod matches `{}`{missing}",
+            excerpt(&request.from.name)
+        )))
+    }
+
+    /// Bridge subnets repeat on each node, so only a pod's address is looked for beyond the source's node.
+    async fn find_listener(
+        &self,
+        query: ListenerQuery,
+        attempt: &Attempt,
+        near: Option<&Client>,
+    ) -> Result<Option<Listener>> {
+        let Some(peers) = self.peers(!attempt.is_cluster) else {
+            return match near {
+                Some(daemon) => within_timeout(daemon.trace_listener(&query)).await,
+                None => self.trace_listener(&query).await,
+            };
+        };
+        let mut found = self.trace_listener(&query).await?;
+        if found.is_none() {
+            let answers =
+                peers.ask_all(|daemon| async move { daemon.trace_listener(&query).await });
+            found = answers
+                .await?
+                .into_iter()
+                .find_map(|(_, answer)| answer.ok()?);
+        }
+        if let Some(listener) = &mut found {
+            self.name_policies(&listener.origin, "Ingress", &mut listener.ingress)
+                .await?;
+        }
+        Ok(found)
+    }
+
+    /// Names the NetworkPolicies that select a pod for one direction.
+    async fn name_policies(&self, pod: &Origin, direction: &str, rules: &mut Rules) -> Result<()> {
+        let Some(peers) = self.peers(rules.allowed.is_none()) else {
+            return Ok(());
+        };
+        let found = peers
+            .objects
+            .get(&Target::new(&POD, &pod.namespace, &pod.pod), "0")
+            .await?;
+        let labels = found.labels().into_iter();
+        let labels = labels
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect();
+        let applies = |policy: &&Object| {
+            let pods = serde_json::from_value(policy.get(&["spec", "podSelector"]).clone());
+            policy
+                .list(&["spec", "policyTypes"])
+                .iter()
+                .any(|one| one == direction)
+                && selector::matches(&pods.unwrap_or_default(), &labels)
+        };
+        let policies = peers.list(&NETWORK_POLICY, &pod.namespace).await?;
+        let name = |policy: &Object| format!("{}/{}", policy.namespace(), policy.name());
+        rules.names = policies.iter().filter(applies).map(name).collect();
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Telemetry for Sources {
+    async fn container_metrics(&self) -> Result<String> {
+        orc_telemetry::cadvisor::scrape(self.engine.clone()).await
+    }
+
+    async fn resources(&self, local: bool) -> Result<Report<NodeSample>> {
+        let own = NodeSample {
+            node: self.node.clone(),
+            ..self.meter.latest().await?
+        };
+        self.report(vec![own], local, |daemon| async move {
+            daemon.resources(true).await
+        })
+        .await
+    }
+
+    async fn resource_history(&self, node: &str, container: &str) -> Result<Vec<Sample>> {
+        if node.is_empty() || node == self.node {
+            return self
+                .meter
+                .history(&self.engine.inspect_container(container).await?.id)
+                .await;
+        }
+        let peers = self
+            .peers(false)
+            .ok_or_else(|| Error::unavailable("only a manager can reach other nodes"))?;
+        within_timeout(peers.client(node).resource_history("", container)).await
+    }
+
+    async fn usage(&self, since: Time, until: Time, local: bool) -> Result<Report<Usage>> {
+        let mut own = self.meter.usage(since, until).await?;
+        own.iter_mut()
+            .for_each(|row| row.node.clone_from(&self.node));
+        self.report(own, local, |daemon| async move {
+            daemon.usage(since, until, true).await
+        })
+        .await
+    }
+
+    async fn search_logs(&self, query: &LogQuery, local: bool) -> Result<Stream<LogEvent>> {
+        let (filter, began) = (Filter::new(query)?, self.clock.now());
+        let mut parts = vec![
+            logs::search(self.engine.clone(), &self.node, &filter, || {
+                self.clock.now()
+            })
+            .await?,
+        ];
+        if let Some(message) = self.partial(local) {
+            parts.push(Box::pin(stream::iter([Ok(LogEvent::Warning { message })])));
+        }
+        if let Some(Collector { peers, archive, .. }) = self.manager.as_deref().filter(|_| !local) {
+            let others = peers
+                .ask_all(|daemon| async move { daemon.search_logs(query, true).await })
+                .await?;
+            let reached = others
+                .iter()
+                .filter(|(_, part)| part.is_ok())
+                .map(|(node, _)| node.as_str());
+            let reached: Vec<&str> = reached.chain([self.node.as_str()]).collect();
+            parts.extend(archive.search(&filter, &reached, self.clock.now()));
+            for (node, first) in others {
+                let daemon = peers.client(&node);
+                parts.push(logs::resuming(node, daemon, query.clone(), first, began));
+            }
+        }
+        Ok(logs::merge(parts, query.tail))
+    }
+
+    async fn log_tails(&self) -> Result<Stream<TailUpdate>> {
+        Ok(logs::tails(self.engine.clone()))
+    }
+
+    async fn trace(&self, request: &TraceRequest) -> Result<Trace> {
+        let (mut attempt, near) = self.find_source(request).await?;
+        if attempt.is_cluster && self.manager.is_none() {
+            return Err(Error::unavailable(
+                "the destination may be on any node: run the trace on a manager",
+            ));
+        }
+        self.name_policies(&attempt.source, "Egress", &mut attempt.egress)
+            .await?;
+        let listeners = attempt.endpoints.iter().map(|&address| {
+            let query = ListenerQuery {
+                address,
+                protocol: request.protocol,
+            };
+            self.find_listener(query, &attempt, near.as_ref())
+        });
+        let listeners = try_join_all(listeners).await?;
+        Ok(trace::judge(request, &attempt, &listeners))
+    }
+
+    async fn trace_source(&self, request: &TraceRequest) -> Result<Option<Attempt>> {
+        trace::source(&self.engine, request).await
+    }
+
+    async fn trace_listener(&self, query: &ListenerQuery) -> Result<Option<Listener>> {
+        trace::listener(&self.engine, query).await
+    }
+}

@@ -1,0 +1,311 @@
+//! The CPU time and memory that each project and namespace has used, on disk.
+//!
+//! `current.json` has the last reading of each container, and the length of the day file that belongs to
+//! those readings. Records are appended to the day file first, so after a crash it is cut back to that
+//! length and the same interval is charged again. Running containers lose nothing and pay only once.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use orc_base::format::Format;
+use orc_base::fs::{self, Durability};
+use orc_base::{Context, Kind, Result, Time};
+use orc_host::stats::Reading;
+use orc_host::telemetry::Usage;
+use serde::{Deserialize, Serialize};
+
+const FORMAT: Format = Format {
+    name: "usage ledger",
+    version: 1,
+};
+const CURRENT: &str = "current.json";
+const MAX_CURRENT_BYTES: u64 = 64 << 20;
+/// The extensions of day files, by their resolution.
+const MINUTES: &str = "minutes";
+const HOURS: &str = "hours";
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// How long the reading of a container is kept when it has vanished without a final one.
+const COUNTER_LIFE: Duration = Duration::from_secs(600);
+const DAY: i64 = 86_400;
+const DAYS_IN_MINUTES: i64 = 2;
+const DAYS_KEPT: i64 = 400;
+
+pub(crate) struct Ledger {
+    directory: PathBuf,
+    /// An error if the file is of a newer version, which must stay untouched.
+    current: Result<Current>,
+    unsaved: Merged,
+    saved: Time,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Current {
+    /// The date of the file that is being appended to, and its valid length.
+    day: String,
+    length: u64,
+    containers: BTreeMap<String, Counter>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Counter {
+    started: Time,
+    read: Time,
+    cpu_ns: u64,
+    memory_bytes: u64,
+}
+
+/// A line of a day file: from and to in milliseconds since 1970, project, namespace, CPU-seconds, GiB-hours.
+#[derive(Clone, Serialize, Deserialize)]
+struct Record(i64, i64, String, String, f64, f64);
+
+/// Records by the time slots of their two ends, project and namespace.
+#[derive(Default)]
+struct Merged(BTreeMap<(i64, i64, String, String), Record>);
+
+impl Merged {
+    fn add(&mut self, new: Record, slot_seconds: i64) {
+        let slot = |ms: i64| ms / 1000 / slot_seconds;
+        // Only a long interval, such as a daemon's downtime, is kept apart from the others that end with it.
+        let start = slot(new.0) + i64::from(slot(new.0) + 1 == slot(new.1));
+        let key = (start, slot(new.1), new.2.clone(), new.3.clone());
+        let merge = |old: &mut Record| {
+            (old.0, old.1) = (old.0.min(new.0), old.1.max(new.1));
+            (old.4, old.5) = (old.4 + new.4, old.5 + new.5);
+        };
+        self.0.entry(key).and_modify(merge).or_insert(new);
+    }
+
+    fn lines(&self) -> Result<Vec<u8>> {
+        let mut text = Vec::new();
+        for record in self.0.values() {
+            serde_json::to_writer(&mut text, record)?;
+            text.push(b'\n');
+        }
+        Ok(text)
+    }
+}
+
+impl Ledger {
+    pub(crate) fn open(directory: PathBuf) -> Self {
+        let current = match FORMAT.read(&directory.join(CURRENT), MAX_CURRENT_BYTES) {
+            Err(error) if error.kind() != Kind::Unsupported => {
+                tracing::warn!(%error, "cannot read the last usage readings; running containers are charged from their start again");
+                Ok(Current::default())
+            }
+            read => read.map(Option::unwrap_or_default),
+        };
+        Self {
+            directory,
+            current,
+            unsaved: Merged::default(),
+            saved: Time::EPOCH,
+        }
+    }
+
+    /// Charges what the containers used since their last readings. An error loses nothing.
+    pub(crate) fn charge(
+        &mut self,
+        running: &[Reading],
+        exited: &[Reading],
+        now: Time,
+    ) -> Result<()> {
+        let Ok(Current { containers, .. }) = &mut self.current else {
+            return Ok(());
+        };
+        // A container may have been restarted since its last reading: the earlier run comes first.
+        let all = running.iter().map(|one| (one, false));
+        let mut all: Vec<_> = all.chain(exited.iter().map(|one| (one, true))).collect();
+        all.sort_by_key(|(reading, _)| reading.started);
+        for (reading, has_exited) in all {
+            let last = containers.remove(&reading.origin.id);
+            let (counter, record) = interval(last, reading);
+            self.unsaved.add(record, 60);
+            if !has_exited {
+                containers.insert(reading.origin.id.clone(), counter);
+            }
+        }
+        containers.retain(|_, counter| now.since(counter.read) < COUNTER_LIFE);
+        // An exited container cannot be read again after a crash.
+        if !exited.is_empty() || now.since(self.saved) >= SAVE_INTERVAL || now < self.saved {
+            self.save(now)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn save(&mut self, now: Time) -> Result<()> {
+        let (Ok(current), false) = (&mut self.current, self.unsaved.0.is_empty()) else {
+            return Ok(());
+        };
+        self.saved = now;
+        fs::create_dir_all(&self.directory, 0o700)?;
+        let (today, state) = (date(now.secs()), self.directory.join(CURRENT));
+        let file = |day: &str| self.directory.join(day).with_extension(MINUTES);
+        if current.day != today {
+            if !current.day.is_empty() && file(&current.day).exists() {
+                write_at(&file(&current.day), current.length, &[])?;
+            }
+            // Only the file changes here. The readings on disk must stay those that have been charged.
+            let saved = FORMAT.read(&state, MAX_CURRENT_BYTES).ok().flatten();
+            let next = Current {
+                length: file(&today).metadata().map_or(0, |file| file.len()),
+                day: today,
+                ..saved.unwrap_or_default()
+            };
+            FORMAT.write(&state, &next, Durability::Process)?;
+            (current.day, current.length) = (next.day, next.length);
+            expire(&self.directory, now)?;
+        }
+        let before = current.length;
+        current.length = write_at(&file(&current.day), before, &self.unsaved.lines()?)?;
+        let written = FORMAT.write(&state, current, Durability::Process);
+        written.inspect_err(|_| current.length = before)?;
+        self.unsaved = Merged::default();
+        Ok(())
+    }
+
+    /// The sums between two times. A record that is partly inside counts in proportion.
+    pub(crate) fn total(&self, since: Time, until: Time) -> Result<Vec<Usage>> {
+        let current = self.current.as_ref().map_err(Clone::clone)?;
+        let mut sums = BTreeMap::<(String, String), (f64, f64)>::new();
+        let mut add = |Record(from, to, project, namespace, cpu, memory)| {
+            let to: i64 = to.max(from + 1);
+            let inside = to.min(millis(until)) - from.max(millis(since));
+            if inside > 0 {
+                let share = inside as f64 / (to - from) as f64;
+                let sum = sums.entry((project, namespace)).or_default();
+                *sum = (sum.0 + cpu * share, sum.1 + memory * share);
+            }
+        };
+        // A file has no record that ends after its day.
+        let first = date(since.secs());
+        for (day, path) in day_files(&self.directory)? {
+            if day >= first {
+                let length = if day == current.day {
+                    current.length
+                } else {
+                    u64::MAX
+                };
+                read(&path, length, &mut add)?;
+            }
+        }
+        self.unsaved.0.values().cloned().for_each(add);
+        let usage = |((project, namespace), (cpu_seconds, gib_hours))| Usage {
+            node: String::new(),
+            project,
+            namespace,
+            cpu_seconds,
+            gib_hours,
+        };
+        Ok(sums.into_iter().map(usage).collect())
+    }
+}
+
+/// The use between two readings. Memory is taken to change linearly; a final reading has none.
+fn interval(last: Option<Counter>, reading: &Reading) -> (Counter, Record) {
+    let Reading {
+        origin,
+        started,
+        stats,
+        ..
+    } = reading;
+    let last = last.filter(|last| last.started == *started);
+    let measured = stats.memory_bytes.map(|_| stats.memory_used_bytes());
+    let memory_bytes = measured.or(last.map(|last| last.memory_bytes)).unwrap_or(0);
+    let (from, cpu_before, memory_before) = last.map_or((*started, 0, memory_bytes), |last| {
+        (last.read, last.cpu_ns, last.memory_bytes)
+    });
+    let counter = Counter {
+        started: *started,
+        read: stats.read,
+        cpu_ns: stats.cpu_ns.unwrap_or(0).max(cpu_before),
+        memory_bytes,
+    };
+    let gib = (memory_before + memory_bytes) as f64 / 2.0 / f64::from(1 << 30);
+    let record = Record(
+        millis(from.min(stats.read)),
+        millis(stats.read),
+        origin.project.clone(),
+        origin.namespace.clone(),
+        (counter.cpu_ns - cpu_before) as f64 / 1e9,
+        gib * stats.read.since(from).as_secs_f64() / 3600.0,
+    );
+    (counter, record)
+}
+
+/// Replaces a file's content from `offset` on, and returns its new length.
+fn write_at(path: &Path, offset: u64, bytes: &[u8]) -> Result<u64> {
+    let write = || -> std::io::Result<u64> {
+        let file = std::fs::File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)?;
+        // After a power cut, the file can be shorter than its recorded length.
+        let offset = offset.min(file.metadata()?.len());
+        file.set_len(offset)?;
+        file.write_all_at(bytes, offset)?;
+        Ok(offset + bytes.len() as u64)
+    };
+    write().context(|| format!("write {}", path.display()))
+}
+
+/// Skips lines that a power cut has damaged.
+fn read(path: &Path, length: u64, mut add: impl FnMut(Record)) -> Result<()> {
+    let context = || format!("read {}", path.display());
+    let file = std::fs::File::open(path).context(context)?;
+    for line in BufReader::new(std::io::Read::take(file, length)).split(b'\n') {
+        if let Ok(record) = serde_json::from_slice(&line.context(context)?) {
+            add(record);
+        }
+    }
+    Ok(())
+}
+
+/// Reduces older days to hourly records, and removes the oldest.
+fn expire(directory: &Path, now: Time) -> Result<()> {
+    let days_ago = |days: i64| date(now.secs() - days * DAY);
+    for (day, path) in day_files(directory)? {
+        if day < days_ago(DAYS_KEPT) {
+            fs::remove_file(&path)?;
+        } else if day < days_ago(DAYS_IN_MINUTES) && path.extension() == Some(MINUTES.as_ref()) {
+            let mut hourly = Merged::default();
+            read(&path, u64::MAX, |record| hourly.add(record, 3600))?;
+            // In place first, so that there are never two files with the same records.
+            fs::write_atomic(&path, &hourly.lines()?, Durability::Synced)?;
+            std::fs::rename(&path, path.with_extension(HOURS))?;
+        }
+    }
+    Ok(())
+}
+
+fn day_files(directory: &Path) -> Result<Vec<(String, PathBuf)>> {
+    let with_day = |path: PathBuf| {
+        let (day, extension) = path.file_name()?.to_str()?.split_once('.')?;
+        [MINUTES, HOURS]
+            .contains(&extension)
+            .then(|| (day.to_owned(), path.clone()))
+    };
+    Ok(fs::list(directory)?
+        .into_iter()
+        .filter_map(with_day)
+        .collect())
+}
+
+/// `YYYY-MM-DD` in UTC.
+fn date(seconds: i64) -> String {
+    Time::from_secs(seconds)
+        .to_string()
+        .chars()
+        .take(10)
+        .collect()
+}
+
+fn millis(time: Time) -> i64 {
+    time.nanos() / 1_000_000
+}
+
+#[cfg(test)]
+mod tests;

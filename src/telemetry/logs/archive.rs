@@ -1,0 +1,314 @@
+//! The last lines of every task, which each manager keeps outside raft.
+//!
+//! They are in memory while the task's container exists. They go to disk when it fails or its node is lost,
+//! and a search uses them once the container's own log is out of reach.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::stream;
+use orc_base::format::Format;
+use orc_base::fs::{self, Durability};
+use orc_base::{Id, Result, Time};
+use orc_host::origin::Origin;
+use orc_host::stream::Stream;
+use orc_host::telemetry::{LogEvent, TailUpdate, TextLine};
+use serde::{Deserialize, Serialize};
+
+use crate::logs::filter::Filter;
+use crate::logs::tails::{MAX_BYTES, keep_last};
+
+const FORMAT: Format = Format {
+    name: "saved task log",
+    version: 1,
+};
+const MAX_FILE_BYTES: u64 = 1 << 20;
+/// The text of all tasks together. With more than 4096 of them, each keeps less.
+const MAX_TOTAL_BYTES: usize = 64 << 20;
+/// Bounds on what a worker can make a manager hold.
+const MAX_TASKS: usize = 50_000;
+const MAX_ORIGIN_BYTES: usize = 2048;
+const MAX_SAVED: usize = 1000;
+const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The archive of one manager.
+pub struct Archive {
+    directory: PathBuf,
+    tails: Mutex<HashMap<Id, Tail>>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Tail {
+    node: String,
+    origin: Origin,
+    lines: Vec<TextLine>,
+    /// When it was written to disk.
+    saved: Option<Time>,
+    /// Its node reports the container, and so has the whole log.
+    #[serde(skip)]
+    is_present: bool,
+}
+
+impl Archive {
+    /// Loads what was saved in `directory`.
+    pub fn open(directory: PathBuf) -> Self {
+        let load = |path: PathBuf| {
+            let id = path
+                .file_name()?
+                .to_str()?
+                .strip_suffix(".json")?
+                .parse()
+                .ok()?;
+            let tail = FORMAT.read(&path, MAX_FILE_BYTES);
+            let tail =
+                tail.inspect_err(|error| tracing::warn!(%error, "skipping a saved task log"));
+            Some((id, tail.ok()??))
+        };
+        let files = fs::list(&directory).unwrap_or_default();
+        Self {
+            tails: Mutex::new(files.into_iter().filter_map(load).collect()),
+            directory,
+        }
+    }
+
+    /// Takes an update from `node`.
+    pub fn update(&self, node: &str, update: TailUpdate, now: Time) -> Result<()> {
+        // It becomes a file name, and comes from a worker.
+        let id: Id = update.origin.id.parse()?;
+        let mut tails = self.lock();
+        let is_full = tails.len() >= MAX_TASKS && !tails.contains_key(&id);
+        if is_full || serde_json::to_vec(&update.origin)?.len() > MAX_ORIGIN_BYTES {
+            return Ok(());
+        }
+        let budget = MAX_BYTES.min(MAX_TOTAL_BYTES / (tails.len() + 1));
+        let tail = tails.entry(id.clone()).or_insert_with(|| Tail {
+            node: node.to_owned(),
+            ..Tail::default()
+        });
+        if tail.node != node {
+            return Ok(());
+        }
+        if let Some(first) = update.lines.first() {
+            tail.lines.retain(|line| line.time < first.time);
+        }
+        tail.lines.extend(update.lines);
+        keep_last(&mut tail.lines, budget);
+        (tail.origin, tail.is_present) = (update.origin, !update.removed);
+        if update.failed && !tail.lines.is_empty() {
+            self.save(&id, tail, now)?;
+            return self.expire(&mut tails, now);
+        }
+        let was_saved = tail.saved.take().is_some();
+        if update.removed {
+            tails.remove(&id);
+        }
+        if was_saved {
+            fs::remove_file(&self.file(&id))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Saves what a node has reported, because it may not come back.
+    pub fn lose_node(&self, node: &str, now: Time) -> Result<()> {
+        let mut tails = self.lock();
+        tails.retain(|_, tail| tail.node != node || !tail.lines.is_empty());
+        let mut result = Ok(());
+        for (id, tail) in tails.iter_mut().filter(|(_, tail)| tail.node == node) {
+            if std::mem::take(&mut tail.is_present) {
+                result = result.and(self.save(id, tail, now));
+            }
+        }
+        result.and(self.expire(&mut tails, now))
+    }
+
+    /// The matches of each container that is gone, or is on a node that is not among `reached`.
+    pub fn search(&self, filter: &Filter, reached: &[&str], now: Time) -> Vec<Stream<LogEvent>> {
+        let tails = self.lock();
+        let wanted = tails.values().filter(|tail| {
+            let has_own_log = tail.is_present && reached.contains(&tail.node.as_str());
+            !has_own_log && !tail.has_expired(now) && filter.query.selector.matches(&tail.origin)
+        });
+        let events = |tail: &Tail| -> Stream<LogEvent> {
+            let lines = tail.lines.iter().filter(|line| filter.matches(line));
+            let lines = lines.map(|line| LogEvent::Line {
+                node: tail.node.clone(),
+                source: tail.origin.title(),
+                line: line.clone(),
+            });
+            let events: Vec<_> = lines
+                .chain([LogEvent::CaughtUp { containers: 1 }])
+                .map(Ok)
+                .collect();
+            Box::pin(stream::iter(events))
+        };
+        wanted.map(events).collect()
+    }
+
+    fn save(&self, id: &Id, tail: &mut Tail, now: Time) -> Result<()> {
+        tail.saved = Some(now);
+        fs::create_dir_all(&self.directory, 0o700)?;
+        FORMAT.write(&self.file(id), tail, Durability::Process)
+    }
+
+    /// Over the limit, the service with the most logs loses its oldest, so a crash loop evicts only its own.
+    fn expire(&self, tails: &mut HashMap<Id, Tail>, now: Time) -> Result<()> {
+        let mut saved: Vec<_> = tails
+            .iter()
+            .filter(|(_, tail)| tail.saved.is_some())
+            .collect();
+        saved.sort_by_key(|(_, tail)| std::cmp::Reverse(tail.saved));
+        let mut counts = HashMap::<_, usize>::new();
+        let mut ranked: Vec<_> = saved
+            .into_iter()
+            .map(|(id, tail)| {
+                let count = counts
+                    .entry((&tail.origin.namespace, &tail.origin.service))
+                    .or_default();
+                *count += 1;
+                (tail.has_expired(now), *count, id.clone())
+            })
+            .collect();
+        ranked.sort_by_key(|(has_expired, rank, _)| (*has_expired, *rank));
+        for (place, (has_expired, _, id)) in ranked.into_iter().enumerate() {
+            if has_expired || place >= MAX_SAVED {
+                tails.remove(&id);
+                fs::remove_file(&self.file(&id))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn file(&self, id: &Id) -> PathBuf {
+        self.directory.join(format!("{id}.json"))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Id, Tail>> {
+        self.tails.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Tail {
+    fn has_expired(&self, now: Time) -> bool {
+        self.saved.is_some_and(|saved| now.since(saved) > RETENTION)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::TryStreamExt as _;
+    use orc_host::stream::Output;
+    use orc_host::telemetry::LogQuery;
+
+    use super::*;
+    use crate::logs::merge::merge;
+
+    const NOW: Time = Time::EPOCH;
+
+    fn update(number: usize, service: &str, lines: &[(i64, &str)]) -> TailUpdate {
+        let line = |(second, text): &(i64, &str)| TextLine {
+            time: Time::from_secs(*second),
+            stream: Output::Stdout,
+            text: (*text).to_owned(),
+        };
+        TailUpdate {
+            origin: Origin {
+                id: format!("{number:064x}"),
+                service: service.to_owned(),
+                ..Origin::default()
+            },
+            lines: lines.iter().map(line).collect(),
+            failed: false,
+            removed: false,
+        }
+    }
+
+    fn failed_and_removed(update: TailUpdate) -> TailUpdate {
+        TailUpdate {
+            failed: true,
+            removed: true,
+            ..update
+        }
+    }
+
+    async fn texts(archive: &Archive, reached: &[&str], now: Time) -> Vec<String> {
+        let filter = Filter::new(&LogQuery::default()).unwrap();
+        let events = merge(archive.search(&filter, reached, now), None);
+        let events: Vec<_> = events.try_collect().await.unwrap();
+        let text = |event| match event {
+            LogEvent::Line { line, .. } => Some(line.text),
+            _ => None,
+        };
+        events.into_iter().filter_map(text).collect()
+    }
+
+    #[tokio::test]
+    async fn answers_only_for_logs_that_are_out_of_reach() {
+        let directory = tempfile::tempdir().unwrap();
+        let archive = Archive::open(directory.path().into());
+        archive
+            .update("n2", update(1, "web", &[(1, "a"), (2, "b")]), NOW)
+            .unwrap();
+        archive
+            .update("n2", update(1, "web", &[(2, "bc"), (3, "d")]), NOW)
+            .unwrap();
+        assert!(texts(&archive, &["n2"], NOW).await.is_empty());
+        assert_eq!(texts(&archive, &[], NOW).await, ["a", "bc", "d"]);
+
+        archive.lose_node("n2", NOW).unwrap();
+        let archive = Archive::open(directory.path().into());
+        assert_eq!(texts(&archive, &["n2"], NOW).await, ["a", "bc", "d"]);
+        assert!(
+            texts(&archive, &[], NOW.plus(RETENTION * 2))
+                .await
+                .is_empty()
+        );
+
+        archive.update("n2", update(1, "web", &[]), NOW).unwrap();
+        assert!(texts(&archive, &["n2"], NOW).await.is_empty());
+        assert!(fs::list(directory.path()).unwrap().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_crash_loop_evicts_only_its_own_logs() {
+        let directory = tempfile::tempdir().unwrap();
+        let archive = Archive::open(directory.path().into());
+        for number in 0..MAX_SAVED + 10 {
+            let service = if number == 0 { "db" } else { "web" };
+            let update = failed_and_removed(update(number, service, &[(number as i64, service)]));
+            archive
+                .update("n2", update, Time::from_secs(number as i64))
+                .unwrap();
+        }
+        assert_eq!(fs::list(directory.path()).unwrap().len(), MAX_SAVED);
+        assert_eq!(texts(&archive, &[], NOW).await[0], "db");
+    }
+
+    #[tokio::test]
+    async fn a_node_cannot_name_files_or_replace_the_logs_of_another() {
+        let directory = tempfile::tempdir().unwrap();
+        let archive = Archive::open(directory.path().into());
+        let mut escaping = failed_and_removed(update(1, "web", &[(1, "a")]));
+        archive.update("n2", escaping.clone(), NOW).unwrap();
+        archive
+            .update("n3", update(1, "web", &[(1, "forged")]), NOW)
+            .unwrap();
+        escaping.origin.id = "../member".into();
+        assert!(archive.update("n3", escaping, NOW).is_err());
+        assert_eq!(texts(&archive, &[], NOW).await, ["a"]);
+    }
+
+    #[tokio::test]
+    async fn reads_format_1() {
+        let fixture = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../tests/fixtures/task-logs-1"
+        );
+        assert_eq!(
+            texts(&Archive::open(fixture.into()), &[], NOW).await,
+            ["out of disk space"]
+        );
+    }
+}

@@ -1,0 +1,209 @@
+//! Searches the logs of one host's containers.
+
+use std::collections::HashMap;
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{self, SelectAll};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use orc_base::{Kind, Result, Time};
+use orc_host::Host;
+use orc_host::container::ContainerFilter;
+use orc_host::event::{Event, EventFilter, Subject};
+use orc_host::origin::Origin;
+use orc_host::stream::{LogLine, LogOptions, Stream};
+use orc_host::telemetry::LogEvent;
+
+use crate::logs::filter::{Filter, text_line};
+use crate::logs::merge::{Sink, generate, merge, tolerant};
+
+const TICK: Duration = Duration::from_nanos(1);
+
+#[derive(Clone)]
+struct Search {
+    host: Arc<dyn Host>,
+    node: String,
+    filter: Arc<Filter>,
+}
+
+/// The matching lines of this host, which is called `node` in the result.
+pub async fn search(
+    host: Arc<dyn Host>,
+    node: &str,
+    filter: &Filter,
+    now: impl Fn() -> Time,
+) -> Result<Stream<LogEvent>> {
+    let search = Search {
+        host: host.clone(),
+        node: node.to_owned(),
+        filter: Arc::new(filter.clone()),
+    };
+    let query = &filter.query;
+    // Subscribed before the list is taken, so that no start is missed.
+    let events = host.events(EventFilter {
+        subjects: vec![Subject::Container],
+        actions: vec!["start".into(), "destroy".into()],
+        until: query.until,
+        ..EventFilter::default()
+    });
+    let events = events.await?;
+    let containers = host.list_containers(&ContainerFilter::everything()).await?;
+    let origins = containers
+        .iter()
+        .map(|one| Origin::new(&one.id, &one.name, &one.labels));
+    let origins: Vec<_> = origins.filter(|one| query.selector.matches(one)).collect();
+    let mut follower = Follower {
+        search: search.clone(),
+        boundary: Time::EPOCH,
+        known: HashMap::new(),
+        open: SelectAll::new(),
+    };
+    for origin in origins.iter().filter(|_| query.follow) {
+        follower.open(origin.clone(), None).await;
+    }
+    // Lines up to here are the past. The logs that are followed were opened before it.
+    follower.boundary = now();
+    let mut parts = Vec::new();
+    for origin in origins {
+        let past = search.past(&origin, follower.boundary).await;
+        parts.push(tolerant(origin.title(), past));
+    }
+    let past = merge(parts, query.tail);
+    if !query.follow {
+        return Ok(past);
+    }
+    Ok(Box::pin(
+        past.chain(generate(|sink| follower.run(events, sink))),
+    ))
+}
+
+impl Search {
+    async fn past(&self, origin: &Origin, boundary: Time) -> Result<Stream<LogEvent>> {
+        let query = &self.filter.query;
+        let options = LogOptions {
+            // The last lines of a log are its last matches only if nothing is filtered out.
+            tail: query
+                .tail
+                .filter(|_| query.pattern.is_empty() && query.until.is_none()),
+            ..LogOptions::default()
+        };
+        let lines = match self.host.logs(&origin.id, &options).await {
+            // It was removed meanwhile, or its log driver keeps nothing and nobody asked for it by name.
+            Err(error)
+                if error.kind() == Kind::NotFound
+                    || error.kind() == Kind::Unsupported && query.selector.name.is_empty() =>
+            {
+                Box::pin(stream::empty())
+            }
+            lines => lines?,
+        };
+        let (search, source) = (self.clone(), origin.title());
+        let matches = lines
+            .try_take_while(move |line| ready(Ok(line.time <= boundary)))
+            .try_filter_map(move |line| ready(Ok(search.event(&source, &line))));
+        let end = Ok(LogEvent::CaughtUp { containers: 1 });
+        Ok(Box::pin(matches.chain(stream::iter([end]))))
+    }
+
+    fn event(&self, source: &str, line: &LogLine) -> Option<LogEvent> {
+        let line = text_line(line);
+        self.filter.matches(&line).then(|| LogEvent::Line {
+            node: self.node.clone(),
+            source: source.to_owned(),
+            line,
+        })
+    }
+}
+
+/// Follows containers through their restarts, and picks up new ones.
+struct Follower {
+    search: Search,
+    boundary: Time,
+    known: HashMap<Arc<str>, Followed>,
+    /// Each log ends with a `None`.
+    open: SelectAll<stream::BoxStream<'static, (Arc<str>, Option<LogLine>)>>,
+}
+
+#[derive(Default)]
+struct Followed {
+    origin: Origin,
+    last_line: Time,
+    is_open: bool,
+    /// It started again while the log of its previous run was still being read.
+    has_restarted: bool,
+    is_removed: bool,
+}
+
+impl Follower {
+    async fn run(mut self, mut events: Stream<Event>, sink: Sink<LogEvent>) -> Result<()> {
+        loop {
+            tokio::select! {
+                event = events.try_next() => match event? {
+                    Some(event) => self.on_event(&event).await,
+                    None => return Ok(()),
+                },
+                Some((id, line)) = self.open.next() => match (self.known.get_mut(&id), line) {
+                    (Some(followed), Some(line)) if line.time > self.boundary => {
+                        followed.last_line = followed.last_line.max(line.time);
+                        if let Some(event) = self.search.event(&followed.origin.title(), &line) {
+                            sink.send(event).await;
+                        }
+                    }
+                    (Some(followed), None) => {
+                        followed.is_open = false;
+                        self.settle(&id).await;
+                    }
+                    _ => {}
+                },
+            }
+        }
+    }
+
+    async fn on_event(&mut self, event: &Event) {
+        let name = event.attributes.get("name").map_or("", String::as_str);
+        let origin = Origin::new(&event.id, name, &event.attributes);
+        if self.search.filter.query.selector.matches(&origin) {
+            let followed = self.known.entry(event.id.as_str().into()).or_default();
+            followed.origin = origin;
+            followed.has_restarted |= event.action == "start";
+            followed.is_removed |= event.action == "destroy";
+            self.settle(&event.id).await;
+        }
+    }
+
+    /// Reopens or forgets a log that is not being read.
+    async fn settle(&mut self, id: &str) {
+        match self.known.get_mut(id) {
+            Some(followed) if followed.is_open => {}
+            Some(followed) if followed.is_removed => drop(self.known.remove(id)),
+            Some(followed) if followed.has_restarted => {
+                let since = followed.last_line.max(self.boundary).plus(TICK);
+                let origin = std::mem::take(&mut followed.origin);
+                self.open(origin, Some(since)).await;
+            }
+            _ => {}
+        }
+    }
+
+    /// Reads from `since` on, or from the end.
+    async fn open(&mut self, origin: Origin, since: Option<Time>) {
+        let options = LogOptions {
+            follow: true,
+            tail: since.is_none().then_some(0),
+            since,
+            ..LogOptions::default()
+        };
+        let lines = self.search.host.logs(&origin.id, &options).await;
+        let id: Arc<str> = origin.id.as_str().into();
+        let followed = self.known.entry(id.clone()).or_default();
+        (followed.origin, followed.is_open, followed.has_restarted) = (origin, true, false);
+        // A log that cannot be read was reported with the past.
+        let lines = stream::iter(lines)
+            .flatten()
+            .filter_map(|line| ready(line.ok().map(Some)));
+        let lines = lines.chain(stream::iter([None]));
+        self.open
+            .push(lines.map(move |line| (id.clone(), line)).boxed());
+    }
+}

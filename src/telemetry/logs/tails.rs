@@ -1,0 +1,100 @@
+//! A node's side of the log archive: reports the last lines of its pod containers as they change.
+//!
+//! It polls the size of each log, so a container that writes a lot costs no more than one that writes a little.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use orc_base::Time;
+use orc_engine::{Engine, LogState};
+use orc_host::cluster::POD_UID;
+use orc_host::event::{EventFilter, Subject};
+use orc_host::stream::{LogOptions, Stream};
+use orc_host::telemetry::{TailUpdate, TextLine};
+use orc_host::{Containers as _, System as _};
+
+use crate::logs::filter::text_line;
+use crate::logs::merge::generate;
+
+/// What is kept of one container.
+pub(crate) const MAX_LINES: usize = 100;
+pub(crate) const MAX_BYTES: usize = 16 << 10;
+/// The most that a lost node takes with it.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// An update for each pod container now, and then for each one that changes.
+pub fn tails(engine: Arc<Engine>) -> Stream<TailUpdate> {
+    generate(|sink| async move {
+        let exits = engine.events(EventFilter {
+            subjects: vec![Subject::Container],
+            actions: vec!["die".into()],
+            labels: vec![(POD_UID.into(), None)],
+            ..EventFilter::default()
+        });
+        let mut exits = exits.await?.ready_chunks(1024);
+        // With the time of the last line that was sent.
+        let mut sent = HashMap::<String, (LogState, Time)>::new();
+        loop {
+            let mut gone = std::mem::take(&mut sent);
+            for state in engine.pod_logs() {
+                let before = gone.remove(&state.origin.id);
+                let mut time = before.as_ref().map_or(Time::EPOCH, |(_, time)| *time);
+                if before.is_none_or(|(before, _)| before != state) {
+                    let lines = last_lines(&engine, &state.origin.id, time).await;
+                    time = lines.last().map_or(time, |line| line.time);
+                    sink.send(update(state.clone(), lines, false)).await;
+                }
+                sent.insert(state.origin.id.clone(), (state, time));
+            }
+            for (state, _) in gone.into_values() {
+                sink.send(update(state, Vec::new(), true)).await;
+            }
+            // A failed container may be removed before the next interval.
+            if let Ok(None) = tokio::time::timeout(INTERVAL, exits.next()).await {
+                return Ok(());
+            }
+        }
+    })
+}
+
+fn update(state: LogState, lines: Vec<TextLine>, removed: bool) -> TailUpdate {
+    TailUpdate {
+        origin: state.origin,
+        lines,
+        failed: state.has_failed,
+        removed,
+    }
+}
+
+/// None if the container is gone, or its log driver keeps nothing.
+async fn last_lines(engine: &Engine, id: &str, since: Time) -> Vec<TextLine> {
+    let options = LogOptions {
+        tail: Some(MAX_LINES),
+        ..LogOptions::default()
+    };
+    let Ok(lines) = engine.logs(id, &options).await else {
+        return Vec::new();
+    };
+    // The log may grow faster than it is read.
+    let lines = lines.take(MAX_LINES).map_ok(|line| text_line(&line));
+    let mut lines: Vec<TextLine> = lines.try_collect().await.unwrap_or_default();
+    lines.retain(|line| line.time >= since);
+    keep_last(&mut lines, MAX_BYTES);
+    lines
+}
+
+/// Keeps the last lines that fit into `budget` bytes, or the start of the very last one.
+pub(crate) fn keep_last(lines: &mut Vec<TextLine>, budget: usize) {
+    if let Some(last) = lines.last_mut() {
+        last.text.truncate(last.text.floor_char_boundary(budget));
+    }
+    let mut total = 0;
+    let fitting = lines.iter().rev().take(MAX_LINES).take_while(|line| {
+        total += line.text.len();
+        total <= budget
+    });
+    let kept = fitting.count();
+    lines.drain(..lines.len() - kept);
+}

@@ -1,0 +1,251 @@
+//! Samples all running containers periodically, for the charts and for the usage ledger.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::dirs::Dirs;
+use orc_base::task::blocking;
+use orc_base::{Clock, Result, Time};
+use orc_engine::Engine;
+use orc_host::stats::{Reading, Stats};
+use orc_host::telemetry::{NodeSample, Sample, Usage};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::ledger::Ledger;
+use crate::machine::Machine;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// A request for the latest samples takes new ones if they are older than this.
+const MAX_AGE: Duration = Duration::from_secs(4);
+/// The samples that are kept for each container, and for how long.
+const MAX_SAMPLES: usize = 360;
+const HISTORY_SECONDS: i64 = 3600;
+
+/// The sampler of one host.
+pub struct Meter {
+    engine: Arc<Engine>,
+    clock: Arc<dyn Clock>,
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
+    sampled: Option<Instant>,
+    machine: (Time, Machine),
+    latest: NodeSample,
+    series: HashMap<String, Series>,
+    ledger: Ledger,
+}
+
+#[derive(Default)]
+struct Series {
+    /// The start of the run that `totals` belong to.
+    started: Time,
+    read: Time,
+    totals: [u64; 5],
+    samples: VecDeque<Sample>,
+}
+
+impl Meter {
+    /// Opens the ledger in the data root.
+    pub fn open(engine: Arc<Engine>, dirs: &Dirs, clock: Arc<dyn Clock>) -> Arc<Self> {
+        let state = State {
+            sampled: None,
+            machine: (clock.now(), Machine::read().unwrap_or_default()),
+            latest: NodeSample::default(),
+            series: HashMap::new(),
+            ledger: Ledger::open(dirs.data().join("usage")),
+        };
+        Arc::new(Self {
+            engine,
+            clock,
+            state: Arc::new(Mutex::new(state)),
+        })
+    }
+
+    /// Samples until it is dropped.
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            if let Err(error) = self.latest().await {
+                tracing::warn!(%error, "sample resource use");
+            }
+        }
+    }
+
+    /// The latest samples of the host and its running containers.
+    pub async fn latest(&self) -> Result<NodeSample> {
+        self.with_state(|state, engine, now| {
+            if state.sampled.is_none_or(|at| at.elapsed() >= MAX_AGE) {
+                let readings = state.account(engine, now);
+                state.sample(&readings, Machine::read()?, now);
+            }
+            Ok(state.latest.clone())
+        })
+        .await
+    }
+
+    /// The kept samples of a container, by its full ID.
+    pub async fn history(&self, id: &str) -> Result<Vec<Sample>> {
+        self.latest().await?;
+        let state = self.state.lock().await;
+        let series = state.series.get(id);
+        Ok(series.map_or_else(Vec::new, |series| series.samples.clone().into()))
+    }
+
+    /// What was used between two times.
+    pub async fn usage(&self, since: Time, until: Time) -> Result<Vec<Usage>> {
+        self.with_state(move |state, engine, now| {
+            state.account(engine, now);
+            state.ledger.total(since, until)
+        })
+        .await
+    }
+
+    /// Saves the ledger before the daemon exits.
+    pub async fn close(&self) -> Result<()> {
+        self.with_state(|state, engine, now| {
+            state.account(engine, now);
+            state.ledger.save(now)
+        })
+        .await
+    }
+
+    async fn with_state<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut State, &Engine, Time) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let mut state = self.state.clone().lock_owned().await;
+        let (engine, now) = (self.engine.clone(), self.clock.now());
+        blocking(move || work(&mut state, &engine, now)).await
+    }
+}
+
+impl State {
+    /// Charges the ledger, and returns the readings of the running containers.
+    fn account(&mut self, engine: &Engine, now: Time) -> Vec<Reading> {
+        // In this order, a container that exits in between has its final reading last.
+        let (running, exited) = (engine.readings(), engine.take_final_readings());
+        if let Err(error) = self.ledger.charge(&running, &exited, now) {
+            tracing::warn!(%error, "save the usage ledger");
+        }
+        running
+    }
+
+    fn sample(&mut self, readings: &[Reading], machine: Machine, now: Time) {
+        let (then, before) = std::mem::replace(&mut self.machine, (now, machine));
+        let cpu = rate(before.cpu_ns, machine.cpu_ns, now.since(then)) / 1e9;
+        let containers = readings.iter().map(|reading| {
+            let series = self.series.entry(reading.origin.id.clone()).or_default();
+            (reading.origin.id.clone(), series.add(reading))
+        });
+        self.latest = NodeSample {
+            node: String::new(),
+            cpus: machine.cpus,
+            memory: machine.memory_bytes,
+            host: Sample {
+                time: now.secs(),
+                // Ticks are coarse, so a short interval can exceed the capacity.
+                cpu: cpu.min(machine.cpus as f32),
+                memory: machine.working_set_bytes,
+                ..Sample::default()
+            },
+            containers: containers.collect(),
+        };
+        self.series.retain(|_, series| series.expire(now));
+        self.sampled = Some(Instant::now());
+    }
+}
+
+impl Series {
+    fn add(&mut self, Reading { started, stats, .. }: &Reading) -> Sample {
+        if self.started != *started {
+            (self.started, self.read, self.totals) = (*started, *started, [0; 5]);
+        }
+        let (totals, elapsed) = (totals(stats), stats.read.since(self.read));
+        let [cpu_ns, received, sent, read, written] =
+            std::array::from_fn(|index| rate(self.totals[index], totals[index], elapsed));
+        let sample = Sample {
+            time: stats.read.secs(),
+            cpu: cpu_ns / 1e9,
+            memory: stats.memory_used_bytes(),
+            // The interfaces of a pod are older than a restarted container.
+            network: if self.read == *started {
+                [0.0; 2]
+            } else {
+                [received, sent]
+            },
+            disk: [read, written],
+        };
+        (self.read, self.totals) = (stats.read, totals);
+        if self.samples.len() == MAX_SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(sample);
+        sample
+    }
+
+    /// Drops old samples; returns whether any are left.
+    fn expire(&mut self, now: Time) -> bool {
+        let is_old = |sample: &mut Sample| now.secs() - sample.time > HISTORY_SECONDS;
+        while self.samples.pop_front_if(is_old).is_some() {}
+        !self.samples.is_empty()
+    }
+}
+
+fn totals(stats: &Stats) -> [u64; 5] {
+    let interfaces = || stats.networks.values();
+    [
+        stats.cpu_ns.unwrap_or(0),
+        interfaces().map(|one| one.received_bytes).sum(),
+        interfaces().map(|one| one.sent_bytes).sum(),
+        stats.read_bytes.unwrap_or(0),
+        stats.written_bytes.unwrap_or(0),
+    ]
+}
+
+/// The increase per second.
+fn rate(before: u64, after: u64, elapsed: Duration) -> f32 {
+    if elapsed.is_zero() {
+        return 0.0;
+    }
+    after.saturating_sub(before) as f32 / elapsed.as_secs_f32()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reading(started: i64, read: i64, cpu_seconds: u64) -> Reading {
+        Reading {
+            started: Time::from_secs(started),
+            stats: Stats {
+                read: Time::from_secs(read),
+                cpu_ns: Some(cpu_seconds * 1_000_000_000),
+                ..Stats::default()
+            },
+            ..Reading::default()
+        }
+    }
+
+    #[test]
+    fn rates_start_at_each_run() {
+        let mut series = Series::default();
+        assert_eq!(series.add(&reading(100, 104, 2)).cpu, 0.5);
+        assert_eq!(series.add(&reading(100, 108, 10)).cpu, 2.0);
+        assert_eq!(series.add(&reading(110, 114, 1)).cpu, 0.25);
+    }
+
+    #[test]
+    fn history_is_bounded_in_length_and_age() {
+        let mut series = Series::default();
+        for second in 1..=1000 {
+            series.add(&reading(0, second, 0));
+        }
+        assert_eq!(series.samples.len(), MAX_SAMPLES);
+        assert!(series.expire(Time::from_secs(4600)));
+        assert_eq!(series.samples.len(), 1);
+        assert!(!series.expire(Time::from_secs(4601)));
+    }
+}

@@ -1,0 +1,302 @@
+//! Collects one host's facts about a connection: its configuration, and the result of real packets.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use orc_base::task::blocking;
+use orc_base::{Error, Result};
+use orc_engine::Engine;
+use orc_host::cluster::{ClusterNetwork, POD_NETWORK, POD_UID};
+use orc_host::container::{Container, ContainerFilter, NetworkMode};
+use orc_host::network::{Endpoint, Protocol};
+use orc_host::origin::{Origin, Selector};
+use orc_host::policy::PodPolicy;
+use orc_host::sandbox::Sandbox;
+use orc_host::trace::{Attachment, Attempt, Listener, ListenerQuery, Outcome, Rules, TraceRequest};
+use orc_host::{Containers as _, Networks as _, Sandboxes as _};
+use orc_net::doctor::trace as packets;
+
+const ICC: &str = "com.docker.network.bridge.enable_icc";
+/// How many endpoints of a service are checked.
+const MAX_ENDPOINTS: usize = 16;
+
+struct Inventory {
+    containers: Vec<Container>,
+    sandboxes: Vec<Sandbox>,
+    cluster: Option<ClusterNetwork>,
+}
+
+fn origin(container: &Container) -> Origin {
+    Origin::new(&container.id, &container.name, &container.labels)
+}
+
+impl Inventory {
+    async fn take(engine: &Engine) -> Result<Self> {
+        let mut containers = engine
+            .list_containers(&ContainerFilter::everything())
+            .await?;
+        containers.sort_by_key(|one| (!one.state.is_running(), one.name.clone()));
+        Ok(Self {
+            containers,
+            sandboxes: engine.list_sandboxes().await?,
+            cluster: engine.cluster_network().await,
+        })
+    }
+
+    /// The endpoints of a container's network namespace; `None` if that is the host's.
+    fn endpoints<'a>(&'a self, container: &'a Container) -> Option<&'a [Endpoint]> {
+        let owner = match &container.spec.network_mode {
+            NetworkMode::Container(name) => {
+                let id = container.details.peer_ids.get(name);
+                self.containers
+                    .iter()
+                    .find(|one| Some(&one.id) == id)
+                    .unwrap_or(container)
+            }
+            _ => container,
+        };
+        match self
+            .sandboxes
+            .iter()
+            .find(|one| Some(&one.id) == owner.spec.sandbox.as_ref())
+        {
+            Some(sandbox) => (!sandbox.spec.host_network).then_some(&sandbox.endpoints),
+            None => (owner.spec.network_mode != NetworkMode::Host).then_some(&owner.endpoints),
+        }
+    }
+
+    fn with_address(&self, address: Ipv4Addr) -> Option<(&Container, &Endpoint)> {
+        let running = self.containers.iter().filter(|one| one.state.is_running());
+        running.into_iter().find_map(|container| {
+            let mut endpoints = self.endpoints(container)?.iter();
+            Some((
+                container,
+                endpoints.find(|one| one.address == Some(address))?,
+            ))
+        })
+    }
+
+    /// The Swarm networks that a pod or a virtual IP is on.
+    fn segments(&self, address: Ipv4Addr) -> impl Iterator<Item = Attachment> {
+        let segments = self.cluster.iter().flat_map(|cluster| &cluster.segments);
+        segments
+            .filter(move |one| one.pods.contains(&address))
+            .map(|one| Attachment {
+                network: one.name.clone(),
+                internal: one.internal,
+                isolated: false,
+            })
+    }
+
+    fn policy(&self, container: &Container) -> PodPolicy {
+        let (cluster, uid) = (self.cluster.as_ref(), container.labels.get(POD_UID));
+        let namespace = origin(container).namespace;
+        let policy = cluster
+            .zip(uid)
+            .map(|(cluster, uid)| cluster.policies.of(&namespace, uid));
+        policy.unwrap_or_default()
+    }
+
+    /// An exact container name wins. Replicas are interchangeable, but services of several projects are not.
+    fn find_source(&self, selector: &Selector) -> Result<Option<(&Container, i32)>> {
+        let running = self
+            .containers
+            .iter()
+            .filter_map(|one| Some((one, one.state.pid()?)));
+        let found: Vec<_> = running
+            .filter(|(one, _)| selector.matches(&origin(one)))
+            .collect();
+        if let Some(exact) = found.iter().find(|(one, _)| one.name == selector.name) {
+            return Ok(Some(*exact));
+        }
+        let group = |one: &Container| (origin(one).project, origin(one).namespace);
+        if let Some(pair) = found
+            .windows(2)
+            .find(|pair| group(pair[0].0) != group(pair[1].0))
+        {
+            return Err(Error::invalid(format!(
+                "`{}` matches both {} and {}: choose one with `--project-name` or `--namespace`",
+                selector.name,
+                origin(pair[0].0).title(),
+                origin(pair[1].0).title()
+            )));
+        }
+        Ok(found.first().copied())
+    }
+
+    /// Fills in what a name that does not resolve would mean on another network.
+    fn find_namesake(&self, name: &str, attempt: &mut Attempt) {
+        let selector = Selector {
+            name: name.to_owned(),
+            ..Selector::default()
+        };
+        let is_named = |one: &&Container| {
+            let mut aliases = one
+                .endpoints
+                .iter()
+                .flat_map(|endpoint| &endpoint.spec.aliases);
+            one.spec.sandbox.is_none()
+                && (selector.matches(&origin(one)) || aliases.any(|alias| alias == name))
+        };
+        let named = self.containers.iter().filter(is_named);
+        if let Some(container) =
+            named.min_by_key(|one| origin(one).project != attempt.source.project)
+        {
+            attempt.namesake = Some((container.name.clone(), container.state.is_running()));
+            attempt.target_networks = container
+                .endpoints
+                .iter()
+                .map(|one| one.network_name.clone())
+                .collect();
+            return;
+        }
+        let names = [
+            name.to_lowercase(),
+            format!("{}_{name}", attempt.source.project).to_lowercase(),
+        ];
+        for segment in self.cluster.iter().flat_map(|cluster| &cluster.segments) {
+            if let Some(name) = names.iter().find(|name| segment.names.contains_key(*name)) {
+                attempt.namesake = Some((name.clone(), true));
+                attempt.target_networks.push(segment.name.clone());
+            }
+        }
+    }
+
+    /// Fills in where a connection to `address` ends, and on which networks.
+    fn locate(&self, address: SocketAddrV4, protocol: Protocol, attempt: &mut Attempt) {
+        let ip = *address.ip();
+        let services = self.cluster.iter().flat_map(|cluster| &cluster.services);
+        let ports: Vec<_> = services.filter(|one| one.addresses.contains(&ip)).collect();
+        attempt.service_ports = ports.iter().map(|one| one.port).collect();
+        attempt.endpoints = match ports
+            .iter()
+            .find(|one| one.port == 0 || (one.port, one.protocol) == (address.port(), protocol))
+        {
+            Some(service) => {
+                let port = |end: &SocketAddrV4| {
+                    if service.port == 0 {
+                        address.port()
+                    } else {
+                        end.port()
+                    }
+                };
+                let endpoints = service.endpoints.iter().take(MAX_ENDPOINTS);
+                endpoints
+                    .map(|end| SocketAddrV4::new(*end.ip(), port(end)))
+                    .collect()
+            }
+            None if ports.is_empty() => vec![address],
+            None => Vec::new(),
+        };
+        let is_pod = self
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.pods.contains(ip));
+        attempt.is_cluster = is_pod || !ports.is_empty();
+        attempt.target_networks = self.segments(ip).map(|one| one.network).collect();
+        if attempt.target_networks.is_empty() {
+            let bridge = self
+                .with_address(ip)
+                .map(|(_, endpoint)| endpoint.network_name.clone());
+            attempt.target_networks.extend(
+                attempt
+                    .is_cluster
+                    .then(|| POD_NETWORK.to_owned())
+                    .or(bridge),
+            );
+        }
+    }
+}
+
+/// The source's side of a trace; `None` if no running container of this host matches.
+pub async fn source(engine: &Engine, request: &TraceRequest) -> Result<Option<Attempt>> {
+    let inventory = Inventory::take(engine).await?;
+    let Some((container, pid)) = inventory.find_source(&request.from)? else {
+        return Ok(None);
+    };
+    let endpoints = inventory.endpoints(container);
+    let mut attempt = Attempt {
+        source: origin(container),
+        on_host: endpoints.is_none(),
+        egress: Rules {
+            allowed: inventory.policy(container).egress,
+            names: Vec::new(),
+        },
+        ..Attempt::default()
+    };
+    for endpoint in endpoints.unwrap_or_default() {
+        let Some(address) = endpoint.address else {
+            continue;
+        };
+        attempt.addresses.push(address);
+        let segments: Vec<_> = inventory.segments(address).collect();
+        if !segments.is_empty() {
+            attempt.networks.extend(segments);
+            continue;
+        }
+        attempt.is_unconfined |= endpoint.network_name == POD_NETWORK;
+        let spec = engine
+            .inspect_network(&endpoint.network_id)
+            .await
+            .map(|one| one.spec)
+            .unwrap_or_default();
+        attempt.networks.push(Attachment {
+            network: endpoint.network_name.clone(),
+            internal: spec.internal,
+            isolated: spec.options.get(ICC).is_some_and(|value| value == "false"),
+        });
+    }
+    let (name, etc) = (
+        request.host.clone(),
+        container.details.etc_directory.clone(),
+    );
+    let resolved = blocking(move || match name.parse() {
+        Ok(address) => Ok((address, String::new())),
+        Err(_) => packets::resolve(pid, &etc.unwrap_or_else(|| "/etc".into()), &name),
+    });
+    let address = match resolved.await {
+        Ok((address, resolution)) => {
+            (attempt.address, attempt.resolution) = (Some(address), resolution);
+            SocketAddrV4::new(address, request.port)
+        }
+        Err(error) => {
+            attempt.resolution = error.to_string();
+            inventory.find_namesake(&request.host, &mut attempt);
+            return Ok(Some(attempt));
+        }
+    };
+    inventory.locate(address, request.protocol, &mut attempt);
+    attempt.outcome = connect(pid, address, request.protocol).await?;
+    let is_outside = attempt.target_networks.is_empty() && !address.ip().is_loopback();
+    if is_outside && attempt.outcome != Some(Outcome::Connected) {
+        let daemon = std::process::id().cast_signed();
+        attempt.outcome_from_host = connect(daemon, address, request.protocol).await?;
+    }
+    Ok(Some(attempt))
+}
+
+/// The destination's side; `None` if no running container of this host has the address.
+pub async fn listener(engine: &Engine, query: &ListenerQuery) -> Result<Option<Listener>> {
+    let inventory = Inventory::take(engine).await?;
+    let found = inventory.with_address(*query.address.ip());
+    let Some((container, pid)) = found.and_then(|(one, _)| Some((one, one.state.pid()?))) else {
+        return Ok(None);
+    };
+    Ok(Some(Listener {
+        origin: origin(container),
+        ingress: Rules {
+            allowed: inventory.policy(container).ingress,
+            names: Vec::new(),
+        },
+        sockets: packets::sockets(pid, query.protocol),
+        outcome: connect(pid, query.address, query.protocol).await?,
+    }))
+}
+
+async fn connect(pid: i32, address: SocketAddrV4, protocol: Protocol) -> Result<Option<Outcome>> {
+    match protocol {
+        Protocol::Tcp => blocking(move || packets::connect(pid, address))
+            .await
+            .map(Some),
+        Protocol::Udp => Ok(None),
+    }
+}
