@@ -29,7 +29,7 @@ rm -f "$out"/orc-*-linux-*.tar.gz "$out"/orc_*.deb
 install -D --strip "$binary" "$root/usr/bin/orc"
 install -D -m 644 -t "$share/doc/orc" README.md CHANGELOG.md
 install -D -m 644 -t "$share/doc/orc/docs" docs/*.md
-cat LICENSE-MIT LICENSE-APACHE >"$share/doc/orc/copyright"
+cat LICENSE-MIT LICENSE-APACHE src/dashboard/dist/licenses.txt >"$share/doc/orc/copyright"
 "$binary" man "$share/man/man1" >/dev/null
 gzip -9n "$share"/man/man1/*
 "$binary" completion bash >"$share/bash-completion/completions/orc"

@@ -77,6 +77,13 @@ const LAYERS: &[(&str, &[&str])] = &[
             "engine", "host", "image", "ui",
         ],
     ),
+    (
+        "dashboard",
+        &[
+            "apply", "base", "client", "cluster", "compose", "docker", "host", "kube", "project",
+            "ui",
+        ],
+    ),
 ];
 
 /// Crates that any layer's `testing.rs` or `tests.rs` may use: only tests compile those files.

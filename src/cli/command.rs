@@ -28,7 +28,7 @@ use crate::cli::stacks::command::Stack;
 use crate::cli::swarm::sources::Sources;
 use crate::cli::swarm::{self, nodes, why};
 use crate::cli::system::daemon::Daemon;
-use crate::cli::system::{self, doctor, metering};
+use crate::cli::system::{self, doctor, metering, ui};
 use crate::cli::{groups, help, inspect, lab, networks, usage, volumes};
 
 /// A container engine with built-in Compose, Swarm and Kubernetes
@@ -192,6 +192,8 @@ enum Command {
     /// Run a multi-node cluster on this host for learning and testing
     Lab(lab::Lab),
 
+    /// Open the web dashboard
+    Ui(ui::Ui),
     /// Show details of containers, images and other objects
     Inspect(inspect::Inspect),
     /// Stream events from the daemon
@@ -330,6 +332,7 @@ impl Command {
             Self::Kube(verb) => verb.run(session).await,
             Self::Why(verb) => verb.run(session).await,
             Self::Lab(verb) => verb.run(session).await,
+            Self::Ui(verb) => verb.run(session).await,
             Self::Usage(verb) => verb.run(session).await,
             Self::Inspect(verb) => verb.run(session).await,
             Self::Events(verb) => verb.run(session).await,

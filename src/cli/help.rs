@@ -53,6 +53,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     (
         "System",
         &[
+            "ui",
             "inspect",
             "events",
             "usage",

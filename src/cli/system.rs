@@ -7,6 +7,7 @@ pub(crate) mod doctor;
 pub(crate) mod install;
 pub(crate) mod metering;
 pub(crate) mod prune;
+pub(crate) mod ui;
 
 use clap::{Args, Subcommand};
 use orc_client::exit::{OK, Outcome};

@@ -33,6 +33,16 @@ pub struct SshAddress {
     pub(crate) socket: Option<String>,
 }
 
+impl Address {
+    /// The name or IP address of a remote host.
+    pub fn host(&self) -> Option<&str> {
+        match self {
+            Self::Unix(_) => None,
+            Self::Ssh(SshAddress { host, .. }) | Self::Tcp { host, .. } => Some(host),
+        }
+    }
+}
+
 impl FromStr for Address {
     type Err = Error;
 

@@ -136,7 +136,7 @@ impl Connections {
         let mut request = Request::builder()
             .method(call.method.clone())
             .uri(format!("https://{}{}", open.member.address, call.path))
-            .header("accept", "application/json")
+            .header("accept", call.accept)
             .header("user-agent", concat!("orc/", env!("CARGO_PKG_VERSION")));
         if !call.content_type.is_empty() {
             request = request.header("content-type", call.content_type);

@@ -15,6 +15,9 @@ mod request;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt as _};
+use http_body_util::BodyExt as _;
 use hyper::Method;
 use rustls::ClientConfig;
 
@@ -61,6 +64,18 @@ impl RemoteObjects {
         let account = Target::new(&SERVICE_ACCOUNT, namespace, account);
         let call = Call::to(Method::POST, &account).below("token");
         self.0.call(&call.sending(request)).await?.object().await
+    }
+
+    /// The body of a `GET` of `target`, an encoded path and query, as it arrives.
+    pub async fn get_raw(
+        &self,
+        target: &str,
+        accept: &'static str,
+    ) -> Result<impl Stream<Item = Result<Bytes>> + use<>> {
+        let body = self.0.call(&Call::raw(target, accept)).await?.body;
+        Ok(body
+            .into_data_stream()
+            .map_err(|error| answer::broken(&error.to_string())))
     }
 
     async fn written(&self, call: Call) -> Result<Written> {

@@ -23,9 +23,21 @@ pub(super) struct Call {
     pub(super) body: Bytes,
     /// What the body is; empty when there is none.
     pub(super) content_type: &'static str,
+    pub(super) accept: &'static str,
 }
 
 impl Call {
+    /// A `GET` of any path.
+    pub(super) fn raw(path: &str, accept: &'static str) -> Self {
+        Self {
+            method: Method::GET,
+            path: path.to_owned(),
+            body: Bytes::new(),
+            content_type: "",
+            accept,
+        }
+    }
+
     /// About the objects of a scope.
     pub(super) fn on(method: Method, scope: &Scope) -> Self {
         Self {
@@ -33,6 +45,7 @@ impl Call {
             path: collection(scope.kind, &scope.namespace),
             body: Bytes::new(),
             content_type: "",
+            accept: JSON,
         }
     }
 
@@ -49,6 +62,7 @@ impl Call {
             path,
             body: Bytes::new(),
             content_type: "",
+            accept: JSON,
         }
     }
 

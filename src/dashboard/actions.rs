@@ -1,0 +1,280 @@
+//! Everything that the page can change, apart from what is typed into a terminal.
+
+use futures_util::{StreamExt as _, stream};
+use orc_base::clock::SystemClock;
+use orc_base::{Clock as _, Error, Kind, Result, units};
+use orc_docker::Client;
+use orc_host::container::RemoveOptions;
+use orc_host::stop::StopOptions;
+use orc_host::storage::CachePrune;
+use orc_host::swarm::{Availability, Membership as _};
+use orc_host::unused::{Prunable, Prune, PruneFilter};
+use orc_host::{Containers as _, Images as _, System as _, Volumes as _};
+use orc_kube::kinds::{
+    CONTROLLER_REVISION, DAEMON_SET, DEPLOYMENT, JOB, POD, REPLICA_SET, STATEFUL_SET,
+};
+use orc_kube::{DeleteOptions, Objects, Patch, Propagation, Target, WriteOptions};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::backend::Backend;
+use crate::projects::Operation;
+
+/// How many containers are started or stopped at the same time.
+const AT_ONCE: usize = 16;
+
+#[derive(Deserialize)]
+#[serde(tag = "on", rename_all = "camelCase")]
+pub(crate) enum Action {
+    Containers {
+        ids: Vec<String>,
+        verb: ContainerVerb,
+    },
+    Project {
+        name: String,
+        #[serde(flatten)]
+        operation: Operation,
+    },
+    /// A Swarm service, which keeps its own update policy and previous spec.
+    Service {
+        name: String,
+        #[serde(flatten)]
+        verb: WorkloadVerb,
+    },
+    Object {
+        kind: String,
+        namespace: String,
+        name: String,
+        #[serde(flatten)]
+        verb: WorkloadVerb,
+    },
+    Node {
+        name: String,
+        availability: Availability,
+    },
+    RemoveImage {
+        names: Vec<String>,
+    },
+    RemoveVolume {
+        name: String,
+    },
+    Prune {
+        what: Unused,
+    },
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum ContainerVerb {
+    Start,
+    Stop,
+    Restart,
+    Unpause,
+    Remove,
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "verb", rename_all = "camelCase")]
+pub(crate) enum WorkloadVerb {
+    Scale {
+        replicas: u64,
+    },
+    Restart,
+    /// To a ReplicaSet or ControllerRevision. A Swarm service has only its previous spec.
+    Rollback {
+        #[serde(default)]
+        revision: String,
+    },
+    Remove,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Unused {
+    Containers,
+    Images,
+    Volumes,
+    BuildCache,
+}
+
+/// Returns what the user should know beyond that it worked, if anything.
+pub(crate) async fn perform(backend: &Backend, action: Action) -> Result<String> {
+    let daemon = &*backend.daemon;
+    match action {
+        Action::Containers { ids, verb } => {
+            let results = stream::iter(ids)
+                .map(|id| container(daemon, id, verb))
+                .buffer_unordered(AT_ONCE);
+            let errors = results
+                .collect::<Vec<_>>()
+                .await
+                .into_iter()
+                .filter_map(Result::err);
+            Error::all(errors.filter(|error| error.kind() != Kind::Unchanged))?;
+        }
+        Action::Project { name, operation } => backend.projects.perform(name, operation).await?,
+        Action::Service { name, verb } => {
+            return Ok(service(daemon, &name, verb).await?.join("\n"));
+        }
+        Action::Object {
+            kind,
+            namespace,
+            name,
+            verb,
+        } => {
+            let mut kinds = [&DEPLOYMENT, &STATEFUL_SET, &DAEMON_SET, &JOB, &POD].into_iter();
+            let kind = kinds
+                .find(|one| one.kind == kind)
+                .ok_or_else(|| Error::invalid("only workloads and pods have actions"))?;
+            let target = Target::new(kind, &namespace, &name);
+            backend
+                .kube(|objects| async move { object(&*objects, &target, verb).await })
+                .await?;
+        }
+        Action::Node { name, availability } => {
+            let mut node = orc_client::cluster::find_nodes(daemon, &[name])
+                .await?
+                .remove(0)?;
+            node.spec.availability = availability;
+            daemon.update_node(&node.id, &node.spec).await?;
+        }
+        Action::RemoveImage { names } => {
+            for name in names {
+                daemon.remove_image(&name, false).await?;
+            }
+        }
+        Action::RemoveVolume { name } => daemon.remove_volume(&name, false).await?,
+        Action::Prune { what } => {
+            return Ok(format!(
+                "Reclaimed {}",
+                units::format_bytes(prune(daemon, what).await?)
+            ));
+        }
+    }
+    Ok(String::new())
+}
+
+async fn container(daemon: &Client, id: String, verb: ContainerVerb) -> Result<()> {
+    let how = StopOptions::default();
+    match verb {
+        ContainerVerb::Start => daemon.start_container(&id).await,
+        ContainerVerb::Stop => daemon.stop_container(&id, &how).await,
+        ContainerVerb::Restart => daemon.restart_container(&id, &how).await,
+        ContainerVerb::Unpause => daemon.unpause_container(&id).await,
+        ContainerVerb::Remove => {
+            // A grace period first, as in `orc down`. If this fails, so does the removal.
+            let _ = daemon.stop_container(&id, &how).await;
+            match daemon.remove_container(&id, RemoveOptions::default()).await {
+                // It was started with `--rm`.
+                Err(error) if error.kind() == Kind::NotFound => Ok(()),
+                removed => removed,
+            }
+        }
+    }
+}
+
+async fn service(daemon: &Client, name: &str, verb: WorkloadVerb) -> Result<Vec<String>> {
+    let services = daemon.services().await?;
+    let mut found = services.inspect_service(name).await?;
+    match verb {
+        WorkloadVerb::Scale { replicas } => {
+            orc_client::cluster::scale(&*services, name, replicas).await
+        }
+        WorkloadVerb::Restart => {
+            found.spec.task.force_update += 1;
+            services
+                .update_service(&found.id, found.version, &found.spec)
+                .await
+        }
+        WorkloadVerb::Rollback { .. } => services.roll_back_service(&found.id, found.version).await,
+        WorkloadVerb::Remove => services
+            .remove_service(&found.id)
+            .await
+            .map(|()| Vec::new()),
+    }
+}
+
+/// What `kubectl scale`, `rollout restart`, `rollout undo` and `delete` do.
+async fn object(objects: &dyn Objects, target: &Target, verb: WorkloadVerb) -> Result<()> {
+    let patch = match verb {
+        WorkloadVerb::Scale { replicas } => {
+            Patch::Merge(json!({ "spec": { "replicas": replicas } }))
+        }
+        WorkloadVerb::Restart => {
+            let annotations = json!({ "kubectl.kubernetes.io/restartedAt": SystemClock.now() });
+            Patch::Merge(
+                json!({ "spec": { "template": { "metadata": { "annotations": annotations } } } }),
+            )
+        }
+        WorkloadVerb::Rollback { revision } => {
+            let kind = if target.kind == &DEPLOYMENT {
+                &REPLICA_SET
+            } else {
+                &CONTROLLER_REVISION
+            };
+            let mut revision = objects
+                .get(&Target::new(kind, &target.namespace, &revision), "")
+                .await?;
+            let owner = objects.get(target, "").await?;
+            if !revision
+                .list(&["metadata", "ownerReferences"])
+                .iter()
+                .any(|one| one["uid"] == owner.uid())
+            {
+                return Err(Error::invalid(format!(
+                    "{revision} is not a revision of {owner}"
+                )));
+            }
+            if kind == &REPLICA_SET {
+                revision.remove(&[
+                    "spec",
+                    "template",
+                    "metadata",
+                    "labels",
+                    "pod-template-hash",
+                ]);
+                let template = revision.get(&["spec", "template"]);
+                Patch::Json(
+                    json!([{ "op": "replace", "path": "/spec/template", "value": template }]),
+                )
+            } else {
+                Patch::Strategic(revision.get(&["data"]).clone())
+            }
+        }
+        WorkloadVerb::Remove => {
+            // A Job would orphan its pods by default.
+            let options = DeleteOptions {
+                propagation: Some(Propagation::Background),
+                ..DeleteOptions::default()
+            };
+            return Ok(objects.delete(target, &options).await.map(drop)?);
+        }
+    };
+    Ok(objects
+        .patch(target, &patch, &WriteOptions::by("orc-ui"))
+        .await
+        .map(drop)?)
+}
+
+/// Named volumes are never pruned: their data cannot be pulled or built again.
+async fn prune(daemon: &Client, what: Unused) -> Result<u64> {
+    let what = match what {
+        Unused::Containers => Prunable::Containers,
+        Unused::Images => Prunable::Images { named: true },
+        Unused::Volumes => Prunable::Volumes { named: false },
+        Unused::BuildCache => {
+            let all = CachePrune {
+                all: true,
+                ..CachePrune::default()
+            };
+            return Ok(daemon.prune_build_cache(&all).await?.bytes);
+        }
+    };
+    Ok(daemon
+        .prune(&Prune {
+            what,
+            filter: PruneFilter::default(),
+        })
+        .await?
+        .bytes)
+}

@@ -1,0 +1,58 @@
+//! What all requests share: the options, and the connections to the daemon and its cluster.
+
+use std::sync::Arc;
+
+use orc_apply::connect::{forwarded, objects, own};
+use orc_apply::kubeconfig;
+use orc_base::{Kind, Result};
+use orc_docker::Client;
+use orc_kube::remote::RemoteObjects;
+use tokio::sync::Mutex;
+
+use crate::projects::Projects;
+
+/// How to serve the dashboard.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// The port on 127.0.0.1; 0 picks a free one.
+    pub port: u16,
+    /// Refuse actions and terminals.
+    pub read_only: bool,
+    /// The host of a remote daemon, for links to its published ports.
+    pub remote_host: Option<String>,
+}
+
+pub(crate) struct Backend {
+    pub(crate) options: Options,
+    pub(crate) daemon: Arc<Client>,
+    pub(crate) projects: Projects,
+    pub(crate) cluster: Mutex<Option<Arc<RemoteObjects>>>,
+}
+
+impl Backend {
+    /// Calls the Kubernetes API. The host may join or leave a cluster at any time, so the
+    /// credentials are fetched on first use, and again after they or the connection have failed.
+    pub(crate) async fn kube<T, F>(&self, call: impl FnOnce(Arc<RemoteObjects>) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let result = call(self.connect().await?).await;
+        if result
+            .as_ref()
+            .is_err_and(|error| matches!(error.kind(), Kind::Denied | Kind::Unavailable))
+        {
+            *self.cluster.lock().await = None;
+        }
+        result
+    }
+
+    async fn connect(&self) -> Result<Arc<RemoteObjects>> {
+        let mut cluster = self.cluster.lock().await;
+        if let Some(objects) = &*cluster {
+            return Ok(objects.clone());
+        }
+        let found = forwarded(own(&*self.daemon).await?, &*self.daemon).await?;
+        let objects = objects(&kubeconfig::access(&found.config, None)?).await?;
+        Ok(cluster.insert(Arc::new(objects)).clone())
+    }
+}

@@ -1,0 +1,92 @@
+//! Who may use the dashboard, which has the rights of root on the daemon's host.
+
+use std::net::SocketAddr;
+use std::sync::{Mutex, PoisonError};
+
+use hyper::HeaderMap;
+use hyper::header::{AUTHORIZATION, HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
+use orc_base::{Id, sockets};
+use subtle::ConstantTimeEq as _;
+
+pub(crate) struct Guard {
+    address: SocketAddr,
+    token: Id,
+    /// The path of [`Self::launch_url`], until it has been used.
+    launch: Mutex<Option<String>>,
+}
+
+pub(crate) fn header(headers: &HeaderMap, name: impl hyper::header::AsHeaderName) -> &str {
+    headers
+        .get(name)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default()
+}
+
+impl Guard {
+    pub(crate) fn new(address: SocketAddr) -> Self {
+        Self {
+            address,
+            token: Id::random(),
+            launch: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}/#token={}", self.address, self.token)
+    }
+
+    /// A URL for a browser's command line, which all local users can read. It redirects to
+    /// [`Self::url`] once, and only for a process of our own user.
+    pub(crate) fn launch_url(&self) -> String {
+        let path = format!("/launch/{}", Id::random());
+        let url = format!("http://{}{path}", self.address);
+        *self.launch.lock().unwrap_or_else(PoisonError::into_inner) = Some(path);
+        url
+    }
+
+    /// Uses up the launch URL, if this request may.
+    pub(crate) fn launch(&self, path: &str, peer: SocketAddr) -> Option<String> {
+        let mut launch = self.launch.lock().unwrap_or_else(PoisonError::into_inner);
+        launch.take_if(|own| own == path && self.is_own_user(peer))?;
+        Some(self.url())
+    }
+
+    fn is_own_user(&self, peer: SocketAddr) -> bool {
+        let read =
+            |file| std::fs::read_to_string(format!("/proc/self/net/{file}")).unwrap_or_default();
+        let table = read("tcp") + &read("tcp6");
+        let own = rustix::process::geteuid().as_raw();
+        // A socket that its process has closed is listed as root's, but is no longer established.
+        sockets::parse(&table).any(|row| {
+            (row.local, row.remote, row.state, row.uid) == (peer, self.address, "01", own)
+        })
+    }
+
+    /// A browser's WebSocket cannot set headers, so it sends the token as a subprotocol.
+    pub(crate) fn has_token(&self, headers: &HeaderMap) -> bool {
+        let bearer = header(headers, AUTHORIZATION).strip_prefix("Bearer ");
+        let mut protocols = header(headers, SEC_WEBSOCKET_PROTOCOL).split(',');
+        let given = bearer.or_else(|| protocols.find_map(|one| one.trim().strip_prefix("token.")));
+        given.is_some_and(|given| {
+            given
+                .as_bytes()
+                .ct_eq(self.token.as_str().as_bytes())
+                .into()
+        })
+    }
+}
+
+/// `Host` stops DNS rebinding, and `Origin` other pages. The port is free, for `ssh -L`.
+pub(crate) fn is_same_origin(headers: &HeaderMap) -> bool {
+    let host = header(headers, HOST);
+    let name = host
+        .rsplit_once(':')
+        .filter(|(_, port)| port.parse::<u16>().is_ok());
+    let is_loopback =
+        ["127.0.0.1", "localhost", "[::1]"].contains(&name.map_or(host, |(name, _)| name));
+    is_loopback
+        && headers
+            .get_all(ORIGIN)
+            .iter()
+            .all(|origin| *origin == format!("http://{host}"))
+}

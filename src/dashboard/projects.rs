@@ -1,0 +1,105 @@
+//! Compose projects on the host: their revisions, and the operations that need a plan.
+//!
+//! Those are not `Send`, so they queue for the task that runs the dashboard.
+
+use futures_util::{StreamExt as _, stream};
+use orc_base::{Error, Result};
+use orc_compose::converge::MAX_AT_ONCE;
+use orc_compose::plan::Up;
+use orc_compose::state::history::History;
+use orc_compose::yaml::documents::{self, Document};
+use orc_docker::Client;
+use orc_docker::storage::Storage as _;
+use orc_project::connection::Connection;
+use orc_project::options::RunOptions;
+use orc_project::rollback;
+use orc_ui::progress::Mode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::redact::{Secrets, redact};
+
+/// How many operations run at once, and how many more wait.
+const MAX_OPERATIONS: usize = 16;
+
+#[derive(Deserialize)]
+#[serde(tag = "verb", rename_all = "camelCase")]
+pub(crate) enum Operation {
+    Scale { service: String, replicas: u64 },
+    Rollback { revision: u64 },
+}
+
+type Job = (String, Operation, oneshot::Sender<Result<()>>);
+
+pub(crate) struct Projects(mpsc::Sender<Job>);
+pub(crate) struct Queue(mpsc::Receiver<Job>);
+
+pub(crate) fn queue() -> (Projects, Queue) {
+    let (sender, receiver) = mpsc::channel(MAX_OPERATIONS);
+    (Projects(sender), Queue(receiver))
+}
+
+impl Projects {
+    pub(crate) async fn perform(&self, project: String, operation: Operation) -> Result<()> {
+        let (done, result) = oneshot::channel();
+        // If the queue has ended, the job is dropped and the result says so.
+        let _ = self.0.send((project, operation, done)).await;
+        result
+            .await
+            .map_err(|_| Error::unavailable("the dashboard is stopping"))?
+    }
+}
+
+impl Queue {
+    pub(crate) async fn run(mut self, session: &dyn Connection) {
+        let options = RunOptions {
+            progress: Mode::Quiet,
+            ansi: Default::default(),
+            dry_run: false,
+            parallel: MAX_AT_ONCE,
+        };
+        let perform = |(project, operation, done): Job| async move {
+            let result = match operation {
+                Operation::Scale { service, replicas } => {
+                    rollback::scale(session, options, &project, &service, replicas).await
+                }
+                Operation::Rollback { revision } => {
+                    rollback::roll_back(session, options, &project, Some(revision), Up::default())
+                        .await
+                        .map(drop)
+                }
+            };
+            let _ = done.send(result);
+        };
+        stream::poll_fn(|context| self.0.poll_recv(context))
+            .for_each_concurrent(MAX_OPERATIONS, perform)
+            .await;
+    }
+}
+
+/// The revisions of a project, oldest first. The Compose file is parsed, so that its secret values can be hidden.
+pub(crate) async fn revisions(daemon: &Client, project: &str) -> Result<Value> {
+    let history: Option<History> =
+        serde_json::from_value(daemon.history(&project.parse()?).await?)?;
+    let mut revisions = Vec::new();
+    for revision in history.unwrap_or_default().revisions {
+        let mut file = documents::read(project, &revision.text)?
+            .first()
+            .map(Document::json)
+            .unwrap_or_default();
+        redact(&mut file, Secrets::ByName);
+        let images = revision
+            .services
+            .into_iter()
+            .map(|(name, ran)| (name, Value::from(ran.image_id)));
+        revisions.push(json!({
+            "number": revision.number,
+            "time": revision.time,
+            "by": revision.by,
+            "file": file,
+            "images": Value::from_iter(images),
+        }));
+    }
+    Ok(revisions.into())
+}

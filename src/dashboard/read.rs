@@ -1,0 +1,205 @@
+//! Passes `GET` requests to the two APIs: `/api/docker/PATH` and `/api/kube/PATH`.
+//!
+//! Two parameters are handled here: `fields` is a [`Projection`], and `table` asks Kubernetes for a table.
+//! Over a WebSocket, each message is an array of the response's next JSON lines; the first is empty.
+
+use std::sync::Arc;
+
+use futures_util::{SinkExt as _, StreamExt as _, TryStreamExt as _};
+use hyper::StatusCode;
+use orc_base::task::blocking;
+use orc_base::{Error, Result, url};
+use orc_host::stream::{Bytes, Stream};
+use tokio_tungstenite::tungstenite::Message;
+use tokio_util::codec::{FramedRead, LinesCodec};
+use tokio_util::io::StreamReader;
+
+use crate::backend::Backend;
+use crate::projection::Projection;
+use crate::redact::{Secrets, redact};
+use crate::reply::{self, JSON, Reply};
+use crate::websocket::{self, Socket, closed};
+
+const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
+const MAX_RESPONSE: usize = 256 << 20;
+const MAX_LINE: usize = 8 << 20;
+const MAX_BATCH: usize = 512;
+
+/// A request that the page may make.
+pub(crate) struct Read {
+    /// The `Accept` header for Kubernetes; `None` for the Docker API.
+    accept: Option<&'static str>,
+    target: String,
+    fields: Projection,
+    /// `None` for responses that have no configuration in them.
+    secrets: Option<Secrets>,
+}
+
+impl Read {
+    /// Allows no route that returns credentials or files, or that reaches into a pod.
+    pub(crate) fn parse(path: &str, query: &[(String, String)]) -> Result<Self> {
+        let refused = || Error::denied("the dashboard does not serve this path");
+        let segments: Vec<String> = path
+            .split('/')
+            .skip(2)
+            .map(url::decode)
+            .collect::<Result<_>>()?;
+        let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
+        if segments
+            .iter()
+            .any(|one| ["", ".", ".."].contains(one) || one.contains('/'))
+        {
+            return Err(refused());
+        }
+        let (mut accept, secrets) = match &segments[..] {
+            ["docker", "orc", "v1", "logs" | "resources"]
+            | ["docker", "orc", "v1", "resources", _] => (None, None),
+            ["docker", "info" | "events" | "nodes" | "networks"]
+            | ["docker", "containers", "json"]
+            | ["docker", "containers", _, "json"]
+            | ["docker", "system", "df"]
+            | ["docker", "orc", "cluster"]
+            | ["docker", "orc", "v1", "cluster", "volumes"] => (None, Some(Secrets::ByName)),
+            ["kube", "api" | "apis"] => (Some(JSON), None),
+            ["kube", "api", _, rest @ ..] | ["kube", "apis", _, _, rest @ ..] => {
+                let secrets = match rest {
+                    ["secrets", ..] | ["namespaces", _, "secrets", ..] => Secrets::AllData,
+                    _ => Secrets::ByName,
+                };
+                // A collection or an object. Longer paths are subresources, and `watch` is an old prefix.
+                match rest {
+                    ["watch", ..] => return Err(refused()),
+                    [] | [_] | [_, _] | ["namespaces", _, _] | ["namespaces", _, _, _] => {
+                        (Some(JSON), Some(secrets))
+                    }
+                    _ => return Err(refused()),
+                }
+            }
+            _ => return Err(refused()),
+        };
+        let mut target: String = segments[1..]
+            .iter()
+            .map(|one| format!("/{}", url::encode(one)))
+            .collect();
+        let mut fields = Projection::default();
+        for (name, value) in query {
+            match name.as_str() {
+                "fields" => fields = value.parse()?,
+                "table" => accept = accept.map(|_| TABLE),
+                _ => url::append_parameter(&mut target, name, value),
+            }
+        }
+        Ok(Self {
+            accept,
+            target,
+            fields,
+            secrets,
+        })
+    }
+
+    async fn open(&self, backend: &Backend) -> Result<Stream<Bytes>> {
+        let Some(accept) = self.accept else {
+            return backend.daemon.get(&self.target).await;
+        };
+        let body =
+            backend.kube(|objects| async move { Ok(objects.get_raw(&self.target, accept).await?) });
+        Ok(Box::pin(body.await?.map_err(Error::from)))
+    }
+
+    fn filter(&self, json: String) -> Result<String> {
+        let Some(secrets) = self.secrets else {
+            return Ok(json);
+        };
+        let mut value = self.fields.apply(&json)?;
+        redact(&mut value, secrets);
+        Ok(serde_json::to_string(&value)?)
+    }
+
+    pub(crate) async fn whole(self, backend: &Backend) -> Result<Reply> {
+        let (mut body, mut json) = (self.open(backend).await?, Vec::new());
+        while let Some(bytes) = body.try_next().await? {
+            json.extend_from_slice(&bytes);
+            if json.len() > MAX_RESPONSE {
+                return Err(Error::exhausted(format!(
+                    "the response exceeds {} MiB",
+                    MAX_RESPONSE >> 20
+                )));
+            }
+        }
+        let json =
+            String::from_utf8(json).map_err(|_| Error::invalid("the response is not JSON"))?;
+        Ok(reply::new(
+            StatusCode::OK,
+            JSON,
+            blocking(move || self.filter(json)).await?,
+        ))
+    }
+
+    pub(crate) async fn stream(self, backend: Arc<Backend>, mut socket: Socket) {
+        let (mut sender, messages) = (&mut socket).split();
+        let relay = async {
+            let body = StreamReader::new(self.open(&backend).await?.map_err(std::io::Error::other));
+            let mut batches = FramedRead::new(body, LinesCodec::new_with_max_length(MAX_LINE))
+                .ready_chunks(MAX_BATCH);
+            let mut batch = Some(Vec::new());
+            while let Some(lines) = batch {
+                let filter = |line: Result<String, _>| {
+                    self.filter(line.map_err(|error| Error::unavailable(format!("{error}")))?)
+                };
+                let items: Vec<String> = lines.into_iter().map(filter).collect::<Result<_>>()?;
+                sender
+                    .send(Message::text(format!("[{}]", items.join(","))))
+                    .await
+                    .map_err(closed)?;
+                batch = batches.next().await;
+            }
+            Ok(())
+        };
+        let result = tokio::select! {
+            result = relay => result,
+            _ = messages.try_for_each(|_| std::future::ready(Ok(()))) => Ok(()),
+        };
+        drop(sender);
+        websocket::close(socket, result).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refuses_credentials_files_and_subresources() {
+        for path in [
+            "/api/docker/swarm",
+            "/api/docker/orc/cluster/kubeconfig",
+            "/api/docker/containers/web/archive",
+            "/api/docker/containers/web%2Fexport%3F/json",
+            "/api/docker/containers/../json",
+            "/api/docker/orc/v1/compose/shop/history",
+            "/api/kube/api/v1/namespaces/shop/pods/web/exec",
+            "/api/kube/api/v1/namespaces/shop/services/web/proxy",
+            "/api/kube/api/v1/nodes/n1/proxy",
+            "/api/kube/api/v1/watch/secrets",
+            "/api/kube/api/v1//secrets",
+        ] {
+            assert!(Read::parse(path, &[]).is_err(), "{path}");
+        }
+    }
+
+    #[test]
+    fn knows_secrets_however_the_path_is_spelled() {
+        for path in [
+            "secrets",
+            "%73ecrets",
+            "namespaces/shop/secrets",
+            "namespaces/shop/secrets/db",
+        ] {
+            let read = Read::parse(&format!("/api/kube/api/v1/{path}"), &[]).unwrap();
+            assert_eq!(
+                read.filter(r#"{"data":{"a":"b"}}"#.into()).unwrap(),
+                r#"{"data":{"a":"<hidden>"}}"#
+            );
+        }
+    }
+}

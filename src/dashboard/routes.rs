@@ -1,0 +1,108 @@
+//! From a request to its handler, past the guard.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use hyper::header::LOCATION;
+use hyper::{Method, Request, StatusCode};
+use orc_base::{Error, Result, url};
+use serde_json::json;
+
+use crate::backend::Backend;
+use crate::guard::{Guard, is_same_origin};
+use crate::read::Read;
+use crate::reply::{self, Reply};
+use crate::{actions, projects, terminal, websocket};
+
+const MAX_ACTION_BYTES: usize = 1 << 20;
+
+pub(crate) async fn respond(
+    guard: &Guard,
+    backend: Arc<Backend>,
+    peer: SocketAddr,
+    request: Request<Incoming>,
+) -> Reply {
+    let path = request.uri().path();
+    if !is_same_origin(request.headers()) {
+        return reply::refusal(
+            StatusCode::FORBIDDEN,
+            "the Host or Origin header is not that of this dashboard",
+        );
+    }
+    if let Some(location) = guard.launch(path, peer).and_then(|url| url.parse().ok()) {
+        let mut reply = reply::refusal(StatusCode::SEE_OTHER, "see Location");
+        reply.headers_mut().insert(LOCATION, location);
+        return reply;
+    }
+    if !path.starts_with("/api/") && [Method::GET, Method::HEAD].contains(request.method()) {
+        return reply::file(path);
+    }
+    if !guard.has_token(request.headers()) {
+        return reply::refusal(
+            StatusCode::UNAUTHORIZED,
+            "missing or invalid token: open the URL that `orc ui` printed",
+        );
+    }
+    api(backend, request)
+        .await
+        .unwrap_or_else(|error| reply::error(&error))
+}
+
+async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Reply> {
+    let uri = request.uri().clone();
+    let query: Vec<_> = url::parameters(uri.query().unwrap_or_default()).collect::<Result<_>>()?;
+    let parameter = |name: &str| {
+        let found = query.iter().find(|(key, _)| key == name);
+        found.map(|(_, value)| value.clone()).unwrap_or_default()
+    };
+    let changes = request.method() != Method::GET || uri.path() == "/api/terminal";
+    if changes && backend.options.read_only {
+        return Err(Error::denied(
+            "the dashboard was started with `--read-only`",
+        ));
+    }
+    match (request.method().as_str(), uri.path()) {
+        ("GET", "/api/session") => Ok(reply::json(&json!({
+            "readOnly": backend.options.read_only,
+            "remoteHost": backend.options.remote_host,
+        }))),
+        ("GET", "/api/revisions") => Ok(reply::json(
+            &projects::revisions(&backend.daemon, &parameter("project")).await?,
+        )),
+        ("GET", "/api/why") => {
+            let (name, namespace) = (parameter("name"), parameter("namespace"));
+            let ask = backend.kube(|objects| async move {
+                orc_cluster::why::ask(&*objects, &name, &namespace, true).await
+            });
+            Ok(reply::json(&ask.await?.into()))
+        }
+        ("GET", "/api/terminal") => {
+            let container = parameter("container");
+            websocket::accept(&mut request, |socket| {
+                terminal::run(backend, container, socket)
+            })
+        }
+        ("GET", path) if websocket::is_requested(&request) => {
+            let read = Read::parse(path, &query)?;
+            websocket::accept(&mut request, |socket| read.stream(backend, socket))
+        }
+        ("GET", path) => Read::parse(path, &query)?.whole(&backend).await,
+        ("POST", "/api/actions") => {
+            let body = Limited::new(request.into_body(), MAX_ACTION_BYTES)
+                .collect()
+                .await;
+            let body =
+                body.map_err(|error| Error::invalid(format!("read the request: {error}")))?;
+            let action = serde_json::from_slice(&body.to_bytes());
+            let action =
+                action.map_err(|error| Error::invalid(format!("invalid action: {error}")))?;
+            // It continues if the page is closed.
+            let done = tokio::spawn(async move { actions::perform(&backend, action).await }).await;
+            let message = done.map_err(|error| Error::internal(error.to_string()))??;
+            Ok(reply::json(&json!({ "message": message })))
+        }
+        _ => Err(Error::not_found("no such route")),
+    }
+}

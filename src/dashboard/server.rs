@@ -1,0 +1,92 @@
+//! The listener and its connections.
+
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use orc_base::{Context, Result, server};
+use orc_docker::Client;
+use orc_project::connection::Connection;
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::backend::{Backend, Options};
+use crate::guard::Guard;
+use crate::projects::{self, Queue};
+use crate::{browser, routes};
+
+const MAX_CONNECTIONS: usize = 256;
+/// Also how long an idle connection is kept.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A dashboard that is listening.
+pub struct Dashboard {
+    listener: TcpListener,
+    guard: Arc<Guard>,
+    backend: Arc<Backend>,
+    queue: Queue,
+}
+
+impl Dashboard {
+    /// Listens on loopback, with a new token.
+    pub async fn bind(daemon: Arc<Client>, options: Options) -> Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, options.port)).await;
+        let listener = listener.context(|| {
+            format!(
+                "listen on 127.0.0.1:{} (`--port` selects another)",
+                options.port
+            )
+        })?;
+        let (projects, queue) = projects::queue();
+        Ok(Self {
+            guard: Arc::new(Guard::new(listener.local_addr()?)),
+            backend: Arc::new(Backend {
+                options,
+                daemon,
+                projects,
+                cluster: Default::default(),
+            }),
+            listener,
+            queue,
+        })
+    }
+
+    /// The address with the token. A browser never sends a fragment, so it appears in no log.
+    pub fn url(&self) -> String {
+        self.guard.url()
+    }
+
+    /// Opens the user's browser, if there is a desktop.
+    pub fn open_browser(&self) {
+        browser::open(&self.guard);
+    }
+
+    /// Serves until it is dropped. Operations on Compose projects run on this task, through `session`.
+    pub async fn serve(self, session: &dyn Connection) {
+        let handle = |(stream, peer): (TcpStream, _)| {
+            // Only the echo of a terminal would be slower.
+            let _ = stream.set_nodelay(true);
+            let (guard, backend) = (self.guard.clone(), self.backend.clone());
+            let service = service_fn(move |request| {
+                let (guard, backend) = (guard.clone(), backend.clone());
+                async move { Ok::<_, Infallible>(routes::respond(&guard, backend, peer, request).await) }
+            });
+            http1::Builder::new()
+                .timer(TokioTimer::new())
+                .header_read_timeout(HEAD_TIMEOUT)
+                .serve_connection(TokioIo::new(stream), service)
+                .with_upgrades()
+        };
+        let connections = server::serve(
+            "dashboard",
+            self.listener,
+            MAX_CONNECTIONS,
+            std::future::pending(),
+            handle,
+        );
+        tokio::join!(connections, self.queue.run(session));
+    }
+}

@@ -1,0 +1,83 @@
+// A Compose project of the host, or a stack or namespace of the cluster.
+
+import type { VNode } from "preact";
+
+import { Action } from "../components/actions";
+import { Empty, Heading, Search, Section, Tabs } from "../components/basics";
+import { Graph } from "../components/graph";
+import { Logs } from "../components/logs";
+import { Revisions } from "../components/revisions";
+import { ContainerActions, InstanceTable, ServiceTable } from "../components/tables";
+import { instancesOf, type Project } from "../data/model";
+import { useParameter } from "../hooks";
+
+function Services({ project }: { project: Project }): VNode {
+  const [service, setService] = useParameter("service");
+  const [search, setSearch] = useParameter("q");
+  const services = [...project.services.values()].filter((one) => one.kind !== "Group");
+  const instances = instancesOf(project).filter(
+    (one) => (!service || one.service?.name === service) && one.name.includes(search),
+  );
+  const noun = project.isCluster ? "Pods" : "Containers";
+  const filters = (
+    <>
+      {service && <button onClick={() => setService("")}>Show all</button>}
+      <Search label="Filter by name" value={search} onChange={setSearch} />
+    </>
+  );
+  return (
+    <>
+      {services.length > 0 && !service && <Graph project={project} />}
+      {services.length > 0 && (
+        <Section title="Services">
+          <ServiceTable services={services.filter((one) => !service || one.name === service)} />
+        </Section>
+      )}
+      <Section title={service ? `${noun} of ${service}` : noun} aside={filters}>
+        <InstanceTable instances={instances} />
+      </Section>
+    </>
+  );
+}
+
+export function ProjectPage({ project, name }: { project?: Project; name: string }): VNode {
+  const above: [string, string] = ["Overview", "/"];
+  if (!project) {
+    return (
+      <>
+        <Heading title={name} above={above} />
+        <Empty>This project has no containers or workloads. They appear here as soon as they are created.</Empty>
+      </>
+    );
+  }
+  const { isCluster, title, status } = project;
+  const logs = isCluster ? { namespace: name } : { project: name };
+  return (
+    <>
+      <Heading title={title} above={above} status={status}>
+        {!isCluster && project.name && (
+          <ContainerActions subject={`project ${name}`} instances={instancesOf(project)} />
+        )}
+        {!project.name && (
+          <Action
+            verb="Prune"
+            subject="stopped containers"
+            action={{ on: "prune", what: "containers" }}
+            warning="This deletes all stopped containers, also those of projects, with their logs."
+          />
+        )}
+      </Heading>
+      {project.name ? (
+        <Tabs
+          tabs={{
+            Services: () => <Services project={project} />,
+            Logs: () => <Logs {...logs} showSource />,
+            Revisions: () => <Revisions project={project} />,
+          }}
+        />
+      ) : (
+        <Services project={project} />
+      )}
+    </>
+  );
+}
