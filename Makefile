@@ -19,6 +19,9 @@ TEST_PACKAGES += dnsmasq-base fish man-db zsh
 TEST_PACKAGES += jq
 # The StatefulSet test uses psql.
 TEST_PACKAGES += postgresql-client
+# The dashboard's tests run in a browser, and Prometheus scrapes the metrics.
+TEST_PACKAGES += chromium fonts-dejavu-core
+WEB = src/dashboard/web
 
 export DEBIAN_FRONTEND = noninteractive
 install = @missing=; for package in $(1); do \
@@ -26,7 +29,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl images app-images clean
+.PHONY: all dist dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl prometheus images app-images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -48,8 +51,9 @@ target/dist/orc:
 deps-demo:
 	$(call install,$(DEMO_PACKAGES))
 
-deps-test:
+deps-test: $(WEB)/node_modules
 	$(call install,$(TEST_PACKAGES))
+	@command -v prometheus >/dev/null || $(MAKE) --no-print-directory prometheus
 	@command -v docker >/dev/null || $(MAKE) --no-print-directory docker-client
 	@command -v kubectl >/dev/null || $(MAKE) --no-print-directory kubectl
 
@@ -67,6 +71,21 @@ docker-client:
 kubectl:
 	apt-get update -qq && apt-get install -y -qq --no-install-recommends kubernetes-client >/dev/null
 
+# In runlevel 1, the package does not start its service.
+prometheus:
+	apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends prometheus >/dev/null
+
+$(WEB)/node_modules: $(WEB)/package-lock.json
+	@command -v npm >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends npm >/dev/null; }
+	cd $(WEB) && npm ci --no-audit --no-fund
+	@touch $@
+
+dashboard: $(WEB)/node_modules ## Formats the dashboard's source and rebuilds its bundle, which is committed
+	cd $(WEB) && npm run --silent format && npm run --silent build
+
+web-check: $(WEB)/node_modules
+	cd $(WEB) && npm run --silent check
+
 images: ## Makes the example images' root file systems: target/images/*.tar
 	@images/build.sh
 
@@ -83,7 +102,7 @@ target/debug/orc:
 	$(CARGO) build --locked --bin orc
 
 test: deps-test format ## Lints and all tests, as CI runs them
-	$(MAKE) --no-print-directory --jobs=2 app-images all-targets
+	$(MAKE) --no-print-directory --jobs=2 web-check app-images all-targets
 	$(LINTED) CARGO=$(CARGO) tests/run.sh
 
 all-targets:
@@ -98,7 +117,7 @@ format:
 	shellcheck $(SCRIPTS)
 	$(CARGO) fmt --all --check
 
-check: format ## Format and lints
+check: format web-check ## Format and lints
 	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
 
 unit: ## Unit tests of all crates
@@ -183,7 +202,7 @@ deps-bench: deps-test
 	@command -v etcd >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends etcd-server >/dev/null; }
 
 bench: deps-bench images ## Prints the measured ratios
-	$(CARGO) bench --bench start --bench pull --bench build --bench compose --bench cluster --bench dns --locked
+	$(CARGO) bench --bench start --bench pull --bench build --bench compose --bench cluster --bench dns --bench dashboard --locked
 	$(CARGO) bench -p orc-apiserver --bench store --profile ci --locked
 	$(CARGO) bench -p orc-cluster --bench sched --profile ci --locked
 

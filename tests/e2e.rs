@@ -15,6 +15,7 @@ mod compose;
 mod compose_cli;
 mod confine;
 mod daemon;
+mod dashboard;
 mod dns;
 mod docker_cli;
 mod dot_env;

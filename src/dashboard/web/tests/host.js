@@ -1,0 +1,200 @@
+// The dashboard of a single host.
+
+import assert from "node:assert/strict";
+import { readFileSync, writeFileSync } from "node:fs";
+import { after, afterEach, before, test } from "node:test";
+
+import { act, compose, eventually, link, look, openTab, region, sh, shows, startBrowser, startUi } from "./support.js";
+
+const MARKUP = "<img src=x onerror=alert(1)>";
+let ui, browser, page;
+
+before(async () => {
+  ui = await startUi(["ui", "--no-open"]);
+  browser = await startBrowser();
+  page = await openTab(browser, ui.url);
+});
+after(() => (ui.stop(), browser.close()));
+afterEach(() => assert.deepEqual(page.faults.splice(0), []));
+
+test("an empty host says how to start, and then shows a project without a reload", async () => {
+  await shows(page, "Nothing runs here yet");
+  assert.equal(page.url(), `${ui.origin}/`);
+  await look(page, "empty");
+  sh(`${compose} up -d`);
+  await shows(page, "1 node · 4 services · 4/4 running");
+});
+
+test("failures come first, with their reasons", async () => {
+  sh(`orc run -d --name migrate example/busybox:1 sh -c 'exit 3'
+      orc run -d --init --name sick --health-cmd 'echo disk is full; exit 1' --health-interval 1s --health-retries 1 example/busybox:1 sleep 1d`);
+  const problems = region(page, "Needs attention");
+  await shows(problems, "Exited with code 3");
+  await shows(problems, "The health check fails: disk is full");
+  await shows(region(page, "Projects"), / [KM]iB$/);
+  await look(page, "overview");
+  await link(page, "sick").click();
+  await link(page, "Why").click();
+  await shows(page, "health check exited with 1 disk is full");
+  await look(page, "container-why");
+  await act(page, "Remove", "sick");
+  await shows(page, "This container does not exist");
+});
+
+test("a project has its graph and port links, and scales", async () => {
+  await page.goto(`${ui.origin}/projects/shop`);
+  await link(page, "api: Running").waitFor();
+  assert.equal(await page.locator("path.depends").count(), 3);
+  assert.equal(await page.locator("path.member").count(), 5);
+  assert.equal(await link(page, "8080").getAttribute("href"), "http://localhost:8080/");
+  await look(page, "project");
+  const first = sh("orc inspect -f '{{.Id}}' shop-api-1");
+  await act(page, "Scale", "api", 3);
+  await shows(link(page, "api: Running"), "3/3 ready");
+  assert.equal(sh("orc inspect -f '{{.Id}}' shop-api-1"), first);
+});
+
+test("a destructive action asks first, and works from the keyboard", async () => {
+  await page.getByRole("button", { name: "Stop cache", exact: true }).press("Enter");
+  await page.getByRole("dialog").waitFor();
+  await look(page, "confirm");
+  await page.keyboard.press("Escape");
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+  assert.equal(sh("orc inspect -f '{{.State.Status}}' shop-cache-1"), "running");
+  await act(page, "Stop", "cache");
+  await link(page, "cache: Stopped").waitFor();
+  await page.getByRole("button", { name: "Start cache", exact: true }).click();
+  await link(page, "cache: Running").waitFor();
+});
+
+test("revisions show their differences, and roll back", async () => {
+  sh(`RELEASE=two ${compose} up -d`);
+  await link(page, "Revisions").click();
+  await shows(page.locator("ins"), "RELEASE: two");
+  await shows(page.locator("del"), "RELEASE: one");
+  assert.doesNotMatch(await (await ui.api("revisions?project=shop")).text(), /hunter2/);
+  await look(page, "revisions");
+  await act(page, "Roll back", "shop to revision 1");
+  assert.equal(sh("orc exec shop-web-1 sh -c 'echo $RELEASE'"), "one");
+  assert.equal(sh("orc exec shop-db-1 sh -c 'echo $DB_PASSWORD'"), "hunter2");
+});
+
+test("logs are live and searchable, and continue after a daemon restart", async () => {
+  const say = (text) => sh(`orc exec shop-web-1 sh -c 'echo "${text}" >/proc/2/fd/1'`);
+  await page.goto(`${ui.origin}/containers/shop-web-1`);
+  const log = page.getByRole("log");
+  await shows(log, "GET /cart/1 200 one");
+  say("needle (one)");
+  await shows(log, "needle (one)");
+  await look(page, "container-logs");
+  await page.keyboard.press("/");
+  await page.keyboard.type("NEEDLE (");
+  await shows(log.locator("mark"), "needle (");
+  assert.equal(await log.locator("time").count(), 1);
+  sh("orc daemon stop");
+  await shows(page.getByRole("alert"), "Reconnecting");
+  await look(page, "disconnected");
+  say("needle (two)");
+  await shows(log, "two)");
+  assert.equal(await log.locator("time").count(), 2);
+  await page.getByRole("alert").first().waitFor({ state: "detached" });
+});
+
+test("the terminal runs a shell of the right size, which ends with the page", async () => {
+  await page.goto(`${ui.origin}/containers/shop-db-1?tab=terminal`);
+  const screen = page.locator(".xterm-rows");
+  await shows(screen, "#");
+  await page.keyboard.type("printf '\\033[38;2;255;0;0m%s\\033[m\\n' $((6 * 7))x; stty size; sleep 4242\n");
+  await shows(screen, /^42x$/);
+  assert.equal(await screen.getByText(/^42x$/).evaluate((span) => span.style.color), "rgb(255, 0, 0)");
+  await shows(screen, new RegExp(`^${await screen.locator("> div").count()} 1\\d\\d$`));
+  await look(page, "terminal");
+  await link(page, "Events").click();
+  await shows(page, "exec_start");
+  await look(page, "container-events");
+  await eventually(() => assert.doesNotMatch(sh("orc top shop-db-1"), /4242| sh$/m));
+});
+
+test("configuration hides secret values, and metrics are charted", async () => {
+  await link(page, "Configuration").click();
+  await shows(page, "DB_PASSWORD=<hidden>");
+  await look(page, "container-configuration");
+  await link(page, "Metrics").click();
+  await shows(page.getByRole("figure").filter({ hasText: "Memory" }).locator("figcaption"), /[1-9].* [KM]iB/);
+  await look(page, "metrics");
+});
+
+test("markup in names, labels and logs stays text", async () => {
+  sh(
+    `orc run --name markup -l 'com.docker.compose.project=${MARKUP}' -l 'com.docker.compose.service=<b>bold</b>' example/busybox:1 echo '${MARKUP}'`,
+  );
+  await page.goto(ui.origin);
+  await link(page, MARKUP).click();
+  await link(page, "<b>bold</b>").waitFor();
+  await link(page, "Logs").click();
+  await page.getByRole("searchbox").fill("img");
+  await shows(page.getByRole("log"), MARKUP);
+  assert.equal(await page.locator("main img").count(), 0);
+  await look(page, "logs");
+});
+
+test("images and volumes show their size, and can be removed", async () => {
+  sh("orc volume create spare; orc run --rm -v spare:/v example/busybox:1 dd if=/dev/urandom of=/v/file bs=1M count=3");
+  await link(page, "Storage").click();
+  await shows(page.getByRole("row").filter({ hasText: "spare" }), "3.0 MiB");
+  await look(page, "storage");
+  await act(page, "Prune", "anonymous volumes");
+  await act(page, "Remove", "spare");
+  assert.equal(sh("orc volume ls -q"), "shop_data");
+});
+
+const HANDSHAKE = "-H 'Connection: Upgrade' -H 'Upgrade: websocket' -H 'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ=='";
+const status = (words) => sh(`curl -s -m 20 -o /dev/null -w '%{http_code}' ${words}`);
+
+test("nothing is served without the token, or to another host or origin", async () => {
+  const token = `-H 'Authorization: Bearer ${ui.token}'`;
+  const terminal = `${HANDSHAKE} ${ui.origin}/api/terminal?container=shop-db-1`;
+  const info = `${ui.origin}/api/docker/info`;
+  for (const [words, expected] of [
+    [`${token} ${info}`, "200"],
+    [info, "401"],
+    [`-H 'Authorization: Bearer ${"0".repeat(64)}' ${info}`, "401"],
+    [`-d '{"on":"prune","what":"images"}' ${ui.origin}/api/actions`, "401"],
+    [terminal, "401"],
+    [`${HANDSHAKE} ${ui.origin}/api/docker/events`, "401"],
+    [`${token} -H 'Origin: http://localhost:1' ${terminal}`, "403"],
+    [`${token} -H 'Origin: null' ${info}`, "403"],
+    [`${token} -H 'Host: 127.0.0.1.example.com' ${info}`, "403"],
+    [`${token} ${ui.origin}/api/docker/containers/shop-db-1/export`, "403"],
+  ]) {
+    assert.equal(status(words), expected, words);
+  }
+  assert.match(
+    (await fetch(ui.origin)).headers.get("content-security-policy"),
+    /^default-src 'none'; script-src 'self';/,
+  );
+  assert.match(sh(`ss -Hltn sport = :${new URL(ui.origin).port}`), /^LISTEN +\d+ +\d+ +127\.0\.0\.1:\d+ +\S+$/);
+  await shows(await openTab(browser, ui.origin), "This tab has no valid token");
+});
+
+test("the server enforces --read-only", async (t) => {
+  const viewer = await startUi(["ui", "--no-open", "--read-only", "--port", "9400"]);
+  t.after(viewer.stop);
+  const body = JSON.stringify({ on: "containers", verb: "stop", ids: ["shop-db-1"] });
+  assert.equal((await viewer.api("actions", { method: "POST", body })).status, 403);
+  const terminal = `${HANDSHAKE} -H 'Sec-WebSocket-Protocol: orc, token.${viewer.token}' http://127.0.0.1:9400/api/terminal?container=shop-db-1`;
+  assert.equal(status(terminal), "403");
+  const tab = await openTab(browser, `${viewer.origin}/containers/shop-db-1#token=${viewer.token}`);
+  await link(tab, "Metrics").waitFor();
+  assert.equal((await tab.getByRole("button").count()) + (await link(tab, "Terminal").count()), 0);
+});
+
+test("the browser's command line has no token, and its URL works once, for our user only", async (t) => {
+  writeFileSync("browser", '#!/bin/sh\nprintf %s "$1" >opened.tmp && mv opened.tmp opened\n', { mode: 0o755 });
+  const opener = await startUi(["ui"], { BROWSER: "./browser", SUDO_USER: "" });
+  t.after(opener.stop);
+  const url = await eventually(() => readFileSync("opened", "utf8"));
+  assert.ok(!url.includes(opener.token));
+  const redirect = (user) => sh(`setpriv --reuid=${user} curl -qs -o /dev/null -w '%{redirect_url}' ${url}`);
+  assert.deepEqual([65534, 0, 0].map(redirect), ["", opener.url, ""]);
+});
