@@ -121,6 +121,7 @@ impl Lab {
                 format!("unix://{}", self.run_root().join("orc.sock").display()),
             )
             .env("DOCKER_CONFIG", self.path().join("docker-config"))
+            .env("XDG_CONFIG_HOME", self.path().join("user-config"))
             .env("XDG_CACHE_HOME", self.path().join("user-cache"))
             // Garbage collection is a quarter of the CPU time of a `kubectl` or `docker` command.
             .env("GOGC", "1000")

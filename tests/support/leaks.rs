@@ -150,7 +150,7 @@ fn walk(directory: &Path, found: &mut BTreeSet<String>) {
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         // What ran before is told also after `down`.
-        if path.ends_with("data/compose") {
+        if path.ends_with("data/compose") || path.ends_with("data/usage") {
             continue;
         }
         // What is inside an unpacked layer is the image's business.

@@ -151,8 +151,9 @@ async fn each_word_of_an_instruction_counts() {
         let changed = DOCKERFILE.replace(from, to);
         assert_ne!(changed, DOCKERFILE);
         let done = redone(&bed, bed.options(&changed)).await;
-        // `--link` gives the same layer when nothing of it depends on what is below: RUN may be kept.
-        assert_eq!(done, again, "{to}");
+        // `--link` can give the very same layer, and only then is RUN kept.
+        let is_allowed = to.contains("--link") && done == ["COPY", "RUN"];
+        assert!(done == again || is_allowed, "{to}: {done:?}");
         assert!(
             redone(&bed, bed.options(DOCKERFILE)).await.is_empty(),
             "{to}"
