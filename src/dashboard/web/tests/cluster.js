@@ -97,6 +97,8 @@ test("every kind is a live table and YAML, without the values of secrets", async
   await link(page, "Kubernetes").click();
   await shows(page.getByRole("table"), "Running");
   await look(page, "resources");
+  await page.getByLabel("Kind").selectOption("nodes.metrics.k8s.io");
+  await link(page, "n3").waitFor();
   await page.getByLabel("Kind").selectOption("secrets");
   await shows(page.getByRole("main"), /No secrets|Type/);
   onManager(

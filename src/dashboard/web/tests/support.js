@@ -33,6 +33,7 @@ export async function startUi(words, env = {}) {
   const exited = once(child, "exit").then(([code]) => assert.fail(`orc ui exited with ${code}`));
   const [url] = await Promise.race([once(createInterface(child.stdout), "line"), exited]);
   exited.catch(() => {});
+  process.on("exit", () => child.kill());
   const [origin, token] = url.split("/#token=");
   const api = (path, init) =>
     fetch(`${origin}/api/${path}`, { headers: { Authorization: `Bearer ${token}` }, ...init });

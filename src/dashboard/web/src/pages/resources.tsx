@@ -4,7 +4,7 @@ import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 
 import { Await, Code, type Column, Empty, Heading, Search, Table } from "../components/basics";
-import { get, persist, sleep, stream } from "../data/api";
+import { get, persist, sleep, stream, within } from "../data/api";
 import { path } from "../data/model";
 import type { KubeObject, Metadata } from "../data/types";
 import * as format from "../format";
@@ -64,17 +64,26 @@ export function ObjectYaml({ source }: { source: string }): VNode {
   return <Await loaded={useLoad(source, load, { everyMs: 5000 })}>{(text) => <Code text={text} />}</Await>;
 }
 
-function Objects({ kind, namespace, search }: { kind: Kind; namespace: string; search: string }): VNode {
-  const source = collection(kind, namespace);
-  const [version, setVersion] = useState(0);
+/** An aggregated API may ignore the request for a table, and send a plain list. */
+async function loadTable(source: string): Promise<KubeTable> {
+  const names = ["metadata.name", "metadata.namespace"];
   const fields = [
     "metadata",
     "columnDefinitions",
     "rows.cells",
-    "rows.object.metadata.name",
-    "rows.object.metadata.namespace",
+    ...within("rows.object", names),
+    ...within("items", names),
   ];
-  const loaded = useLoad(source, () => get<KubeTable>(source, { table: 1, fields }), { version, everyMs: 30_000 });
+  const { items, ...table } = await get<KubeTable & { items?: KubeObject[] }>(source, { table: 1, fields });
+  if (!items) return table;
+  const rows = items.map((object) => ({ cells: [object.metadata.name], object }));
+  return { ...table, columnDefinitions: [{ name: "Name", priority: 0 }], rows };
+}
+
+function Objects({ kind, namespace, search }: { kind: Kind; namespace: string; search: string }): VNode {
+  const source = collection(kind, namespace);
+  const [version, setVersion] = useState(0);
+  const loaded = useLoad(source, () => loadTable(source), { version, everyMs: 30_000 });
   // The server computes the cells, so a change after this table's version means reading it again.
   useAbortable(
     (signal) => {
