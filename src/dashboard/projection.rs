@@ -1,5 +1,6 @@
 //! Keeps some fields of a JSON document while it is parsed. A list of 10,000 pods shrinks to a fraction.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
@@ -12,6 +13,10 @@ use serde_json::{Map, Value};
 /// a projection of an array applies to its items.
 #[derive(Default, Deserialize)]
 pub(crate) struct Projection(BTreeMap<String, Projection>);
+
+/// Most keys are skipped, and need no copy.
+#[derive(Deserialize)]
+struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl FromStr for Projection {
     type Err = Error;
@@ -62,9 +67,9 @@ impl<'de> Visitor<'de> for &Projection {
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Value, A::Error> {
         let mut kept = Map::new();
-        while let Some(key) = fields.next_key::<String>()? {
-            match self.0.get(&key) {
-                Some(inner) => drop(kept.insert(key, fields.next_value_seed(inner)?)),
+        while let Some(Key(key)) = fields.next_key()? {
+            match self.0.get(&*key) {
+                Some(inner) => drop(kept.insert(key.into(), fields.next_value_seed(inner)?)),
                 None => drop(fields.next_value::<IgnoredAny>()?),
             }
         }

@@ -27,7 +27,7 @@ fn pattern(text: &str) -> Regex {
 }
 
 /// A cheap test before the others: most strings have none of this.
-static SUSPECT: LazyLock<Regex> = LazyLock::new(|| pattern(&format!("{WORDS}|://|PRIVATE KEY")));
+static SUSPECT: LazyLock<Regex> = LazyLock::new(|| pattern(&format!("{WORDS}|@|PRIVATE KEY")));
 static SENSITIVE: LazyLock<Regex> = LazyLock::new(|| pattern(WORDS));
 /// Names of what only refers to a secret.
 static REFERENCE: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?:name|file|path|dir|ref)$"));

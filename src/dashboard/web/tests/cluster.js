@@ -25,6 +25,8 @@ before(async () => {
     { mode: 0o755 },
   );
   sh("orc context create lab --docker host=ssh://n1");
+  // A busy machine may keep a node silent for a while.
+  onManager("orc swarm update --dispatcher-heartbeat 10s");
   onManager(`${compose} up --cluster -d --wait`);
   ui = await startUi(["-c", "lab", "ui", "--no-open"], { PATH: `${process.cwd()}/bin:${process.env.PATH}` });
   browser = await startBrowser();
@@ -46,6 +48,20 @@ test("the overview counts nodes and services, and explains a pod that cannot run
   await link(page, "Events").click();
   await shows(page, "FailedScheduling");
   await act(page, "Remove", "picky");
+});
+
+test("a pod that is not ready does not count as running", async () => {
+  const container = {
+    name: "main",
+    image: "example/busybox:1",
+    args: ["sleep", "1d"],
+    readinessProbe: { tcpSocket: { port: 80 } },
+  };
+  const spec = JSON.stringify({ spec: { containers: [container], terminationGracePeriodSeconds: 0 } });
+  onManager(`kubectl run deaf --image=example/busybox:1 --overrides='${spec}'`);
+  await page.goto(`${ui.origin}/pods/default/deaf`);
+  await shows(page, /^Not ready$/);
+  onManager("kubectl delete pod deaf");
 });
 
 test("a stack has its graph, scales, and rolls back", async () => {
@@ -120,6 +136,7 @@ test("every kind is a live table and YAML, without the values of secrets", async
 });
 
 test("tasks move when their node is drained or killed", async () => {
+  onManager("orc swarm update --dispatcher-heartbeat 3s");
   onManager("orc service create --name spread --replicas 3 --init example/busybox:1 sleep 1d");
   await link(page, "Cluster").click();
   await tasks("n3", "spread").waitFor();

@@ -76,13 +76,12 @@ export function podStatus({ metadata, status = {} }: Pod, isNodeDown: boolean): 
     }
   }
   if (status.phase === "Failed") return { health: "failing", text: status.reason ?? "Failed", reason: status.message };
-  const unmet = (type: string): ReturnType<NonNullable<typeof status.conditions>["find"]> =>
-    status.conditions?.find((one) => one.type === type && one.status !== "True");
-  const unscheduled = unmet("PodScheduled");
-  if (unscheduled?.reason === "Unschedulable")
-    return { health: "failing", text: "Unschedulable", reason: unscheduled.message };
-  if (status.phase !== "Running") return { health: "pending", text: "Pending", reason: unscheduled?.message };
-  const unready = unmet("Ready");
+  const unmet = (reasons: RegExp): { message?: string } | undefined =>
+    status.conditions?.find(({ reason }) => reason && reasons.test(reason));
+  const unschedulable = unmet(/^Unschedulable$/);
+  if (unschedulable) return { health: "failing", text: "Unschedulable", reason: unschedulable.message };
+  if (status.phase !== "Running") return { health: "pending", text: "Pending", reason: unmet(/./)?.message };
+  const unready = unmet(/NotReady$/);
   return unready
     ? { health: "pending", text: "Not ready", reason: unready.message }
     : { health: "running", text: "Running" };

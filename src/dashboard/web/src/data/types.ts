@@ -73,14 +73,12 @@ export interface Condition {
 
 export interface ContainerState {
   waiting?: { reason?: string; message?: string };
-  running?: object;
   terminated?: { exitCode: number; reason?: string; message?: string };
 }
 
 export interface ContainerStatus {
   name: string;
   containerID?: string;
-  ready: boolean;
   restartCount: number;
   state?: ContainerState;
   lastState?: ContainerState;
@@ -92,13 +90,14 @@ export interface Pod extends KubeObject {
     phase?: string;
     reason?: string;
     message?: string;
-    conditions?: Condition[];
+    /** Only one that is not met has a reason. */
+    conditions?: Pick<Condition, "reason" | "message">[];
     containerStatuses?: ContainerStatus[];
     initContainerStatuses?: ContainerStatus[];
   };
 }
 
-const STATUS = "name containerID ready restartCount state lastState.terminated".split(" ");
+const STATUS = "name containerID restartCount state.waiting state.terminated lastState.terminated".split(" ");
 export const POD_FIELDS = [
   ...METADATA,
   ...within("metadata", [
@@ -115,7 +114,7 @@ export const POD_FIELDS = [
     ...within("containerStatuses", STATUS),
     ...within("initContainerStatuses", STATUS),
   ]),
-  ...CONDITIONS,
+  ...within("status.conditions", ["reason", "message"]),
 ];
 
 export interface Workload extends KubeObject {
