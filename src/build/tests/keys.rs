@@ -127,7 +127,6 @@ async fn each_word_of_an_instruction_counts() {
         ("COPY dir /d", "COPY dir /e", &["COPY", "RUN"][..]),
         ("COPY dir", "COPY --chown=1 dir", &["COPY", "RUN"]),
         ("COPY dir", "COPY --chmod=755 dir", &["COPY", "RUN"]),
-        ("COPY dir", "COPY --link dir", &["COPY"]),
         ("COPY dir", "COPY --exclude=g dir", &["COPY", "RUN"]),
         ("COPY dir /d", "COPY dir/f /d/", &["COPY", "RUN"]),
         ("say hello", "say other", &["RUN"]),
@@ -151,14 +150,28 @@ async fn each_word_of_an_instruction_counts() {
         let changed = DOCKERFILE.replace(from, to);
         assert_ne!(changed, DOCKERFILE);
         let done = redone(&bed, bed.options(&changed)).await;
-        // `--link` can give the very same layer, and only then is RUN kept.
-        let is_allowed = to.contains("--link") && done == ["COPY", "RUN"];
-        assert!(done == again || is_allowed, "{to}: {done:?}");
+        assert_eq!(done, again, "{to}");
         assert!(
             redone(&bed, bed.options(DOCKERFILE)).await.is_empty(),
             "{to}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn link_repeats_the_copy_and_keeps_run_if_the_layer_is_identical() {
+    let bed = prepare().await;
+    // COPY creates `/d` with the current time, so only a fixed time makes the layers identical.
+    let options = |dockerfile: &str| {
+        let mut options = bed.options(dockerfile);
+        options.args.insert("SOURCE_DATE_EPOCH".into(), "5".into());
+        options
+    };
+    bed.run(options(DOCKERFILE)).await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_millis(1100)).await;
+    let linked = DOCKERFILE.replace("COPY dir", "COPY --link dir");
+    assert_eq!(redone(&bed, options(&linked)).await, ["COPY"]);
+    assert!(redone(&bed, options(DOCKERFILE)).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
