@@ -20,7 +20,7 @@ pub(crate) enum Secrets {
     AllData,
 }
 
-const WORDS: &str = r"pass(?:word|wd|phrase|\b|_)|[_-]pwd?\b|secret|token|credential|auth\b|(?:api|access|private|[_-])key\b";
+const WORDS: &str = r"pass(?:word|wd|phrase|\b|_)|[_-]pwd?\b|secret|token|credential|auth(?:orization)?\b|cookie\b|(?:api|access|private|[_-])key\b";
 
 fn pattern(text: &str) -> Regex {
     Regex::new(&format!("(?i-u){text}")).expect("the patterns are constant")
@@ -62,10 +62,12 @@ pub(crate) fn redact(value: &mut Value, secrets: Secrets) {
             }
         }
         Value::Object(fields) => {
+            let is_secret = fields.get("kind").is_some_and(|kind| kind == "Secret");
+            let secrets = if is_secret { Secrets::AllData } else { secrets };
             for (key, field) in fields {
                 match (key.as_str(), field) {
                     ("data" | "stringData", field) if secrets == Secrets::AllData => hide(field),
-                    ("env", field) => redact_variables(field, secrets),
+                    ("env" | "httpHeaders", field) => redact_variables(field, secrets),
                     (name, field @ (Value::String(_) | Value::Number(_))) if is_sensitive(name) => {
                         hide(field);
                     }
@@ -77,7 +79,7 @@ pub(crate) fn redact(value: &mut Value, secrets: Secrets) {
     }
 }
 
-/// The `env` of a pod. A projection can leave out a variable's name, which must not reveal its value.
+/// A pod's `env` or a probe's headers. A projection can leave out a name, which must not reveal its value.
 fn redact_variables(variables: &mut Value, secrets: Secrets) {
     for variable in variables.as_array_mut().into_iter().flatten() {
         if variable["name"].as_str().is_none_or(is_sensitive) {
@@ -152,6 +154,8 @@ mod tests {
             json!({ "Cmd": ["redis-server", "--requirepass", "hunter2", "--api-key=hunter2"] }),
             json!({ "Command": "sh -c 'MYSQL_PWD=hunter2 mysql'", "b": "login --password hunter2" }),
             json!({ "env": [{ "name": "GITHUB_TOKEN", "value": "hunter2" }, { "value": "hunter2" }] }),
+            json!({ "httpGet": { "httpHeaders": [{ "name": "Authorization", "value": "Bearer hunter2" }, { "name": "Cookie", "value": "id=hunter2" }] } }),
+            json!({ "manifest": json!({ "kind": "Secret", "stringData": { "a": "hunter2" } }).to_string() }),
             json!({ "environment": { "JWT_SECRET": "hunter2" }, "data": { "app.ini": "user = a\npassword = hunter2\n" } }),
             json!({ "orc.dev/applied": json!({ "extras": json!({ "env": ["APP_KEY=hunter2"] }).to_string() }).to_string() }),
         ] {
