@@ -23,7 +23,7 @@ pub(crate) mod inspect;
 pub(crate) mod kube;
 pub(crate) mod lab;
 pub(crate) mod network_trace;
-mod networks;
+pub(crate) mod networks;
 pub(crate) mod project;
 pub(crate) mod service;
 pub(crate) mod session;
