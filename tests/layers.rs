@@ -24,6 +24,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("telemetry", &["base", "host", "net", "engine"]),
+    ("proxy", &["base", "host"]),
     ("docker", &["base", "host", "spec"]),
     (
         "buildkit",

@@ -21,6 +21,7 @@ pub mod exec;
 pub mod fake;
 pub mod image;
 pub mod image_build;
+pub mod ingress;
 pub mod label;
 pub mod network;
 pub mod origin;

@@ -1,0 +1,55 @@
+//! What one node's proxy reports about its traffic.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+/// The upper bounds of the latency buckets, in seconds. One more bucket counts the rest.
+pub const LATENCY_BOUNDS: [f64; 14] = [
+    0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
+];
+
+/// A proxy's state. Counters keep their values when the table changes.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Traffic {
+    /// The ports that the table needs but that cannot be opened, each with the reason.
+    pub port_errors: Vec<String>,
+    /// The parts of the table that are ignored, such as a route with an invalid regular expression.
+    pub errors: Vec<String>,
+    /// The port to which the node redirects internal calls, while there are internal routes.
+    pub internal_port: Option<u16>,
+    /// By route name.
+    pub routes: BTreeMap<String, RouteTraffic>,
+    /// By upstream name.
+    pub upstreams: BTreeMap<String, UpstreamTraffic>,
+    /// Endpoints that have left the table but still serve requests. WebSockets do not count.
+    pub draining: Vec<SocketAddr>,
+}
+
+/// The requests of a route in about the last minute.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RouteTraffic {
+    /// Per second.
+    pub requests: f64,
+    /// 5xx responses per second.
+    pub errors: f64,
+    /// The number of requests in each bucket of [`LATENCY_BOUNDS`], not cumulative.
+    pub latency: Vec<u64>,
+}
+
+/// The attempts on an upstream since it entered the table.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct UpstreamTraffic {
+    /// Those that have a result.
+    pub requests: u64,
+    /// Of those: 5xx responses, gRPC server errors in the headers, timeouts and connection errors.
+    pub errors: u64,
+    /// Requests in progress, including streams, WebSockets and those that wait.
+    pub active: u32,
+    /// Requests that wait for an endpoint.
+    pub waiting: u32,
+}

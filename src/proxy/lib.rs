@@ -1,0 +1,1 @@
+//! The HTTP proxy that serves routes, in a process of its own.
