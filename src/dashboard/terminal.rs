@@ -51,8 +51,8 @@ async fn relay(backend: &Backend, container: &str, socket: &mut Socket) -> Resul
     let type_in = async {
         while let Some(Ok(message)) = messages.next().await {
             match message {
-                Message::Binary(bytes) => input.write_all(&bytes).await?,
-                // The shell may have exited just now.
+                // The shell may have exited just now. Its output then ends, after its last lines.
+                Message::Binary(bytes) => drop(input.write_all(&bytes).await),
                 Message::Text(size) => drop(
                     daemon
                         .resize_exec(&exec, serde_json::from_str(&size)?)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::body::Incoming;
 use hyper::header::{
     CONNECTION, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
@@ -80,9 +81,12 @@ pub(crate) async fn close(mut socket: Socket, result: Result<()>) {
     let close = async {
         if let Err(error) = result {
             let text = json!({ "message": error.to_string() }).to_string();
-            futures_util::SinkExt::send(&mut socket, Message::text(text)).await?;
+            socket.send(Message::text(text)).await?;
         }
-        socket.close(None).await
+        socket.close(None).await?;
+        // Dropping a socket with unread data resets the connection, which the page takes for a lost one.
+        while socket.next().await.transpose()?.is_some() {}
+        Ok::<_, tokio_tungstenite::tungstenite::Error>(())
     };
     // The page may be gone.
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, close).await;
