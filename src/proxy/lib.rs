@@ -1,1 +1,48 @@
 //! The HTTP proxy that serves routes, in a process of its own.
+//!
+//! The process calls [`run`]. The daemon sends it route tables through a [`Control`]:
+//!
+//! ```ignore
+//! let proxy = Control::new(run_directory.join("proxy.sock"));
+//! for error in proxy.configure(&table).await?.port_errors {
+//!     tracing::warn!(error);
+//! }
+//! ```
+//!
+//! The main thread (`process`) answers the daemon and accepts connections. Each `connection` then stays on one worker
+//! thread, where `handler` matches its requests against the `table` and `forward` sends them to an `endpoint`.
+
+mod attempt;
+mod client;
+mod connection;
+mod control;
+mod endpoint;
+mod filters;
+mod forward;
+mod handler;
+mod headers;
+mod limit;
+mod metrics;
+mod mirror;
+mod otlp;
+mod path;
+mod pool;
+mod ports;
+mod privileges;
+mod process;
+mod protocol;
+mod replay;
+mod response;
+mod route;
+mod state;
+mod table;
+mod takeover;
+mod tls;
+mod trace;
+mod upstream;
+mod workers;
+
+pub use crate::control::Control;
+pub use crate::ports::Options;
+pub use crate::process::run;
+pub use crate::tls::check_certificate;

@@ -1,0 +1,351 @@
+//! Requests per second, CPU time and memory of the ingress proxy, beside nginx and Traefik.
+//!
+//! In a network namespace of its own, wrk loads the proxies in alternating rounds. Each sets the forwarding headers and
+//! keeps its connections to the same backend, an nginx with a fixed response. Needs root, and `ip`, `wrk` and `nginx`
+//! on the `PATH`. Traefik is skipped if it is not there. This program runs itself as orc's proxy.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use orc_host::ingress::table::{Backend, Matcher, Route, RouteTable, Upstream};
+use orc_proxy::{Control, Options};
+use rustix::process::{Pid, Signal};
+
+const ROUNDS: usize = 5;
+const ROUND_SECONDS: u32 = 2;
+const CONNECTIONS: u32 = 64;
+const HOST: &str = "shop.localhost";
+const BACKEND_PORT: u16 = 9000;
+const ORC_PORT: u16 = 9001;
+const NGINX_PORT: u16 = 9002;
+const TRAEFIK_PORT: u16 = 9003;
+const SLEEPER_PORT: u16 = 9004;
+/// How long the program behind a sleeping route takes to listen.
+const START_TIME: Duration = Duration::from_millis(700);
+
+/// A server, which is stopped when this is dropped.
+struct Server {
+    name: String,
+    port: u16,
+    process: Child,
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = rustix::process::kill_process(Pid::from_child(&self.process), Signal::TERM);
+        let _ = self.process.wait();
+    }
+}
+
+fn main() {
+    if let [_, word, socket] = &std::env::args().collect::<Vec<_>>()[..]
+        && word == "serve"
+    {
+        let options = Options {
+            socket: socket.into(),
+            address: None,
+            http_port: ORC_PORT,
+            https_port: 0,
+        };
+        return orc_proxy::run(&options).expect("the proxy");
+    }
+    // SAFETY: takes only a number.
+    let unshared = unsafe { libc::unshare(libc::CLONE_NEWNET) };
+    assert_eq!(unshared, 0, "needs root");
+    output("ip", &["link", "set", "lo", "up"]).expect("ip");
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = directory.path();
+    let control = Control::new(directory.join("proxy.sock"));
+
+    let fixed = format!("server {{ listen {BACKEND_PORT}; return 200 'Hello, world!'; }}");
+    let _backend = start_nginx(directory, BACKEND_PORT, "1", &fixed);
+    let mut proxies = vec![start_orc(directory, &control), start_nginx_proxy(directory)];
+    proxies.extend(start_traefik(directory));
+    for proxy in &proxies {
+        until(&proxy.name, || get(proxy.port));
+    }
+
+    let mut rounds = vec![Vec::new(); proxies.len()];
+    for _ in 0..ROUNDS {
+        for (proxy, rounds) in proxies.iter().zip(&mut rounds) {
+            rounds.push(load(proxy));
+        }
+    }
+    println!(
+        "HTTP/1.1 over {CONNECTIONS} connections, median of {ROUNDS} rounds of {ROUND_SECONDS} s:"
+    );
+    let medians = |rounds: &[[f64; 3]]| {
+        [0, 1, 2].map(|column| median(rounds.iter().map(|round| round[column])))
+    };
+    let [our_rate, ..] = medians(&rounds[0]);
+    for (proxy, rounds) in proxies.iter().zip(&rounds) {
+        let [rate, cpu, memory] = medians(rounds);
+        println!(
+            "  {:16} {rate:7.0} requests/s  orc has {:5.2}×  {cpu:6.1} µs CPU/request  {memory:5.1} MiB PSS",
+            proxy.name,
+            our_rate / rate
+        );
+    }
+    let delay = median((0..ROUNDS).map(|_| wake(&control)));
+    println!("From a woken program's listen to the response: {delay:.1} ms");
+}
+
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<_> = values.collect();
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+/// `None` if the program is not installed.
+fn output(program: &str, arguments: &[&str]) -> Option<String> {
+    let output = Command::new(program).args(arguments).output().ok()?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success(), "{program}: {text}");
+    Some(text)
+}
+
+fn until(what: &str, mut is_ready: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !is_ready() {
+        assert!(start.elapsed().as_secs() < 30, "{what} did not start");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime.expect("a runtime").block_on(future)
+}
+
+fn local(port: u16) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, port).into()
+}
+
+/// Whether the response is 200.
+fn get(port: u16) -> bool {
+    let exchange = || {
+        let (mut stream, mut status) = (TcpStream::connect(local(port))?, [0; 12]);
+        stream.write_all(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n\r\n").as_bytes())?;
+        stream.read_exact(&mut status).map(|()| status)
+    };
+    exchange().is_ok_and(|status| &status == b"HTTP/1.1 200")
+}
+
+fn table(endpoints: Vec<SocketAddr>) -> RouteTable {
+    let route = Route {
+        name: "web".into(),
+        matcher: Matcher {
+            host: HOST.into(),
+            ..Matcher::default()
+        },
+        backends: vec![Backend {
+            upstream: "web".into(),
+            weight: 1,
+            stable: None,
+        }],
+        ..Route::default()
+    };
+    let upstream = Upstream {
+        endpoints,
+        wait: Duration::from_secs(30),
+        ..Upstream::default()
+    };
+    RouteTable {
+        routes: vec![route],
+        upstreams: [("web".into(), upstream)].into(),
+        ..RouteTable::default()
+    }
+}
+
+fn start(name: String, port: u16, command: &mut Command) -> Server {
+    let process = command.stdin(Stdio::null()).spawn().expect(&name);
+    Server {
+        name,
+        port,
+        process,
+    }
+}
+
+fn start_orc(directory: &Path, control: &Control) -> Server {
+    let mut command = Command::new(std::env::current_exe().expect("this program"));
+    let server = start(
+        "orc".into(),
+        ORC_PORT,
+        command.arg("serve").arg(directory.join("proxy.sock")),
+    );
+    let table = table(vec![local(BACKEND_PORT)]);
+    until("orc", || block_on(control.configure(&table)).is_ok());
+    server
+}
+
+fn start_nginx(directory: &Path, port: u16, workers: &str, servers: &str) -> Server {
+    let file = directory.join(format!("nginx-{port}.conf"));
+    let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|kind| format!("{kind}_temp_path {kind};"));
+    let config = format!(
+        "daemon off; worker_processes {workers}; pid nginx-{port}.pid; error_log stderr;
+         events {{ worker_connections 1024; }}
+         http {{ access_log off; keepalive_requests 100000000; {} {servers} }}",
+        paths.concat()
+    );
+    std::fs::write(&file, config).expect("a file");
+    let version = output("nginx", &["-v"]).expect("nginx is not installed");
+    let name = version
+        .trim()
+        .trim_start_matches("nginx version: ")
+        .replace('/', " ");
+    start(
+        name,
+        port,
+        Command::new("nginx")
+            .arg("-p")
+            .arg(directory)
+            .arg("-c")
+            .arg(file),
+    )
+}
+
+fn start_nginx_proxy(directory: &Path) -> Server {
+    let servers = format!(
+        "upstream web {{ server 127.0.0.1:{BACKEND_PORT}; keepalive 128; keepalive_requests 100000000; }}
+         server {{
+             listen {NGINX_PORT} reuseport;
+             server_name {HOST};
+             location / {{
+                 proxy_pass http://web;
+                 proxy_http_version 1.1;
+                 proxy_set_header Connection '';
+                 proxy_set_header Host $http_host;
+                 proxy_set_header X-Forwarded-For $remote_addr;
+                 proxy_set_header X-Forwarded-Host $http_host;
+                 proxy_set_header X-Forwarded-Port $server_port;
+                 proxy_set_header X-Forwarded-Proto $scheme;
+                 proxy_set_header X-Real-IP $remote_addr;
+             }}
+         }}"
+    );
+    let cores = std::thread::available_parallelism().expect("a number");
+    start_nginx(
+        directory,
+        NGINX_PORT,
+        &cores.get().min(4).to_string(),
+        &servers,
+    )
+}
+
+fn start_traefik(directory: &Path) -> Option<Server> {
+    let Some(version) = output("traefik", &["version"]) else {
+        println!("SKIPPED Traefik: it is not on the PATH");
+        return None;
+    };
+    let file = directory.join("traefik-routes.toml");
+    let routes = format!(
+        "http.routers.web = {{ rule = 'Host(`{HOST}`)', service = 'web' }}
+         http.services.web.loadBalancer.servers = [{{ url = 'http://127.0.0.1:{BACKEND_PORT}' }}]"
+    );
+    std::fs::write(&file, routes).expect("a file");
+    let mut command = Command::new("traefik");
+    command.current_dir(directory).args([
+        &format!("--entrypoints.web.address=:{TRAEFIK_PORT}"),
+        &format!("--providers.file.filename={}", file.display()),
+        "--global.checknewversion=false",
+        "--global.sendanonymoususage=false",
+        "--log.level=FATAL",
+    ]);
+    let name = format!(
+        "Traefik {}",
+        version.split_whitespace().nth(1).unwrap_or_default()
+    );
+    Some(start(name, TRAEFIK_PORT, &mut command))
+}
+
+/// One round without a failed request: requests per second, microseconds of CPU time for each, and MiB of memory.
+fn load(proxy: &Server) -> [f64; 3] {
+    let before = usage(proxy).0;
+    let arguments = [
+        "-t1",
+        &format!("-c{CONNECTIONS}"),
+        &format!("-d{ROUND_SECONDS}"),
+        &format!("-HHost: {HOST}"),
+        &format!("http://127.0.0.1:{}/", proxy.port),
+    ];
+    let report = output("wrk", &arguments).expect("wrk is not installed");
+    assert!(
+        !report.contains("Non-2xx") && !report.contains("Socket errors"),
+        "{}: {report}",
+        proxy.name
+    );
+    let requests = report
+        .lines()
+        .find_map(|line| line.split_once(" requests in "));
+    let requests: f64 = requests.expect(&report).0.trim().parse().expect("a number");
+    let (after, memory) = usage(proxy);
+    [
+        number(&report, "Requests/sec:"),
+        (after - before) * 1e6 / requests,
+        memory,
+    ]
+}
+
+fn number(text: &str, label: &str) -> f64 {
+    let rest = text
+        .lines()
+        .find_map(|line| line.strip_prefix(label))
+        .expect(text);
+    rest.split_whitespace()
+        .next()
+        .and_then(|word| word.parse().ok())
+        .expect(text)
+}
+
+/// The CPU seconds and the PSS in MiB of a server and its children.
+fn usage(server: &Server) -> (f64, f64) {
+    let pid = server.process.id().to_string();
+    let (mut ticks, mut kib) = (0.0, 0.0);
+    for entry in std::fs::read_dir("/proc").expect("procfs").flatten() {
+        let read = |file| std::fs::read_to_string(entry.path().join(file)).unwrap_or_default();
+        let stat = read("stat");
+        // proc_pid_stat(5), from field 3 on.
+        let fields: Vec<_> = stat
+            .rsplit(") ")
+            .next()
+            .unwrap_or_default()
+            .split(' ')
+            .collect();
+        if entry.file_name() == *pid || fields.get(1) == Some(&&*pid) {
+            ticks += fields[11..13]
+                .iter()
+                .map(|field| number(field, ""))
+                .sum::<f64>();
+            kib += number(&read("smaps_rollup"), "Pss:");
+        }
+    }
+    (
+        ticks / rustix::param::clock_ticks_per_second() as f64,
+        kib / 1024.0,
+    )
+}
+
+/// The milliseconds that the proxy adds when an endpoint enters the table before its program listens.
+fn wake(control: &Control) -> f64 {
+    block_on(control.configure(&table(Vec::new()))).expect("a table");
+    let client = std::thread::spawn(|| (get(ORC_PORT), Instant::now()));
+    block_on(control.demand()).expect("demand");
+    block_on(control.configure(&table(vec![local(SLEEPER_PORT)]))).expect("a table");
+    std::thread::sleep(START_TIME);
+    let listener = TcpListener::bind(local(SLEEPER_PORT)).expect("a port");
+    let listening = Instant::now();
+    let (mut stream, _) = listener.accept().expect("a connection");
+    assert_ne!(stream.read(&mut [0; 4096]).expect("a request"), 0);
+    stream
+        .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+        .expect("a response");
+    let (is_ok, answered) = client.join().expect("the client");
+    assert!(is_ok);
+    (answered - listening).as_secs_f64() * 1e3
+}

@@ -1,0 +1,140 @@
+//! One attempt: sends a request to one endpoint, and waits for the response's headers.
+
+use std::time::Duration;
+
+use hyper::body::{Body, Incoming};
+use hyper::header::{self, HeaderValue};
+use hyper::http::uri::{Authority, PathAndQuery, Scheme};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
+use tokio::time::{Instant, sleep_until};
+
+use crate::endpoint::Lease;
+use crate::headers;
+use crate::pool::{Connection, SendError};
+use crate::replay::{Reader, Replay};
+
+/// Without a timeout in the policy: the time from the last byte of the request until the response's headers.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A request as the backend gets it.
+pub(crate) struct Outbound {
+    pub(crate) method: Method,
+    pub(crate) target: PathAndQuery,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Replay,
+    pub(crate) is_grpc: bool,
+    /// The protocol to switch to.
+    pub(crate) upgrade: Option<HeaderValue>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Limit {
+    Until(Instant),
+    /// [`RESPONSE_TIMEOUT`].
+    Default,
+    None,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// No connection could be opened.
+    Unreachable,
+    Send(SendError),
+    Timeout,
+    /// The client is at fault, and gets this status.
+    Client(StatusCode),
+}
+
+impl Outbound {
+    fn request(&self, lease: &Lease, h2: bool) -> Option<Request<Reader>> {
+        let mut request = Request::new(self.body.reader());
+        let has_unknown_length = request.body().size_hint().exact().is_none();
+        *request.method_mut() = self.method.clone();
+        let mut headers = self.headers.clone();
+        if !headers.contains_key(header::HOST) {
+            headers.insert(
+                header::HOST,
+                lease.endpoint.address.to_string().parse().ok()?,
+            );
+        }
+        if h2 {
+            let authority = Authority::try_from(headers.remove(header::HOST)?.as_bytes()).ok()?;
+            let uri = Uri::builder().scheme(Scheme::HTTP).authority(authority);
+            *request.uri_mut() = uri.path_and_query(self.target.clone()).build().ok()?;
+            *request.version_mut() = Version::HTTP_2;
+        } else {
+            *request.uri_mut() = self.target.clone().into();
+            if let Some(protocol) = &self.upgrade {
+                headers::set_upgrade(&mut headers, protocol.clone());
+            } else if headers.contains_key(header::TE) {
+                headers.insert(header::CONNECTION, HeaderValue::from_static("te"));
+            }
+            // Without the header, hyper drops such a body from a GET.
+            if has_unknown_length {
+                headers.insert(
+                    header::TRANSFER_ENCODING,
+                    HeaderValue::from_static("chunked"),
+                );
+            }
+        }
+        *request.headers_mut() = headers;
+        Some(request)
+    }
+
+    /// After a response, `lease` holds the connection.
+    pub(crate) async fn send(
+        &self,
+        lease: &mut Lease,
+        mut connection: Connection,
+        limit: Limit,
+    ) -> Result<Response<Incoming>, Failure> {
+        let request = self.request(lease, matches!(connection, Connection::Http2(_)));
+        let request = request.ok_or(Failure::Client(StatusCode::BAD_REQUEST))?;
+        let result = tokio::select! {
+            biased;
+            result = connection.send(request) => result,
+            failure = self.expire(limit) => return Err(failure),
+        };
+        match result {
+            Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                match self.upgrade {
+                    Some(_) => Ok(response),
+                    None => Err(Failure::Send(SendError::Malformed)),
+                }
+            }
+            Ok(response) => {
+                lease.connection = Some(connection);
+                Ok(response)
+            }
+            Err(_) if self.body.has_failed() => Err(Failure::Client(StatusCode::BAD_REQUEST)),
+            Err(error) => {
+                lease.endpoint.pool.discard(&connection);
+                Err(Failure::Send(error))
+            }
+        }
+    }
+
+    async fn expire(&self, limit: Limit) -> Failure {
+        let (mut deadline, status) = match limit {
+            Limit::Until(deadline) => (deadline, StatusCode::GATEWAY_TIMEOUT),
+            Limit::Default => (
+                Instant::now() + RESPONSE_TIMEOUT,
+                StatusCode::REQUEST_TIMEOUT,
+            ),
+            Limit::None => return std::future::pending().await,
+        };
+        loop {
+            sleep_until(deadline).await;
+            match (limit, self.body.last_read()) {
+                (Limit::Default, Some(at)) if at + RESPONSE_TIMEOUT > deadline => {
+                    deadline = at + RESPONSE_TIMEOUT;
+                }
+                // A slow upload must not count against the endpoint. A gRPC stream is open by design.
+                _ if self.body.waits_for_client() && !self.is_grpc => {
+                    return Failure::Client(status);
+                }
+                _ => return Failure::Timeout,
+            }
+        }
+    }
+}

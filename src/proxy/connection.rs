@@ -1,0 +1,218 @@
+//! Serves a client's connection: TLS, the HTTP version, idle timeouts and the graceful shutdown.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use hyper::header::HeaderValue;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use orc_base::{Error, Result};
+use orc_host::ingress::table::Entry;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::client::Client;
+use crate::handler;
+use crate::pool::{MAX_BUFFER_BYTES, MAX_HEADER_BYTES, MAX_STREAMS, STREAM_WINDOW_BYTES};
+use crate::response::Exchange;
+use crate::state::State;
+
+/// Over all ports. Further clients wait in the backlog.
+const MAX_CONNECTIONS: usize = 10_000;
+/// How often a full proxy checks for room.
+const FULL_DELAY: Duration = Duration::from_millis(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Until the first request's headers are complete.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// From the end of a response until the next request's headers are complete.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// For a connection without requests to send what it has buffered.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Before a stop closes idle connections. Busy ones get `Connection: close` meanwhile, which no request can race with.
+const DRAIN_NOTICE: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Port {
+    Http,
+    Https,
+    Internal,
+}
+
+pub(crate) struct Server {
+    state: Arc<State>,
+    http: auto::Builder<TokioExecutor>,
+    tls: TlsAcceptor,
+    connections: TaskTracker,
+    closing: CancellationToken,
+}
+
+struct Resolver(Arc<State>);
+
+impl std::fmt::Debug for Resolver {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Resolver")
+    }
+}
+
+impl ResolvesServerCert for Resolver {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.0
+            .table()
+            .certificates
+            .select(hello.server_name().unwrap_or_default())
+    }
+}
+
+impl Server {
+    pub(crate) fn new(state: Arc<State>) -> Result<Self> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut tls = rustls::ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| Error::internal(format!("configure TLS: {error}")))?
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(Resolver(state.clone())));
+        tls.alpn_protocols = vec![b"h2".into(), b"http/1.1".into(), b"http/1.0".into()];
+        let mut http = auto::Builder::new(TokioExecutor::new());
+        // `idle` covers the time for headers, for both versions.
+        http.http1()
+            .header_read_timeout(None)
+            .max_buf_size(MAX_HEADER_BYTES);
+        http.http2()
+            .max_concurrent_streams(MAX_STREAMS)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .max_header_list_size(MAX_HEADER_BYTES as u32)
+            .max_send_buf_size(MAX_BUFFER_BYTES);
+        Ok(Self {
+            state,
+            http,
+            tls: Arc::new(tls).into(),
+            connections: TaskTracker::new(),
+            closing: CancellationToken::new(),
+        })
+    }
+
+    pub(crate) async fn wait_for_room(&self) {
+        while self.connections.len() >= MAX_CONNECTIONS {
+            sleep(FULL_DELAY).await;
+        }
+    }
+
+    /// The connection counts as open from this call on. `number` is the listener's port.
+    pub(crate) fn serve(
+        self: &Arc<Self>,
+        stream: std::net::TcpStream,
+        peer: SocketAddr,
+        port: Port,
+        number: u16,
+    ) -> impl Future<Output = Option<()>> + use<> {
+        let (server, open) = (self.clone(), self.connections.token());
+        async move {
+            let (entry, intercepted) = match port {
+                Port::Http => (Entry::Http, None),
+                Port::Https => (Entry::Https, None),
+                Port::Internal => {
+                    let address =
+                        SocketAddr::V4(rustix::net::sockopt::ip_original_dst(&stream).ok()?);
+                    (
+                        server.state.table().intercepts.get(&address)?.clone(),
+                        Some(address),
+                    )
+                }
+            };
+            let number = intercepted.map_or(number, |address| address.port());
+            let client = Arc::new(Client {
+                state: server.state.clone(),
+                entry,
+                peer,
+                port: number,
+                ip_header: HeaderValue::try_from(peer.ip().to_string()).ok()?,
+                port_header: number.into(),
+                activity: Default::default(),
+                _open: open,
+            });
+            let stream = TcpStream::from_std(stream).ok()?;
+            // Boxed, so that a connection has only the memory of its own kind.
+            if port == Port::Https {
+                let handshake = Box::pin(timeout(HANDSHAKE_TIMEOUT, server.tls.accept(stream)));
+                let stream = Box::new(handshake.await.ok()?.ok()?);
+                Box::pin(server.serve_http(stream, &client, None)).await;
+            } else {
+                Box::pin(server.serve_http(stream, &client, intercepted)).await;
+            }
+            Some(())
+        }
+    }
+
+    async fn serve_http<S>(&self, stream: S, client: &Arc<Client>, intercepted: Option<SocketAddr>)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let service = service_fn(|request| {
+            handler::handle(Exchange::new(client.clone()), request).map(Ok::<_, Infallible>)
+        });
+        let mut connection = pin!(
+            self.http
+                .serve_connection_with_upgrades(TokioIo::new(stream), service)
+        );
+        // When the address no longer has these routes, the caller must connect again to get around the proxy.
+        let released = async {
+            let Some(address) = intercepted else {
+                return std::future::pending().await;
+            };
+            let mut tables = self.state.tables.subscribe();
+            let _ = tables
+                .wait_for(|table| table.intercepts.get(&address) != Some(&client.entry))
+                .await;
+        };
+        // A token of its own, because polling one takes its lock.
+        let closing = self.closing.child_token();
+        tokio::select! {
+            biased;
+            _ = &mut connection => return,
+            () = closing.cancelled() => {}
+            () = released => {}
+            () = idle(client, HEADER_TIMEOUT, IDLE_TIMEOUT) => {}
+        }
+        connection.as_mut().graceful_shutdown();
+        tokio::select! {
+            _ = connection => {}
+            () = idle(client, CLOSE_TIMEOUT, CLOSE_TIMEOUT) => {}
+        }
+    }
+
+    /// Returns when all connections have ended, or their time is up.
+    pub(crate) async fn drain(&self) {
+        self.state.draining.store(true, Ordering::Relaxed);
+        self.connections.close();
+        let _ = timeout(DRAIN_NOTICE, self.connections.wait()).await;
+        self.closing.cancel();
+        let _ = timeout(DRAIN_TIMEOUT - DRAIN_NOTICE, self.connections.wait()).await;
+    }
+}
+
+/// Returns after `first` at the earliest, when the client has had no request for `later` or none at all.
+async fn idle(client: &Client, first: Duration, later: Duration) {
+    let mut deadline = Instant::now() + first;
+    loop {
+        sleep_until(deadline).await;
+        let activity = *client.activity.lock();
+        deadline = match activity.last_finished {
+            _ if activity.requests > 0 => deadline + later,
+            Some(finished) if finished + later > deadline => finished + later,
+            _ => return,
+        };
+    }
+}

@@ -1,0 +1,163 @@
+//! One address that serves requests: its health, its circuit breaker and its connections.
+//!
+//! All upstreams and routes that name the address share it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_host::ingress::table::Breaker;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use crate::pool::{Connection, IDLE_TIMEOUT, Pool};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) struct Endpoint {
+    pub(crate) address: SocketAddr,
+    pub(crate) pool: Pool,
+    health: Mutex<Health>,
+    retirement: CancellationToken,
+}
+
+#[derive(Default)]
+struct Health {
+    leases: u32,
+    is_retired: bool,
+    has_connected: bool,
+    /// The last failure to connect, unless a success followed.
+    unreachable_at: Option<Instant>,
+    /// Consecutive, on routes with a breaker.
+    failures: u32,
+    /// The ejection or the last probe, while the breaker is open.
+    ejected_at: Option<Instant>,
+}
+
+impl Endpoint {
+    pub(crate) fn new(address: SocketAddr) -> Self {
+        Self {
+            address,
+            pool: Pool::default(),
+            health: Mutex::default(),
+            retirement: CancellationToken::new(),
+        }
+    }
+
+    /// From now on there are no new leases.
+    pub(crate) fn retire(&self) {
+        self.health.lock().is_retired = true;
+        self.retirement.cancel();
+        self.pool.clear();
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.health.lock().leases > 0
+    }
+
+    pub(crate) fn is_ejected(&self) -> bool {
+        self.health.lock().ejected_at.is_some()
+    }
+
+    /// Whether it has never accepted a connection.
+    pub(crate) fn is_starting(&self) -> bool {
+        !self.health.lock().has_connected
+    }
+
+    /// `None` if it is retired or ejected, or if it failed to connect within the last `avoid`.
+    pub(crate) fn lease(
+        self: &Arc<Self>,
+        breaker: Option<Breaker>,
+        avoid: Duration,
+        now: Instant,
+    ) -> Option<Lease> {
+        let mut health = self.health.lock();
+        if health.is_retired || health.unreachable_at.is_some_and(|at| now - at < avoid) {
+            return None;
+        }
+        let mut is_probe = false;
+        if let (Some(breaker), Some(ejected_at)) = (breaker, &mut health.ejected_at) {
+            if now - *ejected_at < breaker.cooldown {
+                return None;
+            }
+            // If the probe never reports, the next one follows after another cooldown.
+            (*ejected_at, is_probe) = (now, true);
+        }
+        health.leases += 1;
+        Some(Lease {
+            endpoint: self.clone(),
+            breaker,
+            is_probe,
+            connection: None,
+        })
+    }
+}
+
+/// One request's use of an endpoint.
+pub(crate) struct Lease {
+    pub(crate) endpoint: Arc<Endpoint>,
+    breaker: Option<Breaker>,
+    is_probe: bool,
+    /// Goes back to the pool with the lease.
+    pub(crate) connection: Option<Connection>,
+}
+
+impl Lease {
+    /// Gives up at `deadline`, and when the endpoint leaves the table.
+    pub(crate) async fn connect(&self, h2: bool, deadline: Option<Instant>) -> Option<Connection> {
+        let endpoint = &self.endpoint;
+        let limit = Instant::now() + CONNECT_TIMEOUT;
+        let limit = deadline.map_or(limit, |deadline| deadline.min(limit));
+        let connect = timeout_at(limit, endpoint.pool.connect(endpoint.address, h2));
+        let connection = match endpoint.retirement.run_until_cancelled(connect).await {
+            Some(Ok(Ok(connection))) => Some(connection),
+            _ => None,
+        };
+        let mut health = endpoint.health.lock();
+        health.has_connected |= connection.is_some();
+        health.unreachable_at = connection.is_none().then(Instant::now);
+        connection
+    }
+
+    /// Informs the circuit breaker.
+    pub(crate) fn report(&self, has_failed: bool) {
+        let Some(breaker) = self.breaker else { return };
+        let mut health = self.endpoint.health.lock();
+        // A request from before the ejection says nothing about a recovery.
+        if health.ejected_at.is_some() && !self.is_probe {
+            return;
+        }
+        health.failures = if has_failed {
+            health.failures.saturating_add(1)
+        } else {
+            0
+        };
+        let is_open = has_failed && (self.is_probe || health.failures >= breaker.failures);
+        health.ejected_at = is_open.then(Instant::now);
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let is_retired = {
+            let mut health = self.endpoint.health.lock();
+            health.leases -= 1;
+            health.is_retired
+        };
+        match self.connection.take() {
+            Some(Connection::Http1(sender)) if is_retired || sender.is_closed() => {}
+            Some(Connection::Http1(sender)) if sender.is_ready() => self.endpoint.pool.put(sender),
+            // The connection's task has yet to finish the exchange.
+            Some(Connection::Http1(mut sender)) => {
+                let endpoint = self.endpoint.clone();
+                tokio::spawn(async move {
+                    if let Ok(Ok(())) = timeout(IDLE_TIMEOUT, sender.ready()).await {
+                        endpoint.pool.put(sender);
+                    }
+                });
+            }
+            Some(Connection::Http2(_)) | None => {}
+        }
+    }
+}

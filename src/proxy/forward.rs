@@ -1,0 +1,378 @@
+//! Gets a response for a request: chooses the upstream and the endpoint, waits for one, and tries again.
+//!
+//! A request that an endpoint may have processed is repeated only if its method is idempotent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::{Response, StatusCode};
+use orc_host::ingress::table::Policy;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::attempt::{Failure, Limit, Outbound};
+use crate::endpoint::Lease;
+use crate::headers;
+use crate::pool::{IDLE_TIMEOUT, SendError};
+use crate::route::Route;
+use crate::state::State;
+use crate::table::Table;
+use crate::upstream::{Active, Cursor, Upstream};
+
+/// How often a request is sent again because its connection closed, besides the policy's retries.
+const MAX_RESENDS: u8 = 3;
+/// Before each of the policy's retries.
+const RETRY_DELAY: Duration = Duration::from_millis(10);
+/// The delay between a waiting request's attempts to connect grows from the first to the second.
+const POLL_DELAYS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(40));
+/// A request that cannot be repeated avoids a connection that the endpoint may be closing as idle.
+const MAX_IDLE_WITHOUT_RETRY: Duration = Duration::from_secs(1);
+
+pub(crate) struct Answer {
+    pub(crate) response: Response<Incoming>,
+    pub(crate) lease: Lease,
+    pub(crate) active: Active,
+}
+
+/// One request on its way to a response.
+pub(crate) struct Delivery<'a> {
+    state: &'a State,
+    request: &'a Outbound,
+    policy: &'a Policy,
+    start: Instant,
+    /// Of the table that the following come from.
+    generation: u64,
+    /// The route, for as long as its backends decide the upstream.
+    route: Option<Arc<Route>>,
+    active: Active,
+    stable: Option<Arc<Upstream>>,
+    cursor: Cursor,
+    retries: u8,
+    resends: u8,
+    /// Of the latest attempt on this upstream.
+    failure: Option<Failure>,
+    /// Whether that failure is in the upstream's counters.
+    is_counted: bool,
+    has_raised_demand: bool,
+}
+
+/// `None` if it is too far away to ever pass.
+fn after(start: Instant, time: Duration) -> Option<Instant> {
+    (time.as_secs() < u64::from(u32::MAX)).then(|| start + time)
+}
+
+/// The next backend's upstream, and its stable counterpart.
+fn choose(table: &Table, route: &Route) -> Option<(Arc<Upstream>, Option<Arc<Upstream>>)> {
+    let backend = route.next_backend()?;
+    let stable = backend
+        .stable
+        .as_ref()
+        .and_then(|name| table.upstreams.get(name));
+    Some((
+        table.upstreams.get(&backend.upstream)?.clone(),
+        stable.cloned(),
+    ))
+}
+
+impl<'a> Delivery<'a> {
+    /// To one of the route's backends.
+    pub(crate) fn routed(
+        state: &'a State,
+        table: &Table,
+        route: &'a Arc<Route>,
+        request: &'a Outbound,
+        start: Instant,
+    ) -> Option<Self> {
+        let (upstream, stable) = choose(table, route)?;
+        let mut delivery = Self::new(state, table, upstream, &route.spec.policy, request, start);
+        (delivery.route, delivery.stable) = (Some(route.clone()), stable);
+        Some(delivery)
+    }
+
+    /// To the upstream `name`.
+    pub(crate) fn direct(
+        state: &'a State,
+        name: &str,
+        policy: &'a Policy,
+        request: &'a Outbound,
+    ) -> Option<Self> {
+        let table = state.table();
+        let upstream = table.upstreams.get(name)?.clone();
+        Some(Self::new(
+            state,
+            &table,
+            upstream,
+            policy,
+            request,
+            Instant::now(),
+        ))
+    }
+
+    fn new(
+        state: &'a State,
+        table: &Table,
+        upstream: Arc<Upstream>,
+        policy: &'a Policy,
+        request: &'a Outbound,
+        start: Instant,
+    ) -> Self {
+        Self {
+            state,
+            request,
+            policy,
+            start,
+            generation: table.generation,
+            route: None,
+            active: Active::new(upstream),
+            stable: None,
+            cursor: Cursor::default(),
+            retries: policy.retries,
+            resends: MAX_RESENDS,
+            failure: None,
+            is_counted: false,
+            has_raised_demand: false,
+        }
+    }
+
+    /// The error is the status of the proxy's own response.
+    pub(crate) async fn run(mut self) -> Result<Answer, StatusCode> {
+        let mut now = self.start;
+        loop {
+            let (upstream, is_waiting) = (&self.active.upstream, self.active.is_waiting());
+            match upstream.pick(&mut self.cursor, self.policy.breaker, is_waiting, now) {
+                Some(mut lease) => match self.attempt(&mut lease, now).await {
+                    Ok(response) => {
+                        let status = response.status();
+                        let is_grpc_error = self.request.is_grpc
+                            && headers::has_grpc_server_error(response.headers());
+                        self.record(&lease, status.is_server_error() || is_grpc_error);
+                        if !(status.is_server_error() && self.repeat(status).await) {
+                            let active = self.active;
+                            return Ok(Answer {
+                                response,
+                                lease,
+                                active,
+                            });
+                        }
+                    }
+                    Err(failure) => Box::pin(self.recover(lease, failure)).await?,
+                },
+                None => Box::pin(self.without_endpoint(now)).await?,
+            }
+            now = Instant::now();
+            if self.deadline().is_some_and(|deadline| now >= deadline) {
+                return Err(self.give_up(StatusCode::GATEWAY_TIMEOUT));
+            }
+            self.follow_table()?;
+        }
+    }
+
+    /// As in the Gateway API, a timeout of zero is none.
+    fn deadline(&self) -> Option<Instant> {
+        after(
+            self.start,
+            self.policy.timeout.filter(|time| !time.is_zero())?,
+        )
+    }
+
+    async fn attempt(
+        &mut self,
+        lease: &mut Lease,
+        now: Instant,
+    ) -> Result<Response<Incoming>, Failure> {
+        let (request, policy) = (self.request, self.policy);
+        let own = policy.attempt_timeout.filter(|time| !time.is_zero());
+        let deadline = own
+            .and_then(|time| after(now, time))
+            .into_iter()
+            .chain(self.deadline())
+            .min();
+        let limit = match deadline {
+            Some(deadline) => Limit::Until(deadline),
+            None if request.is_grpc || policy.timeout.is_some() => Limit::None,
+            None => Limit::Default,
+        };
+        let h2 = request.upgrade.is_none() && (request.is_grpc || self.active.upstream.h2c);
+        let max_idle = match self.failure {
+            Some(Failure::Send(_)) => Duration::ZERO,
+            _ if request.method.is_idempotent() => IDLE_TIMEOUT,
+            _ => MAX_IDLE_WITHOUT_RETRY,
+        };
+        self.is_counted = false;
+        let pooled = lease.endpoint.pool.take(h2, max_idle, now);
+        let is_reused = pooled.is_some();
+        let connection = match pooled {
+            Some(connection) => connection,
+            None => Box::pin(lease.connect(h2, deadline))
+                .await
+                .ok_or(Failure::Unreachable)?,
+        };
+        self.active.end_waiting();
+        self.failure = None;
+        match request.send(lease, connection, limit).await {
+            // The endpoint probably closed the connection as idle, which is not its fault.
+            Err(Failure::Send(SendError::Closed))
+                if is_reused && request.method.is_idempotent() =>
+            {
+                Err(Failure::Send(SendError::NotSent))
+            }
+            result => result,
+        }
+    }
+
+    fn record(&mut self, lease: &Lease, has_failed: bool) {
+        self.active.upstream.counters.record(has_failed);
+        lease.report(has_failed);
+        self.is_counted = true;
+    }
+
+    /// Makes sure that the upstream has an error for a request that it did not answer.
+    fn give_up(&mut self, status: StatusCode) -> StatusCode {
+        if !std::mem::replace(&mut self.is_counted, true) {
+            self.active.upstream.counters.record(true);
+        }
+        status
+    }
+
+    fn can_repeat(&self) -> bool {
+        self.request.method.is_idempotent() && self.request.body.rewind()
+    }
+
+    /// Prepares another attempt after `status`, if the request may have one.
+    async fn repeat(&mut self, status: StatusCode) -> bool {
+        let may_retry = self.retries > 0 && (502..=504).contains(&status.as_u16());
+        if !((self.stable.is_some() || may_retry) && self.can_repeat()) {
+            return false;
+        }
+        if !self.switch_to_stable() {
+            self.retries -= 1;
+            self.cursor.excluded.clear();
+            Box::pin(sleep(RETRY_DELAY)).await;
+        }
+        true
+    }
+
+    fn switch_to_stable(&mut self) -> bool {
+        let Some(stable) = self.stable.take() else {
+            return false;
+        };
+        self.route = None;
+        self.switch_to(stable);
+        true
+    }
+
+    fn switch_to(&mut self, upstream: Arc<Upstream>) {
+        self.active = Active::new(upstream);
+        self.cursor = Cursor::default();
+        (self.failure, self.has_raised_demand) = (None, false);
+    }
+
+    /// Succeeds if the request gets another attempt.
+    async fn recover(&mut self, lease: Lease, failure: Failure) -> Result<(), StatusCode> {
+        self.failure = Some(failure);
+        let address = lease.endpoint.address;
+        let status = match failure {
+            Failure::Client(status) => return Err(status),
+            Failure::Unreachable => {
+                // Refusals are expected while a service starts, and must not open its breaker.
+                let may_wait = !self.active.upstream.wait.is_zero() && self.stable.is_none();
+                if !(self.active.is_waiting() || may_wait && lease.endpoint.is_starting()) {
+                    self.record(&lease, true);
+                }
+                self.cursor.excluded.push(address);
+                return Ok(());
+            }
+            Failure::Send(SendError::NotSent) if self.resends > 0 && self.request.body.rewind() => {
+                self.resends -= 1;
+                return Ok(());
+            }
+            Failure::Send(_) => StatusCode::BAD_GATEWAY,
+            Failure::Timeout => StatusCode::GATEWAY_TIMEOUT,
+        };
+        self.record(&lease, true);
+        drop(lease);
+        let is_closed = failure == Failure::Send(SendError::Closed);
+        if is_closed && self.stable.is_none() && self.resends > 0 && self.can_repeat() {
+            self.resends -= 1;
+            self.cursor.excluded.push(address);
+            return Ok(());
+        }
+        if self.repeat(status).await {
+            Ok(())
+        } else {
+            Err(status)
+        }
+    }
+
+    /// No endpoint is left to try. Succeeds if there may be one now.
+    async fn without_endpoint(&mut self, now: Instant) -> Result<(), StatusCode> {
+        let mut tables = self.state.tables.subscribe();
+        if tables.borrow_and_update().generation != self.generation {
+            return Ok(());
+        }
+        if self.stable.is_some() {
+            self.give_up(StatusCode::SERVICE_UNAVAILABLE);
+            self.switch_to_stable();
+            return Ok(());
+        }
+        let upstream = self.active.upstream.clone();
+        let is_empty = upstream.endpoints.is_empty();
+        let is_ejected = self.policy.breaker.is_some()
+            && !is_empty
+            && upstream
+                .endpoints
+                .iter()
+                .all(|endpoint| endpoint.is_ejected());
+        let is_closed = self.failure == Some(Failure::Send(SendError::Closed));
+        let waited = now - self.start;
+        if is_ejected || is_closed || waited >= upstream.wait || !self.active.begin_waiting() {
+            if self.cursor.excluded.is_empty() || self.active.is_waiting() {
+                return Err(self.give_up(StatusCode::SERVICE_UNAVAILABLE));
+            }
+            let status = self.give_up(StatusCode::BAD_GATEWAY);
+            return if self.repeat(status).await {
+                Ok(())
+            } else {
+                Err(status)
+            };
+        }
+        if is_empty && !self.has_raised_demand {
+            self.state.demand.send_modify(|demand| demand.raised += 1);
+        }
+        self.has_raised_demand = is_empty;
+        self.cursor.excluded.clear();
+        let poll = (!is_empty).then(|| now + (waited / 16).clamp(POLL_DELAYS.0, POLL_DELAYS.1));
+        let limits = [poll, after(self.start, upstream.wait), self.deadline()];
+        match limits.into_iter().flatten().min() {
+            Some(until) => drop(timeout_at(until, tables.changed()).await),
+            None => drop(tables.changed().await),
+        }
+        Ok(())
+    }
+
+    /// Moves to the current table.
+    fn follow_table(&mut self) -> Result<(), StatusCode> {
+        let table = self.state.table();
+        if std::mem::replace(&mut self.generation, table.generation) == table.generation {
+            return Ok(());
+        }
+        let current = |old: &Arc<Upstream>| table.upstreams.get(&old.name).cloned();
+        let mut next = current(&self.active.upstream)
+            .map(|upstream| (upstream, self.stable.as_ref().and_then(current)));
+        if let Some(route) = &mut self.route
+            && let Some(replacement) = table.replacement(route)
+            && replacement.spec.backends != route.spec.backends
+        {
+            *route = replacement.clone();
+            next = choose(&table, route);
+        }
+        let (upstream, stable) = next.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+        self.stable = stable;
+        if Arc::ptr_eq(&upstream.counters, &self.active.upstream.counters) {
+            self.active.upstream = upstream;
+        } else {
+            self.switch_to(upstream);
+        }
+        Ok(())
+    }
+}

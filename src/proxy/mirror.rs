@@ -1,0 +1,43 @@
+//! Sends a copy of a request to another upstream. The original never waits for it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::BodyExt;
+use orc_host::ingress::table::Policy;
+
+use crate::attempt::Outbound;
+use crate::forward::Delivery;
+use crate::replay::Replay;
+use crate::state::State;
+
+/// For the original's body to arrive, and for the copy's whole exchange.
+const MIRROR_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The copy is sent once the original's body is complete.
+pub(crate) fn start(state: &Arc<State>, upstream: &str, original: &Outbound) {
+    let (Ok(permit), None) = (state.mirrors.clone().try_acquire_owned(), &original.upgrade) else {
+        return;
+    };
+    let (state, upstream, body) = (state.clone(), upstream.to_owned(), original.body.copy());
+    let mut request = Outbound {
+        method: original.method.clone(),
+        target: original.target.clone(),
+        headers: original.headers.clone(),
+        body: Replay::default(),
+        is_grpc: original.is_grpc,
+        upgrade: None,
+    };
+    tokio::spawn(tokio::time::timeout(MIRROR_TIMEOUT, async move {
+        let (_permit, policy) = (permit, Policy::default());
+        request.body = body.await.ok()?;
+        let mut answer = Delivery::direct(&state, &upstream, &policy, &request)?
+            .run()
+            .await
+            .ok()?;
+        // Reading to the end keeps the connection usable.
+        while let Some(Ok(_)) = answer.response.frame().await {}
+        drop(answer);
+        Some(())
+    }));
+}

@@ -1,0 +1,95 @@
+//! Path normalization (RFC 3986, section 6.2.2), so that the proxy and a backend agree on what a request is for.
+
+use std::borrow::Cow;
+use std::fmt::Write as _;
+
+pub(crate) struct Path<'a> {
+    /// What the backend gets.
+    pub(crate) normal: Cow<'a, str>,
+    /// With `%2F` as a separator, if there is one. Many backends decode it before they route.
+    decoded: Option<String>,
+}
+
+impl<'a> Path<'a> {
+    /// `None` for a relative path, a malformed escape, or a `..` that only some backends would resolve.
+    pub(crate) fn new(raw: &'a str) -> Option<Self> {
+        let bytes = raw.as_bytes();
+        if bytes.first() != Some(&b'/') {
+            return None;
+        }
+        let is_plain =
+            |pair: &[u8]| !matches!(pair, [b'/', b'/' | b'.'] | [_, b'%' | b'\\' | 0x80..]);
+        if bytes.windows(2).all(is_plain) {
+            let (normal, decoded) = (raw.into(), None);
+            return Some(Self { normal, decoded });
+        }
+        let normal = resolve_segments(&normalize_escapes(raw)?);
+        let separated = normal.replace("%2F", "/");
+        let is_parent = |segment: &str| segment == ".." || segment.starts_with("..;");
+        if separated
+            .replace("%5C", "/")
+            .split(['/', '\\'])
+            .any(is_parent)
+        {
+            return None;
+        }
+        Some(Self {
+            decoded: (separated != normal).then(|| resolve_segments(&separated)),
+            normal: normal.into(),
+        })
+    }
+
+    /// What routes are compared with.
+    pub(crate) fn matched(&self) -> &str {
+        self.decoded.as_deref().unwrap_or(&self.normal)
+    }
+
+    /// What follows a prefix that matches.
+    pub(crate) fn after(&self, prefix: &str) -> &str {
+        let rest = strip_segments(&self.normal, prefix);
+        rest.or_else(|| strip_segments(self.matched(), prefix))
+            .unwrap_or_default()
+    }
+}
+
+/// Removes whole segments. `prefix` has no trailing slash.
+pub(crate) fn strip_segments<'a>(path: &'a str, prefix: &str) -> Option<&'a str> {
+    let rest = path.strip_prefix(prefix)?;
+    (rest.is_empty() || rest.starts_with('/')).then_some(rest)
+}
+
+/// Decodes unreserved characters, encodes what is not ASCII, and writes all escapes in upper case.
+fn normalize_escapes(raw: &str) -> Option<String> {
+    let mut text = String::with_capacity(raw.len());
+    let mut bytes = raw.bytes();
+    while let Some(mut byte) = bytes.next() {
+        let mut is_literal = byte.is_ascii_graphic();
+        if byte == b'%' {
+            let mut digit = || char::from(bytes.next()?).to_digit(16);
+            byte = (digit()? * 16 + digit()?) as u8;
+            is_literal = byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+        }
+        if is_literal {
+            text.push(byte.into());
+        } else {
+            write!(text, "%{byte:02X}").ok()?;
+        }
+    }
+    Some(text)
+}
+
+/// Removes empty and dot segments.
+fn resolve_segments(path: &str) -> String {
+    let mut resolved = String::with_capacity(path.len());
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => resolved.truncate(resolved.rfind('/').unwrap_or(0)),
+            _ => resolved.extend(["/", segment]),
+        }
+    }
+    if matches!(path.rsplit('/').next(), Some("" | "." | "..")) {
+        resolved.push('/');
+    }
+    resolved
+}

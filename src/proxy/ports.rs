@@ -1,0 +1,181 @@
+//! The listening sockets. A port is open only while the table needs it.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::{Error, Result};
+use orc_host::ingress::table::{Entry, RouteTable};
+use rustix::io::Errno;
+use rustix::net::sockopt;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::task::JoinHandle;
+
+use crate::connection::{Port, Server};
+use crate::workers::Workers;
+
+const BACKLOG: u32 = 4096;
+/// How long a client may leave data unread or keep-alive probes unanswered.
+const SEND_TIMEOUT: Duration = Duration::from_secs(120);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Where the proxy listens.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The control socket, which gets mode 0600. Only root should have access to its directory.
+    pub socket: PathBuf,
+    /// `None` is all addresses: IPv4, and IPv6 if the host has it.
+    pub address: Option<IpAddr>,
+    /// For [`Entry::Http`].
+    pub http_port: u16,
+    /// For [`Entry::Https`].
+    pub https_port: u16,
+}
+
+pub(crate) struct Ports {
+    options: Options,
+    server: Arc<Server>,
+    workers: Arc<Workers>,
+    open: BTreeMap<(Port, SocketAddr), (Arc<TcpListener>, JoinHandle<()>)>,
+    /// 0 until it is first needed.
+    pub(crate) internal_port: u16,
+    /// Bound but not listening: keeps the kernel from giving the internal port away while it is closed.
+    reservation: Option<TcpSocket>,
+    pub(crate) errors: Vec<String>,
+}
+
+impl Ports {
+    pub(crate) fn new(options: &Options, server: Arc<Server>, internal_port: u16) -> Result<Self> {
+        Ok(Self {
+            options: options.clone(),
+            server,
+            workers: Arc::new(Workers::start()?),
+            open: BTreeMap::new(),
+            internal_port,
+            reservation: None,
+            errors: Vec::new(),
+        })
+    }
+
+    /// Opens and closes ports to suit `table`. Prefers an `inherited` socket to a new one.
+    pub(crate) async fn reconcile(&mut self, table: &RouteTable, inherited: Vec<OwnedFd>) {
+        let mut inherited: BTreeMap<_, _> = (inherited.into_iter())
+            .filter_map(|socket| TcpListener::from_std(socket.into()).ok())
+            .filter_map(|listener| Some((listener.local_addr().ok()?, listener)))
+            .collect();
+        let needed = |port| match port {
+            Port::Http if !table.challenges.is_empty() => true,
+            _ => table.routes.iter().any(|route| match route.matcher.entry {
+                Entry::Http => port == Port::Http,
+                Entry::Https => port == Port::Https,
+                Entry::Internal(_) => port == Port::Internal,
+            }),
+        };
+        self.close(|port| !needed(port)).await;
+        if self.reservation.is_none() && (self.internal_port != 0 || needed(Port::Internal)) {
+            self.reservation = bind(self.addresses(Port::Internal)[0]).ok();
+            if let Some(Ok(address)) = self.reservation.as_ref().map(TcpSocket::local_addr) {
+                self.internal_port = address.port();
+            }
+        }
+        self.errors.clear();
+        let ports = [Port::Http, Port::Https, Port::Internal];
+        for port in ports.into_iter().filter(|&port| needed(port)) {
+            for address in self.addresses(port) {
+                if self.open.contains_key(&(port, address)) {
+                    continue;
+                }
+                match inherited
+                    .remove(&address)
+                    .map_or_else(|| listen(address), Ok)
+                {
+                    Ok(listener) => self.accept(port, address, listener),
+                    Err(error) if self.options.address.is_none() && lacks_ipv6(&error) => {}
+                    Err(error) => {
+                        let error = Error::from(error);
+                        self.errors
+                            .push(format!("cannot listen on {address}: {error}"));
+                        // One error for a port, and no port that is open for IPv6 only.
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    fn addresses(&self, port: Port) -> Vec<SocketAddr> {
+        let number = match port {
+            Port::Http => self.options.http_port,
+            Port::Https => self.options.https_port,
+            Port::Internal => return vec![(Ipv4Addr::UNSPECIFIED, self.internal_port).into()],
+        };
+        let all = || vec![Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+        let ips = self.options.address.map_or_else(all, |ip| vec![ip]);
+        ips.into_iter().map(|ip| (ip, number).into()).collect()
+    }
+
+    fn accept(&mut self, port: Port, address: SocketAddr, listener: TcpListener) {
+        let listener = Arc::new(listener);
+        let (socket, server, workers) =
+            (listener.clone(), self.server.clone(), self.workers.clone());
+        let task = tokio::spawn(async move {
+            loop {
+                server.wait_for_room().await;
+                let (stream, peer) = orc_base::server::accept("proxy", &*socket).await;
+                if let Ok(stream) = stream.into_std() {
+                    workers.spawn(server.serve(stream, peer, port, address.port()));
+                }
+            }
+        });
+        self.open.insert((port, address), (listener, task));
+    }
+
+    /// Returns when the sockets are closed. Their connections go on.
+    pub(crate) async fn close(&mut self, which: impl Fn(Port) -> bool) {
+        let closed: Vec<_> = self.open.extract_if(.., |key, _| which(key.0)).collect();
+        for (_, (_, task)) in closed {
+            task.abort();
+            let _ = task.await;
+        }
+    }
+
+    pub(crate) fn is_open(&self, port: Port) -> bool {
+        self.open.keys().any(|key| key.0 == port)
+    }
+
+    pub(crate) fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.open.values().map(|(listener, _)| listener.as_fd())
+    }
+}
+
+fn lacks_ipv6(error: &std::io::Error) -> bool {
+    let errno = Errno::from_io_error(error);
+    matches!(errno, Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL))
+}
+
+pub(crate) fn bind(address: SocketAddr) -> std::io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()?
+    } else {
+        let socket = TcpSocket::new_v6()?;
+        sockopt::set_ipv6_v6only(&socket, true)?;
+        socket
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
+}
+
+fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = bind(address)?;
+    // Accepted sockets inherit these options.
+    socket.set_nodelay(true)?;
+    socket.set_keepalive(true)?;
+    sockopt::set_tcp_keepidle(&socket, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_user_timeout(&socket, SEND_TIMEOUT.as_millis() as u32)?;
+    socket.listen(BACKLOG)
+}

@@ -1,0 +1,56 @@
+//! What the main thread and the workers share.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use orc_host::ingress::table::RouteTable;
+use tokio::sync::{Semaphore, watch};
+
+use crate::otlp::Spans;
+use crate::table::Table;
+
+/// Mirrored requests in flight. Further requests are not mirrored.
+const MAX_MIRRORS: usize = 256;
+
+pub(crate) struct State {
+    pub(crate) tables: watch::Sender<Arc<Table>>,
+    pub(crate) demand: watch::Sender<Demand>,
+    pub(crate) mirrors: Arc<Semaphore>,
+    pub(crate) spans: Spans,
+    pub(crate) draining: AtomicBool,
+    pub(crate) http_port: u16,
+    pub(crate) https_port: u16,
+}
+
+/// Counts the requests that began to wait for an upstream without endpoints.
+#[derive(Default)]
+pub(crate) struct Demand {
+    pub(crate) raised: u64,
+    /// Those that the daemon has confirmed.
+    pub(crate) reported: u64,
+}
+
+impl State {
+    pub(crate) fn new(http_port: u16, https_port: u16, spans: Spans) -> Self {
+        Self {
+            tables: watch::Sender::default(),
+            demand: watch::Sender::default(),
+            mirrors: Arc::new(Semaphore::new(MAX_MIRRORS)),
+            spans,
+            draining: AtomicBool::new(false),
+            http_port,
+            https_port,
+        }
+    }
+
+    pub(crate) fn table(&self) -> Arc<Table> {
+        self.tables.borrow().clone()
+    }
+
+    pub(crate) fn configure(&self, spec: &RouteTable) {
+        let table = Arc::new(self.table().successor(spec));
+        let previous = self.tables.send_replace(table.clone());
+        // In this order, a request that finds an endpoint retired also finds the new table.
+        previous.retire_endpoints(&table);
+    }
+}

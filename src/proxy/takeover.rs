@@ -1,0 +1,135 @@
+//! Obtains the control socket: a new one, or that of a running proxy together with its ports and its table.
+//!
+//! The old proxy serves until the new one confirms, so a failed upgrade changes nothing. The listening sockets stay
+//! open throughout, so no connection is refused.
+
+use std::io::{ErrorKind, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+use std::time::Duration;
+
+use orc_base::{Context, Error, Kind, Result};
+use orc_host::ingress::table::RouteTable;
+use rustix::fs::{Mode, OFlags};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags,
+};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, Interest};
+
+use crate::protocol::{self, Command};
+
+/// For each side's part of a takeover.
+const TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_SOCKETS: usize = 16;
+const ANCILLARY_BYTES: usize = rustix::cmsg_space!(ScmRights(MAX_SOCKETS));
+
+/// What a proxy passes on besides its sockets.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Handover {
+    pub(crate) table: RouteTable,
+    /// 0 if it never had one.
+    pub(crate) internal_port: u16,
+}
+
+pub(crate) struct Claim {
+    pub(crate) control: UnixListener,
+    /// An `O_PATH` descriptor of the control socket, whose directory is unreadable without root.
+    pub(crate) file: OwnedFd,
+    pub(crate) listeners: Vec<OwnedFd>,
+    pub(crate) handover: Handover,
+    /// Waits for [`protocol::ACK`].
+    pub(crate) predecessor: Option<UnixStream>,
+}
+
+/// Starts no thread.
+pub(crate) async fn claim(path: &Path) -> Result<Claim> {
+    let late = |_| Err(Error::timeout(format!("no reply within {TIMEOUT:?}")));
+    let inherited = tokio::time::timeout(TIMEOUT, take_over(path)).await;
+    match inherited.unwrap_or_else(late) {
+        Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unavailable) => {
+            bind(path).context(|| format!("listen on {}", path.display()))
+        }
+        result => result.context(|| format!("take over from the proxy at {}", path.display())),
+    }
+}
+
+fn bind(path: &Path) -> Result<Claim> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
+        _ => {}
+    }
+    let control = UnixListener::bind(path)?;
+    rustix::fs::chmod(path, Mode::RUSR | Mode::WUSR)?;
+    Ok(Claim {
+        control,
+        file: open_path(path)?,
+        listeners: Vec::new(),
+        handover: Handover::default(),
+        predecessor: None,
+    })
+}
+
+fn open_path(path: &Path) -> Result<OwnedFd> {
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(path, flags, Mode::empty())?)
+}
+
+async fn take_over(path: &Path) -> Result<Claim> {
+    let mut stream = tokio::net::UnixStream::connect(path).await?;
+    protocol::write(&mut stream, &Command::TakeOver).await?;
+    let mut space = [MaybeUninit::uninit(); ANCILLARY_BYTES];
+    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
+    let receive = || {
+        let (mut byte, flags) = ([0], RecvFlags::CMSG_CLOEXEC);
+        let data = &mut [IoSliceMut::new(&mut byte)];
+        Ok(rustix::net::recvmsg(&stream, data, &mut ancillary, flags)?)
+    };
+    stream.async_io(Interest::READABLE, receive).await?;
+    let mut sockets = Vec::new();
+    for message in ancillary.drain() {
+        if let RecvAncillaryMessage::ScmRights(received) = message {
+            sockets.extend(received);
+        }
+    }
+    let handover = protocol::read_reply(&mut stream).await?;
+    let control = sockets.pop();
+    Ok(Claim {
+        control: control
+            .ok_or_else(|| Error::internal("received no sockets"))?
+            .into(),
+        file: open_path(path)?,
+        listeners: sockets,
+        handover,
+        predecessor: Some(stream.into_std()?),
+    })
+}
+
+/// Returns once the successor serves. The last of `sockets` is the control socket.
+pub(crate) async fn hand_over(
+    stream: &mut tokio::net::UnixStream,
+    sockets: &[BorrowedFd<'_>],
+    handover: &Handover,
+) -> Result<()> {
+    let exchange = async {
+        let mut space = [MaybeUninit::uninit(); ANCILLARY_BYTES];
+        let mut ancillary = SendAncillaryBuffer::new(&mut space);
+        ancillary.push(SendAncillaryMessage::ScmRights(sockets));
+        let data = [IoSlice::new(b" ")];
+        rustix::net::sendmsg(&*stream, &data, &mut ancillary, SendFlags::NOSIGNAL)?;
+        protocol::reply(stream, handover).await?;
+        stream.read_u8().await?;
+        Ok(())
+    };
+    let late = |_| {
+        Err(Error::timeout(format!(
+            "no confirmation within {TIMEOUT:?}"
+        )))
+    };
+    let result = tokio::time::timeout(TIMEOUT, exchange).await;
+    result.unwrap_or_else(late)
+}

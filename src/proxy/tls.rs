@@ -1,0 +1,86 @@
+//! Certificates, and their selection by server name.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use orc_base::{Error, Result};
+use orc_host::ingress::table::KeyPair;
+use rustls::crypto::ring;
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+
+/// Checks that the proxy can serve `pair`: both parts parse, and the key belongs to the first certificate.
+pub fn check_certificate(pair: &KeyPair) -> Result<()> {
+    parse(pair).map(drop)
+}
+
+fn parse(pair: &KeyPair) -> Result<CertifiedKey> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pair.chain.as_bytes()).collect();
+    // The parser's errors quote the input, which may be a key.
+    let chain = chain.map_err(|_| Error::invalid("the certificate is not valid PEM"))?;
+    if chain.is_empty() {
+        return Err(Error::invalid("no PEM certificate found"));
+    }
+    let key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).map_err(|error| match error {
+        pem::Error::NoItemsFound => Error::invalid("no unencrypted PEM private key found"),
+        _ => Error::invalid("the private key is not valid PEM"),
+    })?;
+    let key = ring::sign::any_supported_type(&key).map_err(|_| {
+        Error::invalid(
+            "unsupported private key: use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519",
+        )
+    })?;
+    let certified = CertifiedKey::new(chain, key);
+    match certified.keys_match() {
+        Ok(()) => Ok(certified),
+        Err(rustls::Error::InconsistentKeys(_)) => Err(Error::invalid(
+            "the private key does not belong to the first certificate of the chain",
+        )),
+        Err(rustls::Error::InvalidCertificate(reason)) => Err(Error::invalid(format!(
+            "the first certificate of the chain is not a valid X.509 v3 certificate: {reason}"
+        ))),
+        Err(error) => Err(Error::invalid(error.to_string())),
+    }
+}
+
+/// By server name, each with its source.
+#[derive(Default)]
+pub(crate) struct Certificates(BTreeMap<String, (KeyPair, Arc<CertifiedKey>)>);
+
+impl Certificates {
+    /// Parses only what has changed.
+    pub(crate) fn successor(
+        &self,
+        pairs: &BTreeMap<String, KeyPair>,
+        errors: &mut Vec<String>,
+    ) -> Self {
+        let mut next = BTreeMap::new();
+        for (name, pair) in pairs {
+            let parsed = match self.0.get(name) {
+                Some((known, parsed)) if known == pair => Ok(parsed.clone()),
+                _ => parse(pair).map(Arc::new),
+            };
+            match parsed {
+                Ok(parsed) => drop(next.insert(name.clone(), (pair.clone(), parsed))),
+                Err(error) if name.is_empty() => {
+                    errors.push(format!("default certificate: {error}"));
+                }
+                Err(error) => errors.push(format!("certificate for {name}: {error}")),
+            }
+        }
+        Self(next)
+    }
+
+    /// `name` is in lower case, as rustls provides it.
+    pub(crate) fn select(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+        let name = name.trim_end_matches('.');
+        let wildcard = || self.0.get(&format!("*.{}", name.split_once('.')?.1));
+        let found = self
+            .0
+            .get(name)
+            .or_else(wildcard)
+            .or_else(|| self.0.get(""));
+        found.map(|(_, parsed)| parsed.clone())
+    }
+}
