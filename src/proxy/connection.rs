@@ -35,7 +35,7 @@ const MAX_CONNECTIONS: usize = 10_000;
 const FULL_DELAY: Duration = Duration::from_millis(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Until the first request's headers are complete.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// From the end of a response until the next request's headers are complete.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// For a connection without requests to send what it has buffered.

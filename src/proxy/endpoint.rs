@@ -52,6 +52,10 @@ impl Endpoint {
         self.pool.clear();
     }
 
+    pub(crate) fn is_retired(&self) -> bool {
+        self.health.lock().is_retired
+    }
+
     pub(crate) fn is_busy(&self) -> bool {
         self.health.lock().leases > 0
     }

@@ -241,7 +241,8 @@ impl<'a> Delivery<'a> {
     /// Prepares another attempt after `status`, if the request may have one.
     async fn repeat(&mut self, status: StatusCode) -> bool {
         let may_retry = self.retries > 0 && (502..=504).contains(&status.as_u16());
-        if !((self.stable.is_some() || may_retry) && self.can_repeat()) {
+        let has_time = self.deadline().is_none_or(|end| Instant::now() < end);
+        if !((self.stable.is_some() || may_retry) && has_time && self.can_repeat()) {
             return false;
         }
         if !self.switch_to_stable() {
@@ -264,7 +265,7 @@ impl<'a> Delivery<'a> {
     fn switch_to(&mut self, upstream: Arc<Upstream>) {
         self.active = Active::new(upstream);
         self.cursor = Cursor::default();
-        (self.failure, self.has_raised_demand) = (None, false);
+        (self.failure, self.is_counted, self.has_raised_demand) = (None, false, false);
     }
 
     /// Succeeds if the request gets another attempt.
@@ -276,7 +277,8 @@ impl<'a> Delivery<'a> {
             Failure::Unreachable => {
                 // Refusals are expected while a service starts, and must not open its breaker.
                 let may_wait = !self.active.upstream.wait.is_zero() && self.stable.is_none();
-                if !(self.active.is_waiting() || may_wait && lease.endpoint.is_starting()) {
+                let is_starting = may_wait && lease.endpoint.is_starting();
+                if !(is_starting || self.active.is_waiting() || lease.endpoint.is_retired()) {
                     self.record(&lease, true);
                 }
                 self.cursor.excluded.push(address);

@@ -236,7 +236,7 @@ fn decide(
         target,
         is_grpc: headers::is_grpc(&head.headers),
         headers: head.headers,
-        body: Replay::new(body),
+        body: Replay::new(body, head.version == Version::HTTP_2),
         upgrade,
     };
     Ok(Decision::Forward(route.clone(), request))

@@ -46,3 +46,6 @@ pub use crate::control::Control;
 pub use crate::ports::Options;
 pub use crate::process::run;
 pub use crate::tls::check_certificate;
+
+#[cfg(test)]
+mod tests;

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The clients of a route whose buckets are not full. Further clients share one bucket.
-const MAX_BUCKETS: usize = 16_384;
+pub(crate) const MAX_BUCKETS: usize = 16_384;
 
 pub(crate) struct Limiter {
     epoch: Instant,

@@ -22,6 +22,7 @@ pub(crate) struct Replay(Option<Arc<Mutex<Source>>>);
 struct Source {
     /// `None` after its end.
     incoming: Option<Incoming>,
+    is_h2: bool,
     length: Option<u64>,
     received: usize,
     /// All that was received, or nothing. A copy, because a slice would keep a whole read buffer alive.
@@ -38,13 +39,14 @@ struct Source {
 }
 
 impl Replay {
-    pub(crate) fn new(incoming: Incoming) -> Self {
+    pub(crate) fn new(incoming: Incoming, is_h2: bool) -> Self {
         if incoming.is_end_stream() {
             return Self(None);
         }
         let length = incoming.size_hint().exact();
         Self::from(Source {
             incoming: Some(incoming),
+            is_h2,
             length,
             keeps: length.is_none_or(|length| length <= MAX_REPLAY_BYTES as u64),
             ..Source::default()
@@ -188,6 +190,11 @@ impl Body for Reader {
                 Some(Err(error)) => {
                     source.has_failed = true;
                     return Poll::Ready(Some(Err(error.into())));
+                }
+                // hyper reports a reset with NO_ERROR as the body's end.
+                None if source.is_h2 && !is_last => {
+                    source.has_failed = true;
+                    return Poll::Ready(Some(Err("the client reset the stream".into())));
                 }
                 None => {}
             }

@@ -1,0 +1,8 @@
+//! Tests of the whole proxy, over loopback sockets and through its control socket.
+
+mod lifecycle;
+mod matching;
+mod observability;
+mod policies;
+mod protocols;
+mod support;

@@ -1,0 +1,417 @@
+//! A proxy, backends and clients for tests.
+
+use std::convert::Infallible;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::client::conn::{http1, http2};
+use hyper::{HeaderMap, Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use orc_host::ingress::table::{Backend, KeyPair, Route, RouteTable, Upstream};
+use orc_host::ingress::traffic::{Traffic, UpstreamTraffic};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use crate::{Control, Options, process, takeover};
+
+/// Only a test that fails waits this long.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+/// Never passes during a test.
+pub(super) const LONG: Duration = Duration::from_secs(3600);
+pub(super) const SHORT: Duration = Duration::from_millis(50);
+
+pub(super) type Body = UnsyncBoxBody<Bytes, Infallible>;
+
+pub(super) fn full(data: impl Into<Bytes>) -> Body {
+    Full::new(data.into()).boxed_unsync()
+}
+
+/// A body that ends when the sender is dropped.
+pub(super) fn stream() -> (mpsc::UnboundedSender<Frame<Bytes>>, Body) {
+    let (sender, mut frames) = mpsc::unbounded_channel();
+    let frames =
+        futures_util::stream::poll_fn(move |cx| frames.poll_recv(cx).map(|frame| frame.map(Ok)));
+    (sender, StreamBody::new(frames).boxed_unsync())
+}
+
+pub(super) async fn soon<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(PATIENCE, future).await.unwrap()
+}
+
+pub(super) async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    soon(async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+}
+
+/// A port that refuses connections, and that the kernel gives to no other test.
+pub(super) struct Reserved {
+    pub(super) address: SocketAddr,
+    socket: TcpSocket,
+}
+
+impl Reserved {
+    pub(super) fn new() -> Self {
+        let socket = crate::ports::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        Self {
+            address: socket.local_addr().unwrap(),
+            socket,
+        }
+    }
+
+    pub(super) fn listen(self) -> tokio::net::TcpListener {
+        self.socket.listen(1024).unwrap()
+    }
+
+    pub(super) fn serve<F>(
+        self,
+        handle: impl Fn(Request<Incoming>) -> F + Clone + Send + 'static,
+    ) -> Server
+    where
+        F: Future<Output = Response<Body>> + Send + 'static,
+    {
+        let server = Server {
+            address: self.address,
+            connections: Arc::default(),
+            requests: Arc::default(),
+        };
+        let (listener, counts) = (self.listen(), server.clone());
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                stream.set_nodelay(true).unwrap();
+                counts.connections.fetch_add(1, SeqCst);
+                let (handle, requests) = (handle.clone(), counts.requests.clone());
+                let service = hyper::service::service_fn(move |request| {
+                    requests.fetch_add(1, SeqCst);
+                    let response = handle(request);
+                    async { Ok::<_, Infallible>(response.await) }
+                });
+                tokio::spawn(async {
+                    let mut builder =
+                        hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
+                    builder.http2().max_header_list_size(1 << 20);
+                    let _ = builder
+                        .serve_connection_with_upgrades(TokioIo::new(stream), service)
+                        .await;
+                });
+            }
+        });
+        server
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Server {
+    pub(super) address: SocketAddr,
+    connections: Arc<AtomicUsize>,
+    requests: Arc<AtomicUsize>,
+}
+
+impl Server {
+    pub(super) fn connections(&self) -> usize {
+        self.connections.load(SeqCst)
+    }
+
+    pub(super) fn requests(&self) -> usize {
+        self.requests.load(SeqCst)
+    }
+}
+
+/// Responds with the request's body, and with its headers as `seen-*`.
+pub(super) async fn reflect(name: &str, status: u16, request: Request<Incoming>) -> Response<Body> {
+    let mut response = (Response::builder().status(status).header("backend", name))
+        .header("target", request.uri().to_string())
+        .header("version", format!("{:?}", request.version()));
+    for (name, value) in request.headers() {
+        response = response.header(format!("seen-{name}"), value);
+    }
+    let body = request.collect().await.map(|body| body.to_bytes());
+    response.body(full(body.unwrap_or_default())).unwrap()
+}
+
+pub(super) fn echo(name: &'static str) -> Server {
+    switchable(name, 200).0
+}
+
+/// With a status that the test can change.
+pub(super) fn switchable(name: &'static str, status: u16) -> (Server, Arc<AtomicU16>) {
+    let status = Arc::new(AtomicU16::new(status));
+    let current = status.clone();
+    (
+        Reserved::new().serve(move |request| reflect(name, current.load(SeqCst), request)),
+        status,
+    )
+}
+
+pub(super) type Call = (
+    Request<Incoming>,
+    tokio::sync::oneshot::Sender<Response<Body>>,
+);
+
+/// The test itself responds to each request.
+pub(super) fn manual() -> (Server, mpsc::UnboundedReceiver<Call>) {
+    let (calls, received) = mpsc::unbounded_channel();
+    let server = Reserved::new().serve(move |request| {
+        let (respond, response) = tokio::sync::oneshot::channel();
+        calls.send((request, respond)).unwrap();
+        async {
+            match response.await {
+                Ok(response) => response,
+                Err(_) => std::future::pending().await,
+            }
+        }
+    });
+    (server, received)
+}
+
+pub(super) fn backend(upstream: &str, weight: u32) -> Backend {
+    Backend {
+        upstream: upstream.into(),
+        weight,
+        stable: None,
+    }
+}
+
+pub(super) fn upstream(endpoints: &[SocketAddr]) -> Upstream {
+    Upstream {
+        endpoints: endpoints.into(),
+        ..Upstream::default()
+    }
+}
+
+/// One route for all requests. It and its upstream are named `web`.
+pub(super) fn table(endpoints: &[SocketAddr]) -> RouteTable {
+    RouteTable {
+        routes: vec![Route {
+            name: "web".into(),
+            backends: vec![backend("web", 1)],
+            ..Route::default()
+        }],
+        upstreams: [("web".into(), upstream(endpoints))].into(),
+        ..RouteTable::default()
+    }
+}
+
+pub(super) fn web(table: &mut RouteTable) -> &mut Upstream {
+    table.upstreams.get_mut("web").unwrap()
+}
+
+pub(super) fn key_pair(name: &str) -> KeyPair {
+    let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+    KeyPair {
+        chain: made.cert.pem(),
+        key: made.signing_key.serialize_pem(),
+    }
+}
+
+pub(super) struct Proxy {
+    pub(super) control: Control,
+    pub(super) options: Options,
+    pub(super) http: SocketAddr,
+    pub(super) https: SocketAddr,
+    _owned: (tempfile::TempDir, [Reserved; 2]),
+}
+
+impl Proxy {
+    /// Its addresses only.
+    pub(super) fn plan() -> Self {
+        let (directory, ports) = (
+            tempfile::tempdir().unwrap(),
+            [Reserved::new(), Reserved::new()],
+        );
+        let (http, https) = (ports[0].address, ports[1].address);
+        let options = Options {
+            socket: directory.path().join("proxy.sock"),
+            address: Some(http.ip()),
+            http_port: http.port(),
+            https_port: https.port(),
+        };
+        let control = Control::new(options.socket.clone());
+        Self {
+            control,
+            options,
+            http,
+            https,
+            _owned: (directory, ports),
+        }
+    }
+
+    /// Runs in the test's process, with its privileges.
+    pub(super) async fn launch(&self) -> JoinHandle<()> {
+        let (options, claim) = (
+            self.options.clone(),
+            takeover::claim(&self.options.socket).await.unwrap(),
+        );
+        tokio::spawn(async move {
+            process::serve(&options, claim, std::future::pending::<()>())
+                .await
+                .unwrap();
+        })
+    }
+
+    pub(super) async fn start(table: &RouteTable) -> Self {
+        let proxy = Self::plan();
+        proxy.launch().await;
+        proxy.configure(table).await;
+        proxy
+    }
+
+    pub(super) async fn configure(&self, table: &RouteTable) -> Traffic {
+        let traffic = self.control.configure(table).await.unwrap();
+        assert_eq!(
+            [&traffic.errors[..], &traffic.port_errors[..]].concat(),
+            [""; 0]
+        );
+        traffic
+    }
+
+    pub(super) async fn counters(&self, upstream: &str) -> UpstreamTraffic {
+        self.control.traffic().await.unwrap().upstreams[upstream].clone()
+    }
+
+    pub(super) async fn connect(&self, h2: bool) -> Client {
+        let stream = TcpStream::connect(self.http).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        Client::new(stream, h2).await
+    }
+
+    /// On a new connection.
+    pub(super) async fn send(&self, request: Request<Body>) -> Reply {
+        self.connect(false).await.send(request).await
+    }
+
+    pub(super) async fn get(&self, target: &str) -> Reply {
+        self.send(request("GET", target, &[], full(""))).await
+    }
+
+    pub(super) async fn post(&self, body: &str) -> Reply {
+        self.send(request("POST", "/", &[], full(body.to_owned())))
+            .await
+    }
+
+    /// Does not wait for the response.
+    pub(super) async fn begin(&self, request: Request<Body>) -> JoinHandle<Reply> {
+        let mut client = self.connect(false).await;
+        tokio::spawn(async move { client.send(request).await })
+    }
+
+    /// The head of the response.
+    pub(super) async fn raw(&self, text: &str) -> String {
+        let mut stream = TcpStream::connect(self.http).await.unwrap();
+        // The proxy may respond and close before it has read everything.
+        let _ = stream.write_all(text.as_bytes()).await;
+        read_head(&mut stream).await
+    }
+}
+
+pub(super) async fn read_head(stream: &mut TcpStream) -> String {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(soon(stream.read_u8()).await.unwrap().into());
+    }
+    head
+}
+
+pub(super) fn request(
+    method: &str,
+    target: &str,
+    headers: &[(&str, &str)],
+    body: Body,
+) -> Request<Body> {
+    let mut request = Request::builder().method(method).uri(target);
+    if target.starts_with('/') && !headers.iter().any(|(name, _)| *name == "host") {
+        request = request.header("host", "shop.test");
+    }
+    let request = headers.iter().fold(request, |request, (name, value)| {
+        request.header(*name, *value)
+    });
+    request.body(body).unwrap()
+}
+
+pub(super) fn get(target: &str, headers: &[(&str, &str)]) -> Request<Body> {
+    request("GET", target, headers, full(""))
+}
+
+pub(super) enum Client {
+    Http1(http1::SendRequest<Body>),
+    Http2(http2::SendRequest<Body>),
+}
+
+impl Client {
+    pub(super) async fn new(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        h2: bool,
+    ) -> Self {
+        if h2 {
+            let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
+                .await
+                .unwrap();
+            tokio::spawn(connection);
+            Self::Http2(sender)
+        } else {
+            let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
+            tokio::spawn(connection.with_upgrades());
+            Self::Http1(sender)
+        }
+    }
+
+    pub(super) async fn open(
+        &mut self,
+        request: Request<Body>,
+    ) -> hyper::Result<Response<Incoming>> {
+        match self {
+            Self::Http1(sender) => {
+                soon(sender.ready()).await?;
+                soon(sender.send_request(request)).await
+            }
+            Self::Http2(sender) => soon(sender.send_request(request)).await,
+        }
+    }
+
+    pub(super) async fn send(&mut self, request: Request<Body>) -> Reply {
+        let (head, body) = self.open(request).await.unwrap().into_parts();
+        let body = soon(body.collect()).await.unwrap().to_bytes();
+        Reply {
+            status: head.status.as_u16(),
+            headers: head.headers,
+            body: String::from_utf8(body.into()).unwrap(),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Reply {
+    pub(super) status: u16,
+    pub(super) headers: HeaderMap,
+    pub(super) body: String,
+}
+
+impl Reply {
+    /// All values, joined by `|`.
+    pub(super) fn header(&self, name: &str) -> String {
+        let values = self
+            .headers
+            .get_all(name)
+            .iter()
+            .map(|value| value.to_str().unwrap());
+        values.collect::<Vec<_>>().join("|")
+    }
+
+    /// The status and the backend's name.
+    pub(super) fn outcome(&self) -> String {
+        format!("{} {}", self.status, self.header("backend"))
+            .trim()
+            .into()
+    }
+}
