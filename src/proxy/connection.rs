@@ -1,13 +1,11 @@
 //! Serves a client's connection: TLS, the HTTP version, idle timeouts and the graceful shutdown.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use hyper::header::HeaderValue;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -89,6 +87,8 @@ impl Server {
         // `idle` covers the time for headers, for both versions.
         http.http1()
             .header_read_timeout(None)
+            // One `send` of a copy is cheaper than a `writev` for small responses.
+            .writev(false)
             .max_buf_size(MAX_HEADER_BYTES);
         http.http2()
             .max_concurrent_streams(MAX_STREAMS)
@@ -160,9 +160,7 @@ impl Server {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let service = service_fn(|request| {
-            handler::handle(Exchange::new(client.clone()), request).map(Ok::<_, Infallible>)
-        });
+        let service = service_fn(|request| handler::handle(Exchange::new(client.clone()), request));
         let mut connection = pin!(
             self.http
                 .serve_connection_with_upgrades(TokioIo::new(stream), service)
@@ -184,7 +182,11 @@ impl Server {
             _ = &mut connection => return,
             () = closing.cancelled() => {}
             () = released => {}
-            () = idle(client, HEADER_TIMEOUT, IDLE_TIMEOUT) => {}
+            () = idle(client, HEADER_TIMEOUT, IDLE_TIMEOUT) => {
+                if client.activity.lock().last_finished.is_none() {
+                    return;
+                }
+            }
         }
         connection.as_mut().graceful_shutdown();
         tokio::select! {

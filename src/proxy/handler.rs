@@ -1,6 +1,7 @@
 //! Serves one request: validates it, finds its route, applies the route's policy and filters, and responds.
 
 use std::borrow::Cow;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -42,7 +43,7 @@ enum Decision {
 pub(crate) async fn handle(
     mut exchange: Exchange,
     mut request: Request<Incoming>,
-) -> Response<ResponseBody> {
+) -> Result<Response<ResponseBody>, Infallible> {
     let is_http1 = request.version() != Version::HTTP_2;
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();
     let table = exchange.client.state.table();
@@ -76,7 +77,7 @@ pub(crate) async fn handle(
     exchange.set_status(response.status());
     if let (Some(client), StatusCode::SWITCHING_PROTOCOLS) = (upgrade, response.status()) {
         tunnel(client, &mut response, exchange);
-        return response;
+        return Ok(response);
     }
     if is_http1 && exchange.client.state.draining.load(Ordering::Relaxed) {
         response
@@ -84,7 +85,7 @@ pub(crate) async fn handle(
             .insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response.body_mut().exchange = Some(exchange);
-    response
+    Ok(response)
 }
 
 /// The request's authority (RFC 9112, section 3.2). Only HTTP/1.0 may have none.

@@ -122,6 +122,22 @@ async fn a_stale_connection_is_not_an_error() {
 }
 
 #[tokio::test]
+async fn a_refused_stream_is_sent_again_whatever_its_method() {
+    let port = Reserved::new();
+    let mut table = table(&[port.address, echo("a").address]);
+    web(&mut table).h2c = true;
+    let (proxy, listener) = (Proxy::start(&table).await, port.listen());
+    let reply = proxy.begin(request("POST", "/", &[], full("body"))).await;
+    let (stream, _) = soon(listener.accept()).await.unwrap();
+    let mut connection = h2::server::handshake(stream).await.unwrap();
+    let (_request, mut respond) = soon(connection.accept()).await.unwrap().unwrap();
+    respond.send_reset(h2::Reason::REFUSED_STREAM);
+    tokio::spawn(async move { connection.accept().await.is_none() });
+    assert_eq!(reply.await.unwrap().body, "body");
+    assert_eq!(proxy.counters("web").await.errors, 0);
+}
+
+#[tokio::test]
 async fn retries_idempotent_requests_whose_body_is_kept() {
     let (bad, status) = switchable("bad", 503);
     let mut table = table(&[bad.address]);
