@@ -5,6 +5,7 @@
 pub(crate) mod autostart;
 pub(crate) mod config;
 mod exporter;
+pub(crate) mod ingress;
 pub(crate) mod install;
 mod log;
 mod network_config;
@@ -98,6 +99,7 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
     block_on(serve(
         config.engine,
         config.manager,
+        config.ingress,
         config.metrics_address,
         &socket,
     ))?;
@@ -135,18 +137,25 @@ fn block_on(work: impl Future<Output = Result<()>>) -> Result<()> {
 async fn serve(
     options: orc_engine::Options,
     manager: orc_node::ManagerOptions,
+    ingress: ingress::Settings,
     metrics_address: Option<std::net::SocketAddr>,
     socket: &Socket,
 ) -> Result<()> {
     let (dirs, path) = (options.dirs.clone(), options.socket.clone());
     let mut terminate = signal(SignalKind::terminate()).context(|| "listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context(|| "listen for SIGINT")?;
+    let (tag, shim_cgroup) = (options.net.table.clone(), options.shim_cgroup.clone());
     let engine = Engine::open(options).await?;
     let member = Member::open(&dirs, &path, engine.clone(), manager).await?;
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
     let tasks = orc_base::task::Tasks::default();
+    let ingress = ingress.open(&dirs, &tag, shim_cgroup, engine.clone(), member.clone());
+    tasks.spawn("ingress", ingress.clone().run());
     if let Some(address) = metrics_address {
-        tasks.spawn("metrics exporter", exporter::serve(address, member.clone()));
+        tasks.spawn(
+            "metrics exporter",
+            exporter::serve(address, member.clone(), ingress.clone()),
+        );
     }
     // Only systemd listens, and it reports a missing notification itself.
     let _ = sd_notify::notify(&[NotifyState::Ready]);
@@ -173,6 +182,7 @@ async fn serve(
             engine.clone(),
         ))),
         volume_data: Some(engine.clone()),
+        ingress: Some(ingress),
         buildkit: Some(Arc::new(orc_buildkit::Service::new(engine.clone()))),
         ..orc_docker::Options::default()
     };

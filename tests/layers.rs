@@ -25,6 +25,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("telemetry", &["base", "host", "net", "engine"]),
     ("proxy", &["base", "host"]),
+    ("ingress", &["base", "host", "proxy"]),
     ("docker", &["base", "host", "spec"]),
     (
         "buildkit",
@@ -35,7 +36,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("kube", &["base", "store"]),
     ("apiserver", &["base", "store", "kube"]),
     ("swarm", &["base", "host", "kube"]),
-    ("cluster", &["base", "host", "spec", "kube", "swarm"]),
+    (
+        "cluster",
+        &["base", "host", "spec", "kube", "swarm", "ingress"],
+    ),
     (
         "node",
         &[

@@ -29,7 +29,7 @@ use crate::cli::swarm::sources::Sources;
 use crate::cli::swarm::{self, nodes, why};
 use crate::cli::system::daemon::Daemon;
 use crate::cli::system::{self, doctor, metering, ui};
-use crate::cli::{groups, help, inspect, lab, networks, usage, volumes};
+use crate::cli::{groups, help, inspect, lab, networks, routes, usage, volumes};
 
 /// A container engine with built-in Compose, Swarm and Kubernetes
 #[derive(Debug, Parser)]
@@ -153,6 +153,9 @@ enum Command {
     /// Manage networks
     #[command(subcommand)]
     Network(networks::Networks),
+    /// Show HTTP routes and their traffic
+    #[command(subcommand)]
+    Route(routes::Routes),
     /// Manage volumes
     #[command(subcommand)]
     Volume(volumes::Volumes),
@@ -317,6 +320,7 @@ impl Command {
             Self::Logout(verb) => verb.run(session).await,
             Self::Registry(verb) => verb.run(session).await,
             Self::Network(verb) => verb.run(session).await,
+            Self::Route(verb) => verb.run(session).await,
             Self::Volume(verb) => verb.run(session).await,
             Self::Swarm(verb) => verb.run(session).await,
             Self::Node(verb) => verb.run(session).await,

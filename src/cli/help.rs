@@ -42,7 +42,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     ("Registries", &["login", "logout", "registry"]),
-    ("Networks and volumes", &["network", "volume"]),
+    ("Networks and volumes", &["network", "route", "volume"]),
     (
         "Cluster",
         &[

@@ -25,6 +25,7 @@ pub(crate) mod lab;
 pub(crate) mod network_trace;
 pub(crate) mod networks;
 pub(crate) mod project;
+mod routes;
 pub(crate) mod service;
 pub(crate) mod session;
 pub(crate) mod stacks;

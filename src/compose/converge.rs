@@ -1,5 +1,6 @@
 //! Carries out a plan: as much at once as its graph allows. The only branch is success or failure.
 
+mod canary;
 pub(crate) mod hook;
 mod late_labels;
 pub(crate) mod log_tail;
@@ -436,9 +437,23 @@ impl<'a> Step<'a> {
                 .rename_container(name, new_name)
                 .await
                 .map_err(naming("rename", name)),
-            Action::Prove { name, steady, .. } => {
+            Action::SetRoutes { project, changes } => match host.ingress() {
+                Some(ingress) => ingress.set_routes(project, changes).await,
+                None => Err(Error::unsupported("this host does not support routes")),
+            },
+            Action::Prove {
+                name,
+                steady,
+                canary,
+                ..
+            } => {
                 let note = |text: String| self.tell("Waiting", Phase::Waiting(text));
-                wait::prove(host, changes, name, *steady, &note).await
+                wait::prove(host, changes, name, *steady, &note).await?;
+                if *canary {
+                    canary::wait(host, name, &note).await
+                } else {
+                    Ok(())
+                }
             }
             Action::Pause { time } => {
                 tokio::time::sleep(*time).await;

@@ -10,6 +10,7 @@ pub mod hooks;
 mod mounts;
 pub(crate) mod ports;
 mod resources;
+pub(crate) mod routes;
 
 use std::collections::BTreeMap;
 

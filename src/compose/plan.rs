@@ -24,6 +24,7 @@ pub(crate) mod refuse;
 mod removal;
 pub(crate) mod resources;
 mod rolling;
+mod routes;
 mod up;
 mod update;
 
@@ -33,6 +34,7 @@ use std::time::Duration;
 use orc_base::Result;
 use orc_host::container::ContainerSpec;
 use orc_host::exec::ExecSpec;
+use orc_host::ingress::RouteChanges;
 use orc_host::network::NetworkSpec;
 use orc_host::swarm::FailureAction;
 use orc_host::volume::VolumeSpec;
@@ -409,8 +411,17 @@ pub enum Action {
         name: String,
         /// How long it has to stay ready.
         steady: Duration,
+        /// Whether it then has to pass as a canary.
+        canary: bool,
         /// What happens when it does not.
         trial: FailurePolicy,
+    },
+    /// Replaces the routes of services.
+    SetRoutes {
+        /// The project's name.
+        project: String,
+        /// By service.
+        changes: RouteChanges,
     },
     /// Lets time pass between one lot of an update and the next.
     Pause {

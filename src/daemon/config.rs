@@ -14,7 +14,7 @@ use orc_store::Timing;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::daemon::network_config as network;
+use crate::daemon::{ingress, network_config as network};
 
 /// The file that is read, if it exists, when `--config-file` names none.
 pub(crate) const DEFAULT_PATH: &str = "/etc/orc/daemon.json";
@@ -40,6 +40,10 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("dns-opts", r#"["ndots:2"]"#),
     ("dns-search", r#"["example.com"]"#),
     ("firewall", r#""bypass-ufw""#),
+    (
+        "ingress",
+        r#"{"http-port": 8080, "acme-email": "ops@example.com"}"#,
+    ),
     (
         "insecure-registries",
         r#"["reg.example:5000", "10.0.0.0/24"]"#,
@@ -93,6 +97,7 @@ pub(crate) struct Config {
     /// Unset, it depends on whether the host runs systemd.
     pub(crate) cgroup_parent: Option<String>,
     pub(crate) manager: orc_node::ManagerOptions,
+    pub(crate) ingress: ingress::Settings,
     /// Where Prometheus scrapes.
     pub(crate) metrics_address: Option<SocketAddr>,
     pub(crate) log_level: &'static str,
@@ -119,6 +124,7 @@ impl Config {
             engine: orc_engine::Options::new(dirs),
             cgroup_parent: None,
             manager: Default::default(),
+            ingress: Default::default(),
             metrics_address: None,
             log_level: "info",
             warnings: Vec::new(),
@@ -161,6 +167,7 @@ impl Config {
             }
             "dns-search" => engine.net.dns.search = network::words("search domain", typed(value)?)?,
             "firewall" => engine.net.firewall.mode = typed::<String>(value)?.parse()?,
+            "ingress" => self.ingress = ingress::Settings::parse(typed(value)?)?,
             "insecure-registries" => typed::<Vec<String>>(value)?
                 .iter()
                 .try_for_each(|entry| engine.registries.add_insecure(entry))?,

@@ -13,6 +13,7 @@ use hyper::service::service_fn;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use orc_base::{metrics, server};
+use orc_host::ingress::LocalIngress;
 use orc_node::Member;
 use tokio::net::TcpListener;
 
@@ -21,16 +22,21 @@ const MAX_CONNECTIONS: usize = 32;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A busy port is only a warning: the configuration may be a copy of that of a running dockerd.
-pub(crate) async fn serve(address: SocketAddr, member: Arc<Member>) {
+pub(crate) async fn serve(
+    address: SocketAddr,
+    member: Arc<Member>,
+    ingress: Arc<dyn LocalIngress>,
+) {
     let listener = match TcpListener::bind(address).await {
         Ok(listener) => listener,
         Err(error) => return tracing::warn!(%error, %address, "cannot listen on `metrics-addr`"),
     };
     let handle = |(stream, _)| {
-        let member = member.clone();
+        let (member, ingress) = (member.clone(), ingress.clone());
         let service = service_fn(move |request| {
-            let (member, is_scrape) = (member.clone(), request.uri().path() == "/metrics");
-            async move { Ok::<_, Infallible>(respond(&member, is_scrape).await) }
+            let (member, ingress) = (member.clone(), ingress.clone());
+            let is_scrape = request.uri().path() == "/metrics";
+            async move { Ok::<_, Infallible>(respond(&member, &*ingress, is_scrape).await) }
         });
         http1::Builder::new()
             .timer(TokioTimer::new())
@@ -47,10 +53,14 @@ pub(crate) async fn serve(address: SocketAddr, member: Arc<Member>) {
     .await;
 }
 
-async fn respond(member: &Member, is_scrape: bool) -> Response<Full<Bytes>> {
+async fn respond(
+    member: &Member,
+    ingress: &dyn LocalIngress,
+    is_scrape: bool,
+) -> Response<Full<Bytes>> {
     let (status, text) = if is_scrape {
         match member.scrape().await {
-            Ok(text) => (StatusCode::OK, text),
+            Ok(text) => (StatusCode::OK, text + &ingress.metrics().await),
             Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         }
     } else {

@@ -6,6 +6,7 @@
 mod address;
 mod attach;
 pub(crate) mod connection;
+mod ingress;
 pub mod inspect;
 mod membership;
 mod request;
@@ -265,6 +266,10 @@ fn path_stat(headers: &hyper::HeaderMap) -> Result<PathStat> {
 
 #[async_trait]
 impl orc_host::System for Client {
+    fn ingress(&self) -> Option<&dyn orc_host::ingress::Ingress> {
+        Some(self)
+    }
+
     async fn info(&self) -> Result<Info> {
         info::from_wire(
             Ask::get(Address::new("/info"))

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use orc_base::{Result, Time};
 use serde::{Deserialize, Serialize};
 
+use crate::ingress::RouteReport;
 use crate::origin::{Origin, Selector};
 use crate::stream::{Output, Stream};
 use crate::trace::{Attempt, Listener, ListenerQuery, Trace, TraceRequest};
@@ -30,6 +31,14 @@ pub trait Telemetry: Send + Sync {
 
     /// The last lines of this host's pod containers, and then their changes.
     async fn log_tails(&self) -> Result<Stream<TailUpdate>>;
+
+    /// On a manager, the routes of each other node.
+    async fn routes_of_peers(&self) -> Result<Report<(String, RouteReport)>> {
+        Ok(Report {
+            items: Vec::new(),
+            warnings: Vec::new(),
+        })
+    }
 
     /// Finds out what stops a connection.
     async fn trace(&self, request: &TraceRequest) -> Result<Trace>;

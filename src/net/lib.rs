@@ -24,6 +24,7 @@ pub mod addressing;
 pub mod cluster;
 pub mod doctor;
 pub mod firewall;
+pub mod intercept;
 pub mod kernel;
 pub mod model;
 mod ports;

@@ -10,6 +10,7 @@ use orc_base::{Clock, Error, Kind, Result, Time};
 use orc_docker::Client;
 use orc_engine::Engine;
 use orc_host::Containers as _;
+use orc_host::ingress::{Ingress as _, RouteReport};
 use orc_host::origin::Origin;
 use orc_host::stream::Stream;
 use orc_host::telemetry::{
@@ -236,6 +237,27 @@ impl Telemetry for Sources {
 
     async fn log_tails(&self) -> Result<Stream<TailUpdate>> {
         Ok(logs::tails(self.engine.clone()))
+    }
+
+    async fn routes_of_peers(&self) -> Result<Report<(String, RouteReport)>> {
+        let mut report = Report {
+            items: Vec::new(),
+            warnings: self.partial(false).into_iter().collect(),
+        };
+        if let Some(peers) = self.peers(false) {
+            for (node, part) in peers
+                .ask_all(|daemon| async move { daemon.routes(true).await })
+                .await?
+            {
+                match part {
+                    Ok(part) => report.items.push((node, part)),
+                    Err(error) => report
+                        .warnings
+                        .push(format!("node {node} is not included: {error}")),
+                }
+            }
+        }
+        Ok(report)
     }
 
     async fn trace(&self, request: &TraceRequest) -> Result<Trace> {

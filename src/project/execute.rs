@@ -87,7 +87,7 @@ impl Work<'_> {
 
     /// Whether `up` replaces containers lot after lot.
     pub(crate) fn updates(&self, wanted: &Up, seen: &Observed) -> Result<bool> {
-        let deploys = |service: &Service| service.deploy.is_some();
+        let deploys = |service: &Service| service.deploy.is_some() || service.route.is_some();
         if !self.project.services.values().any(deploys) {
             return Ok(false);
         }

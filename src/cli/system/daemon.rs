@@ -31,6 +31,13 @@ enum Command {
     Restart,
     /// Show whether the daemon is running; exit with 1 if it is not
     Status,
+    /// Run the proxy that serves routes; the daemon starts it
+    #[command(hide = true)]
+    Proxy {
+        control: std::path::PathBuf,
+        #[command(flatten)]
+        listen: daemon::ingress::Listen,
+    },
 }
 
 #[derive(Debug, Args, Default)]
@@ -92,6 +99,14 @@ impl Daemon {
         let run = match &self.command {
             None => &Run::default(),
             Some(Command::Run(run)) => run.as_ref(),
+            Some(Command::Proxy { control, listen }) => {
+                return Some(
+                    listen
+                        .serve(control.clone())
+                        .map(|()| OK)
+                        .map_err(Failure::from),
+                );
+            }
             Some(_) => return None,
         };
         Some(run.run(&run.place.clone().or(self.place.clone()).or(place.clone())))
@@ -117,7 +132,9 @@ impl Daemon {
                 out::line("restarted");
             }
             Some(Command::Status) => return status(&place).await,
-            None | Some(Command::Run(_)) => unreachable!("`foreground` has run it"),
+            None | Some(Command::Run(_) | Command::Proxy { .. }) => {
+                unreachable!("`foreground` has run it")
+            }
         }
         Ok(OK)
     }

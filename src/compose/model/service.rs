@@ -20,6 +20,9 @@ pub struct Service {
     /// Checked when it is deployed to a cluster.
     #[serde(rename = "x-orc-autoscale")]
     pub autoscale: Option<serde_json::Value>,
+    /// Checked when it is planned or deployed.
+    #[serde(rename = "x-orc-route")]
+    pub route: Option<serde_json::Value>,
     /// Digest of what the file says about its containers: docker compose's.
     #[serde(skip)]
     pub hash: String,

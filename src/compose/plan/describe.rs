@@ -38,6 +38,7 @@ impl Action {
             } => format!("Container {name}"),
             Self::RunProvider { service, .. } => format!("Provider {service}"),
             Self::PrepareModel { key, .. } => format!("Model {key}"),
+            Self::SetRoutes { project, .. } => format!("Routes {project}"),
             Self::Pause { .. } => "Pause".into(),
             Self::Wait { containers, .. } => format!("Container {}", containers.join(", ")),
         }
@@ -61,6 +62,7 @@ impl Action {
             Self::StopContainer { .. } => "stop",
             Self::RestartContainer { .. } => "restart",
             Self::KillContainer { .. } => "kill",
+            Self::SetRoutes { .. } => "route",
             Self::RenameContainer { .. } => "rename",
             Self::Wait { .. } | Self::Prove { .. } | Self::Pause { .. } => "wait",
         }
@@ -93,6 +95,10 @@ impl Action {
             Self::RestartContainer { .. } => ("Restarting", "Started"),
             Self::KillContainer { .. } => ("Killing", "Killed"),
             Self::RenameContainer { .. } => ("Renaming", "Renamed"),
+            Self::SetRoutes { changes, .. } if changes.values().all(Option::is_none) => {
+                ("Removing", "Removed")
+            }
+            Self::SetRoutes { .. } => ("Configuring", "Configured"),
             Self::Prove { .. } => ("Waiting", "Ready"),
             Self::Pause { .. } => ("Waiting", "Waited"),
             Self::Wait { until, .. } => match until {
@@ -166,6 +172,18 @@ impl fmt::Display for Action {
             }
             Self::RemoveImage { image } => write!(f, "remove image {image}"),
             Self::RenameContainer { name, new_name } => write!(f, "rename {name} to {new_name}"),
+            Self::SetRoutes { changes, .. } => {
+                let change = |(service, routes): (&String, &Option<_>)| {
+                    format!(
+                        "{} routes of {service}",
+                        if routes.is_some() { "set" } else { "remove" }
+                    )
+                };
+                f.write_str(&changes.iter().map(change).collect::<Vec<_>>().join(", "))
+            }
+            Self::Prove {
+                name, canary: true, ..
+            } => write!(f, "wait for {name}: ready and promoted"),
             Self::Prove { name, steady, .. } => match steady.is_zero() {
                 true => write!(f, "wait for {name}: ready"),
                 false => write!(f, "wait for {name}: ready for {}", format_duration(*steady)),

@@ -12,7 +12,7 @@ use crate::plan::lifecycle::{all_of_service, selected};
 use crate::plan::orphans::{orphans, warn_of};
 use crate::plan::removal::{Removal, backwards, remove_container};
 use crate::plan::resources::{uses_network, uses_volume};
-use crate::plan::{Action, Down, Plan, RemoveImages, graph, provide};
+use crate::plan::{Action, Down, Plan, RemoveImages, graph, provide, routes};
 use crate::provider::metadata::Verb;
 use crate::state::labels;
 use crate::state::observe::{Observed, is_hook, is_one_off};
@@ -28,6 +28,9 @@ pub(super) fn plan(project: &Project, observed: &Observed, options: &Down) -> Re
         return Ok(plan);
     }
     let order = graph::order(project, &scope)?;
+    let is_orphan = |name: &str| options.remove_orphans && project.service(name).is_none();
+    let changes = routes::removals(observed, |name| scope.contains(name) || is_orphan(name));
+    routes::add(&mut plan, project, changes, "down");
     let removal = Removal {
         cause: "down",
         timeout: options.timeout,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_host::image::Image;
+use orc_host::ingress::settings::RouteSettings;
 use orc_host::swarm::{FailureAction, allowed_failures};
 use orc_spec::port::host_ports;
 
@@ -28,6 +29,8 @@ pub(super) struct Course {
     pub(super) steady: Duration,
     /// The new one starts before the old one stops.
     pub(super) start_first: bool,
+    /// The new version has to pass as a canary.
+    pub(super) canary: bool,
     /// What a failure leads to.
     pub(super) on_failure: FailureAction,
     /// How many may fail before.
@@ -42,9 +45,24 @@ pub(super) fn course(
     total: usize,
     back: bool,
 ) -> Result<Option<Course>> {
-    let Some(deploy) = &service.deploy else {
-        return Ok(None);
-    };
+    let routes = service
+        .route
+        .iter()
+        .flat_map(RouteSettings::parse_all)
+        .flatten();
+    let has_canary = routes.into_iter().any(|route| route.canary.is_some());
+    let mut deploy = service.deploy.clone().unwrap_or_default();
+    if has_canary {
+        let config = deploy.update_config.get_or_insert_default();
+        (config.order, config.failure_action) =
+            (Some("start-first".into()), Some("rollback".into()));
+        config.max_failure_ratio = None;
+        deploy
+            .rollback_config
+            .get_or_insert_default()
+            .order
+            .get_or_insert("start-first".into());
+    }
     let (key, config) = match (back, &deploy.rollback_config, &deploy.update_config) {
         (false, _, Some(config)) => ("update_config", config.clone()),
         (true, Some(config), _) => ("rollback_config", config.clone()),
@@ -60,10 +78,11 @@ pub(super) fn course(
         delay: config.delay.filter(|delay| !delay.is_zero()),
         steady: match config.monitor.filter(|monitor| !monitor.is_zero()) {
             Some(monitor) => monitor,
-            None if is_checked(service, image) => Duration::ZERO,
+            None if is_checked(service, image) || has_canary => Duration::ZERO,
             None => STEADY,
         },
         start_first: config.order.as_deref() == Some("start-first"),
+        canary: has_canary && !back,
         on_failure: on_failure(&config, back)
             .map_err(|error| error.within(format!("service {}: deploy.{key}", service.name)))?,
         allowed_failures: allowed(&config, total)

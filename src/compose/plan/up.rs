@@ -16,7 +16,7 @@ use crate::plan::fate::{Fate, fates};
 use crate::plan::orphans::{orphans, warn_of};
 use crate::plan::planner::{Planner, replica};
 use crate::plan::resources::NETWORK_CHANGED;
-use crate::plan::{Action, Plan, Until, Up, hooks, removal};
+use crate::plan::{Action, Plan, Until, Up, hooks, removal, routes};
 use crate::state::observe::Observed;
 
 /// Plans `up` or `create`.
@@ -32,13 +32,23 @@ pub(super) fn plan(project: &Project, observed: &Observed, options: &Up) -> Resu
 
 impl<'a> Planner<'a> {
     fn all(mut self) -> Result<Plan> {
+        let changes = routes::changes(
+            self.project,
+            self.observed,
+            &self.order,
+            self.options.remove_orphans,
+        )?;
         self.fetch()?;
+        let routed = routes::add(&mut self.plan, self.project, changes, "routes changed");
         self.provide(None)?;
         self.services()?;
         self.orphans();
         if self.options.wait && self.options.start {
             self.wait_for_all();
         }
+        routed
+            .into_iter()
+            .for_each(|step| routes::precede(&mut self.plan, step));
         Ok(self.plan)
     }
 

@@ -165,6 +165,7 @@ impl<'a> Planner<'a> {
         let action = Action::Prove {
             name: name.to_owned(),
             steady: update.course.steady,
+            canary: update.course.canary,
             trial: FailurePolicy {
                 allowed_failures: update.course.allowed_failures,
                 on_failure: update.course.on_failure,

@@ -67,7 +67,7 @@ pub fn sources(project: &Project) -> Result<Contents> {
     })
 }
 
-fn content(project: &Project, source: &FileSource) -> Result<Vec<u8>> {
+pub(crate) fn content(project: &Project, source: &FileSource) -> Result<Vec<u8>> {
     if let Some(content) = &source.content {
         return Ok(content.clone().into_bytes());
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Context, Error, Kind, Result};
+use orc_host::ingress::settings::{ROUTE, secret_names};
 use orc_host::swarm::{STACK, Service, ServiceSpec, Services, Source, SourceKind, TaskSpec};
 
 use crate::converge::{Observer, OperationEvent, Phase};
@@ -241,6 +242,17 @@ fn referring(spec: &ServiceSpec, names: &Names, ids: &BTreeMap<String, String>) 
     refer(&mut spec.task, names);
     for one in &mut spec.task.beside {
         refer(&mut one.task, names);
+    }
+    if let Some(label) = spec.labels.get_mut(ROUTE)
+        && let Ok(mut routes) = serde_json::from_str(label)
+    {
+        for secret in secret_names(&mut routes) {
+            *secret = names
+                .get(&(SourceKind::Secret, secret.clone()))
+                .unwrap_or(secret)
+                .clone();
+        }
+        *label = routes.to_string();
     }
     for place in &mut spec.task.container.networks {
         if let Some(id) = ids.get(&place.network) {

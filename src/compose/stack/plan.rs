@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use orc_host::ingress::settings::{ROUTE, secret_names};
 use orc_host::network::Network;
 use orc_host::swarm::autoscale::Autoscale;
 use orc_host::swarm::{STACK, Service, ServiceMode, ServiceSpec, Source, SourceKind};
@@ -218,15 +219,25 @@ pub fn leftovers(
         .iter()
         .flat_map(|one| [Some(&one.spec), one.previous.as_ref()]);
     let specs: Vec<&ServiceSpec> = specs.flatten().chain(wanted).collect();
+    let routes = specs
+        .iter()
+        .filter_map(|spec| serde_json::from_str(spec.labels.get(ROUTE)?).ok());
+    let certificates = |mut routes| {
+        secret_names(&mut routes)
+            .map(std::mem::take)
+            .collect::<Vec<_>>()
+    };
+    let certificates: Vec<String> = routes.flat_map(certificates).collect();
     let uses = |kind: SourceKind, name: &str| {
         let mut tasks = specs.iter().flat_map(|spec| spec.containers());
-        tasks.any(|task| {
-            let files = match kind {
-                SourceKind::Secret => &task.secrets,
-                SourceKind::Config => &task.configs,
-            };
-            files.iter().any(|file| file.source == name)
-        })
+        kind == SourceKind::Secret && certificates.iter().any(|one| one == name)
+            || tasks.any(|task| {
+                let files = match kind {
+                    SourceKind::Secret => &task.secrets,
+                    SourceKind::Config => &task.configs,
+                };
+                files.iter().any(|file| file.source == name)
+            })
     };
     for (kind, source) in sources {
         if is_own(&source.spec.labels) && !uses(*kind, &source.spec.name) {

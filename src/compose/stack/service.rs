@@ -9,6 +9,7 @@ use orc_host::container::{
     ContainerSpec, Mount, NamespaceMode, NetworkMode, Resources, RestartPolicy,
 };
 use orc_host::exec::ExecSpec;
+use orc_host::ingress::settings::{ROUTE, secret_names};
 use orc_host::network::EndpointSpec;
 use orc_host::swarm::{
     FailureAction, Hooks, Resolution, STACK, STACK_IMAGE, ServiceMode, ServiceSpec, SourceFile,
@@ -65,6 +66,14 @@ pub(super) fn service(
                 .map_or_else(|| value.to_string(), str::to_owned);
             (format!("{}{key}", autoscale::PREFIX), value)
         }));
+    }
+    if !lower::routes::routes(project, service)?.is_empty() {
+        let mut routes = service.route.clone().unwrap_or_default();
+        for key in secret_names(&mut routes) {
+            let name = sources.named.get(&(SourceKind::Secret, key.clone()));
+            *key = name.cloned().unwrap_or_default();
+        }
+        labels.insert(ROUTE.to_owned(), routes.to_string());
     }
     labels.insert(STACK.to_owned(), project.name.clone());
     labels.insert(STACK_IMAGE.to_owned(), named);
@@ -274,6 +283,14 @@ fn networks(project: &Project, service: &Service, stack: &mut Stack) -> Vec<Endp
     }
     let place = |(key, options): (&String, &Option<crate::model::service::ServiceNetwork>)| {
         let mut aliases: BTreeSet<String> = service.container_name.iter().cloned().collect();
+        // Its Service has the nearest DNS label as its name.
+        if service.name.contains(['_', '.'])
+            || service
+                .name
+                .starts_with(|first: char| first.is_ascii_digit())
+        {
+            aliases.insert(service.name.clone());
+        }
         aliases.extend(options.iter().flat_map(|options| options.aliases.clone()));
         EndpointSpec {
             network: lower::network_name(project, key),

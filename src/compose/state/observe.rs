@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::try_join4;
+use futures_util::future::try_join5;
 use orc_base::clock::{Clock, SystemClock};
 use orc_base::{Context, Result, Time};
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::image::Image;
+use orc_host::ingress::RoutedService;
 use orc_host::network::Network;
 use orc_host::volume::Volume;
 use orc_spec::reference;
@@ -31,6 +32,8 @@ pub struct Observed {
     /// What is known of the programs that the files name in `provider`, and of the one for models; none
     /// when nobody looked for them.
     pub programs: BTreeMap<String, Program>,
+    /// The services that have routes.
+    pub routes: BTreeMap<String, RoutedService>,
     /// When somebody looked.
     pub at: Time,
     index: BTreeMap<String, usize>,
@@ -63,6 +66,7 @@ impl Observed {
             volumes: by_name(volumes, |volume| volume.name.clone()),
             images,
             programs: BTreeMap::new(),
+            routes: BTreeMap::new(),
             at: Time::EPOCH,
             index,
         }
@@ -211,19 +215,32 @@ fn remembered_dependencies(container: &Container) -> BTreeMap<String, Dependency
 /// Looks at a machine once, for one project. What a cluster runs here of the same project is the cluster's.
 pub async fn observe(host: &dyn Host, project: &str) -> Result<Observed> {
     let filter = ContainerFilter::labelled(labels::PROJECT, project);
-    let (mut containers, networks, volumes, images) = try_join4(
+    let (mut containers, networks, volumes, images, routes) = try_join5(
         host.list_containers(&filter),
         host.list_networks(),
         host.list_volumes(),
         host.list_images(),
+        routes(host, project),
     )
     .await
     .context(|| format!("inspect project {project}"))?;
     containers.retain(|container| container.spec.sandbox.is_none());
     Ok(Observed {
         at: SystemClock.now(),
+        routes,
         ..Observed::new(containers, networks, volumes, images)
     })
+}
+
+/// None on a daemon that does not support routes, such as dockerd.
+async fn routes(host: &dyn Host, project: &str) -> Result<BTreeMap<String, RoutedService>> {
+    let Some(ingress) = host.ingress() else {
+        return Ok(BTreeMap::new());
+    };
+    match ingress.project_routes(project).await {
+        Err(error) if error.kind() == orc_base::Kind::Unsupported => Ok(BTreeMap::new()),
+        routes => routes,
+    }
 }
 
 /// Adds the external networks that the machine does not list: a worker finds overlay networks only by name.

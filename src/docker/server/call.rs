@@ -12,6 +12,7 @@ use hyper::header::CONTENT_TYPE;
 use hyper::upgrade::OnUpgrade;
 use orc_base::{Clock, Error, Kind, Result, Time};
 use orc_host::Host;
+use orc_host::ingress::LocalIngress;
 use orc_host::stream::Stream;
 use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
@@ -47,6 +48,8 @@ pub(crate) struct Call {
     pub(crate) buildkit: Option<Arc<dyn BuildKit>>,
     /// The data of this machine's volumes.
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
+    /// The HTTP routes of this machine.
+    pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
     /// The time.
     pub(crate) clock: Arc<dyn Clock>,
     /// The part of the address that names something; empty when the row has none.

@@ -20,6 +20,7 @@ use crate::convert::{
 };
 use crate::server::call::Call;
 use crate::server::disk;
+use crate::server::ingress::draining;
 use crate::server::reply::{self, Reply};
 use crate::wire::container as wire;
 use crate::wire::host_config::HostConfig;
@@ -162,17 +163,15 @@ async fn start_refused(call: &Call, error: Error) -> Result<Reply> {
 
 /// `POST /containers/{}/stop`
 pub(crate) async fn stop(call: Call) -> Result<Reply> {
-    call.host
-        .stop_container(&call.name, &ending(&call)?)
-        .await?;
+    let how = ending(&call)?;
+    draining(&call, call.host.stop_container(&call.name, &how)).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
 /// `POST /containers/{}/restart`
 pub(crate) async fn restart(call: Call) -> Result<Reply> {
-    call.host
-        .restart_container(&call.name, &ending(&call)?)
-        .await?;
+    let how = ending(&call)?;
+    draining(&call, call.host.restart_container(&call.name, &how)).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 

@@ -9,6 +9,7 @@ use hyper::body::Incoming;
 use hyper::header::{HeaderValue, SERVER, UPGRADE};
 use hyper::{HeaderMap, Request, StatusCode};
 use orc_base::{Clock, Error, Result};
+use orc_host::ingress::LocalIngress;
 use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
 use tokio::task::JoinHandle;
@@ -32,6 +33,8 @@ pub(crate) struct Shared {
     pub(crate) storage: Option<Arc<dyn Storage>>,
     pub(crate) buildkit: Option<Arc<dyn BuildKit>>,
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
+    /// The HTTP routes of this machine.
+    pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
     pub(crate) clock: Arc<dyn Clock>,
     /// The header `Server`.
     pub(crate) server: HeaderValue,
@@ -94,6 +97,7 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
         storage: shared.storage.clone(),
         buildkit: shared.buildkit.clone(),
         volume_data: shared.volume_data.clone(),
+        ingress: shared.ingress.clone(),
         clock: shared.clock.clone(),
         name,
         api_version: version.unwrap_or(API_VERSION),

@@ -13,6 +13,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Result, server};
 use orc_host::Host;
+use orc_host::ingress::LocalIngress;
 use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
 use rustix::net::{RecvFlags, recv};
@@ -51,6 +52,8 @@ pub struct Options {
     pub buildkit: Option<Arc<dyn BuildKit>>,
     /// Without it, the routes of [`VolumeData`] answer 501.
     pub volume_data: Option<Arc<dyn VolumeData>>,
+    /// Without it, the routes of [`LocalIngress`] answer 501.
+    pub ingress: Option<Arc<dyn LocalIngress>>,
 }
 
 impl Default for Options {
@@ -62,6 +65,7 @@ impl Default for Options {
             storage: None,
             buildkit: None,
             volume_data: None,
+            ingress: None,
         }
     }
 }
@@ -85,6 +89,7 @@ pub async fn serve(
         storage: options.storage,
         buildkit: options.buildkit,
         volume_data: options.volume_data,
+        ingress: options.ingress,
         server,
     });
     let stop = CancellationToken::new();

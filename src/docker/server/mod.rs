@@ -18,6 +18,7 @@ pub(crate) mod elsewhere;
 pub(crate) mod execs;
 pub(crate) mod hijack;
 pub(crate) mod images;
+pub(crate) mod ingress;
 pub mod listen;
 pub(crate) mod networks;
 pub(crate) mod nodes;

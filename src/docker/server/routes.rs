@@ -6,9 +6,9 @@ use crate::server::buildkit;
 use crate::server::route::Route;
 use crate::server::sources::{Configs, Secrets};
 use crate::server::{
-    archive, builds, cluster_volumes, clusters, containers, disk, execs, images, networks, nodes,
-    output, plugins, registries, services, sources, stats, storage, system, tasks, telemetry,
-    transfers, volume_data, volumes,
+    archive, builds, cluster_volumes, clusters, containers, disk, execs, images, ingress, networks,
+    nodes, output, plugins, registries, services, sources, stats, storage, system, tasks,
+    telemetry, transfers, volume_data, volumes,
 };
 
 macro_rules! table {
@@ -22,7 +22,7 @@ macro_rules! table {
 }
 
 /// All rows.
-pub(crate) static ROUTES: [Route; 148] = table! {
+pub(crate) static ROUTES: [Route; 152] = table! {
     GET "/_ping" system::ping;
     GET "/version" system::version;
     GET "/info" system::info;
@@ -48,6 +48,10 @@ pub(crate) static ROUTES: [Route; 148] = table! {
     POST "/orc/v1/trace" telemetry::trace;
     POST "/orc/v1/trace/source" telemetry::trace_source;
     POST "/orc/v1/trace/listener" telemetry::trace_listener;
+    GET "/orc/v1/routes" ingress::list;
+    POST "/orc/v1/routes/sync" ingress::sync;
+    GET "/orc/v1/compose/{}/routes" ingress::of_project;
+    POST "/orc/v1/compose/{}/routes" ingress::set;
     GET "/orc/tags" registries::tags;
     GET "/orc/artifact" registries::pull_artifact;
     POST "/orc/artifact" registries::push_artifact;

@@ -26,12 +26,15 @@ fn lines<T: Serialize + 'static>(items: Stream<T>) -> Reply {
 
 /// `GET /orc/v1/metrics`
 pub(crate) async fn metrics(call: Call) -> Result<Reply> {
-    let text = call
+    let mut text = call
         .membership
         .telemetry()
         .await?
         .container_metrics()
         .await?;
+    if let Some(ingress) = &call.ingress {
+        text += &ingress.metrics().await;
+    }
     Ok(reply::file(orc_base::metrics::CONTENT_TYPE, text))
 }
 

@@ -5,6 +5,7 @@ use orc_base::{Error, Result};
 
 use crate::doctor::{BlockedPort, Check};
 use crate::event::{Event, EventFilter};
+use crate::ingress::Ingress;
 use crate::storage::{CachePrune, CheckOptions, CheckReport, DiskUsage, UsageOf};
 use crate::stream::Stream;
 use crate::system::Info;
@@ -43,6 +44,11 @@ pub trait System: Send + Sync {
     /// The published ports that ufw closes to other hosts.
     async fn blocked_ports(&self) -> Result<Vec<BlockedPort>> {
         Ok(Vec::new())
+    }
+
+    /// Its HTTP routes, if it is reached through a daemon.
+    fn ingress(&self) -> Option<&dyn Ingress> {
+        None
     }
 
     /// Compares what is kept on disk with what it should be, and mends it if that is wanted.

@@ -265,6 +265,23 @@ pub struct KeyPair {
     pub key: String,
 }
 
+impl KeyPair {
+    /// Sorts the PEM blocks of a text into certificates and the rest.
+    pub fn from_bundle(text: &str) -> Self {
+        let mut pair = Self::default();
+        for block in text.split("-----BEGIN ").skip(1) {
+            let is_certificate = block.starts_with("CERTIFICATE-");
+            let part = if is_certificate {
+                &mut pair.chain
+            } else {
+                &mut pair.key
+            };
+            *part += &format!("-----BEGIN {}\n", block.trim_end());
+        }
+        pair
+    }
+}
+
 impl std::fmt::Debug for KeyPair {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("KeyPair").finish_non_exhaustive()

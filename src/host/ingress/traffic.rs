@@ -40,6 +40,31 @@ pub struct RouteTraffic {
     pub latency: Vec<u64>,
 }
 
+impl RouteTraffic {
+    /// Adds the traffic of another node.
+    pub fn add(&mut self, other: &Self) {
+        self.requests += other.requests;
+        self.errors += other.errors;
+        self.latency.resize(LATENCY_BOUNDS.len() + 1, 0);
+        for (sum, count) in self.latency.iter_mut().zip(&other.latency) {
+            *sum += count;
+        }
+    }
+
+    /// A quantile of the latency in seconds, as Prometheus' `histogram_quantile` computes it.
+    pub fn quantile(&self, quantile: f64) -> Option<f64> {
+        let total = self.latency.iter().sum::<u64>() as f64;
+        let (mut rank, mut lower) = (quantile * total, 0.0);
+        for (&count, upper) in self.latency.iter().zip(LATENCY_BOUNDS) {
+            if count > 0 && rank <= count as f64 {
+                return Some(lower + (upper - lower) * rank / count as f64);
+            }
+            (rank, lower) = (rank - count as f64, upper);
+        }
+        (total > 0.0).then_some(lower)
+    }
+}
+
 /// The attempts on an upstream since it entered the table.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -52,4 +77,18 @@ pub struct UpstreamTraffic {
     pub active: u32,
     /// Requests that wait for an endpoint.
     pub waiting: u32,
+}
+
+#[test]
+fn quantiles_are_interpolated_within_a_bucket() {
+    let mut traffic = RouteTraffic::default();
+    assert_eq!(traffic.quantile(0.5), None);
+    let mut latency = vec![0; LATENCY_BOUNDS.len() + 1];
+    (latency[10], latency[14]) = (4, 1);
+    traffic.add(&RouteTraffic {
+        latency,
+        ..RouteTraffic::default()
+    });
+    assert_eq!(traffic.quantile(0.4), Some(0.75));
+    assert_eq!(traffic.quantile(0.99), Some(10.0));
 }

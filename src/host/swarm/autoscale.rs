@@ -16,22 +16,24 @@ pub struct Autoscale {
     pub max: u16,
     cpu: Option<u16>,
     memory: Option<u16>,
+    /// The requests per second to keep for each replica.
+    pub requests: Option<u16>,
 }
 
 impl Autoscale {
     /// `None` without such labels.
     pub fn of(labels: &BTreeMap<String, String>) -> Result<Option<Self>> {
-        let mut all = [None; 4];
+        let mut all = [None; 5];
         for (key, value) in labels {
             let Some(key) = key.strip_prefix(PREFIX) else {
                 continue;
             };
-            let index = ["min", "max", "cpu", "memory"]
+            let index = ["min", "max", "cpu", "memory", "requests"]
                 .iter()
                 .position(|known| *known == key);
             let index = index.ok_or_else(|| {
                 Error::invalid(format!(
-                    "unknown autoscale setting {key:?}: use min, max, cpu or memory"
+                    "unknown autoscale setting {key:?}: use min, max, cpu, memory or requests"
                 ))
             })?;
             let number = value.parse().ok().filter(|number| *number > 0);
@@ -42,13 +44,14 @@ impl Autoscale {
             })?);
         }
         match all {
-            [None, None, None, None] => Ok(None),
-            [min, Some(max), cpu, memory] if min <= Some(max) => Ok(Some(Self {
+            [None, None, None, None, None] => Ok(None),
+            [min, Some(max), cpu, memory, requests] if min <= Some(max) => Ok(Some(Self {
                 min: min.unwrap_or(1),
                 max,
                 // Kubernetes' default.
-                cpu: cpu.or(memory.is_none().then_some(80)),
+                cpu: cpu.or(memory.or(requests).is_none().then_some(80)),
                 memory,
+                requests,
             })),
             _ => Err(Error::invalid(
                 "autoscale needs a max that is at least its min",

@@ -1,0 +1,107 @@
+//! `orc route`.
+
+use clap::Subcommand;
+use orc_base::Error;
+use orc_client::exit::{OK, Outcome};
+use orc_host::ingress::{Ingress as _, RouteStatus};
+use orc_ui::format::{Format, Row};
+use orc_ui::out;
+
+use crate::cli::format_flags::FormatFlags;
+use crate::cli::session::Session;
+
+const COLUMNS: [(&str, &str); 7] = [
+    ("NAME", "Name"),
+    ("URLS", "URLs"),
+    ("READY", "Ready"),
+    ("REQ/S", "Requests"),
+    ("5XX/S", "Failures"),
+    ("P95", "P95"),
+    ("STATUS", "Status"),
+];
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Routes {
+    /// List routes with their traffic in the last minute
+    #[command(visible_alias = "list")]
+    Ls {
+        #[command(flatten)]
+        format: FormatFlags,
+    },
+    /// Print the certificate of the local CA that signs *.localhost
+    Ca,
+}
+
+impl Routes {
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let report = session
+            .client()
+            .await?
+            .routes(matches!(self, Self::Ca))
+            .await?;
+        match self {
+            Self::Ls { format } => {
+                let format = format.read()?;
+                out::warnings(&report.warnings);
+                let is_table = matches!(format, Format::Table);
+                let rows: Vec<Row> = report
+                    .routes
+                    .into_iter()
+                    .map(|route| row(route, is_table))
+                    .collect();
+                format.print(&COLUMNS, &rows)?;
+            }
+            Self::Ca if report.authorities.is_empty() => {
+                return Err(Error::not_found(
+                    "no route uses the local CA: give a *.localhost route `tls: auto`",
+                )
+                .into());
+            }
+            Self::Ca => report
+                .authorities
+                .iter()
+                .flat_map(|pem| pem.lines())
+                .for_each(out::line),
+        }
+        Ok(OK)
+    }
+}
+
+fn row(route: RouteStatus, is_table: bool) -> Row {
+    let RouteStatus {
+        name,
+        urls,
+        ready,
+        notes,
+        errors,
+        traffic,
+        cluster: _,
+    } = route;
+    let errors = errors.iter().map(|error| format!("error: {error}"));
+    let status = errors.chain(notes).collect::<Vec<_>>().join("; ");
+    let row = Row::default()
+        .with("Name", name)
+        .with("URLs", urls.join(", "))
+        .with("Ready", ready)
+        .with(
+            "Status",
+            if status.is_empty() {
+                "ok".into()
+            } else {
+                status
+            },
+        );
+    let p95 = traffic.quantile(0.95);
+    if !is_table {
+        return row
+            .with("Requests", traffic.requests)
+            .with("Failures", traffic.errors)
+            .with("P95", p95);
+    }
+    row.with("Requests", format!("{:.1}", traffic.requests))
+        .with("Failures", format!("{:.1}", traffic.errors))
+        .with(
+            "P95",
+            p95.map_or("-".into(), |seconds| format!("{:.1}ms", seconds * 1e3)),
+        )
+}

@@ -1,0 +1,38 @@
+//! `x-orc-route` of a service, checked against its project.
+
+use orc_base::{Context as _, Error, Result};
+use orc_host::ingress::settings::{RouteSettings, Tls};
+
+use crate::model::Project;
+use crate::model::service::Service;
+
+/// The routes of a service; none without the key.
+pub(crate) fn routes(project: &Project, service: &Service) -> Result<Vec<RouteSettings>> {
+    let Some(value) = &service.route else {
+        return Ok(Vec::new());
+    };
+    let checked = RouteSettings::parse_all(value).and_then(|routes| {
+        if let Some(name) = routes
+            .iter()
+            .flat_map(RouteSettings::services)
+            .find(|name| project.service(name).is_none())
+        {
+            return Err(project.no_such_service(name));
+        }
+        if let Some(name) = secrets(&routes).find(|name| !project.secrets.contains_key(*name)) {
+            return Err(Error::invalid(format!(
+                "tls: secret {name} is not declared"
+            )));
+        }
+        Ok(routes)
+    });
+    checked.context(|| "x-orc-route")
+}
+
+/// The keys of the secrets that hold certificates.
+pub(crate) fn secrets(routes: &[RouteSettings]) -> impl Iterator<Item = &str> {
+    routes.iter().filter_map(|route| match &route.tls {
+        Some(Tls::Secret(name)) => Some(name.as_str()),
+        Some(Tls::Auto) | None => None,
+    })
+}

@@ -1,0 +1,207 @@
+//! Connects the ingress to the daemon: its settings, the proxy's process and the packet filter.
+
+use std::ffi::OsString;
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+use clap::Args;
+use orc_base::clock::SystemClock;
+use orc_base::{Context as _, Error, Result, fs};
+use orc_engine::Engine;
+use orc_host::ingress::table::Entry;
+use orc_host::swarm::{LocalState, Membership as _};
+use orc_ingress::{HostIngress, Machine, Redirect};
+use orc_net::intercept::Interceptor;
+use orc_node::Member;
+use orc_runtime::cgroup::{Cgroup, Layout};
+use serde_json::{Map, Value};
+
+const OWN_BINARY: &str = "/proc/self/exe";
+
+/// The key `ingress` of the configuration.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Settings {
+    listen: Listen,
+    shared: orc_ingress::Config,
+}
+
+/// Where the proxy listens.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct Listen {
+    #[arg(long)]
+    address: Option<IpAddr>,
+    #[arg(long)]
+    http_port: Option<u16>,
+    #[arg(long)]
+    https_port: Option<u16>,
+}
+
+impl Listen {
+    fn ports(self) -> [u16; 2] {
+        [self.http_port.unwrap_or(80), self.https_port.unwrap_or(443)]
+    }
+
+    /// The main function of the proxy's process.
+    pub(crate) fn serve(self, socket: PathBuf) -> Result<()> {
+        super::log::init("info");
+        orc_runtime::process_state::reset()?;
+        let ([http_port, https_port], address) = (self.ports(), self.address);
+        orc_proxy::run(&orc_proxy::Options {
+            socket,
+            address,
+            http_port,
+            https_port,
+        })
+    }
+}
+
+impl Settings {
+    pub(super) fn parse(mut keys: Map<String, Value>) -> Result<Self> {
+        fn take<T: serde::de::DeserializeOwned>(
+            keys: &mut Map<String, Value>,
+            key: &str,
+        ) -> Result<Option<T>> {
+            let value = keys.remove(key).unwrap_or_default();
+            serde_json::from_value(value).map_err(|error| Error::invalid(format!("{key}: {error}")))
+        }
+        let mut port =
+            |key| Ok::<_, Error>(take::<std::num::NonZeroU16>(&mut keys, key)?.map(u16::from));
+        let (http_port, https_port) = (port("http-port")?, port("https-port")?);
+        let listen = Listen {
+            address: take(&mut keys, "address")?,
+            http_port,
+            https_port,
+        };
+        Ok(Self {
+            listen,
+            shared: orc_ingress::Config::parse(&keys.into())?,
+        })
+    }
+
+    pub(super) fn open(
+        self,
+        dirs: &orc_base::dirs::Dirs,
+        tag: &str,
+        cgroup: Option<String>,
+        engine: Arc<Engine>,
+        member: Arc<Member>,
+    ) -> Arc<HostIngress> {
+        let machine = Daemon {
+            listen: self.listen,
+            cgroup,
+            interceptor: Mutex::new(Interceptor::new(tag)),
+            member,
+        };
+        HostIngress::open(
+            dirs,
+            self.shared,
+            engine,
+            Box::new(machine),
+            Arc::new(SystemClock),
+        )
+    }
+}
+
+struct Daemon {
+    listen: Listen,
+    /// Outside the daemon's systemd unit.
+    cgroup: Option<String>,
+    interceptor: Mutex<Interceptor>,
+    member: Arc<Member>,
+}
+
+impl Daemon {
+    fn arguments(&self, socket: &Path) -> Vec<OsString> {
+        let [http, https] = self.listen.ports();
+        let mut words = vec!["daemon".into(), "proxy".into(), socket.into()];
+        words.extend([
+            format!("--http-port={http}").into(),
+            format!("--https-port={https}").into(),
+        ]);
+        words.extend(
+            self.listen
+                .address
+                .map(|address| format!("--address={address}").into()),
+        );
+        words
+    }
+}
+
+#[async_trait]
+impl Machine for Daemon {
+    fn spawn_proxy(&self, socket: &Path) -> Result<()> {
+        fs::create_dir_all(socket.parent().unwrap_or(socket), 0o700)?;
+        let log = std::fs::File::create(socket.with_extension("log"))
+            .context(|| "create the proxy's log")?;
+        // The path gives the process its name, but an upgrade may have deleted it.
+        let binary = std::env::current_exe().ok().filter(|path| path.exists());
+        let child = tokio::process::Command::new(binary.unwrap_or(OWN_BINARY.into()))
+            .args(self.arguments(socket))
+            .env_clear()
+            .current_dir("/")
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(log)
+            .spawn()?;
+        if let (Some(cgroup), Some(pid)) = (&self.cgroup, child.id()) {
+            Cgroup::new(&Layout::detect()?, cgroup)?.add_process(pid)?;
+        }
+        Ok(())
+    }
+
+    fn is_current_proxy(&self, pid: u32, socket: &Path) -> bool {
+        let identity = |path: &str| {
+            std::fs::metadata(path)
+                .ok()
+                .map(|file| (file.dev(), file.ino()))
+        };
+        let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let words = line
+            .strip_suffix(&[0])
+            .unwrap_or_default()
+            .split(|byte| *byte == 0)
+            .skip(1);
+        identity(&format!("/proc/{pid}/exe")) == identity(OWN_BINARY)
+            && words.eq(self.arguments(socket).iter().map(|word| word.as_bytes()))
+    }
+
+    fn check_port(&self, entry: &Entry) -> Result<()> {
+        let (port, key) = match (entry, self.listen.ports()) {
+            (Entry::Http, [port, _]) => (port, "http-port"),
+            (Entry::Https, [_, port]) => (port, "https-port"),
+            (Entry::Internal(_), _) => return Ok(()),
+        };
+        let address = self.listen.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        TcpListener::bind((address, port)).map(drop).map_err(|error| {
+            Error::conflict(format!(
+                "routes need port {port} on {address}: {}; stop what uses it, or set `ingress.{key}` in daemon.json",
+                error.kind()
+            ))
+        })
+    }
+
+    async fn redirect(&self, redirects: &[Redirect], port: u16) -> Result<()> {
+        let networks: Vec<_> = redirects
+            .iter()
+            .map(|one| (one.subnet, one.gateway, &one.targets))
+            .collect();
+        let mut interceptor = self
+            .interceptor
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        tokio::task::block_in_place(|| interceptor.set(&networks, port))
+            .context(|| "redirect calls between services")
+    }
+
+    async fn is_in_cluster(&self) -> bool {
+        // The state is locked while the node starts, and routes must not wait for that.
+        let state =
+            tokio::time::timeout(std::time::Duration::from_millis(20), self.member.state()).await;
+        !matches!(state, Ok(Ok(LocalState::Inactive)))
+    }
+}

@@ -1,0 +1,69 @@
+//! The API of [`LocalIngress`].
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use hyper::StatusCode;
+use orc_base::{Error, Result};
+use orc_host::ingress::LocalIngress;
+
+use crate::server::call::Call;
+use crate::server::reply::{self, Reply};
+
+/// The route table of a cluster has all its certificates.
+const MAX_TABLE_BYTES: usize = 64 << 20;
+
+fn ingress(call: &Call) -> Result<Arc<dyn LocalIngress>> {
+    let missing = || Error::unsupported("this server does not support routes");
+    call.ingress.clone().ok_or_else(missing)
+}
+
+/// Stops the container of a request without failing the requests that it serves.
+pub(crate) async fn draining(call: &Call, stop: BoxFuture<'_, Result<()>>) -> Result<()> {
+    match &call.ingress {
+        Some(ingress) => ingress.draining(&call.name, stop).await,
+        None => stop.await,
+    }
+}
+
+/// `GET /orc/v1/compose/{project}/routes`
+pub(crate) async fn of_project(call: Call) -> Result<Reply> {
+    reply::ok(&ingress(&call)?.project_routes(&call.name).await?)
+}
+
+/// `POST /orc/v1/compose/{project}/routes`
+pub(crate) async fn set(mut call: Call) -> Result<Reply> {
+    let services = call.json().await?;
+    ingress(&call)?.set_routes(&call.name, &services).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `GET /orc/v1/routes`
+pub(crate) async fn list(call: Call) -> Result<Reply> {
+    let mut report = ingress(&call)?.routes(true).await?;
+    if !call.query.flag("local") && report.routes.iter().any(|route| route.cluster) {
+        let peers = call.membership.telemetry().await?.routes_of_peers().await?;
+        report.warnings.extend(peers.warnings);
+        for (node, peer) in peers.items {
+            let named = |warning| format!("node {node}: {warning}");
+            report.warnings.extend(peer.warnings.iter().map(named));
+            for theirs in peer.routes.iter().filter(|route| route.cluster) {
+                let own = report.routes.iter_mut().find(|own| own.name == theirs.name);
+                own.into_iter()
+                    .for_each(|own| own.traffic.add(&theirs.traffic));
+            }
+        }
+    }
+    let mut json = serde_json::to_value(&report)?;
+    for (index, route) in report.routes.iter().enumerate() {
+        let percentiles = [0.5, 0.95, 0.99].map(|quantile| route.traffic.quantile(quantile));
+        json["routes"][index]["percentiles"] = serde_json::json!(percentiles);
+    }
+    reply::ok(&json)
+}
+
+/// `POST /orc/v1/routes/sync`
+pub(crate) async fn sync(mut call: Call) -> Result<Reply> {
+    let request = call.json_up_to(MAX_TABLE_BYTES).await?;
+    reply::ok(&ingress(&call)?.sync(&request).await?)
+}

@@ -1,0 +1,464 @@
+//! The notation of routes: `x-orc-route` in a Compose file, and the label and annotation [`ROUTE`].
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::str::FromStr;
+use std::time::Duration;
+
+use orc_base::error::excerpt;
+use orc_base::units::parse_duration;
+use orc_base::{Error, Result};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+/// The label of a Swarm service, and the annotation of a Service, Ingress or HTTPRoute, with route settings.
+pub const ROUTE: &str = "orc.dev/route";
+/// The annotation of a Deployment with [`Canary`] settings.
+pub const CANARY: &str = "orc.dev/canary";
+/// The annotation of a Deployment with the time after which it is scaled to zero.
+pub const IDLE_TIMEOUT: &str = "orc.dev/idle-timeout";
+
+const MAX_RETRIES: u8 = 10;
+
+/// One route to the service that declares it.
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RouteSettings {
+    /// Exact, or `*.example.com`.
+    pub host: Option<String>,
+    /// The route is for calls between services: those to this one (`true`), or to the named one.
+    pub internal: Option<Scalar<String>>,
+    /// The container's port.
+    pub port: Option<Scalar<u16>>,
+    /// A prefix of whole segments.
+    pub path: Option<String>,
+    /// Headers that the request must have.
+    pub headers: BTreeMap<String, Scalar<String>>,
+    /// Its share among routes with the same conditions.
+    pub weight: Option<Scalar<u16>>,
+    /// Whether the service gets the path without the prefix.
+    pub strip_prefix: Scalar<bool>,
+    /// Whether the service speaks only HTTP/2.
+    pub h2c: Scalar<bool>,
+    /// Where the certificate comes from.
+    pub tls: Option<Tls>,
+    /// Whether HTTP redirects to HTTPS.
+    pub https_redirect: Scalar<bool>,
+    /// Until the response's headers.
+    pub timeout: Option<Scalar<Span>>,
+    /// Of idempotent requests.
+    pub retries: Scalar<u8>,
+    /// A service that gets a copy of each request.
+    pub mirror: Option<Scalar<Target>>,
+    /// Requests per second, or a mapping.
+    #[serde(deserialize_with = "rate_limit")]
+    pub rate_limit: Option<RateLimit>,
+    /// The circuit breaker.
+    pub breaker: Option<Breaker>,
+    /// What responds when the service cannot.
+    pub fallback: Option<Fallback>,
+    /// The services that may call it: `NAME`, or `PROJECT/NAME`.
+    pub allow: Option<Vec<String>>,
+    /// How a new version is tested.
+    pub canary: Option<Canary>,
+    /// The time without requests after which the service stops.
+    pub idle_timeout: Option<Scalar<Span>>,
+}
+
+/// A scalar that may be written as text, as it is after interpolation.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub struct Scalar<T>(pub T);
+
+impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for Scalar<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = match Value::deserialize(deserializer)? {
+            Value::String(text) => text,
+            scalar @ (Value::Number(_) | Value::Bool(_)) => scalar.to_string(),
+            _ => return Err(D::Error::custom("expected a single value")),
+        };
+        let invalid =
+            |error| D::Error::custom(format!("invalid value `{}`: {error}", excerpt(&text)));
+        text.parse().map(Self).map_err(invalid)
+    }
+}
+
+/// A positive duration.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Span(pub Duration);
+
+impl FromStr for Span {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let duration = parse_duration(text)?;
+        require(!duration.is_zero(), "must be more than 0s")?;
+        Ok(Self(duration))
+    }
+}
+
+/// `SERVICE` or `SERVICE:PORT`, in the same project or namespace.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Target {
+    /// Its name.
+    pub service: String,
+    /// By default the route's.
+    pub port: Option<u16>,
+}
+
+impl FromStr for Target {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let invalid = || Error::invalid("expected SERVICE or SERVICE:PORT");
+        let (service, port) = match text.split_once(':') {
+            Some((service, port)) => (service, Some(port.parse().map_err(|_| invalid())?)),
+            None => (text, None),
+        };
+        if !is_name(service) {
+            return Err(invalid());
+        }
+        let service = service.to_owned();
+        Ok(Self { service, port })
+    }
+}
+
+/// The source of a certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Tls {
+    /// The local CA for `*.localhost`, and ACME for other hosts.
+    Auto,
+    /// A secret with the chain and the key in PEM.
+    Secret(String),
+}
+
+impl<'de> Deserialize<'de> for Tls {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let value = Value::deserialize(deserializer)?;
+        let is_one_key = value.as_object().is_some_and(|keys| keys.len() == 1);
+        match value["secret"].as_str() {
+            Some(name) if is_one_key => Ok(Self::Secret(name.to_owned())),
+            _ if value == "auto" => Ok(Self::Auto),
+            _ => Err(D::Error::custom("expected `auto` or {secret: NAME}")),
+        }
+    }
+}
+
+/// A token bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RateLimit {
+    /// Requests per second.
+    pub rate: Scalar<f64>,
+    /// By default one second's worth.
+    pub burst: Option<Scalar<u32>>,
+    /// For each client address.
+    pub per_client: Scalar<bool>,
+}
+
+fn rate_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<RateLimit>, D::Error> {
+    let value = match Value::deserialize(deserializer)? {
+        mapping @ Value::Object(_) => mapping,
+        rate => serde_json::json!({ "rate": rate }),
+    };
+    serde_json::from_value(value).map_err(D::Error::custom)
+}
+
+/// A circuit breaker.
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Breaker {
+    /// In a row.
+    pub failures: Scalar<u32>,
+    /// Until the next attempt.
+    pub cooldown: Scalar<Span>,
+}
+
+impl Default for Breaker {
+    fn default() -> Self {
+        Self {
+            failures: Scalar(5),
+            cooldown: Scalar(Span(Duration::from_secs(10))),
+        }
+    }
+}
+
+/// Another service, or a fixed response.
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Fallback {
+    /// Excludes the other keys.
+    pub service: Option<Scalar<Target>>,
+    /// By default 503.
+    pub status: Option<Scalar<u16>>,
+    /// By default plain text.
+    pub content_type: Option<String>,
+    /// By default empty.
+    pub body: Option<String>,
+}
+
+/// How a new version is tested with a share of the requests.
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Canary {
+    /// The share, in percent.
+    pub weight: Scalar<u8>,
+    /// The time until it is promoted.
+    pub duration: Scalar<Span>,
+    /// From 0 to 1.
+    pub max_error_rate: Scalar<f64>,
+    /// The requests before it can fail early.
+    pub min_requests: Scalar<u64>,
+}
+
+impl Default for Canary {
+    fn default() -> Self {
+        Self {
+            weight: Scalar(10),
+            duration: Scalar(Span(Duration::from_secs(60))),
+            max_error_rate: Scalar(0.05),
+            min_requests: Scalar(20),
+        }
+    }
+}
+
+impl Canary {
+    /// Reads and checks a mapping.
+    pub fn parse(value: &Value) -> Result<Self> {
+        let canary: Self = decode(value)?;
+        canary.check().map(|()| canary)
+    }
+
+    fn check(self) -> Result<()> {
+        require(
+            (1..100).contains(&self.weight.0),
+            "canary.weight: must be from 1 to 99",
+        )?;
+        require(
+            (0.0..=1.0).contains(&self.max_error_rate.0),
+            "canary.max_error_rate: must be from 0 to 1",
+        )
+    }
+}
+
+impl RouteSettings {
+    /// Reads the routes of a service: a mapping or a list of them.
+    pub fn parse_all(value: &Value) -> Result<Vec<Self>> {
+        let parse = |value| {
+            let route = Self::parse(value)?;
+            require(
+                route.host.is_some() != route.internal.is_some(),
+                "set either `host` or `internal`",
+            )?;
+            require(
+                route.port.is_some(),
+                "`port` is required: the port that the service listens on",
+            )?;
+            Ok(route)
+        };
+        entries(value).iter().map(parse).collect()
+    }
+
+    /// Reads one mapping, which need not say which requests it is for.
+    pub fn parse(value: &Value) -> Result<Self> {
+        require(
+            value.is_object(),
+            "expected a mapping, such as {host: shop.localhost, port: 8000}",
+        )?;
+        let mut route: Self = decode(value)?;
+        route.internal.take_if(|service| service.0 == "false");
+        if let Some(host) = &mut route.host {
+            *host = host.trim_end_matches('.').to_ascii_lowercase();
+        }
+        route.check_conditions()?;
+        route.check_policy()?;
+        Ok(route)
+    }
+
+    /// For an internal route of `own`, the service whose calls it takes.
+    pub fn called<'a>(&'a self, own: &'a str) -> Option<&'a str> {
+        let name = self.internal.as_ref()?.0.as_str();
+        Some(if name == "true" { own } else { name })
+    }
+
+    /// The other services that it names.
+    pub fn services(&self) -> impl Iterator<Item = &str> {
+        let fallback = self.fallback.iter().flat_map(|fallback| &fallback.service);
+        let targets = self.mirror.iter().chain(fallback);
+        let called = self.called("").filter(|name| !name.is_empty());
+        targets
+            .map(|target| target.0.service.as_str())
+            .chain(called)
+    }
+
+    fn check_conditions(&self) -> Result<()> {
+        if let Some(host) = &self.host {
+            let label = |label: &str| {
+                label.len() < 64
+                    && is_name(label)
+                    && !label.contains('_')
+                    && label.trim_matches('-') == label
+            };
+            let name = host.strip_prefix("*.").unwrap_or(host);
+            require(
+                name.len() < 254 && name.split('.').all(label),
+                &format!(
+                    "host: `{}` is not a host name: leave out scheme, port and path",
+                    excerpt(host)
+                ),
+            )?;
+        }
+        require(
+            self.port != Some(Scalar(0)),
+            "port: must be from 1 to 65535",
+        )?;
+        let is_path = |path: &str| {
+            path.starts_with('/')
+                && path
+                    .bytes()
+                    .all(|byte| byte.is_ascii_graphic() && !b"?#".contains(&byte))
+        };
+        require(
+            self.path.as_deref().is_none_or(is_path),
+            "path: must start with `/` and have no spaces, query or fragment",
+        )?;
+        for (name, value) in &self.headers {
+            require(
+                is_name(name) && !value.0.contains(char::is_control),
+                &format!("headers: `{}` is not a valid header", excerpt(name)),
+            )?;
+        }
+        require(
+            self.internal.is_none() || self.tls.is_none(),
+            "tls: an internal route has no certificate",
+        )?;
+        require(
+            self.host.is_none() || self.tls.is_some() || !self.https_redirect.0,
+            "https_redirect: requires `tls`",
+        )?;
+        require(
+            self.allow.is_none() || self.host.is_none(),
+            "allow: only an internal route knows the calling service",
+        )
+    }
+
+    fn check_policy(&self) -> Result<()> {
+        require(
+            self.retries.0 <= MAX_RETRIES,
+            &format!("retries: at most {MAX_RETRIES}"),
+        )?;
+        if let Some(limit) = self.rate_limit {
+            require(
+                limit.rate.0 > 0.0 && limit.rate.0.is_finite() && limit.burst != Some(Scalar(0)),
+                "rate_limit: rate and burst must be more than 0",
+            )?;
+        }
+        require(
+            self.breaker.is_none_or(|breaker| breaker.failures.0 > 0),
+            "breaker.failures: must be more than 0",
+        )?;
+        if let Some(fallback) = &self.fallback {
+            let is_fixed = fallback.status.is_some() || fallback.body.is_some();
+            require(
+                is_fixed != fallback.service.is_some(),
+                "fallback: set either `service`, or `status` and `body`",
+            )?;
+            require(
+                fallback
+                    .status
+                    .is_none_or(|status| (200..600).contains(&status.0)),
+                "fallback.status: must be from 200 to 599",
+            )?;
+        }
+        self.canary.map_or(Ok(()), Canary::check)
+    }
+}
+
+/// The mappings of a value that is one or a list of them.
+pub fn entries(value: &Value) -> &[Value] {
+    value
+        .as_array()
+        .map_or(std::slice::from_ref(value), Vec::as_slice)
+}
+
+/// The names of the secrets in a mapping or a list of them.
+pub fn secret_names(value: &mut Value) -> impl Iterator<Item = &mut String> {
+    let entries = match value {
+        Value::Array(entries) => entries,
+        entry => std::slice::from_mut(entry),
+    };
+    entries
+        .iter_mut()
+        .filter_map(|entry| match entry.pointer_mut("/tls/secret")? {
+            Value::String(name) => Some(name),
+            _ => None,
+        })
+}
+
+fn decode<T: DeserializeOwned>(value: &Value) -> Result<T> {
+    serde_path_to_error::deserialize(value).map_err(|error| Error::invalid(error.to_string()))
+}
+
+fn is_name(text: &str) -> bool {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    !text.is_empty() && text.bytes().all(allowed)
+}
+
+fn require(holds: bool, message: &str) -> Result<()> {
+    if holds {
+        Ok(())
+    } else {
+        Err(Error::invalid(message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn accepts_interpolated_text_and_short_forms() {
+        let typed = json!({ "host": "shop.localhost", "port": 80, "h2c": true, "rate_limit": { "rate": 5 } });
+        let texts =
+            json!([{ "host": "Shop.Localhost.", "port": "80", "h2c": "true", "rate_limit": "5" }]);
+        let routes = RouteSettings::parse_all(&typed).unwrap();
+        assert_eq!(routes, RouteSettings::parse_all(&texts).unwrap());
+        assert_eq!(routes[0].rate_limit.unwrap().rate.0, 5.0);
+    }
+
+    #[test]
+    fn errors_name_the_key() {
+        for (change, expected) in [
+            (
+                json!({ "host": "http://a" }),
+                "host: `http://a` is not a host name",
+            ),
+            (json!({ "host": "a.*.b" }), "is not a host name"),
+            (json!({ "host": null }), "either `host` or `internal`"),
+            (json!({ "internal": true }), "either `host` or `internal`"),
+            (json!({ "port": null }), "`port` is required"),
+            (json!({ "port": 70000 }), "port: invalid value `70000`"),
+            (json!({ "prot": 1 }), "unknown field `prot`"),
+            (json!({ "path": "api" }), "path: must start with `/`"),
+            (
+                json!({ "headers": { "a": "b\r\nc: d" } }),
+                "not a valid header",
+            ),
+            (json!({ "tls": "yes" }), "tls: expected `auto`"),
+            (json!({ "timeout": "0s" }), "timeout: invalid value"),
+            (json!({ "rate_limit": "NaN" }), "more than 0"),
+            (json!({ "mirror": "a:b" }), "SERVICE:PORT"),
+            (json!({ "fallback": {} }), "fallback: set either"),
+            (json!({ "allow": ["a"] }), "only an internal route"),
+            (json!({ "canary": { "weight": 100 } }), "from 1 to 99"),
+        ] {
+            let mut route = json!({ "host": "a", "port": 80 });
+            let keys = change.as_object().unwrap().clone();
+            route.as_object_mut().unwrap().extend(keys);
+            let error = RouteSettings::parse_all(&route).unwrap_err().to_string();
+            assert!(error.contains(expected), "{change}: {error}");
+        }
+    }
+}

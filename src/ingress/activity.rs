@@ -1,0 +1,67 @@
+//! When a service last had a request.
+
+use std::time::Duration;
+
+use orc_base::Time;
+use orc_host::ingress::traffic::UpstreamTraffic;
+
+/// Follows the counters of a service's upstreams on all nodes.
+#[derive(Debug, Clone, Copy)]
+pub struct Activity {
+    requests: u64,
+    last: Time,
+    /// Whether a request waits for it.
+    pub is_wanted: bool,
+}
+
+impl Activity {
+    /// A service that was active just now.
+    pub fn new(now: Time) -> Self {
+        Self {
+            requests: 0,
+            last: now,
+            is_wanted: false,
+        }
+    }
+
+    /// Returns for how long it has had no request. A service without ready replicas is not idle: it may be starting.
+    pub fn observe<'a>(
+        &mut self,
+        traffic: impl Iterator<Item = &'a UpstreamTraffic>,
+        is_ready: bool,
+        now: Time,
+    ) -> Duration {
+        let (mut requests, mut is_active) = (0, !is_ready);
+        self.is_wanted = false;
+        for upstream in traffic {
+            requests += upstream.requests;
+            is_active |= upstream.active > 0;
+            self.is_wanted |= upstream.waiting > 0;
+        }
+        if is_active || requests != self.requests {
+            (self.requests, self.last) = (requests, now);
+        }
+        now.since(self.last)
+    }
+}
+
+#[test]
+fn an_open_stream_or_a_slow_start_is_not_idleness() {
+    let mut activity = Activity::new(Time::EPOCH);
+    for (second, requests, active, is_ready, idle) in [
+        (5, 0, 0, true, 5),
+        (6, 1, 0, true, 0),
+        (9, 1, 0, true, 3),
+        (20, 1, 1, true, 0),
+        (30, 1, 0, false, 0),
+        (31, 1, 0, true, 1),
+    ] {
+        let traffic = UpstreamTraffic {
+            requests,
+            active,
+            ..UpstreamTraffic::default()
+        };
+        let found = activity.observe([&traffic].into_iter(), is_ready, Time::from_secs(second));
+        assert_eq!(found.as_secs(), idle, "at {second}");
+    }
+}

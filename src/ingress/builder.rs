@@ -1,0 +1,424 @@
+//! Compiles routes into a table. Pure.
+//!
+//! Routes are added oldest first, and the older of two that conflict wins. A problem is reported in the status of its
+//! route and affects no other.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use orc_base::Result;
+use orc_host::ingress::table::{
+    Backend, Entry, KeyPair, Matcher, PathMatch, Redirect, Route, RouteTable, TextMatch, Upstream,
+};
+use orc_host::ingress::{CanaryState, RouteReport, RouteStatus};
+
+use crate::certificates::Issuer;
+
+/// How long a request waits for a service that is idle or starting.
+const WAIT: Duration = Duration::from_secs(60);
+
+/// Finds the replicas of services.
+pub trait Services: Sync {
+    /// The name of the upstream for a port, which is a number or a name, and its replicas if the service exists.
+    fn find(&self, scope: &str, service: &str, port: &str) -> (String, Result<Replicas>);
+}
+
+/// The replicas of a service on one port.
+#[derive(Debug, Clone, Default)]
+pub struct Replicas {
+    /// Those that get requests, without a canary's.
+    pub ready: Vec<SocketAddr>,
+    /// A version that is being tested.
+    pub canary: Option<CanaryGroup>,
+    /// Where other services call it.
+    pub addresses: Vec<SocketAddr>,
+    /// It speaks only HTTP/2.
+    pub h2c: bool,
+    /// A replica is about to be ready.
+    pub is_starting: bool,
+    /// It is scaled to zero, and a request starts it.
+    pub is_idle: bool,
+}
+
+/// The replicas of a new version.
+#[derive(Debug, Clone)]
+pub struct CanaryGroup {
+    /// Its upstream is `UPSTREAM#ID`, so each test counts from zero.
+    pub id: String,
+    /// In percent.
+    pub weight: u8,
+    /// Not `Promoted`.
+    pub state: CanaryState,
+    /// Those that are ready.
+    pub ready: Vec<SocketAddr>,
+}
+
+/// What declares routes.
+#[derive(Debug, Clone, Copy)]
+pub struct Owner<'a> {
+    /// [`RouteStatus::name`].
+    pub name: &'a str,
+    /// The project or namespace.
+    pub scope: &'a str,
+}
+
+/// A table that is being compiled.
+pub struct Builder<'a> {
+    services: &'a dyn Services,
+    table: RouteTable,
+    statuses: BTreeMap<String, RouteStatus>,
+    replicas: BTreeMap<String, Replicas>,
+    claims: BTreeMap<Matcher, Claim>,
+    /// The hosts with an automatic certificate, and the routes that asked for it.
+    automatic: BTreeMap<String, BTreeSet<String>>,
+    https_only: Vec<usize>,
+}
+
+struct Claim {
+    owner: String,
+    /// The scope and index of the route, if others may share its requests.
+    split: Option<(String, usize)>,
+}
+
+impl<'a> Builder<'a> {
+    /// `taken` are routes that the same proxy serves already.
+    pub fn new(services: &'a dyn Services, taken: &[Route]) -> Self {
+        let claim = |route: &Route| {
+            (
+                route.matcher.clone(),
+                Claim {
+                    owner: route.name.clone(),
+                    split: None,
+                },
+            )
+        };
+        Self {
+            services,
+            table: RouteTable::default(),
+            statuses: BTreeMap::new(),
+            replicas: BTreeMap::new(),
+            claims: taken.iter().map(claim).collect(),
+            automatic: BTreeMap::new(),
+            https_only: Vec::new(),
+        }
+    }
+
+    fn status(&mut self, name: &str) -> &mut RouteStatus {
+        let new = || RouteStatus {
+            name: name.to_owned(),
+            ..RouteStatus::default()
+        };
+        self.statuses.entry(name.to_owned()).or_insert_with(new)
+    }
+
+    /// Reports a problem of a route.
+    pub fn error(&mut self, name: &str, message: impl std::fmt::Display) {
+        push_new(&mut self.status(name).errors, message.to_string());
+    }
+
+    /// The upstream of a service. That of a missing service has no endpoints.
+    pub fn upstream(&mut self, owner: Owner<'_>, service: &str, port: &str) -> String {
+        let (name, found) = self.services.find(owner.scope, service, port);
+        let replicas = found.unwrap_or_else(|error| {
+            self.error(owner.name, error);
+            Replicas::default()
+        });
+        self.replicas.entry(name.clone()).or_insert(replicas);
+        name
+    }
+
+    /// Says that an upstream speaks only HTTP/2.
+    pub fn use_h2c(&mut self, upstream: &str) {
+        self.replicas
+            .get_mut(upstream)
+            .into_iter()
+            .for_each(|replicas| replicas.h2c = true);
+    }
+
+    /// Adds a route. With `shares`, it splits the requests with others of its scope that have the same conditions.
+    /// With `https_only`, it redirects once its host has a certificate.
+    pub fn add(&mut self, owner: Owner<'_>, mut route: Route, shares: bool, https_only: bool) {
+        route.name = owner.name.to_owned();
+        let url = url(&route.matcher);
+        self.describe(owner.name, &url, &route.backends);
+        let index = self.table.routes.len();
+        match self.claims.get(&route.matcher) {
+            None => {
+                let split = shares.then(|| (owner.scope.to_owned(), index));
+                self.claims.insert(
+                    route.matcher.clone(),
+                    Claim {
+                        owner: route.name.clone(),
+                        split,
+                    },
+                );
+                self.https_only.extend(https_only.then_some(index));
+                self.table.routes.push(route);
+            }
+            Some(Claim {
+                owner: first,
+                split: Some((scope, index)),
+            }) if shares && scope == owner.scope => {
+                let note = format!("its requests are counted under {first}");
+                self.table.routes[*index].backends.extend(route.backends);
+                push_new(&mut self.status(owner.name).notes, note);
+            }
+            Some(claim) if claim.owner == owner.name => {}
+            Some(claim) => {
+                let first = &claim.owner;
+                let message = format!(
+                    "{url} is already routed to {first}: use another host or path, or give both a `weight` in one project"
+                );
+                self.error(owner.name, message);
+            }
+        }
+    }
+
+    fn describe(&mut self, name: &str, url: &str, backends: &[Backend]) {
+        let (mut ready, mut notes) = (0, Vec::new());
+        for replicas in backends
+            .iter()
+            .filter_map(|backend| self.replicas.get(&backend.upstream))
+        {
+            ready += replicas.ready.len();
+            notes
+                .extend((replicas.is_idle && replicas.ready.is_empty()).then(|| "idle".to_owned()));
+            notes.extend(
+                replicas
+                    .canary
+                    .as_ref()
+                    .and_then(|canary| match &canary.state {
+                        CanaryState::Testing(progress) => Some(format!("canary: {progress}")),
+                        CanaryState::Failed(reason) => Some(format!("canary failed: {reason}")),
+                        CanaryState::Promoted => None,
+                    }),
+            );
+        }
+        let status = self.status(name);
+        status.ready = status.ready.max(ready);
+        push_new(&mut status.urls, url.to_owned());
+        notes
+            .into_iter()
+            .for_each(|note| push_new(&mut status.notes, note));
+    }
+
+    /// Serves a host with the certificate of a secret, unless an older route gave it one.
+    pub fn certificate(&mut self, name: &str, host: &str, pair: Result<KeyPair>) {
+        match pair {
+            Ok(_) if self.automatic.contains_key(host) => {}
+            Ok(pair) => drop(
+                self.table
+                    .certificates
+                    .entry(host.to_owned())
+                    .or_insert(pair),
+            ),
+            Err(error) => self.error(name, error),
+        }
+    }
+
+    /// Serves a host with a certificate of the local CA or of ACME, unless an older route gave it one.
+    pub fn automatic_certificate(&mut self, name: &str, host: &str) {
+        if !self.table.certificates.contains_key(host) {
+            self.automatic
+                .entry(host.to_owned())
+                .or_default()
+                .insert(name.to_owned());
+        }
+    }
+
+    /// The hosts that [`Self::finish`] needs certificates for.
+    pub fn automatic_hosts(&self) -> BTreeSet<String> {
+        self.automatic.keys().cloned().collect()
+    }
+
+    /// The table, and the status of its routes.
+    pub fn finish(mut self, issuer: Option<&Issuer>) -> (RouteTable, RouteReport) {
+        issuer
+            .into_iter()
+            .for_each(|issuer| self.add_issued(issuer));
+        let mut table = self.table;
+        for index in self.https_only {
+            let route = &mut table.routes[index];
+            if has_certificate(&table.certificates, &route.matcher.host) {
+                let scheme = Some("https".into());
+                route.filters.redirect = Some(Redirect {
+                    status: 308,
+                    scheme,
+                    ..Redirect::default()
+                });
+            }
+        }
+        add_default_internal_routes(&mut table.routes);
+        for (name, replicas) in &self.replicas {
+            add_upstreams(&mut table, name, replicas);
+        }
+        for route in &mut table.routes {
+            let backends = std::mem::take(&mut route.backends).into_iter();
+            route.backends = backends
+                .flat_map(|backend| split(backend, &self.replicas))
+                .collect();
+        }
+        sort(&mut table.routes);
+        let report = RouteReport {
+            routes: self.statuses.into_values().collect(),
+            authorities: issuer.and_then(Issuer::authority).into_iter().collect(),
+            warnings: Vec::new(),
+        };
+        (table, report)
+    }
+
+    fn add_issued(&mut self, issuer: &Issuer) {
+        self.table.challenges = issuer.challenges();
+        for (host, names) in std::mem::take(&mut self.automatic) {
+            let (pair, error) = issuer.get(&host);
+            for name in &names {
+                match error {
+                    Some(error) => self.error(name, error),
+                    None if pair.is_none() => self
+                        .status(name)
+                        .notes
+                        .push(format!("ordering a certificate for {host}")),
+                    None => {}
+                }
+            }
+            self.table
+                .certificates
+                .extend(pair.map(|pair| (host, pair.clone())));
+        }
+    }
+}
+
+/// Orders routes by the precedence of the Gateway API, which includes that of Ingress. Ties stay in order.
+pub(crate) fn sort(routes: &mut [Route]) {
+    routes.sort_by_key(|Route { matcher, .. }| {
+        let path = match &matcher.path {
+            PathMatch::Exact(_) => (2, 0),
+            PathMatch::Regex(pattern) => (1, pattern.len()),
+            PathMatch::Prefix(prefix) => (0, prefix.trim_end_matches('/').len()),
+        };
+        Reverse((
+            path,
+            matcher.method.is_some(),
+            matcher.headers.len(),
+            matcher.query.len(),
+        ))
+    });
+}
+
+/// A call that no internal route matches goes to the called service.
+fn add_default_internal_routes(routes: &mut Vec<Route>) {
+    for index in 0..routes.len() {
+        let Route { name, matcher, .. } = &routes[index];
+        let Entry::Internal(upstream) = &matcher.entry else {
+            continue;
+        };
+        let all = Matcher {
+            entry: matcher.entry.clone(),
+            ..Matcher::default()
+        };
+        if !routes.iter().any(|route| route.matcher == all) {
+            let backends = vec![Backend {
+                upstream: upstream.clone(),
+                weight: 1,
+                stable: None,
+            }];
+            routes.push(Route {
+                name: name.clone(),
+                matcher: all,
+                backends,
+                ..Route::default()
+            });
+        }
+    }
+}
+
+fn add_upstreams(table: &mut RouteTable, name: &str, replicas: &Replicas) {
+    let routes = || table.routes.iter();
+    let is_called = routes()
+        .any(|route| matches!(&route.matcher.entry, Entry::Internal(called) if called == name));
+    let has_fallback = routes().any(|route| {
+        route.policy.fallback.is_some()
+            && route
+                .backends
+                .iter()
+                .any(|backend| backend.upstream == name)
+    });
+    let waits = replicas.is_idle || replicas.is_starting && !has_fallback;
+    let mut stable = Upstream {
+        endpoints: replicas.ready.clone(),
+        h2c: replicas.h2c,
+        wait: if waits { WAIT } else { Duration::ZERO },
+        intercept: if is_called {
+            replicas.addresses.clone()
+        } else {
+            Vec::new()
+        },
+    };
+    if let Some(canary) = &replicas.canary {
+        let endpoints = canary.ready.clone();
+        if stable.endpoints.is_empty() {
+            stable.endpoints.clone_from(&endpoints);
+        }
+        let upstream = Upstream {
+            endpoints,
+            h2c: replicas.h2c,
+            ..Upstream::default()
+        };
+        table
+            .upstreams
+            .insert(format!("{name}#{}", canary.id), upstream);
+    }
+    table.upstreams.insert(name.to_owned(), stable);
+}
+
+/// Gives a canary its percentage of a backend's share.
+fn split(backend: Backend, replicas: &BTreeMap<String, Replicas>) -> impl Iterator<Item = Backend> {
+    let canary = replicas
+        .get(&backend.upstream)
+        .and_then(|replicas| replicas.canary.as_ref());
+    let canary = canary.filter(|canary| {
+        matches!(canary.state, CanaryState::Testing(_)) && !canary.ready.is_empty()
+    });
+    let canary = canary.map(|canary| Backend {
+        upstream: format!("{}#{}", backend.upstream, canary.id),
+        weight: backend.weight * u32::from(canary.weight),
+        stable: Some(backend.upstream.clone()),
+    });
+    let weight = backend.weight * 100 - canary.as_ref().map_or(0, |canary| canary.weight);
+    [Backend { weight, ..backend }].into_iter().chain(canary)
+}
+
+fn has_certificate(certificates: &BTreeMap<String, KeyPair>, host: &str) -> bool {
+    let wildcard = format!("*.{}", host.split_once('.').unwrap_or_default().1);
+    [host, &wildcard, ""]
+        .iter()
+        .any(|name| certificates.contains_key(*name))
+}
+
+fn url(matcher: &Matcher) -> String {
+    let host = if matcher.host.is_empty() {
+        "*"
+    } else {
+        &matcher.host
+    };
+    let origin = match &matcher.entry {
+        Entry::Http => format!("http://{host}"),
+        Entry::Https => format!("https://{host}"),
+        Entry::Internal(upstream) => format!("internal {upstream}"),
+    };
+    let (PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::Regex(path)) = &matcher.path;
+    let conditions = matcher.headers.iter().chain(&matcher.query);
+    let conditions = conditions.map(
+        |(name, TextMatch::Exact(value) | TextMatch::Regex(value))| format!(" [{name}: {value}]"),
+    );
+    let method = matcher.method.iter().map(|method| format!(" [{method}]"));
+    origin + path + &method.chain(conditions).collect::<String>()
+}
+
+fn push_new(list: &mut Vec<String>, item: String) {
+    if !list.contains(&item) {
+        list.push(item);
+    }
+}

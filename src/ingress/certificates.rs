@@ -1,0 +1,9 @@
+//! Automatic certificates: from a local CA for `*.localhost`, and from ACME for other hosts.
+
+mod acme;
+mod issuer;
+mod local_ca;
+mod vault;
+
+pub use crate::certificates::issuer::Issuer;
+pub use crate::certificates::vault::{Vault, digest};

@@ -1,0 +1,74 @@
+//! The CA for `*.localhost`. Users add it to their trust store, so a name constraint keeps it from signing anything
+//! else.
+
+use std::time::Duration;
+
+use orc_base::{Error, Result, Time};
+use orc_host::ingress::table::KeyPair;
+use rcgen::{
+    BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints,
+};
+
+const DAY: Duration = Duration::from_secs(86_400);
+const CA_DAYS: u32 = 3650;
+const LEAF_DAYS: u32 = 90;
+
+pub(super) fn is_local(host: &str) -> bool {
+    host == "localhost" || host.ends_with(".localhost")
+}
+
+pub(super) fn create(now: Time) -> Result<KeyPair> {
+    let key = rcgen::KeyPair::generate().map_err(failed)?;
+    let name = format!("orc local CA {}", orc_base::Id::random().short());
+    let mut params = params(&name, now, CA_DAYS);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    let all_addresses = [
+        CidrSubnet::V4([0; 4], [0; 4]),
+        CidrSubnet::V6([0; 16], [0; 16]),
+    ];
+    params.name_constraints = Some(NameConstraints {
+        permitted_subtrees: vec![GeneralSubtree::DnsName("localhost".into())],
+        excluded_subtrees: all_addresses.map(GeneralSubtree::IpAddress).into(),
+    });
+    let chain = params.self_signed(&key).map_err(failed)?.pem();
+    Ok(KeyPair {
+        chain,
+        key: key.serialize_pem(),
+    })
+}
+
+pub(super) fn issue(authority: &KeyPair, host: &str, now: Time) -> Result<KeyPair> {
+    let issue = || {
+        let issuer = rcgen::Issuer::from_ca_cert_pem(
+            &authority.chain,
+            rcgen::KeyPair::from_pem(&authority.key)?,
+        )?;
+        let key = rcgen::KeyPair::generate()?;
+        let mut params = params("orc route", now, LEAF_DAYS);
+        params.subject_alt_names = vec![rcgen::SanType::DnsName(host.try_into()?)];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        params.use_authority_key_identifier_extension = true;
+        let chain = params.signed_by(&key, &issuer)?.pem();
+        Ok(KeyPair {
+            chain,
+            key: key.serialize_pem(),
+        })
+    };
+    issue().map_err(failed)
+}
+
+fn params(name: &str, now: Time, days: u32) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    let now = rcgen::date_time_ymd(1970, 1, 1) + now.since(Time::EPOCH);
+    (params.not_before, params.not_after) = (now - DAY, now + DAY * days);
+    params
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn failed(error: rcgen::Error) -> Error {
+    Error::internal(format!("local CA: {error}"))
+}

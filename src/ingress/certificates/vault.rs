@@ -1,0 +1,20 @@
+//! Where keys and certificates are kept.
+
+use async_trait::async_trait;
+use orc_base::Result;
+use sha2::{Digest as _, Sha256};
+
+/// A directory of the host, or Secrets of the cluster. Names are DNS labels.
+#[async_trait]
+pub trait Vault: Send + Sync {
+    /// `None` if it was never saved.
+    async fn load(&self, name: &str) -> Result<Option<String>>;
+
+    /// Durable when it returns.
+    async fn save(&self, name: &str, text: &str) -> Result<()>;
+}
+
+/// 32 hexadecimal digits that identify a text.
+pub fn digest(text: &str) -> String {
+    orc_base::id::hex(&Sha256::digest(text)[..16])
+}

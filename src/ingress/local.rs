@@ -1,0 +1,11 @@
+//! The ingress of one host: the routes of its Compose projects, together with those that a cluster's leader sends.
+
+mod api;
+mod containers;
+mod controller;
+mod machine;
+mod proxy;
+mod store;
+
+pub use crate::local::controller::HostIngress;
+pub use crate::local::machine::{Machine, Redirect};

@@ -1,0 +1,209 @@
+//! The API of a host's ingress.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use orc_base::{Context as _, Error, Result};
+use orc_host::ingress::settings::RouteSettings;
+use orc_host::ingress::table::Entry;
+use orc_host::ingress::{
+    Ingress, LocalIngress, RouteChanges, RouteReport, RoutedService, ServiceRoutes, SyncReply,
+    SyncRequest,
+};
+
+use crate::builder::Builder;
+use crate::local::containers::service_of;
+use crate::local::controller::{HostIngress, State, TICK};
+use crate::local::store::{Record, Records};
+
+#[async_trait]
+impl Ingress for HostIngress {
+    async fn project_routes(&self, project: &str) -> Result<BTreeMap<String, RoutedService>> {
+        let prefix = format!("{project}/");
+        let mut state = self.state.lock().await;
+        let all = state.records.iter().flat_map(|records| &records.services);
+        let own = all.filter_map(|(name, record)| {
+            let routed = RoutedService {
+                digest: record.routes.digest.clone(),
+                canary: None,
+            };
+            Some((name.strip_prefix(&prefix)?.to_owned(), routed))
+        });
+        let mut own: BTreeMap<String, RoutedService> = own.collect();
+        if !own.is_empty() {
+            // The caller may have started a canary just now. The loop reports errors.
+            let _ = self.reconcile(&mut state, true).await;
+        }
+        for (service, routed) in &mut own {
+            routed.canary = state
+                .trials
+                .get(&format!("{prefix}{service}"))
+                .map(|(_, trial)| trial.state.clone());
+        }
+        Ok(own)
+    }
+
+    async fn set_routes(&self, project: &str, services: &RouteChanges) -> Result<()> {
+        let mut state = self.state.lock().await;
+        let mut records = state.records.clone().map_err(Error::unavailable)?;
+        let mut changed = Vec::new();
+        for (service, routes) in services {
+            let name = format!("{project}/{service}");
+            let old = records.services.remove(&name);
+            if let Some(routes) = routes.clone() {
+                check(&routes).context(|| format!("service {service}: x-orc-route"))?;
+                let (created, idle) = old.map_or((self.clock.now(), Vec::new()), |old| {
+                    (old.created, old.idle)
+                });
+                records.services.insert(
+                    name.clone(),
+                    Record {
+                        routes,
+                        created,
+                        idle,
+                    },
+                );
+                changed.push(name);
+            }
+        }
+        self.check_conflicts(&state, &records, &changed).await?;
+        self.store.save_records(&records).await?;
+        state.records = Ok(records);
+        self.changed.notify_one();
+        self.reconcile(&mut state, true).await
+    }
+
+    async fn routes(&self, _: bool) -> Result<RouteReport> {
+        let mut state = self.state.lock().await;
+        let failure = self.reconcile(&mut state, true).await.err();
+        let (mut report, cluster) = (state.report.clone(), state.cluster.report.clone());
+        report.routes.extend(cluster.routes);
+        report.authorities.extend(cluster.authorities);
+        report.warnings.extend(cluster.warnings);
+        report
+            .warnings
+            .extend(failure.map(|error| error.to_string()));
+        let traffic = &state.proxy.traffic;
+        report
+            .warnings
+            .extend(traffic.port_errors.iter().chain(&traffic.errors).cloned());
+        for route in &mut report.routes {
+            route.traffic = traffic.routes.get(&route.name).cloned().unwrap_or_default();
+        }
+        Ok(report)
+    }
+
+    async fn sync(&self, request: &SyncRequest) -> Result<SyncReply> {
+        if request.routes.is_none() {
+            let _ = tokio::time::timeout(TICK, self.demand.notified()).await;
+        }
+        let mut state = self.state.lock().await;
+        match &request.routes {
+            Some(routes) if *routes != state.cluster => {
+                self.store.save_cluster(routes)?;
+                state.cluster = routes.clone();
+                self.changed.notify_one();
+                self.reconcile(&mut state, true).await?;
+            }
+            _ => state.proxy.observe().await,
+        }
+        Ok(SyncReply {
+            version: state.cluster.version.clone(),
+            traffic: state.proxy.traffic.clone(),
+        })
+    }
+}
+
+#[async_trait]
+impl LocalIngress for HostIngress {
+    async fn draining(&self, container: &str, stop: BoxFuture<'_, Result<()>>) -> Result<()> {
+        let upstreams = |state: &State| {
+            Some(
+                state
+                    .proxy
+                    .table()?
+                    .upstreams
+                    .keys()
+                    .cloned()
+                    .collect::<Vec<_>>(),
+            )
+        };
+        let upstreams = upstreams(&*self.state.lock().await);
+        if let Some(upstreams) = upstreams
+            && let Ok(container) = self.host.inspect_container(container).await
+            && let Some(service) = service_of(&container).filter(|_| container.state.is_running())
+            && upstreams
+                .iter()
+                .any(|name| name.starts_with(&format!("{service}:")))
+        {
+            return self.drain(&container.id, stop).await;
+        }
+        stop.await
+    }
+
+    async fn metrics(&self) -> String {
+        self.control.metrics().await.unwrap_or_default()
+    }
+}
+
+fn check(routes: &ServiceRoutes) -> Result<()> {
+    RouteSettings::parse_all(&routes.settings)?;
+    let mut certificates = routes.certificates.iter();
+    certificates.try_for_each(|(name, pair)| {
+        orc_proxy::check_certificate(pair).context(|| format!("secret {name}"))
+    })
+}
+
+impl HostIngress {
+    /// Compiles the changed routes after all that are served, and tries the ports that they need.
+    async fn check_conflicts(
+        &self,
+        state: &State,
+        records: &Records,
+        changed: &[String],
+    ) -> Result<()> {
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let containers = self.look().await?;
+        let view = self.view(records, &containers);
+        let mut builder = Builder::new(&view, &state.cluster.table.routes);
+        let others = view
+            .served()
+            .into_iter()
+            .filter(|name| !changed.iter().any(|own| own == name));
+        for name in others.chain(changed.iter().map(String::as_str)) {
+            view.add(&mut builder, name);
+        }
+        let (table, report) = builder.finish(None);
+        let own = report
+            .routes
+            .iter()
+            .filter(|route| changed.contains(&route.name));
+        Error::all(own.filter_map(|route| {
+            Some(Error::conflict(route.errors.first()?).within(format!("route {}", route.name)))
+        }))?;
+        let own = table
+            .routes
+            .iter()
+            .filter(|route| changed.contains(&route.name));
+        let needed: BTreeSet<&Entry> = own.map(|route| &route.matcher.entry).collect();
+        let routes = || {
+            state
+                .proxy
+                .table()
+                .into_iter()
+                .flat_map(|table| &table.routes)
+        };
+        for entry in needed {
+            match self.machine.check_port(entry) {
+                Err(error) if !routes().any(|route| route.matcher.entry == *entry) => {
+                    return Err(error);
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}

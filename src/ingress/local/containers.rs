@@ -1,0 +1,223 @@
+//! The containers of a host, as replicas of services and as callers. Pure.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use orc_base::Time;
+use orc_base::subnet::Subnet;
+use orc_host::cluster::{POD_NAMESPACE, POD_NETWORK, POD_WORKLOAD};
+use orc_host::container::{Container, HealthStatus, NetworkMode, State};
+use orc_host::ingress::table::RouteTable;
+use orc_host::network::{Endpoint, Network};
+use orc_host::origin::{PROJECT_LABELS, SERVICE_LABELS};
+
+use crate::local::machine::Redirect;
+
+/// A service keeps its routes this long after its last container stopped, and a new container may take this long to
+/// listen.
+const SETTLING: Duration = Duration::from_secs(10);
+/// The pause of a restart.
+const GAP: Duration = Duration::from_secs(1);
+/// They differ between the versions of a service.
+const VERSION_LABELS: [&str; 2] = ["com.docker.compose.config-hash", "orc.compose.inputs"];
+
+/// One look at the host.
+#[derive(Default)]
+pub(super) struct Containers {
+    /// Oldest first.
+    all: Vec<Container>,
+    by_service: BTreeMap<String, Vec<usize>>,
+    /// The host's address on each of its networks, by ID. An internal network's is not its endpoints' gateway.
+    bridges: BTreeMap<String, Ipv4Addr>,
+}
+
+/// `PROJECT/SERVICE` of a replica of a Compose service.
+pub(super) fn service_of(container: &Container) -> Option<String> {
+    let label = |key: &str| container.labels.get(key);
+    let is_one_off =
+        label("com.docker.compose.oneoff").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    if is_one_off || label("com.docker.compose.hook").is_some() || container.spec.sandbox.is_some()
+    {
+        return None;
+    }
+    caller_name(container)
+}
+
+fn gateway(network: &Network) -> Option<Ipv4Addr> {
+    network
+        .spec
+        .ipam
+        .iter()
+        .find_map(|pool| match pool.gateway? {
+            IpAddr::V4(address) => Some(address),
+            IpAddr::V6(_) => None,
+        })
+}
+
+fn caller_name(container: &Container) -> Option<String> {
+    let name = |scope, service| {
+        Some(format!(
+            "{}/{}",
+            container.labels.get(scope)?,
+            container.labels.get(service)?
+        ))
+    };
+    match container.spec.sandbox {
+        Some(_) => name(POD_NAMESPACE, POD_WORKLOAD),
+        None => name(PROJECT_LABELS[0], SERVICE_LABELS[0]),
+    }
+}
+
+impl Containers {
+    pub(super) fn new(mut all: Vec<Container>, networks: Vec<Network>) -> Self {
+        all.sort_by_key(|container| container.created);
+        let mut by_service = BTreeMap::<_, Vec<_>>::new();
+        for (index, service) in all.iter().map(service_of).enumerate() {
+            service
+                .into_iter()
+                .for_each(|service| by_service.entry(service).or_default().push(index));
+        }
+        let bridges = networks
+            .into_iter()
+            .filter(|network| !matches!(network.spec.driver.as_str(), "macvlan" | "ipvlan"));
+        Self {
+            all,
+            by_service,
+            bridges: bridges
+                .filter_map(|network| Some((network.id.clone(), gateway(&network)?)))
+                .collect(),
+        }
+    }
+
+    pub(super) fn of(&self, service: &str) -> impl DoubleEndedIterator<Item = &Container> + Clone {
+        self.by_service
+            .get(service)
+            .into_iter()
+            .flatten()
+            .map(|index| &self.all[*index])
+    }
+
+    /// Those of its own network namespace, or of the one that it shares.
+    fn endpoints<'a>(&'a self, container: &'a Container) -> impl Iterator<Item = &'a Endpoint> {
+        let owner = match &container.spec.network_mode {
+            NetworkMode::Container(name) => self
+                .all
+                .iter()
+                .find(|other| other.id == *name || other.name == *name),
+            _ => None,
+        };
+        let endpoints = owner.unwrap_or(container).endpoints.iter();
+        endpoints.filter(|endpoint| self.bridges.contains_key(&endpoint.network_id))
+    }
+
+    /// The proxy uses the first one.
+    pub(super) fn addresses(&self, container: &Container) -> Vec<Ipv4Addr> {
+        if container.spec.network_mode == NetworkMode::Host {
+            return vec![Ipv4Addr::LOCALHOST];
+        }
+        self.endpoints(container)
+            .filter_map(|endpoint| endpoint.address)
+            .collect()
+    }
+
+    /// The containers of the newest version, oldest first, while an older version runs too.
+    pub(super) fn newest_version(&self, service: &str) -> Vec<&Container> {
+        fn version(container: &Container) -> (&str, [Option<&String>; 2]) {
+            (
+                &container.image_id,
+                VERSION_LABELS.map(|key| container.labels.get(key)),
+            )
+        }
+        let running = self
+            .of(service)
+            .filter(|container| container.state.is_active());
+        let newest = running.clone().next_back().map(version);
+        let (new, old): (Vec<_>, Vec<_>) =
+            running.partition(|container| Some(version(container)) == newest);
+        if old.is_empty() { Vec::new() } else { new }
+    }
+
+    pub(super) fn callers(&self) -> BTreeMap<IpAddr, String> {
+        let mut callers = BTreeMap::new();
+        for container in &self.all {
+            let addresses = container
+                .endpoints
+                .iter()
+                .filter_map(|endpoint| endpoint.address);
+            callers.extend(
+                addresses.filter_map(|address| Some((address.into(), caller_name(container)?))),
+            );
+        }
+        callers
+    }
+
+    /// Pods reach the addresses of the cluster, and other containers only those of their own network.
+    pub(super) fn redirects(&self, own: &RouteTable, cluster: &RouteTable) -> Vec<Redirect> {
+        let mut redirects = BTreeMap::new();
+        for endpoint in self
+            .all
+            .iter()
+            .flat_map(|container| self.endpoints(container))
+        {
+            let gateway = self.bridges[&endpoint.network_id];
+            if endpoint.address.is_none() || redirects.contains_key(&gateway) {
+                continue;
+            }
+            let Ok(subnet) = Subnet::of(gateway, endpoint.prefix) else {
+                continue;
+            };
+            let is_pods = endpoint.network_name == POD_NETWORK;
+            let upstreams = if is_pods { cluster } else { own }.upstreams.values();
+            let targets = upstreams
+                .flat_map(|upstream| &upstream.intercept)
+                .filter_map(|target| match target {
+                    SocketAddr::V4(target) if is_pods || subnet.contains(*target.ip()) => {
+                        Some(*target)
+                    }
+                    _ => None,
+                });
+            redirects.insert(
+                gateway,
+                Redirect {
+                    subnet,
+                    gateway,
+                    targets: targets.collect(),
+                },
+            );
+        }
+        redirects
+            .into_values()
+            .filter(|redirect| !redirect.targets.is_empty())
+            .collect()
+    }
+}
+
+pub(super) fn is_ready(container: &Container) -> bool {
+    matches!(container.state, State::Running { .. })
+        && container
+            .health
+            .as_ref()
+            .is_none_or(|health| health.status == HealthStatus::Healthy)
+}
+
+/// Whether it should accept connections soon. One that keeps crashing will not.
+pub(super) fn is_starting(container: &Container, now: Time) -> bool {
+    match (&container.state, &container.health) {
+        _ if container.restart_count > 1 => false,
+        (State::Running { .. }, Some(health)) => health.status == HealthStatus::Starting,
+        (State::Running { started_at, .. }, None) => now.since(*started_at) < SETTLING,
+        (State::Created { exit: None }, _) => now.since(container.created) < SETTLING,
+        (State::Exited { exit }, _) => now.since(exit.finished_at) < GAP,
+        _ => false,
+    }
+}
+
+/// Whether its service's routes are served because of it.
+pub(super) fn holds_routes(container: &Container, now: Time) -> bool {
+    let changed = container
+        .state
+        .exit()
+        .map_or(container.created, |exit| exit.finished_at);
+    container.state.is_active() || now.since(changed) < SETTLING
+}

@@ -1,0 +1,533 @@
+//! Keeps the proxy's table in line with the containers, and stops and starts idle services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{FutureExt as _, StreamExt as _};
+use orc_base::dirs::Dirs;
+use orc_base::task::Tasks;
+use orc_base::{Clock, Error, Result, Time};
+use orc_host::Host;
+use orc_host::container::{Container, ContainerFilter};
+use orc_host::event::{EventFilter, Subject};
+use orc_host::ingress::settings::RouteSettings;
+use orc_host::ingress::table::{Entry, RouteTable};
+use orc_host::ingress::{CanaryState, ClusterRoutes, RouteReport};
+use orc_host::stop::StopOptions;
+use orc_proxy::Control;
+use tokio::sync::{Mutex, Notify};
+
+use crate::activity::Activity;
+use crate::builder::{Builder, CanaryGroup, Owner, Replicas, Services, sort};
+use crate::canary::Trial;
+use crate::certificates::Issuer;
+use crate::config::Config;
+use crate::local::containers::{Containers, holds_routes, is_ready, is_starting};
+use crate::local::machine::Machine;
+use crate::local::proxy::Proxy;
+use crate::local::store::{Records, Store};
+
+pub(super) const TICK: Duration = Duration::from_secs(1);
+const EVENTS: [&str; 7] = [
+    "create",
+    "start",
+    "die",
+    "destroy",
+    "pause",
+    "unpause",
+    "health_status",
+];
+/// How long a container that is being stopped may finish its requests.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_POLL: Duration = Duration::from_millis(10);
+
+/// The ingress of one host.
+pub struct HostIngress {
+    pub(super) host: Arc<dyn Host>,
+    pub(super) machine: Box<dyn Machine>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) store: Store,
+    pub(super) control: Control,
+    pub(super) state: Mutex<State>,
+    /// Asks for a reconcile.
+    pub(super) changed: Notify,
+    /// A request has begun to wait.
+    pub(super) demand: Notify,
+    config: Config,
+    /// The IDs of the containers that are being stopped, and the services that are being stopped or started.
+    busy: std::sync::Mutex<BTreeSet<String>>,
+    tasks: Tasks,
+}
+
+pub(super) struct State {
+    /// An error if the file cannot be read. It is then left as it is.
+    pub(super) records: Result<Records, String>,
+    pub(super) cluster: ClusterRoutes,
+    pub(super) containers: Containers,
+    pub(super) proxy: Proxy,
+    pub(super) report: RouteReport,
+    /// By service, with the ID of the version's first container.
+    pub(super) trials: BTreeMap<String, (String, Trial)>,
+    activity: BTreeMap<String, Activity>,
+    issuer: Issuer,
+    /// Whether redirects may exist.
+    redirects: bool,
+}
+
+impl State {
+    fn is_unused(&self) -> bool {
+        self.cluster.version.is_empty()
+            && self
+                .records
+                .iter()
+                .all(|records| records.services.is_empty())
+    }
+}
+
+/// Marks something as busy until it is dropped.
+struct Busy<'a>(&'a HostIngress, String);
+
+impl Drop for Busy<'_> {
+    fn drop(&mut self) {
+        self.0.busy().remove(&self.1);
+        self.0.changed.notify_one();
+    }
+}
+
+impl HostIngress {
+    /// Loads the routes. [`Self::run`] serves them.
+    pub fn open(
+        dirs: &Dirs,
+        config: Config,
+        host: Arc<dyn Host>,
+        machine: Box<dyn Machine>,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        let store = Store::new(dirs);
+        let state = State {
+            records: store
+                .records()
+                .map_err(|error| error.within("load the routes").to_string()),
+            cluster: store.cluster(),
+            containers: Containers::default(),
+            proxy: Proxy::new(store.socket()),
+            report: RouteReport::default(),
+            trials: BTreeMap::new(),
+            activity: BTreeMap::new(),
+            issuer: Issuer::new(Arc::new(store.clone())),
+            redirects: store.socket().exists(),
+        };
+        Arc::new(Self {
+            control: Control::new(store.socket()),
+            state: Mutex::new(state),
+            changed: Notify::new(),
+            demand: Notify::new(),
+            busy: Default::default(),
+            tasks: Tasks::default(),
+            host,
+            machine,
+            clock,
+            store,
+            config,
+        })
+    }
+
+    fn busy(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.busy.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs until it is dropped. Without routes, it only waits for the first one.
+    pub async fn run(self: Arc<Self>) {
+        let (mut events, mut is_stale, mut logged) = (None, true, None);
+        loop {
+            let mut state = self.state.lock().await;
+            if state.is_unused() {
+                events = None;
+            } else if events.is_none() {
+                let (subjects, actions) =
+                    (vec![Subject::Container], EVENTS.map(str::to_owned).into());
+                events = self
+                    .host
+                    .events(EventFilter {
+                        subjects,
+                        actions,
+                        ..EventFilter::default()
+                    })
+                    .await
+                    .ok();
+            }
+            if !state.cluster.version.is_empty() && !self.machine.is_in_cluster().await {
+                state.cluster = ClusterRoutes::default();
+                let _ = self.store.save_cluster(&state.cluster);
+            }
+            let result = async {
+                self.reconcile(&mut state, is_stale).await?;
+                self.scale(&mut state).await
+            };
+            let error = result.await.err().map(|error| error.to_string());
+            if error.is_some() && error != logged {
+                tracing::warn!(error, "update the routes");
+            }
+            state.report.warnings.extend(error.clone());
+            let is_serving = state.proxy.table().is_some();
+            let ticks = is_serving || error.is_some() || !state.cluster.version.is_empty();
+            logged = error;
+            drop(state);
+            is_stale = tokio::select! {
+                () = self.changed.notified() => true,
+                Some(event) = async { Some(events.as_mut()?.next().await) } => {
+                    while let Some(Some(Ok(_))) = events.as_mut().and_then(|events| events.next().now_or_never()) {}
+                    events.take_if(|_| !matches!(event, Some(Ok(_))));
+                    true
+                }
+                Ok(()) = self.control.demand(), if is_serving => {
+                    self.demand.notify_one();
+                    false
+                }
+                () = tokio::time::sleep(TICK), if ticks => logged.is_some(),
+            };
+        }
+    }
+
+    pub(super) async fn look(&self) -> Result<Containers> {
+        let filter = ContainerFilter {
+            all: true,
+            ..ContainerFilter::default()
+        };
+        let mut all = self.host.list_containers(&filter).await?;
+        let sandboxes = self.host.list_sandboxes().await?;
+        for container in &mut all {
+            let is_own = |id: &String| container.spec.sandbox.as_ref() == Some(id);
+            if let Some(sandbox) = sandboxes
+                .iter()
+                .find(|one| is_own(&one.id) || is_own(&one.spec.name))
+            {
+                container.endpoints.clone_from(&sandbox.endpoints);
+            }
+        }
+        Ok(Containers::new(all, self.host.list_networks().await?))
+    }
+
+    /// Brings the proxy up to date. With `is_stale`, it first looks at the containers.
+    pub(super) async fn reconcile(&self, state: &mut State, is_stale: bool) -> Result<()> {
+        let now = self.clock.now();
+        let none = Records::default();
+        let records = state.records.as_ref().unwrap_or(&none);
+        let is_called = |table: &RouteTable| {
+            table
+                .routes
+                .iter()
+                .any(|route| matches!(route.matcher.entry, Entry::Internal(_)))
+        };
+        if records.services.is_empty() && !is_called(&state.cluster.table) {
+            state.containers = Containers::default();
+        } else if is_stale {
+            state.containers = self.look().await?;
+        }
+        state.proxy.observe().await;
+        let mut view = self.view(records, &state.containers);
+        view.judge(&mut state.trials, &state.proxy);
+        let mut builder = Builder::new(&view, &state.cluster.table.routes);
+        for name in view.served() {
+            view.add(&mut builder, name);
+        }
+        state
+            .issuer
+            .refresh(builder.automatic_hosts(), &self.config, now)
+            .await;
+        let (mut table, mut report) = builder.finish(Some(&state.issuer));
+        report
+            .warnings
+            .extend(state.records.as_ref().err().cloned());
+        state.report = report;
+        let redirects = state.containers.redirects(&table, &state.cluster.table);
+        let challenges = table.challenges.clone();
+        merge(&mut table, state.cluster.table.clone());
+        table.otlp_endpoint = self.config.otlp_endpoint.clone().or(table.otlp_endpoint);
+        if is_called(&table) {
+            table.callers = state.containers.callers();
+        }
+        state.proxy.apply(table, &*self.machine).await?;
+        state.issuer.set_served(&challenges);
+        if state.redirects || !redirects.is_empty() {
+            state.redirects = true;
+            self.machine
+                .redirect(&redirects, state.proxy.traffic.internal_port.unwrap_or(1))
+                .await?;
+            state.redirects = !redirects.is_empty();
+        }
+        Ok(())
+    }
+
+    pub(super) fn view<'a>(&self, records: &'a Records, containers: &'a Containers) -> View<'a> {
+        View {
+            records,
+            containers,
+            busy: self.busy().clone(),
+            canaries: BTreeMap::new(),
+            now: self.clock.now(),
+        }
+    }
+
+    /// Stops the services that have been idle for their timeout, and starts those that a request waits for.
+    async fn scale(self: &Arc<Self>, state: &mut State) -> Result<()> {
+        let (Ok(records), now) = (&mut state.records, self.clock.now()) else {
+            return Ok(());
+        };
+        state
+            .activity
+            .retain(|name, _| records.services.contains_key(name));
+        let (mut updated, mut work) = (records.clone(), Vec::new());
+        for (name, record) in &mut updated.services {
+            if self.busy().contains(name) {
+                continue;
+            }
+            let containers = state.containers.of(name);
+            let running: Vec<&Container> = containers
+                .clone()
+                .filter(|one| one.state.is_active())
+                .collect();
+            record
+                .idle
+                .retain(|id| running.is_empty() && containers.clone().any(|one| one.id == *id));
+            let activity = state
+                .activity
+                .entry(name.clone())
+                .or_insert(Activity::new(now));
+            let is_steady = running.iter().any(|one| is_ready(one))
+                && state.containers.newest_version(name).is_empty();
+            let idle = activity.observe(upstreams(&state.proxy, name, ""), is_steady, now);
+            let timeout = parse(&record.routes.settings)
+                .iter()
+                .find_map(|route| route.idle_timeout);
+            if timeout.is_some_and(|timeout| idle >= timeout.0.0) {
+                record.idle = running.iter().map(|one| one.id.clone()).collect();
+                work.push((name.clone(), record.idle.clone(), false));
+            } else if activity.is_wanted && !record.idle.is_empty() {
+                work.push((name.clone(), record.idle.clone(), true));
+            }
+        }
+        if updated != *records {
+            self.store.save_records(&updated).await?;
+            *records = updated;
+        }
+        for (name, ids, wake) in work {
+            self.busy().insert(name.clone());
+            self.tasks.spawn(
+                "scale an idle service",
+                self.clone().transition(name, ids, wake),
+            );
+        }
+        Ok(())
+    }
+
+    async fn transition(self: Arc<Self>, service: String, ids: Vec<String>, wake: bool) {
+        let busy = Busy(&self, service);
+        tracing::info!(
+            service = busy.1,
+            "{}",
+            if wake {
+                "starting an idle service"
+            } else {
+                "stopping an idle service"
+            }
+        );
+        let how = StopOptions::default();
+        let change = async |id: &String| {
+            if wake {
+                return self.host.start_container(id).await;
+            }
+            self.drain(id, self.host.stop_container(id, &how)).await
+        };
+        if let Err(error) = Error::all(
+            join_all(ids.iter().map(change))
+                .await
+                .into_iter()
+                .filter_map(Result::err),
+        ) {
+            tracing::warn!(service = busy.1, %error, "scale an idle service");
+            tokio::time::sleep(TICK).await;
+        }
+        // The next decision must see the result.
+        let _ = self.reconcile(&mut *self.state.lock().await, true).await;
+    }
+
+    /// Takes a container out of the table, waits for its requests, and runs `stop`.
+    pub(super) async fn drain(
+        &self,
+        id: &str,
+        stop: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
+        self.busy().insert(id.to_owned());
+        let _busy = Busy(self, id.to_owned());
+        let addresses = match self.host.inspect_container(id).await {
+            Ok(container) => {
+                let mut state = self.state.lock().await;
+                // A proxy that fails must not keep a container from stopping.
+                let _ = self.reconcile(&mut state, true).await;
+                state.containers.addresses(&container)
+            }
+            Err(_) => Vec::new(),
+        };
+        let is_own =
+            |endpoint: &SocketAddr| addresses.iter().any(|address| endpoint.ip() == *address);
+        let drained = async {
+            while self
+                .control
+                .traffic()
+                .await
+                .is_ok_and(|traffic| traffic.draining.iter().any(is_own))
+            {
+                tokio::time::sleep(DRAIN_POLL).await;
+            }
+        };
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+        stop.await
+    }
+}
+
+/// Settings were checked before they were stored.
+pub(super) fn parse(settings: &serde_json::Value) -> Vec<RouteSettings> {
+    RouteSettings::parse_all(settings).unwrap_or_default()
+}
+
+/// The traffic of a service's upstreams whose names end in `suffix`.
+fn upstreams<'a>(
+    proxy: &'a Proxy,
+    service: &str,
+    suffix: &'a str,
+) -> impl Iterator<Item = &'a orc_host::ingress::traffic::UpstreamTraffic> + use<'a> {
+    let prefix = format!("{service}:");
+    let all = proxy.traffic.upstreams.iter();
+    all.filter(move |(name, _)| name.starts_with(&prefix) && name.ends_with(suffix))
+        .map(|(_, traffic)| traffic)
+}
+
+fn merge(own: &mut RouteTable, cluster: RouteTable) {
+    let RouteTable {
+        routes,
+        upstreams,
+        certificates,
+        challenges,
+        callers: _,
+        otlp_endpoint,
+    } = cluster;
+    own.routes.extend(routes);
+    sort(&mut own.routes);
+    own.upstreams.extend(upstreams);
+    own.certificates.extend(certificates);
+    own.challenges.extend(challenges);
+    own.otlp_endpoint = otlp_endpoint;
+}
+
+/// The Compose services of the host at one time.
+pub(super) struct View<'a> {
+    records: &'a Records,
+    containers: &'a Containers,
+    busy: BTreeSet<String>,
+    /// By service: the group without its endpoints, and the IDs of its containers.
+    canaries: BTreeMap<&'a str, (CanaryGroup, Vec<&'a str>)>,
+    now: Time,
+}
+
+impl<'a> View<'a> {
+    /// The services whose routes are served, oldest first. A stopped project holds no host and no port.
+    pub(super) fn served(&self) -> Vec<&'a str> {
+        let mut all: Vec<_> = self.records.services.iter().collect();
+        all.retain(|(name, record)| {
+            !record.idle.is_empty()
+                || self
+                    .containers
+                    .of(name)
+                    .any(|one| holds_routes(one, self.now))
+        });
+        all.sort_by_key(|(_, record)| record.created);
+        all.into_iter().map(|(name, _)| name.as_str()).collect()
+    }
+
+    pub(super) fn add(&self, builder: &mut Builder<'_>, name: &str) {
+        let (scope, service) = name.split_once('/').unwrap_or_default();
+        let routes = &self.records.services[name].routes;
+        let secret = |name: &str| {
+            let pair = routes.certificates.get(name).cloned();
+            pair.ok_or_else(|| Error::not_found(format!("secret {name} not found")))
+        };
+        for settings in parse(&routes.settings) {
+            builder.add_declared(Owner { name, scope }, service, &settings, secret);
+        }
+    }
+
+    fn judge(&mut self, trials: &mut BTreeMap<String, (String, Trial)>, proxy: &Proxy) {
+        let mut before = std::mem::take(trials);
+        for (name, record) in &self.records.services {
+            let settings = parse(&record.routes.settings)
+                .iter()
+                .find_map(|route| route.canary);
+            let new = self.containers.newest_version(name);
+            let (Some(settings), Some(first)) = (settings, new.first()) else {
+                continue;
+            };
+            let known = before.remove(name).filter(|(id, _)| *id == first.id);
+            let (id, mut trial) = known.unwrap_or((first.id.clone(), Trial::default()));
+            trial.judge(
+                settings,
+                upstreams(proxy, name, &id),
+                new.iter().any(|one| is_ready(one)),
+                self.now,
+            );
+            if trial.state != CanaryState::Promoted {
+                let (weight, state) = (settings.weight.0, trial.state.clone());
+                let group = CanaryGroup {
+                    id: id.clone(),
+                    weight,
+                    state,
+                    ready: Vec::new(),
+                };
+                self.canaries.insert(
+                    name,
+                    (group, new.iter().map(|one| one.id.as_str()).collect()),
+                );
+            }
+            trials.insert(name.clone(), (id, trial));
+        }
+    }
+}
+
+impl Services for View<'_> {
+    fn find(&self, scope: &str, service: &str, port: &str) -> (String, Result<Replicas>) {
+        let name = format!("{scope}/{service}");
+        let canary = self.canaries.get(name.as_str());
+        let mut replicas = Replicas {
+            canary: canary.map(|(group, _)| group.clone()),
+            is_idle: self
+                .records
+                .services
+                .get(&name)
+                .is_some_and(|record| !record.idle.is_empty()),
+            ..Replicas::default()
+        };
+        for container in self.containers.of(&name) {
+            let addresses = self.containers.addresses(container).into_iter();
+            let addresses: Vec<SocketAddr> = addresses
+                .map(|address| (address, port.parse().unwrap_or(0)).into())
+                .collect();
+            let is_leaving = self.busy.contains(&container.id);
+            replicas.is_starting |= is_leaving || is_starting(container, self.now);
+            let is_canary = canary.is_some_and(|(_, ids)| ids.contains(&container.id.as_str()));
+            let ready = match &mut replicas.canary {
+                Some(canary) if is_canary => &mut canary.ready,
+                _ => &mut replicas.ready,
+            };
+            ready.extend(
+                addresses
+                    .first()
+                    .filter(|_| is_ready(container) && !is_leaving),
+            );
+            replicas.addresses.extend(addresses);
+        }
+        (format!("{name}:{port}"), Ok(replicas))
+    }
+}

@@ -1,0 +1,109 @@
+//! Keeps a proxy running exactly while there are routes.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use orc_base::{Context as _, Error, Kind, Result};
+use orc_host::ingress::table::RouteTable;
+use orc_host::ingress::traffic::Traffic;
+use orc_proxy::Control;
+
+use crate::local::machine::Machine;
+
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+const START_POLL: Duration = Duration::from_millis(5);
+
+pub(super) struct Proxy {
+    socket: PathBuf,
+    control: Control,
+    /// `None` until this daemon knows what runs.
+    applied: Option<RouteTable>,
+    pub(super) traffic: Traffic,
+}
+
+impl Proxy {
+    pub(super) fn new(socket: PathBuf) -> Self {
+        let control = Control::new(socket.clone());
+        Self {
+            socket,
+            control,
+            applied: None,
+            traffic: Traffic::default(),
+        }
+    }
+
+    /// The table that is being served.
+    pub(super) fn table(&self) -> Option<&RouteTable> {
+        self.applied
+            .as_ref()
+            .filter(|table| !table.routes.is_empty())
+    }
+
+    /// Reads the counters. A proxy that does not respond is started again by the next [`Self::apply`].
+    pub(super) async fn observe(&mut self) {
+        if self.table().is_some() {
+            match self.control.traffic().await {
+                Ok(traffic) => self.traffic = traffic,
+                Err(error) => {
+                    tracing::warn!(%error, "the proxy does not respond");
+                    self.applied = None;
+                }
+            }
+        }
+    }
+
+    pub(super) async fn apply(&mut self, table: RouteTable, machine: &dyn Machine) -> Result<()> {
+        if self.applied.as_ref() == Some(&table) {
+            return Ok(());
+        }
+        let is_known = self
+            .applied
+            .take()
+            .is_some_and(|table| !table.routes.is_empty());
+        if table.routes.is_empty() {
+            self.traffic = Traffic::default();
+            match self.control.stop().await {
+                Err(error) if error.kind() != Kind::Unavailable => return Err(error),
+                _ => {}
+            }
+        } else {
+            if !is_known {
+                self.start(machine).await.context(|| "start the proxy")?;
+            }
+            self.traffic = self.control.configure(&table).await?;
+        }
+        self.applied = Some(table);
+        Ok(())
+    }
+
+    /// Adopts the running proxy. After an upgrade, a new one takes over its ports.
+    async fn start(&self, machine: &dyn Machine) -> Result<()> {
+        let old = self.control.pid().await.ok();
+        if old.is_some_and(|pid| machine.is_current_proxy(pid, &self.socket)) {
+            return Ok(());
+        }
+        machine.spawn_proxy(&self.socket)?;
+        let started = async {
+            while self
+                .control
+                .pid()
+                .await
+                .ok()
+                .is_none_or(|pid| Some(pid) == old)
+            {
+                tokio::time::sleep(START_POLL).await;
+            }
+        };
+        let log = self.socket.with_extension("log");
+        let late = |_| {
+            Error::timeout(format!(
+                "no response within {}s: see {}",
+                START_TIMEOUT.as_secs(),
+                log.display()
+            ))
+        };
+        tokio::time::timeout(START_TIMEOUT, started)
+            .await
+            .map_err(late)
+    }
+}

@@ -1,0 +1,133 @@
+//! The files of a host's ingress: routes and certificates in the data root, the cluster's table in the run root.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use async_trait::async_trait;
+use orc_base::dirs::Dirs;
+use orc_base::format::Format;
+use orc_base::fs::{self, Durability};
+use orc_base::task::blocking;
+use orc_base::{Kind, Result, Time};
+use orc_host::ingress::{ClusterRoutes, ServiceRoutes};
+use serde::{Deserialize, Serialize};
+
+use crate::certificates::Vault;
+
+const FORMAT: Format = Format {
+    name: "routes",
+    version: 1,
+};
+const DIRECTORY: &str = "ingress";
+const MAX_BYTES: u64 = 64 << 20;
+
+/// The routes of all Compose projects.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub(super) struct Records {
+    /// By `PROJECT/SERVICE`.
+    pub(super) services: BTreeMap<String, Record>,
+}
+
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub(super) struct Record {
+    #[serde(flatten)]
+    pub(super) routes: ServiceRoutes,
+    /// When the service got its first route.
+    pub(super) created: Time,
+    /// The containers that were stopped for being idle.
+    #[serde(default)]
+    pub(super) idle: Vec<String>,
+}
+
+#[derive(Clone)]
+pub(super) struct Store {
+    data: PathBuf,
+    run: PathBuf,
+}
+
+impl Store {
+    pub(super) fn new(dirs: &Dirs) -> Self {
+        Self {
+            data: dirs.data().join(DIRECTORY),
+            run: dirs.run().join(DIRECTORY),
+        }
+    }
+
+    pub(super) fn records(&self) -> Result<Records> {
+        Ok(FORMAT
+            .read(&self.data.join("routes.json"), MAX_BYTES)?
+            .unwrap_or_default())
+    }
+
+    pub(super) async fn save_records(&self, records: &Records) -> Result<()> {
+        let (directory, records) = (self.data.clone(), records.clone());
+        blocking(move || {
+            FORMAT.write(
+                &private(&directory, "routes.json")?,
+                &records,
+                Durability::Synced,
+            )
+        })
+        .await
+    }
+
+    /// The leader sends them again, so a file that cannot be read is no error.
+    pub(super) fn cluster(&self) -> ClusterRoutes {
+        FORMAT
+            .read(&self.run.join("cluster.json"), MAX_BYTES)
+            .ok()
+            .flatten()
+            .unwrap_or_default()
+    }
+
+    pub(super) fn save_cluster(&self, routes: &ClusterRoutes) -> Result<()> {
+        if routes.version.is_empty() {
+            return fs::remove_file(&self.run.join("cluster.json"));
+        }
+        FORMAT.write(
+            &private(&self.run, "cluster.json")?,
+            routes,
+            Durability::Process,
+        )
+    }
+
+    pub(super) fn socket(&self) -> PathBuf {
+        self.run.join("proxy.sock")
+    }
+}
+
+/// A file in a directory that only root can enter.
+fn private(directory: &Path, name: &str) -> Result<PathBuf> {
+    fs::create_dir_all(directory, 0o700).map(|()| directory.join(name))
+}
+
+#[async_trait]
+impl Vault for Store {
+    async fn load(&self, name: &str) -> Result<Option<String>> {
+        match fs::read_limited(&self.data.join(name), MAX_BYTES) {
+            Err(error) if error.kind() == Kind::NotFound => Ok(None),
+            bytes => Ok(Some(String::from_utf8_lossy(&bytes?).into_owned())),
+        }
+    }
+
+    async fn save(&self, name: &str, text: &str) -> Result<()> {
+        let (path, text) = (private(&self.data, name)?, text.to_owned());
+        blocking(move || fs::write_atomic(&path, text.as_bytes(), Durability::Synced)).await
+    }
+}
+
+#[test]
+fn reads_format_1() {
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/v1");
+    let records = Store::new(&Dirs::new(data, "/nonexistent"))
+        .records()
+        .unwrap();
+    let record = &records.services["shop/web"];
+    assert_eq!(record.routes.settings["host"], "shop.localhost");
+    assert!(
+        record.routes.certificates["site"]
+            .chain
+            .starts_with("-----BEGIN CERTIFICATE")
+    );
+    assert_eq!(record.idle.len(), 1);
+}
