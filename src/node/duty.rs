@@ -10,11 +10,15 @@ use orc_apiserver::certificates::sign_requests;
 use orc_apiserver::event_ttl::forget_events;
 use orc_apiserver::membership::reconcile;
 use orc_base::{Clock, Result};
-use orc_cluster::autoscale::autoscale;
+use orc_cluster::autoscale::{RequestRates, autoscale};
 use orc_cluster::control::node::Nodes;
 use orc_cluster::driver::{Driver, Settings};
+use orc_cluster::ingress;
+use orc_docker::Client;
+use orc_host::ingress::Ingress;
 
 use crate::manager::{Manager, settings};
+use crate::node::OtherDaemon;
 use crate::outreach::Outreach;
 use crate::record::Identity;
 
@@ -71,11 +75,17 @@ async fn govern(outreach: &Outreach) -> Result<()> {
     let roots = roots.trusted().concat();
     wanted.namespaces.root_certificate.clone_from(&roots);
     let driver = Driver::start(manager.objects.clone(), clock.clone(), wanted).await?;
+    let rates = RequestRates::default();
+    let daemon = |node: &str| -> Box<dyn Ingress> {
+        let (calls, node) = (outreach.calls.clone(), node.to_owned());
+        Box::new(Client::through(OtherDaemon { calls, node }))
+    };
     tokio::select! {
         ended = driver.run() => ended,
         ended = keep(manager, identity, heartbeat) => ended,
         ended = outreach.run() => ended,
-        ended = autoscale(&*manager.objects, &outreach.calls, &*clock) => ended,
+        ended = autoscale(&*manager.objects, &outreach.calls, &rates, &*clock) => ended,
+        never = ingress::run(manager.objects.clone(), &daemon, &rates, &*clock) => never,
         ended = sign_requests(&*manager.objects, &manager.members, &*clock) => ended,
         ended = probe_extensions(manager, identity, &roots) => ended,
         never = restore_quotas(manager) => never,

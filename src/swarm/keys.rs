@@ -56,6 +56,14 @@ pub const MADE: &str = "orc.dev/made-for";
 pub const EMPTY: &str = "orc.dev/empty-since";
 /// Of a secret or config map: whose part it is; it is none of Swarm's own then.
 pub const PART: &str = "orc.dev/part-of";
+/// Of a ReplicaSet that is not promoted yet: [`CANARY_TESTING`], or why it failed.
+pub const CANARY_STATE: &str = "orc.dev/canary-state";
+/// The state of a canary without a verdict.
+pub const CANARY_TESTING: &str = "testing";
+/// Of a Deployment that was scaled to zero for being idle: the replicas that it had.
+pub const IDLE_REPLICAS: &str = "orc.dev/idle-replicas";
+/// The name of orc's IngressClass and GatewayClass.
+pub const INGRESS_CLASS: &str = "orc";
 
 /// Whether an annotation is orc's word about the object that has it.
 pub fn is_own(key: &str) -> bool {

@@ -2,6 +2,9 @@
 
 mod measure;
 mod policy;
+mod requests;
 mod run;
 
+pub use requests::RequestRates;
+pub(crate) use requests::{METRIC as REQUESTS_METRIC, RequestRate};
 pub use run::autoscale;

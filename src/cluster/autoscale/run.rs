@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use crate::autoscale::measure::propose;
 use crate::autoscale::policy::History;
+use crate::autoscale::requests::RequestRates;
 use crate::control::conditions::{Conditions, Says};
 use crate::events::EventQueue;
 use crate::informer::kind_of;
@@ -29,11 +30,13 @@ const PERIOD: Duration = Duration::from_secs(5);
 pub async fn autoscale(
     objects: &dyn Objects,
     source: &dyn UsageSource,
+    rates: &RequestRates,
     clock: &dyn Clock,
 ) -> Result<()> {
     let mut autoscaler = Autoscaler {
         objects,
         source,
+        rates,
         histories: HashMap::new(),
         nodes: BTreeMap::new(),
         events: EventQueue::default(),
@@ -60,6 +63,7 @@ pub async fn autoscale(
 struct Autoscaler<'a> {
     objects: &'a dyn Objects,
     source: &'a dyn UsageSource,
+    rates: &'a RequestRates,
     histories: HashMap<String, History>,
     /// What was measured in this period.
     nodes: BTreeMap<String, NodeUsage>,
@@ -228,7 +232,10 @@ impl Autoscaler<'_> {
             .extend(usage::of_nodes(self.source, unknown).await);
         let metrics = items(scaler.get(&["spec"]), "metrics").iter();
         let outcomes: Vec<_> = metrics
-            .map(|metric| propose(metric, replicas, &pods, &self.nodes))
+            .map(|metric| match text(metric, "type") {
+                "Pods" | "Object" => self.rates.propose(metric, replicas, &pods),
+                _ => propose(metric, replicas, &pods, &self.nodes),
+            })
             .collect();
         match outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
             Some(why) => report.say("ScalingActive", false, "FailedGetResourceMetric", why),

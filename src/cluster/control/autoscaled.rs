@@ -6,6 +6,7 @@ use orc_base::Time;
 use orc_host::swarm::autoscale::Autoscale;
 use serde_json::{Value, json};
 
+use crate::autoscale::REQUESTS_METRIC;
 use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::claim::reference;
@@ -90,10 +91,13 @@ fn spec(me: &Ref, wanted: Autoscale) -> Value {
     let metrics = wanted.targets().map(|(name, percent)| {
         json!({ "type": "Resource", "resource": { "name": name, "target": { "type": "Utilization", "averageUtilization": percent } } })
     });
+    let requests = wanted.requests.map(|rate| {
+        json!({ "type": "Pods", "pods": { "metric": { "name": REQUESTS_METRIC }, "target": { "type": "AverageValue", "averageValue": rate.to_string() } } })
+    });
     json!({
         "scaleTargetRef": { "apiVersion": "apps/v1", "kind": "Deployment", "name": me.name },
         "minReplicas": wanted.min,
         "maxReplicas": wanted.max,
-        "metrics": metrics.collect::<Value>(),
+        "metrics": metrics.chain(requests).collect::<Value>(),
     })
 }

@@ -22,6 +22,7 @@ pub mod pod_gc;
 pub mod policy_peers;
 pub mod replica_set;
 pub mod role_aggregation;
+pub mod routed;
 pub mod service;
 pub mod stack;
 pub mod stateful_set;

@@ -42,6 +42,7 @@ use crate::control::pod_gc::PodGc;
 use crate::control::policy_peers::PolicyPeers;
 use crate::control::replica_set::ReplicaSets;
 use crate::control::role_aggregation::RoleAggregation;
+use crate::control::routed::Routed;
 use crate::control::service::Services;
 use crate::control::stack::Stacks;
 use crate::control::stateful_set::StatefulSets;
@@ -444,6 +445,7 @@ fn rules(settings: &Settings) -> Vec<Box<dyn Controller>> {
         Box::new(Mirroring),
         Box::new(LoadBalancers),
         Box::new(Autoscaled),
+        Box::new(Routed),
         Box::new(PolicyPeers),
         Box::new(Definitions),
         Box::new(RoleAggregation),

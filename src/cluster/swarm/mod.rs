@@ -9,7 +9,7 @@ pub(crate) mod commit;
 mod find;
 mod locate;
 mod logs;
-mod merge;
+pub(crate) mod merge;
 mod read;
 mod registry;
 pub(crate) mod revise;

@@ -26,7 +26,7 @@ use crate::execute::Work;
 use crate::options::RunOptions;
 use crate::stack::images::{self, Resolve};
 use crate::stack::services;
-use crate::stack::{credentials, volumes};
+use crate::stack::{credentials, routes, volumes};
 
 /// How a project is brought onto the cluster.
 #[derive(Debug, Clone)]
@@ -121,9 +121,9 @@ pub async fn bring(
             return Err(error);
         }
     };
-    let named = deployed.into_iter().flat_map(|spec| {
-        let beside = spec.task.beside.into_iter().map(|one| one.name);
-        std::iter::once(spec.name).chain(beside)
+    let named = deployed.iter().flat_map(|spec| {
+        let beside = spec.task.beside.iter().map(|one| one.name.clone());
+        std::iter::once(spec.name.clone()).chain(beside)
     });
     let names: Vec<String> = named.collect();
     let settled = match wish.until {
@@ -132,6 +132,8 @@ pub async fn bring(
     };
     display.finish();
     settled?;
+    routes::check_updates(&*services, &deployed, &running).await?;
+    routes::wait(&*session.host().await?, &deployed).await?;
     orc_client::ufw::warn(&*session.host().await?, None).await;
     Ok(Brought { services, names })
 }

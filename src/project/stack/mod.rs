@@ -7,5 +7,6 @@ pub mod follow;
 pub mod images;
 pub mod job;
 pub mod removal;
+mod routes;
 pub mod services;
 pub mod volumes;

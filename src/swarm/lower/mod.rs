@@ -13,6 +13,7 @@ pub mod export;
 mod mounts;
 pub mod placement;
 pub mod ports;
+mod routes;
 pub mod strategy;
 mod template;
 pub mod warnings;
@@ -50,8 +51,10 @@ pub fn lower(spec: &ServiceSpec, me: &Identity, known: &References) -> Result<Lo
     let mut notes = Warnings::default();
     let template = template::template(spec, me, known, &mut notes)?;
     check_autoscale(spec, &template)?;
-    let mut objects = vec![workload(spec, me, &template)];
-    objects.extend(services(spec, me, known, &mut notes)?);
+    let mut workload = workload(spec, me, &template);
+    let mut objects = services(spec, me, known, &mut notes)?;
+    routes::annotate(spec, known, &mut workload, &mut objects[0])?;
+    objects.insert(0, workload);
     Ok(Lowered {
         objects,
         warnings: notes.into_sentences(),

@@ -4,6 +4,7 @@
 //! the next step. Order: annotations and revisions, then sizes, then status. Steps and texts are those of
 //! Kubernetes' controller, since `kubectl rollout` reads them.
 
+pub(crate) mod canary;
 mod scaling;
 mod sets;
 mod status;
@@ -90,6 +91,9 @@ fn step(cache: &Cache, family: &Family<'_>, decision: &mut Decision) {
     let wait_for_pods = family.recreates() && sets::old_pods_remain(cache, family);
     family.revise(decision);
     if !decision.operations.is_empty() {
+        return;
+    }
+    if !family.is_paused() && canary::hold(cache, family, decision) {
         return;
     }
     if family.is_paused() || family.was_scaled() {

@@ -73,7 +73,7 @@ pub(crate) fn follow_size(family: &Family<'_>, decision: &mut Decision) {
 }
 
 /// What counts as available of a set: no more than it still wants, since what it shrinks by will go.
-fn available(set: &ReplicaSet) -> i32 {
+pub(super) fn available(set: &ReplicaSet) -> i32 {
     let status = set.status.as_ref();
     let available = status.and_then(|s| s.available_replicas).unwrap_or(0);
     available.min(wanted(set))
@@ -155,7 +155,12 @@ fn in_proportion(family: &Family<'_>, decision: &mut Decision) {
 }
 
 /// Gives a set its size, and what it says of the size of the whole.
-fn resize(family: &Family<'_>, set: &Arc<ReplicaSet>, size: i32, decision: &mut Decision) {
+pub(super) fn resize(
+    family: &Family<'_>,
+    set: &Arc<ReplicaSet>,
+    size: i32,
+    decision: &mut Decision,
+) {
     let before = wanted(set);
     let annotations = family.size_annotations();
     let told = annotations

@@ -30,6 +30,8 @@ pub(super) struct Course<'w> {
     new: Vec<&'w Arc<Pod>>,
     /// How many of the old ones are still wanted.
     old: usize,
+    /// Why the ingress rejected the new template.
+    canary_failure: Option<&'w str>,
 }
 
 /// What is to be said of it.
@@ -41,6 +43,8 @@ pub(super) enum Verdict {
     Done,
     /// Too many new tasks have failed; this was one of them, by its uid.
     Failed { task: String },
+    /// Too many requests to the new tasks have failed.
+    CanaryFailed(String),
 }
 
 impl<'w> Course<'w> {
@@ -72,6 +76,7 @@ impl<'w> Course<'w> {
                 .flat_map(|set| pods_of(cache, set.uid()))
                 .collect(),
             old: usize::try_from(old).unwrap_or(0),
+            canary_failure: new.iter().find_map(|set| deployment::canary::failure(set)),
         }
     }
 
@@ -90,6 +95,7 @@ impl<'w> Course<'w> {
             },
             new,
             old: old.len(),
+            canary_failure: None,
         }
     }
 }
@@ -102,6 +108,9 @@ fn pods_of<'w>(cache: &'w Cache, uid: &str) -> impl Iterator<Item = &'w Arc<Pod>
 
 /// Judges an update.
 pub(super) fn judge(course: &Course<'_>, policy: &UpdatePolicy, now: Time) -> Verdict {
+    if let Some(reason) = course.canary_failure {
+        return Verdict::CanaryFailed(reason.to_owned());
+    }
     let failed: Vec<&&Arc<Pod>> = course
         .new
         .iter()

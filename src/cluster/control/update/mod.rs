@@ -14,6 +14,7 @@ mod judge;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::{Result, Time};
+use orc_host::ingress::settings::CANARY;
 use orc_host::swarm::{FailureAction, UpdatePolicy, UpdateState, UpdateStatus};
 use orc_kube::Object;
 use serde_json::{Value, json};
@@ -32,6 +33,9 @@ use crate::swarm::view::{leads_to, update};
 use orc_swarm::id;
 use orc_swarm::keys::{APPLIED, PREVIOUS, UPDATE};
 use orc_swarm::lower::strategy::usual;
+
+/// The cause that stays in the message once the rollback is complete.
+const CANARY_FAILED: &str = "because the canary failed: ";
 
 /// The rule.
 #[derive(Debug, Default)]
@@ -83,7 +87,10 @@ impl Controller for Updates {
         } else {
             &applied.spec.update
         };
-        let policy = own.clone().unwrap_or_else(usual);
+        let mut policy = own.clone().unwrap_or_else(usual);
+        if !back && workload.annotation(CANARY).is_some() {
+            (policy.on_failure, policy.max_failure_ratio) = (FailureAction::Rollback, 0.0);
+        }
         let affair = Affair {
             me,
             workload: &workload,
@@ -100,7 +107,16 @@ impl Controller for Updates {
                 }
             }
             Verdict::Done => affair.say(&affair.done(), false, &mut decision),
-            Verdict::Failed { task } => affair.fail(cache, &id::of(&task), &mut decision),
+            Verdict::Failed { task } => {
+                let cause = format!(
+                    "due to failure or early termination of task {}",
+                    id::of(&task)
+                );
+                affair.fail(cache, &cause, &mut decision);
+            }
+            Verdict::CanaryFailed(reason) => {
+                affair.fail(cache, &format!("{CANARY_FAILED}{reason}"), &mut decision);
+            }
         }
         decision
     }
@@ -138,7 +154,10 @@ impl Affair<'_> {
         UpdateStatus {
             state,
             completed: Some(self.now),
-            message: message.to_owned(),
+            message: match self.status.message.split_once(CANARY_FAILED) {
+                Some((_, reason)) => format!("{message} {CANARY_FAILED}{reason}"),
+                None => message.to_owned(),
+            },
             ..self.status.clone()
         }
     }
@@ -162,9 +181,8 @@ impl Affair<'_> {
         );
     }
 
-    fn fail(&self, cache: &Cache, task: &str, decision: &mut Decision) {
+    fn fail(&self, cache: &Cache, cause: &str, decision: &mut Decision) {
         let way = if self.back { "rollback" } else { "update" };
-        let cause = format!("due to failure or early termination of task {task}");
         let previous = Applied::of(self.workload, PREVIOUS);
         match (self.policy.on_failure, previous) {
             (FailureAction::Continue, _) => {}

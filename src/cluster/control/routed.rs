@@ -1,0 +1,136 @@
+//! Keeps an Ingress for each route with a host in a Service's annotation, such as those of `x-orc-route`.
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::networking::v1::Ingress;
+use orc_base::Time;
+use orc_host::ingress::settings::{ROUTE, RouteSettings, Tls, entries};
+use orc_swarm::keys::INGRESS_CLASS;
+use serde_json::{Value, json};
+
+use crate::cache::{Cache, Change};
+use crate::control::Controller;
+use crate::control::claim::reference;
+use crate::control::replica_set::owners_of;
+use crate::object::Facts;
+use crate::operation::{Action, Decision};
+use crate::reference::{Kind, Ref};
+
+/// The route that an Ingress was made from.
+const SOURCE: &str = "orc.dev/made-from";
+
+/// The controller.
+#[derive(Debug, Default)]
+pub struct Routed;
+
+impl Controller for Routed {
+    fn name(&self) -> &'static str {
+        "route-annotation-controller"
+    }
+
+    fn concerns(&self, _: &Cache, change: &Change) -> Vec<Ref> {
+        match change.target.kind {
+            own if own == Kind::of::<Service>() => vec![change.target.clone()],
+            ingress if ingress == Kind::of::<Ingress>() => owners_of(change, Kind::of::<Service>()),
+            _ => Vec::new(),
+        }
+    }
+
+    fn decide(&self, cache: &Cache, me: &Ref, _: Time) -> Decision {
+        let mut decision = Decision::default();
+        let Some(owner) = cache.seen(me).filter(|owner| !owner.is_leaving()) else {
+            return decision;
+        };
+        let value = owner
+            .annotations()
+            .get(ROUTE)
+            .map_or(Ok(json!([])), |text| orc_kube::json::from_yaml(text));
+        // The ingress controller reports an invalid annotation. What is served stays until it is corrected.
+        let Some((routes, value)) = value
+            .ok()
+            .and_then(|value| Some((RouteSettings::parse_all(&value).ok()?, value)))
+        else {
+            return decision;
+        };
+        let mut targets = Vec::new();
+        for (route, entry) in routes
+            .iter()
+            .zip(entries(&value))
+            .filter(|(route, _)| route.host.is_some())
+        {
+            let number = if targets.is_empty() {
+                String::new()
+            } else {
+                format!("-{}", targets.len() + 1)
+            };
+            let target = Ref::to::<Ingress>(&me.namespace, &format!("{}-route{number}", me.name));
+            let mut object = ingress(&me.name, route, entry);
+            match cache.seen(&target) {
+                None => {
+                    (object["apiVersion"], object["kind"]) =
+                        (target.kind.api_version().into(), target.kind.name.into());
+                    let metadata = &mut object["metadata"];
+                    (metadata["name"], metadata["namespace"]) =
+                        (target.name.as_str().into(), me.namespace.as_str().into());
+                    metadata["ownerReferences"] = json!([reference(me, &**owner)]);
+                    decision.push(
+                        Action::Create {
+                            target: target.clone(),
+                            object,
+                        },
+                        "new route",
+                    );
+                }
+                Some(old)
+                    if old.is_governed_by(owner.uid())
+                        && old.annotations().get(SOURCE) != Some(&entry.to_string()) =>
+                {
+                    decision.push(
+                        Action::patch(target.clone(), &**old, object),
+                        "the route changed",
+                    );
+                }
+                Some(_) => {}
+            }
+            targets.push(target);
+        }
+        for target in cache
+            .dependents(owner.uid())
+            .filter(|target| !targets.contains(target))
+        {
+            if let Some(old) = cache
+                .seen(target)
+                .filter(|old| old.annotations().contains_key(SOURCE) && !old.is_leaving())
+            {
+                decision.push(
+                    Action::delete(target.clone(), &**old),
+                    "the route was removed",
+                );
+            }
+        }
+        decision
+    }
+}
+
+/// The annotations and the spec.
+fn ingress(service: &str, route: &RouteSettings, entry: &Value) -> Value {
+    let mut rest = entry.as_object().cloned().unwrap_or_default();
+    rest.retain(|key, _| match key.as_str() {
+        "host" | "port" | "path" | "internal" | "canary" | "idle_timeout" => false,
+        "tls" => route.tls == Some(Tls::Auto),
+        _ => true,
+    });
+    let tls = route.tls.as_ref().map(|tls| match tls {
+        Tls::Auto => json!({ "hosts": [route.host] }),
+        Tls::Secret(name) => json!({ "hosts": [route.host], "secretName": name }),
+    });
+    let backend = json!({ "service": { "name": service, "port": { "number": route.port.unwrap_or_default().0 } } });
+    let path = json!({ "path": route.path.as_deref().unwrap_or("/"), "pathType": "Prefix", "backend": backend });
+    json!({
+        "metadata": { "annotations": { SOURCE: entry.to_string(), ROUTE: Value::from(rest).to_string() } },
+        "spec": {
+            "ingressClassName": INGRESS_CLASS,
+            "rules": [{ "host": route.host, "http": { "paths": [path] } }],
+            "tls": tls.as_slice(),
+        },
+    })
+}

@@ -1,0 +1,83 @@
+//! orc's IngressClass and GatewayClass.
+
+use orc_base::{Error, Result};
+use orc_ingress::Config;
+use orc_kube::kinds::{INGRESS, INGRESS_CLASS};
+use orc_kube::{ListOptions, Object, ObjectKind, Objects, Reason, Scope, WriteOptions};
+use orc_swarm::keys::INGRESS_CLASS as NAME;
+
+use crate::ingress::view::View;
+
+/// The controller's name in both kinds of class.
+pub(super) const CONTROLLER: &str = "orc.dev/ingress";
+pub(super) const MANAGER: &str = "ingress-controller";
+const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
+
+/// Creates the IngressClass, and returns whether it was missing. It is the default unless the cluster has its own
+/// ingress controller already.
+pub(super) async fn ensure_ingress_class(objects: &dyn Objects) -> Result<bool> {
+    let all = ListOptions::default();
+    let classes = objects.list(&Scope::all(&INGRESS_CLASS), &all).await?.items;
+    if classes.iter().any(|class| class.name() == NAME) {
+        return Ok(false);
+    }
+    let mut class = Object::new(&INGRESS_CLASS.api_version(), INGRESS_CLASS.kind, "", NAME);
+    class.set(&["spec", "controller"], CONTROLLER);
+    let has_none = objects
+        .list(&Scope::all(&INGRESS), &all)
+        .await?
+        .items
+        .is_empty();
+    if classes.is_empty() && has_none {
+        class.set(&["metadata", "annotations", IS_DEFAULT], "true");
+    }
+    create(objects, &INGRESS_CLASS, class)
+        .await
+        .map(|()| has_none)
+}
+
+pub(super) async fn ensure_gateway_class(
+    objects: &dyn Objects,
+    kind: &'static ObjectKind,
+) -> Result<()> {
+    let mut class = Object::new(&kind.api_version(), kind.kind, "", NAME);
+    class.set(&["spec", "controllerName"], CONTROLLER);
+    create(objects, kind, class).await
+}
+
+async fn create(objects: &dyn Objects, kind: &'static ObjectKind, class: Object) -> Result<()> {
+    match objects
+        .create(&Scope::all(kind), class, &WriteOptions::by(MANAGER))
+        .await
+    {
+        Err(status) if status.reason() != Reason::AlreadyExists => Err(status.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Whether orc serves an Ingress.
+pub(super) fn is_served(view: &View, ingress: &Object) -> bool {
+    let name = ingress
+        .annotation("kubernetes.io/ingress.class")
+        .or(ingress.get(&["spec", "ingressClassName"]).as_str());
+    let mut own = view
+        .all(INGRESS_CLASS.kind)
+        .filter(|class| class.text(&["spec", "controller"]) == CONTROLLER);
+    own.any(|class| {
+        name.map_or(class.annotation(IS_DEFAULT) == Some("true"), |name| {
+            name == class.name()
+        })
+    })
+}
+
+/// The settings in the annotation of the IngressClass.
+pub(super) fn config(view: &View) -> Result<Config> {
+    let class = view.get(INGRESS_CLASS.kind, "", NAME);
+    let Some(text) = class.and_then(|class| class.annotation(CONTROLLER)) else {
+        return Ok(Config::default());
+    };
+    let value = orc_kube::json::from_yaml(text).map_err(Error::invalid);
+    value
+        .and_then(|value| Config::parse(&value))
+        .map_err(|error| error.within(format!("annotation {CONTROLLER} of IngressClass {NAME}")))
+}

@@ -1,0 +1,176 @@
+//! Sends the routes to each node, and collects its traffic.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use orc_base::task::Tasks;
+use orc_base::{Error, Kind};
+use orc_host::ingress::traffic::Traffic;
+use orc_host::ingress::{ClusterRoutes, Ingress, SyncReply, SyncRequest};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The period over which request rates are averaged.
+const WINDOW: Duration = Duration::from_secs(10);
+
+/// The daemon of a node, by the node's name.
+pub type Connect<'a> = &'a (dyn Fn(&str) -> Box<dyn Ingress> + Sync);
+
+/// What a node said last.
+#[derive(Default)]
+pub(super) struct Report {
+    /// `None` while the node does not respond.
+    pub(super) version: Option<String>,
+    pub(super) traffic: Traffic,
+    /// Requests per second, by upstream.
+    pub(super) rates: BTreeMap<String, f64>,
+}
+
+#[derive(Default)]
+pub(super) struct Shared {
+    reports: Mutex<BTreeMap<String, Report>>,
+    /// A request waits for a service.
+    pub(super) demand: Notify,
+}
+
+impl Shared {
+    pub(super) fn reports(&self) -> MutexGuard<'_, BTreeMap<String, Report>> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Nodes {
+    pub(super) shared: Arc<Shared>,
+    routes: watch::Sender<Arc<ClusterRoutes>>,
+    tasks: BTreeMap<String, Tasks>,
+}
+
+impl Nodes {
+    /// Makes these nodes serve these routes. One that already has an empty table is left alone.
+    pub(super) fn publish(&mut self, names: &[&str], routes: ClusterRoutes, connect: Connect<'_>) {
+        if self.routes.borrow().version != routes.version {
+            self.routes.send_replace(Arc::new(routes));
+        }
+        self.tasks.retain(|name, _| names.contains(&name.as_str()));
+        self.shared
+            .reports()
+            .retain(|name, _| names.contains(&name.as_str()));
+        for name in names {
+            self.tasks.entry((*name).to_owned()).or_insert_with(|| {
+                let tasks = Tasks::default();
+                tasks.spawn(
+                    "route sync",
+                    sync(
+                        (*name).to_owned(),
+                        connect(name),
+                        self.routes.subscribe(),
+                        self.shared.clone(),
+                    ),
+                );
+                tasks
+            });
+        }
+    }
+
+    /// The table that all responding nodes serve, if it is the latest.
+    pub(super) fn served(&self) -> Option<Arc<ClusterRoutes>> {
+        let (routes, reports) = (self.routes.borrow().clone(), self.shared.reports());
+        let mut versions = reports
+            .values()
+            .filter_map(|report| report.version.as_ref())
+            .peekable();
+        (versions.peek().is_some() && versions.all(|version| *version == routes.version))
+            .then_some(routes)
+    }
+}
+
+async fn sync(
+    node: String,
+    daemon: Box<dyn Ingress>,
+    mut routes: watch::Receiver<Arc<ClusterRoutes>>,
+    shared: Arc<Shared>,
+) {
+    let (mut held, mut history) = (None, VecDeque::new());
+    loop {
+        let wanted = routes.borrow_and_update().clone();
+        let is_current = held.as_ref() == Some(&wanted.version);
+        let request = SyncRequest {
+            routes: (!is_current).then(|| (*wanted).clone()),
+        };
+        let reply = tokio::select! {
+            _ = routes.changed(), if is_current => continue,
+            reply = tokio::time::timeout(TIMEOUT, daemon.sync(&request)), if !is_current || !wanted.version.is_empty() => reply,
+        };
+        match reply.unwrap_or_else(|_| Err(Error::timeout("no response"))) {
+            Ok(SyncReply { version, traffic }) => {
+                if traffic
+                    .upstreams
+                    .values()
+                    .any(|upstream| upstream.waiting > 0)
+                {
+                    shared.demand.notify_one();
+                }
+                held = Some(version);
+                let rates = rates(&mut history, &traffic);
+                shared.reports().insert(
+                    node.clone(),
+                    Report {
+                        version: held.clone(),
+                        traffic,
+                        rates,
+                    },
+                );
+            }
+            // A node of an earlier release has no routes.
+            Err(error) if error.kind() == Kind::Unsupported && wanted.version.is_empty() => {
+                held = Some(String::new());
+            }
+            Err(error) => {
+                tracing::debug!(node, %error, "send the routes");
+                // Its counters stay, but it has no requests in progress.
+                if let Some(report) = shared.reports().get_mut(&node) {
+                    (report.version, report.rates) = (None, BTreeMap::new());
+                    report
+                        .traffic
+                        .upstreams
+                        .values_mut()
+                        .for_each(|upstream| (upstream.active, upstream.waiting) = (0, 0));
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+fn rates(
+    history: &mut VecDeque<(Instant, BTreeMap<String, u64>)>,
+    traffic: &Traffic,
+) -> BTreeMap<String, f64> {
+    let counts = traffic
+        .upstreams
+        .iter()
+        .map(|(name, upstream)| (name.clone(), upstream.requests));
+    while history
+        .get(1)
+        .is_some_and(|(time, _)| time.elapsed() >= WINDOW)
+    {
+        history.pop_front();
+    }
+    if history
+        .back()
+        .is_none_or(|(time, _)| time.elapsed() >= WINDOW / 10)
+    {
+        history.push_back((Instant::now(), counts.clone().collect()));
+    }
+    let (since, before) = &history[0];
+    let seconds = since.elapsed().as_secs_f64().max(1.0);
+    let rate = |(name, count): (String, u64)| {
+        let rate = count.saturating_sub(before.get(&name).copied().unwrap_or(0)) as f64 / seconds;
+        (name, rate)
+    };
+    counts.map(rate).collect()
+}

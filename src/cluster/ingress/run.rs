@@ -1,0 +1,350 @@
+//! The controller's loop. Until a route exists, it follows only the kinds that could declare one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::{Clock, Result, Time};
+use orc_host::ingress::{ClusterRoutes, RouteReport};
+use orc_ingress::{Builder, Config, Issuer};
+use orc_kube::kinds::{
+    self, CUSTOM_DEFINITION, DEPLOYMENT, ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NAMESPACE, NODE,
+    REPLICA_SET, SECRET, SERVICE,
+};
+use orc_kube::{Object, ObjectKind, Objects, Patch, Subresource, Target, WriteOptions, custom};
+
+use crate::autoscale::{RequestRate, RequestRates};
+use crate::events::EventQueue;
+use crate::informer::{CacheUpdate, Followed, Informers, kind_of};
+use crate::ingress::class::{self, MANAGER};
+use crate::ingress::compile::{compile, sources};
+use crate::ingress::gateway::gateways;
+use crate::ingress::ingresses::route_name;
+use crate::ingress::nodes::{Connect, Nodes};
+use crate::ingress::vault::Secrets;
+use crate::ingress::view::{View, upstream_prefix};
+use crate::ingress::workloads::{Patches, Workloads};
+use crate::operation::EventSpec;
+use crate::reference::Ref;
+
+const TICK: Duration = Duration::from_secs(1);
+const ALWAYS: [&ObjectKind; 5] = [
+    &INGRESS,
+    &INGRESS_CLASS,
+    &SERVICE,
+    &DEPLOYMENT,
+    &CUSTOM_DEFINITION,
+];
+const WHILE_ROUTES_EXIST: [&ObjectKind; 5] =
+    [&NODE, &ENDPOINT_SLICE, &SECRET, &REPLICA_SET, &NAMESPACE];
+const GATEWAY_KINDS: [&str; 4] = ["GatewayClass", "Gateway", "HTTPRoute", "ReferenceGrant"];
+
+/// Runs for ever. A failure here must not stop the leader's other controllers, so it starts again by itself.
+pub async fn run(
+    objects: Arc<dyn Objects>,
+    connect: Connect<'_>,
+    rates: &RequestRates,
+    clock: &dyn Clock,
+) -> Result<()> {
+    let (mut issuer, mut nodes) = (
+        Issuer::new(Arc::new(Secrets(objects.clone()))),
+        Nodes::default(),
+    );
+    loop {
+        let run = async {
+            let is_new = class::ensure_ingress_class(&*objects).await?;
+            let controller = Controller {
+                informers: Informers::open(&*objects, Vec::new(), |_, _| {}).await?,
+                objects: &*objects,
+                connect,
+                rates,
+                issuer: &mut issuer,
+                nodes: &mut nodes,
+                view: View::default(),
+                workloads: Workloads::default(),
+                events: EventQueue::default(),
+                reported: BTreeSet::new(),
+                had_routes: !is_new,
+            };
+            controller.run(clock).await
+        };
+        if let Err(error) = run.await {
+            tracing::debug!(%error, "run the ingress controller");
+        }
+        tokio::time::sleep(TICK).await;
+    }
+}
+
+struct Controller<'a> {
+    objects: &'a dyn Objects,
+    connect: Connect<'a>,
+    rates: &'a RequestRates,
+    issuer: &'a mut Issuer,
+    nodes: &'a mut Nodes,
+    informers: Informers,
+    view: View,
+    workloads: Workloads,
+    events: EventQueue,
+    /// The errors that have their event, by route.
+    reported: BTreeSet<(String, String)>,
+    /// Whether a node may have routes.
+    had_routes: bool,
+}
+
+fn learn(view: &mut View, update: CacheUpdate) -> bool {
+    match update {
+        CacheUpdate::Is(kind, object) => view.set(kind.name, object),
+        CacheUpdate::Gone { target, .. } => {
+            view.remove(target.kind.name, target.namespace, target.name)
+        }
+    }
+}
+
+impl Controller<'_> {
+    async fn run(mut self, clock: &dyn Clock) -> Result<()> {
+        loop {
+            for update in self.informers.ready(self.objects).await? {
+                learn(&mut self.view, update);
+            }
+            let is_used = self.follow().await?;
+            self.had_routes |= is_used;
+            self.reconcile(clock.now()).await?;
+            let shared = self.nodes.shared.clone();
+            let mut tick = std::pin::pin!(tokio::time::sleep(TICK));
+            loop {
+                let event = tokio::select! {
+                    event = self.informers.wait() => event,
+                    () = shared.demand.notified() => break,
+                    () = &mut tick, if is_used => break,
+                };
+                let updates = self.informers.read(self.objects, event).await?;
+                if updates
+                    .into_iter()
+                    .filter_map(|update| learn(&mut self.view, update).then_some(()))
+                    .count()
+                    > 0
+                {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Follows the kinds that are needed now, and returns whether anything uses routes.
+    async fn follow(&mut self) -> Result<bool> {
+        loop {
+            let view = &self.view;
+            let is_used = !sources(view).is_empty()
+                || gateways(view)
+                    .chain(view.all(DEPLOYMENT.kind))
+                    .next()
+                    .is_some();
+            let mut wanted: Vec<&'static ObjectKind> =
+                ALWAYS.into_iter().chain(gateway_kinds(view)).collect();
+            wanted.extend(
+                WHILE_ROUTES_EXIST
+                    .into_iter()
+                    .filter(|kind| is_used || self.had_routes && *kind == &NODE),
+            );
+            let followed: Vec<_> = self.informers.rows().collect();
+            for kind in followed.iter().filter(|kind| !wanted.contains(kind)) {
+                for update in self.informers.remove(kind) {
+                    learn(&mut self.view, update);
+                }
+            }
+            let Some(kind) = wanted.into_iter().find(|kind| !followed.contains(kind)) else {
+                return Ok(is_used);
+            };
+            if kind.kind == "GatewayClass" {
+                class::ensure_gateway_class(self.objects, kind).await?;
+            }
+            let view = &mut self.view;
+            let found = |kind: crate::reference::Kind, object| {
+                view.set(kind.name, object);
+            };
+            self.informers
+                .add(self.objects, Followed::all(kind), found)
+                .await?;
+        }
+    }
+
+    async fn reconcile(&mut self, now: Time) -> Result<()> {
+        let shared = self.nodes.shared.clone();
+        let mut patches = self
+            .workloads
+            .judge(self.objects, &mut self.view, &shared, now)
+            .await?;
+        let view = &self.view;
+        let mut builder = Builder::new(view, &[]);
+        let statuses = compile(&mut builder, view, now);
+        let config = class::config(view);
+        if let Ok(config) = &config {
+            self.issuer
+                .refresh(builder.automatic_hosts(), config, now)
+                .await;
+        }
+        let (mut table, mut report) = builder.finish(Some(self.issuer));
+        match config {
+            Ok(Config { otlp_endpoint, .. }) => table.otlp_endpoint = otlp_endpoint,
+            Err(error) => report.warnings.push(error.to_string()),
+        }
+        report
+            .routes
+            .iter_mut()
+            .for_each(|route| route.cluster = true);
+        patches.extend(self.workloads.scale(view, &table, &shared, now));
+        for (object, status) in statuses {
+            let target = self
+                .kind(object)
+                .map(|kind| Target::of(kind, object).below(Subresource::Status));
+            let metadata = serde_json::json!({ "resourceVersion": object.resource_version() });
+            patches.extend(target.map(|target| {
+                (
+                    target,
+                    serde_json::json!({ "metadata": metadata, "status": status }),
+                )
+            }));
+        }
+        self.note_errors(&report, now);
+        self.publish(ClusterRoutes {
+            version: String::new(),
+            table,
+            report,
+        })?;
+        self.write(patches).await;
+        Ok(())
+    }
+
+    fn publish(&mut self, mut routes: ClusterRoutes) -> Result<()> {
+        if routes.report.routes.is_empty() {
+            routes = ClusterRoutes::default();
+        } else {
+            routes.version = orc_ingress::digest(&serde_json::to_string(&routes)?);
+        }
+        self.rates.set(self.measure(&routes));
+        let names: Vec<&str> = self.view.all(NODE.kind).map(Object::name).collect();
+        self.nodes.publish(&names, routes, self.connect);
+        self.nodes
+            .served()
+            .into_iter()
+            .for_each(|routes| self.issuer.set_served(&routes.table.challenges));
+        Ok(())
+    }
+
+    /// The request rates of the routes and of their Services, over all nodes.
+    fn measure(&self, routes: &ClusterRoutes) -> Vec<RequestRate> {
+        let reports = self.nodes.shared.reports();
+        let rate = |name: String, selector, per_second| RequestRate {
+            name,
+            selector,
+            per_second,
+        };
+        let of_routes = routes
+            .report
+            .routes
+            .iter()
+            .filter(|route| !route.name.starts_with("service/"))
+            .map(|route| {
+                let nodes = reports
+                    .values()
+                    .filter_map(|report| report.traffic.routes.get(&route.name));
+                rate(
+                    route.name.clone(),
+                    BTreeMap::new(),
+                    nodes.map(|traffic| traffic.requests).sum(),
+                )
+            });
+        let of_services = self.view.all(SERVICE.kind).filter_map(|service| {
+            let prefix = upstream_prefix(service.namespace(), service.name());
+            routes
+                .table
+                .upstreams
+                .range(prefix.clone()..)
+                .next()
+                .filter(|(name, _)| name.starts_with(&prefix))?;
+            let all = reports.values().flat_map(|report| &report.rates);
+            let sum = all
+                .filter(|(name, _)| name.starts_with(&prefix))
+                .map(|(_, rate)| rate)
+                .sum();
+            let selector = service.texts(&["spec", "selector"]).into_iter();
+            Some(rate(
+                route_name(service),
+                selector
+                    .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                    .collect(),
+                sum,
+            ))
+        });
+        of_routes.chain(of_services).collect()
+    }
+
+    fn kind(&self, object: &Object) -> Option<&'static ObjectKind> {
+        let custom = || gateway_kinds(&self.view).find(|kind| kind.kind == object.kind());
+        kinds::by_kind(object.api_version(), object.kind()).or_else(custom)
+    }
+
+    fn note_errors(&mut self, report: &RouteReport, now: Time) {
+        let errors = report.routes.iter().flat_map(|route| {
+            route
+                .errors
+                .iter()
+                .map(|error| (route.name.clone(), error.clone()))
+        });
+        let before = std::mem::replace(&mut self.reported, errors.collect());
+        for (name, message) in self.reported.difference(&before) {
+            let mut all = sources(&self.view)
+                .into_iter()
+                .chain(gateways(&self.view))
+                .chain(self.view.all(DEPLOYMENT.kind));
+            let Some((object, kind)) = all
+                .find(|object| route_name(object) == *name)
+                .and_then(|one| Some((one, self.kind(one)?)))
+            else {
+                continue;
+            };
+            let event = EventSpec {
+                about: Ref {
+                    kind: kind_of(kind),
+                    namespace: object.namespace().to_owned(),
+                    name: object.name().to_owned(),
+                },
+                uid: object.uid().to_owned(),
+                warning: true,
+                reason: "RouteFailed".into(),
+                message: message.clone(),
+            };
+            self.events.push(MANAGER, event, now);
+        }
+    }
+
+    /// A patch that fails is made again from the next view.
+    async fn write(&mut self, patches: Patches) {
+        for (target, patch) in patches {
+            if let Err(error) = self
+                .objects
+                .patch(&target, &Patch::Merge(patch), &WriteOptions::by(MANAGER))
+                .await
+            {
+                tracing::debug!(%error, "update {} {}/{}", target.kind.kind, target.namespace, target.name);
+            }
+        }
+        while self.events.flush(self.objects).await {}
+    }
+}
+
+/// The kinds of the Gateway API whose definitions are installed, in their stored version.
+fn gateway_kinds(view: &View) -> impl Iterator<Item = &'static ObjectKind> {
+    let is_ready = |definition: &&Object| {
+        !definition.is_being_deleted()
+            && custom::has_condition(definition.get(&["status"]), "Established")
+    };
+    let versions = view
+        .all(CUSTOM_DEFINITION.kind)
+        .filter(is_ready)
+        .flat_map(|definition| custom::versions(definition.get(&["spec"])));
+    let stored = versions
+        .filter(|version| version.spec["storage"] == true)
+        .map(|version| version.kind);
+    stored.filter(|kind| GATEWAY_KINDS.contains(&kind.kind))
+}

@@ -1,0 +1,51 @@
+//! The cluster's automatic certificates, as Secrets in `kube-system`.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use orc_base::Result;
+use orc_ingress::Vault;
+use orc_kube::kinds::SECRET;
+use orc_kube::{Object, Objects, Patch, Reason, Target, WriteOptions};
+use orc_swarm::keys::PART;
+
+use crate::ingress::class::MANAGER;
+
+const KEY: &str = "value";
+
+pub(super) struct Secrets(pub(super) Arc<dyn Objects>);
+
+fn target(name: &str) -> Target {
+    Target::new(&SECRET, "kube-system", &format!("orc-ingress-{name}"))
+}
+
+#[async_trait]
+impl Vault for Secrets {
+    async fn load(&self, name: &str) -> Result<Option<String>> {
+        match self.0.get(&target(name), "").await {
+            Err(status) if status.reason() == Reason::NotFound => Ok(None),
+            secret => Ok(Some(decode(secret?.text(&["data", KEY])))),
+        }
+    }
+
+    async fn save(&self, name: &str, text: &str) -> Result<()> {
+        let target = target(name);
+        let mut secret = Object::new("v1", SECRET.kind, &target.namespace, &target.name);
+        secret.set(&["metadata", "labels", PART], "ingress");
+        secret.set(&["data", KEY], BASE64_STANDARD.encode(text));
+        let options = WriteOptions {
+            force: true,
+            ..WriteOptions::by(MANAGER)
+        };
+        self.0
+            .patch(&target, &Patch::Apply(secret.into_value()), &options)
+            .await?;
+        Ok(())
+    }
+}
+
+/// A value of a Secret as text.
+pub(super) fn decode(value: &str) -> String {
+    String::from_utf8_lossy(&BASE64_STANDARD.decode(value).unwrap_or_default()).into_owned()
+}

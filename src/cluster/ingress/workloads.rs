@@ -1,0 +1,209 @@
+//! What traffic means for Deployments: the verdict on a canary, and scaling to zero and back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orc_base::{Context as _, Error, Result, Time};
+use orc_host::ingress::CanaryState;
+use orc_host::ingress::settings::{CANARY, Canary, IDLE_TIMEOUT, Span};
+use orc_host::ingress::table::RouteTable;
+use orc_host::ingress::traffic::UpstreamTraffic;
+use orc_ingress::{Activity, CanaryGroup, Trial};
+use orc_kube::json::from_yaml;
+use orc_kube::kinds::{DEPLOYMENT, POD, REPLICA_SET};
+use orc_kube::{LabelSelector, ListOptions, Object, Objects, Scope, Target};
+use orc_swarm::keys::{CANARY_STATE, CANARY_TESTING, IDLE_REPLICAS};
+use serde_json::{Value, json};
+
+use crate::ingress::nodes::Shared;
+use crate::ingress::view::{Canaries, View, selects, upstream_prefix};
+
+/// Merge patches, each valid only for the version of the object that was seen.
+pub(super) type Patches = Vec<(Target, Value)>;
+
+#[derive(Default)]
+pub(super) struct Workloads {
+    /// By the ID of the canary group. Pods are never forgotten, since a slice may still list them.
+    trials: BTreeMap<String, (Trial, BTreeSet<String>)>,
+    /// By the UID of the Deployment.
+    activity: BTreeMap<String, Activity>,
+}
+
+pub(super) fn canary(deployment: &Object) -> Result<Option<Canary>> {
+    let parse = |text| Canary::parse(&from_yaml(text).map_err(Error::invalid)?);
+    deployment
+        .annotation(CANARY)
+        .map(parse)
+        .transpose()
+        .context(|| format!("annotation {CANARY}"))
+}
+
+pub(super) fn idle_timeout(deployment: &Object) -> Result<Option<Span>> {
+    deployment
+        .annotation(IDLE_TIMEOUT)
+        .map(str::parse)
+        .transpose()
+        .context(|| format!("annotation {IDLE_TIMEOUT}"))
+}
+
+/// The traffic of the matching upstreams on all nodes.
+fn traffic(shared: &Shared, matches: impl Fn(&str) -> bool) -> Vec<UpstreamTraffic> {
+    let reports = shared.reports();
+    let all = reports
+        .values()
+        .flat_map(|report| &report.traffic.upstreams);
+    all.filter(|(name, _)| matches(name))
+        .map(|(_, traffic)| traffic.clone())
+        .collect()
+}
+
+fn patch(
+    kind: &'static orc_kube::ObjectKind,
+    object: &Object,
+    (key, value): (&str, Value),
+    spec: &Value,
+) -> (Target, Value) {
+    let metadata = json!({ "resourceVersion": object.resource_version(), "annotations": Value::from_iter([(key, value)]) });
+    (
+        Target::of(kind, object),
+        json!({ "metadata": metadata, "spec": spec }),
+    )
+}
+
+impl Workloads {
+    /// Finds the pods of all canaries, and judges those that are being tested.
+    pub(super) async fn judge(
+        &mut self,
+        objects: &dyn Objects,
+        view: &mut View,
+        shared: &Shared,
+        now: Time,
+    ) -> Result<Patches> {
+        let (mut before, mut patches) = (std::mem::take(&mut self.trials), Patches::new());
+        let mut found = BTreeMap::<String, Canaries>::new();
+        for set in view.all(REPLICA_SET.kind) {
+            let deployment = set
+                .controller()
+                .and_then(|owner| view.get(DEPLOYMENT.kind, set.namespace(), &owner.name));
+            let Some((deployment, settings)) =
+                deployment.and_then(|one| Some((one, canary(one).ok()??)))
+            else {
+                continue;
+            };
+            let id = format!(
+                "{}.{}",
+                set.name(),
+                set.annotation("deployment.kubernetes.io/revision")
+                    .unwrap_or_default()
+            );
+            let key = format!("{}/{id}", set.namespace());
+            let (mut trial, mut pods) = before.remove(&key).unwrap_or_default();
+            let canaries = found.entry(deployment.uid().to_owned()).or_default();
+            if set.number(&["spec", "replicas"]) > Some(0) {
+                pods.extend(pods_of(objects, set).await?);
+                let state = set.annotation(CANARY_STATE).unwrap_or_default();
+                if state == CANARY_TESTING {
+                    let (namespace, suffix) = (format!(".{}:", set.namespace()), format!("#{id}"));
+                    let traffic = traffic(shared, |name| {
+                        name.contains(&namespace) && name.ends_with(&suffix)
+                    });
+                    trial.judge(
+                        settings,
+                        traffic.iter(),
+                        set.number(&["status", "readyReplicas"]) > Some(0),
+                        now,
+                    );
+                    let verdict = match &trial.state {
+                        CanaryState::Testing(_) => None,
+                        CanaryState::Promoted => Some(Value::Null),
+                        CanaryState::Failed(reason) => Some(reason.as_str().into()),
+                    };
+                    patches.extend(verdict.map(|verdict| {
+                        patch(&REPLICA_SET, set, (CANARY_STATE, verdict), &json!({}))
+                    }));
+                } else {
+                    trial.state = CanaryState::Failed(state.to_owned());
+                }
+                let group = CanaryGroup {
+                    id,
+                    weight: settings.weight.0,
+                    state: trial.state.clone(),
+                    ready: Vec::new(),
+                };
+                canaries.current = Some((group, pods.clone()));
+            }
+            canaries.all.extend(pods.iter().cloned());
+            self.trials.insert(key, (trial, pods));
+        }
+        view.canaries = found;
+        Ok(patches)
+    }
+
+    /// Scales idle Deployments to zero, and back when a request waits or no route could wake them.
+    pub(super) fn scale(
+        &mut self,
+        view: &View,
+        table: &RouteTable,
+        shared: &Shared,
+        now: Time,
+    ) -> Patches {
+        let (mut before, mut patches) = (std::mem::take(&mut self.activity), Patches::new());
+        for deployment in view.all(DEPLOYMENT.kind) {
+            let services = view
+                .inside("Service", deployment.namespace())
+                .filter(|service| selects(service, deployment));
+            let prefixes: Vec<String> = services
+                .map(|service| upstream_prefix(service.namespace(), service.name()))
+                .collect();
+            let is_own = |name: &str| prefixes.iter().any(|prefix| name.starts_with(prefix));
+            let timeout = idle_timeout(deployment)
+                .ok()
+                .flatten()
+                .filter(|_| table.upstreams.keys().any(|name| is_own(name)));
+            let replicas = deployment.number(&["spec", "replicas"]).unwrap_or(1);
+            let count = |field| deployment.number(&["status", field]).unwrap_or(0);
+            let is_steady =
+                count("readyReplicas") > 0 && count("updatedReplicas") == count("replicas");
+            let mut activity = before
+                .remove(deployment.uid())
+                .unwrap_or(Activity::new(now));
+            let idle = activity.observe(
+                traffic(shared, is_own).iter(),
+                is_steady && replicas > 0,
+                now,
+            );
+            self.activity.insert(deployment.uid().to_owned(), activity);
+            let change = match deployment.annotation(IDLE_REPLICAS) {
+                Some(_) if replicas > 0 => Some((Value::Null, replicas)),
+                Some(saved) if activity.is_wanted || timeout.is_none() => {
+                    Some((Value::Null, saved.parse().unwrap_or(1)))
+                }
+                None if timeout.is_some_and(|timeout| idle >= timeout.0) => {
+                    Some((replicas.to_string().into(), 0))
+                }
+                _ => None,
+            };
+            patches.extend(change.map(|(saved, replicas)| {
+                patch(
+                    &DEPLOYMENT,
+                    deployment,
+                    (IDLE_REPLICAS, saved),
+                    &json!({ "replicas": replicas }),
+                )
+            }));
+        }
+        patches
+    }
+}
+
+async fn pods_of(objects: &dyn Objects, set: &Object) -> Result<Vec<String>> {
+    let labels = LabelSelector::from_labels(&set.texts(&["spec", "selector", "matchLabels"]));
+    let options = ListOptions {
+        labels,
+        version: "0".into(),
+        ..ListOptions::default()
+    };
+    let pods = objects
+        .list(&Scope::inside(&POD, set.namespace()), &options)
+        .await?;
+    Ok(pods.items.iter().map(|pod| pod.uid().to_owned()).collect())
+}

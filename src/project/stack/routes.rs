@@ -1,0 +1,82 @@
+//! Waits until the cluster serves the routes of a stack, and reports those that it cannot.
+
+use std::time::Duration;
+
+use orc_base::{Error, Result};
+use orc_host::Host;
+use orc_host::ingress::RouteStatus;
+use orc_host::ingress::settings::ROUTE;
+use orc_host::swarm::{Service, ServiceSpec, Services, UpdateState};
+use orc_swarm::names::NamespacedName;
+use orc_ui::out;
+use tokio::time::Instant;
+
+/// An error that lasts this long is not just that of the previous table.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_millis(100);
+
+/// Fails if the update of a routed service has been rolled back since `before`, as it does on one host.
+pub(super) async fn check_updates(
+    cluster: &dyn Services,
+    deployed: &[ServiceSpec],
+    before: &[Service],
+) -> Result<()> {
+    for spec in deployed
+        .iter()
+        .filter(|spec| spec.labels.contains_key(ROUTE))
+    {
+        let old = before
+            .iter()
+            .find(|old| old.spec.name == spec.name)
+            .and_then(|old| old.update.as_ref());
+        let update = cluster.inspect_service(&spec.name).await?.update;
+        if let Some(update) = update
+            .filter(|update| update.state == UpdateState::RollbackCompleted && Some(update) != old)
+        {
+            return Err(Error::conflict(format!(
+                "service {} was rolled back: {}",
+                spec.name, update.message
+            )));
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn wait(host: &dyn Host, services: &[ServiceSpec]) -> Result<()> {
+    let routed = services
+        .iter()
+        .filter(|spec| spec.labels.contains_key(ROUTE));
+    let names = routed.map(|spec| NamespacedName::of(&spec.name, &spec.labels));
+    let names: Vec<NamespacedName> = names.collect::<Result<_>>()?;
+    let Some(ingress) = host.ingress().filter(|_| !names.is_empty()) else {
+        return Ok(());
+    };
+    let is_of = |route: &RouteStatus, NamespacedName { namespace, name }: &NamespacedName| {
+        route.name == format!("service/{namespace}/{name}")
+            || route
+                .name
+                .starts_with(&format!("ingress/{namespace}/{name}-route"))
+    };
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let mut report = ingress.routes(false).await?;
+        report
+            .routes
+            .retain(|route| names.iter().any(|name| is_of(route, name)));
+        let is_served = names
+            .iter()
+            .all(|name| report.routes.iter().any(|route| is_of(route, name)));
+        let error = |route: &RouteStatus| {
+            Some(Error::conflict(route.errors.first()?).within(format!("route {}", route.name)))
+        };
+        let result = Error::all(report.routes.iter().filter_map(error));
+        if is_served && result.is_ok() || Instant::now() >= deadline {
+            out::warnings(&report.warnings);
+            if !is_served {
+                out::warning("the routes are not served yet: see `orc route ls`");
+            }
+            return result;
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
