@@ -52,7 +52,7 @@ impl Read {
             return Err(refused());
         }
         let (mut accept, secrets) = match &segments[..] {
-            ["docker", "orc", "v1", "logs" | "resources"]
+            ["docker", "orc", "v1", "logs" | "resources" | "routes"]
             | ["docker", "orc", "v1", "resources", _] => (None, None),
             ["docker", "info" | "events" | "nodes" | "networks"]
             | ["docker", "containers", "json"]

@@ -15,6 +15,7 @@ import { InstancePage } from "./pages/instance";
 import { Overview } from "./pages/overview";
 import { ProjectPage } from "./pages/project";
 import { Resources } from "./pages/resources";
+import { Routes } from "./pages/routes";
 import { Storage } from "./pages/storage";
 import "./style.css";
 
@@ -26,6 +27,7 @@ function Page({ model }: { model: Model }): VNode {
   const [first = "", second = ""] = rest;
   const href = path(section, ...rest);
   if (section === "") return <Overview model={model} />;
+  if (section === "routes") return <Routes />;
   if (section === "storage") return <Storage />;
   if (section === "projects" || section === "namespaces" || href === "/containers") {
     return (
@@ -127,6 +129,7 @@ function App(): VNode {
     Overview: "/",
     Cluster: isManager() && "/cluster",
     Kubernetes: isManager() && "/resources",
+    Routes: "/routes",
     Logs: "/logs",
     Storage: "/storage",
   };

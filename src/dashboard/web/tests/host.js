@@ -54,6 +54,15 @@ test("a project has its graph and port links, and scales", async () => {
   assert.equal(sh("orc inspect -f '{{.Id}}' shop-api-1"), first);
 });
 
+test("routes show their request rate and latency", async () => {
+  sh("curl -s -H 'Host: shop.localhost' '127.0.0.1/?[1-30]'");
+  await link(page, "Routes").click();
+  assert.equal(await link(page, "http://shop.localhost/").getAttribute("href"), "http://shop.localhost/");
+  await shows(page.getByRole("row").filter({ hasText: "shop/web" }), /^[0-9.]+ ms$/);
+  await look(page, "routes");
+  await page.goBack();
+});
+
 test("a destructive action asks first, and works from the keyboard", async () => {
   await page.getByRole("button", { name: "Stop cache", exact: true }).press("Enter");
   await page.getByRole("dialog").waitFor();

@@ -8,6 +8,7 @@ services:
     command: sh -c 'httpd -p 80; i=0; while sleep 0.5; do echo "GET /cart/$$((i += 1)) 200 $$RELEASE"; done'
     environment: { RELEASE: "${RELEASE:-one}" }
     ports: ["8080:80"]
+    x-orc-route: { host: shop.localhost, port: 80 }
     depends_on: [api]
     networks: [front]
   api:
