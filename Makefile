@@ -21,6 +21,8 @@ TEST_PACKAGES += jq
 TEST_PACKAGES += postgresql-client
 # The dashboard's tests run in a browser, and Prometheus scrapes the metrics.
 TEST_PACKAGES += chromium fonts-dejavu-core
+# The ACME server of the tests of routes.
+TEST_PACKAGES += pebble procps
 WEB = src/dashboard/web
 
 export DEBIAN_FRONTEND = noninteractive
@@ -198,11 +200,13 @@ vm: deps-test images dist ## Tests the packages on Debian 12 in QEMU, with syste
 
 # etcd is only what the store is measured beside: in runlevel 1 no package starts it.
 deps-bench: deps-test
-	$(call install,aardvark-dns dnsperf)
+	$(call install,aardvark-dns dnsperf wrk)
+	@command -v nginx >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends nginx-light >/dev/null; }
 	@command -v etcd >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends etcd-server >/dev/null; }
 
 bench: deps-bench images ## Prints the measured ratios
 	$(CARGO) bench --bench start --bench pull --bench build --bench compose --bench cluster --bench dns --bench dashboard --locked
+	$(CARGO) bench -p orc-proxy --bench proxy --locked
 	$(CARGO) bench -p orc-apiserver --bench store --profile ci --locked
 	$(CARGO) bench -p orc-cluster --bench sched --profile ci --locked
 

@@ -39,6 +39,7 @@ mod registry;
 mod registry_credentials;
 mod registry_proxies;
 mod remote;
+mod routes;
 mod serving;
 mod storage;
 mod telemetry;

@@ -1,0 +1,35 @@
+//! HTTP routes on a host and on a cluster, with nginx as the application, curl as the client and pebble as the CA.
+
+use crate::support::cluster::Cluster;
+use crate::support::lab::Lab;
+use crate::support::session::replay;
+
+fn play(lab: &Lab, sessions: &[&str]) {
+    let texts = [include_str!("routes/prelude.txt")].iter().chain(sessions);
+    let mut shell = lab.command(["bash"]);
+    shell.env("SOURCE", env!("CARGO_MANIFEST_DIR"));
+    replay(
+        &mut shell,
+        lab.path().join("work"),
+        &texts.map(|text| (*text).to_owned()).collect::<Vec<_>>(),
+    );
+}
+
+#[test]
+fn a_host_serves_the_routes_of_its_projects() {
+    play(&Lab::new("routes"), &[include_str!("routes/host.txt")]);
+}
+
+#[test]
+fn no_request_fails_through_updates_and_restarts() {
+    play(&Lab::new("routes"), &[include_str!("routes/updates.txt")]);
+}
+
+#[test]
+fn every_node_serves_the_routes_of_a_cluster() {
+    let sessions = [
+        include_str!("routes/cluster.txt"),
+        include_str!("routes/kubernetes.txt"),
+    ];
+    play(Cluster::new("routes", 1, 1).host(), &sessions);
+}

@@ -1,0 +1,4 @@
+FROM example/nginx:1
+COPY start.sh /
+STOPSIGNAL SIGTERM
+CMD ["sh", "/start.sh"]
