@@ -15,6 +15,8 @@ mod daemon;
 mod nss;
 mod storage;
 
+use orc_net::cluster::wireguard;
+
 fn main() {
     let words: Vec<std::ffi::OsString> = std::env::args_os().collect();
     // Also for the launcher, whose log shippers resolve host names.
@@ -25,6 +27,12 @@ fn main() {
     }
     if words.get(1).is_some_and(|word| word == orc_lab::boot::WORD) {
         std::process::exit(orc_lab::boot::run());
+    }
+    if words
+        .get(1)
+        .is_some_and(|word| word == wireguard::process::WORD)
+    {
+        std::process::exit(wireguard::process::run());
     }
     cli::command::main(&words)
 }

@@ -3,8 +3,10 @@
 pub(crate) mod nodes;
 pub(crate) mod recovery;
 pub(crate) mod sources;
+mod unlock;
 pub(crate) mod why;
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -39,6 +41,10 @@ pub(crate) enum Swarm {
     Ca(Ca),
     /// Update the cluster's settings or this node's address
     Update(Update),
+    /// Unlock this manager after a restart
+    Unlock(unlock::Unlock),
+    /// Show or rotate the key that unlocks managers
+    UnlockKey(unlock::UnlockKey),
     /// Back up the cluster state
     Backup(recovery::Backup),
     /// Recover a cluster that has lost quorum
@@ -55,6 +61,8 @@ impl Swarm {
             Self::Leave(verb) => verb.run(session).await,
             Self::Ca(verb) => verb.run(session).await,
             Self::Update(verb) => verb.run(session).await,
+            Self::Unlock(verb) => verb.run(session).await,
+            Self::UnlockKey(verb) => verb.run(session).await,
             Self::Backup(verb) => verb.run(session).await,
             Self::Recover(verb) => verb.run(session).await,
         }
@@ -125,6 +133,16 @@ fn listen(flag: Option<&str>) -> Result<Option<std::net::SocketAddr>> {
 /// The settings that `init` and `update` share.
 #[derive(Debug, Clone, Args)]
 struct SettingsFlags {
+    /// Encrypt the managers' keys at rest; a manager then needs `swarm unlock` after each restart
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    autolock: Option<bool>,
+    /// Encrypt traffic between tasks on different nodes with WireGuard; cannot be turned off later
+    /// [default for a new cluster: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    encrypt_data_path: Option<bool>,
+    /// Virtual IP that moves between the managers: an unused address on their network, or `none`
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_vip)]
+    vip: Option<Vip>,
     /// Validity period of node certificates [default: 720h]
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
     cert_expiry: Option<Duration>,
@@ -137,6 +155,19 @@ struct SettingsFlags {
     /// Recorded for Docker compatibility; raft snapshots are managed automatically
     #[arg(long, value_name = "NUMBER")]
     snapshot_interval: Option<u32>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Vip(Option<Ipv4Addr>);
+
+fn parse_vip(text: &str) -> Result<Vip> {
+    match text.parse() {
+        Ok(address) => Ok(Vip(Some(address))),
+        Err(_) if text == "none" => Ok(Vip(None)),
+        Err(_) => Err(Error::invalid(
+            "use an IPv4 address such as 10.0.0.100, or `none`",
+        )),
+    }
 }
 
 impl SettingsFlags {
@@ -156,6 +187,9 @@ impl SettingsFlags {
             |(path, number): (&str, Option<i64>)| Some((path.to_owned(), number?.to_string()));
         ClusterSettings {
             certificate_life: self.cert_expiry,
+            encrypted: self.encrypt_data_path,
+            autolock: self.autolock,
+            vip: self.vip.map(|vip| vip.0),
             recorded: numbers.into_iter().filter_map(entry).collect(),
         }
     }
@@ -210,6 +244,10 @@ impl Init {
         out::line(
             "To add a manager to this swarm, run 'orc swarm join-token manager' and follow the instructions.",
         );
+        if spec.settings.autolock == Some(true) {
+            out::line("");
+            unlock::print_instructions(&*membership).await?;
+        }
         Ok(OK)
     }
 }
@@ -458,6 +496,9 @@ impl Update {
         }
         if self.dispatcher_heartbeat.is_some() || !settings.is_empty() {
             out::line("Swarm updated.");
+        }
+        if settings.autolock == Some(true) {
+            unlock::print_instructions(&*membership).await?;
         }
         Ok(OK)
     }

@@ -20,8 +20,6 @@ const COMMANDS: &[(&str, &str)] = &[
         "search",
         "registries have no standard search API: use the registry's website, or `orc registry tags NAME` to list a repository's tags",
     ),
-    ("swarm unlock", UNLOCK),
-    ("swarm unlock-key", UNLOCK),
     (
         "trust",
         "Notary signatures are not verified: pin images by digest, NAME@sha256:…",
@@ -114,7 +112,6 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
         ],
         CLUSTER_VOLUMES,
     ),
-    (&["swarm init", "swarm update"], &["--autolock"], UNLOCK),
     (
         &["swarm ca"],
         &["--cert-expiry"],
@@ -157,7 +154,6 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
 const CREATE: &[&str] = &["run", "create"];
 const CONTEXT_ARCHIVES: &str = "use `orc context create` on the other machine";
 const CLUSTER_NETWORK: &str = "the cluster automatically creates a single network for all tasks";
-const UNLOCK: &str = "managers restart without an unlock key";
 const ROOT: &str =
     "the cluster generates its own root CA; use `orc swarm ca --rotate` to replace it";
 const GENERIC: &str = "nodes have no user-defined resources: use node labels and `--constraint`";

@@ -19,6 +19,7 @@ use orc_image::images::Images;
 use orc_image::registry::config::RegistryConfig;
 use orc_image::unpack::limits::Limits;
 use orc_net::Net;
+use orc_net::cluster::wireguard;
 use orc_runtime::Runtime;
 use tokio::sync::mpsc;
 
@@ -148,7 +149,11 @@ impl Engine {
         if let Some(bytes) = options.build_cache_limit {
             images.store().cache_limit(bytes);
         }
-        let config = options.net;
+        let mut config = options.net;
+        config.wireguard = Some(wireguard::Launcher {
+            directory: dirs.run().to_owned(),
+            spawn: Arc::new(runtime.spawner(wireguard::process::WORD)),
+        });
         let net = Net::open(config)
             .await
             .context(|| "initialize networking")?;
@@ -190,6 +195,7 @@ impl Engine {
             wishes,
         });
         core.spawn("log watch", tails.run());
+        cluster::prepare(&core).await;
         recover(&core).await?;
         overlays::publish(&core).await?;
         cluster::restore(&core).await;
@@ -213,6 +219,21 @@ impl Engine {
             cluster::set(&core, network).await
         })
         .await
+    }
+
+    /// Keeps pods that start before the encrypted overlay is set up from sending in plain text.
+    pub async fn guard_pod_range(&self, pods: orc_base::subnet::Subnet) -> Result<()> {
+        self.core.net.guard_pod_range(pods).await
+    }
+
+    /// The WireGuard key that this node should publish. It is replaced when `generation` changes and after
+    /// `max_age`, and takes effect when [`Self::set_cluster_network`] names it.
+    pub fn overlay_key(
+        &self,
+        generation: &str,
+        max_age: std::time::Duration,
+    ) -> Result<orc_host::cluster::PublicKey> {
+        cluster::keys(&self.core).newest(generation, max_age, self.core.now())
     }
 
     /// What [`Self::set_cluster_network`] has applied.

@@ -4,12 +4,16 @@
 //! only, as the cluster's networks are.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::str::FromStr;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
-use orc_base::Result;
 use orc_base::subnet::Subnet;
+use orc_base::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::network::{Network, Protocol};
@@ -54,9 +58,12 @@ pub struct ClusterNetwork {
     pub own: Member,
     /// All others.
     pub peers: Vec<Member>,
-    /// The UDP port of VXLAN, if it is not the default.
+    /// The UDP port of the overlay, if it is not the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_port: Option<u16>,
+    /// Whether the overlay is WireGuard instead of VXLAN.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
     /// Ports that stand for whoever answers now.
     pub services: Vec<ServicePort>,
     /// What all names of the cluster end in.
@@ -78,6 +85,44 @@ pub struct Member {
     pub address: Ipv4Addr,
     /// The addresses of its pods.
     pub pods: Subnet,
+    /// Its WireGuard key, once it has published one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<PublicKey>,
+}
+
+/// A WireGuard public key, written in Base64 as by wg(8).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct PublicKey(pub [u8; 32]);
+
+impl FromStr for PublicKey {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let bytes = STANDARD.decode(text).ok();
+        let key = bytes.and_then(|bytes| bytes.try_into().ok()).map(Self);
+        key.ok_or_else(|| Error::invalid("invalid WireGuard key: expected 32 bytes in Base64"))
+    }
+}
+
+impl fmt::Display for PublicKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&STANDARD.encode(self.0))
+    }
+}
+
+impl TryFrom<String> for PublicKey {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Self> {
+        text.parse()
+    }
+}
+
+impl From<PublicKey> for String {
+    fn from(key: PublicKey) -> Self {
+        key.to_string()
+    }
 }
 
 /// One port of a service.

@@ -74,6 +74,18 @@ pub trait Membership: Send + Sync {
         no_store()
     }
 
+    /// The key that managers need after a restart; `None` without autolock.
+    async fn unlock_key(&self) -> Result<Option<String>> {
+        self.cluster().await.map(|_| None)
+    }
+
+    /// Starts a locked manager. `Conflict` if it is not locked, `Invalid` for a malformed key.
+    async fn unlock(&self, key: &str) -> Result<()> {
+        let _ = key;
+        self.cluster().await?;
+        Err(Error::conflict("swarm is not locked"))
+    }
+
     /// All nodes, in order of name.
     async fn nodes(&self) -> Result<Vec<Node>>;
 

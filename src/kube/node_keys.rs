@@ -12,6 +12,12 @@ pub const CERTIFICATES: &str = "orc.dev/certificates";
 pub const ROOTS: &str = "orc.dev/roots";
 /// How they are: written by the node.
 pub const CERTIFIED: &str = "orc.dev/certified";
+/// The node's WireGuard public key. Written by the node, also in an unencrypted cluster.
+pub const WIREGUARD_KEY: &str = "orc.dev/wireguard-key";
+/// `true` in a cluster whose overlay is encrypted.
+pub const ENCRYPTED: &str = "orc.dev/encrypted";
+/// The cluster's virtual IP, which the certificate of a manager must name.
+pub const VIP: &str = "orc.dev/vip";
 /// Managers have this label.
 pub const MANAGER: &str = "node-role.kubernetes.io/control-plane";
 /// The standalone containers that the node has on overlay networks, as JSON. Written by the node.

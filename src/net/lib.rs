@@ -15,6 +15,7 @@
 //! relay    published ports that rules cannot lead
 //! interfaces  the machine's own addresses   probe   what this kernel can do
 //! overlay  the way to other nodes   services  addresses that stand for endpoints
+//! wireguard  the encrypted overlay   vip   the managers' virtual IP
 //! pools    address pools       host_subnets  ranges that the host uses
 //! segments who hears whom in a cluster
 //! cuts     wires that are cut, for trying what becomes of it

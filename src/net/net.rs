@@ -16,12 +16,14 @@ use orc_base::task::Tasks;
 use orc_base::{Context, Error, Id, Name, Result};
 use orc_host::cluster::ServicePort;
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::addressing::pools::{BridgeAddress, Pool};
 use crate::cluster::overlay::{self, Overlay};
 use crate::cluster::partition::Cut;
 use crate::cluster::segments::{self, Segment};
+use crate::cluster::wireguard::userspace::Userspace;
+use crate::cluster::wireguard::{self, guard};
 use crate::cluster::{policies, services};
 use crate::dns::cluster::ClusterNames;
 use crate::dns::forward::Forwarder;
@@ -44,6 +46,9 @@ use orc_host::policy::PodPolicy;
 /// After rules were restored, so long nothing is: two programs that undo each other's work must not
 /// take all of a processor.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
+
+/// Between attempts to restart the WireGuard process.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a program inside may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,6 +74,8 @@ pub struct Config {
     pub firewall: firewall::Settings,
     /// Where network namespaces are pinned.
     pub namespaces: PathBuf,
+    /// Starts user-space WireGuard, for kernels that have none.
+    pub wireguard: Option<wireguard::Launcher>,
 }
 
 impl Config {
@@ -84,6 +91,7 @@ impl Config {
             resolv_conf: "/etc/resolv.conf".into(),
             firewall: firewall::Settings::default(),
             namespaces: namespaces.into(),
+            wireguard: None,
         }
     }
 
@@ -134,6 +142,8 @@ impl Net {
             &config.namespaces,
             firewall.clone(),
         );
+        let exited = Arc::new(Notify::new());
+        let userspace = Userspace::new(config.wireguard.clone(), exited.clone());
         let worker = {
             let (registry, table) = (Arc::clone(&registry), config.table.clone());
             let runtime = tokio::runtime::Handle::current();
@@ -145,7 +155,7 @@ impl Net {
             };
             Worker::start("orc-net", move || {
                 let driver = Box::new(Bridge::open(&table)?);
-                Runner::new(settings, runtime, registry, driver, dns, host)
+                Runner::new(settings, runtime, registry, driver, dns, host, userspace)
             })
             .await?
         };
@@ -161,6 +171,7 @@ impl Net {
             "link-watch",
             keep_links(links, Arc::clone(&registry), worker.clone()),
         );
+        tasks.spawn("wireguard-restart", keep_wireguard(exited, worker.clone()));
         Ok(Self {
             worker,
             firewall,
@@ -316,6 +327,30 @@ impl Net {
     pub async fn set_overlay(&self, overlay: Option<Overlay>) -> Result<()> {
         self.worker
             .run(move |runner| runner.set_overlay(overlay))
+            .await
+    }
+
+    /// Announces the overlay that an earlier daemon left, so that the rules that [`Net::restore`] writes do not
+    /// interrupt its traffic. [`Net::set_overlay`] must follow.
+    pub async fn assume_overlay(&self, overlay: Overlay) -> Result<()> {
+        self.worker
+            .run(move |runner| {
+                runner.assume_overlay(overlay);
+                Ok(())
+            })
+            .await
+    }
+
+    /// Keeps packets of this range off the host's other interfaces, before the encrypted overlay is set up.
+    pub async fn guard_pod_range(&self, pods: orc_base::subnet::Subnet) -> Result<()> {
+        self.worker.run(move |runner| runner.guard(pods)).await
+    }
+
+    /// Changes the MTU of a bridge network, also for the containers that are on it.
+    pub async fn set_network_mtu(&self, network: &Id, mtu: u32) -> Result<()> {
+        let network = network.clone();
+        self.worker
+            .run(move |runner| runner.set_network_mtu(&network, mtu))
             .await
     }
 
@@ -477,6 +512,7 @@ async fn keep_rules(
         services::table(&table),
         segments::table(&table),
         policies::table(&table),
+        guard::table(&table),
         table,
         forwarding::IPV4.guard.into(),
         forwarding::IPV6.guard.into(),
@@ -508,7 +544,9 @@ async fn keep_rules(
 async fn keep_links(mut watch: Watch, registry: Arc<RwLock<Registry>>, worker: Worker<Runner>) {
     let ours = |name: &str| {
         let registry = registry.read().unwrap_or_else(PoisonError::into_inner);
-        registry.wants_link(name) || name.starts_with(overlay::INTERFACE)
+        registry.wants_link(name)
+            || name.starts_with(overlay::INTERFACE)
+            || name.starts_with(wireguard::INTERFACE)
     };
     loop {
         match watch.hear_of_removal(ours).await {
@@ -521,5 +559,17 @@ async fn keep_links(mut watch: Watch, registry: Arc<RwLock<Registry>>, worker: W
             tracing::error!(%error, "recreate interfaces");
         }
         tokio::time::sleep(WATCH_PAUSE).await;
+    }
+}
+
+/// Restarts the user-space WireGuard process when it exits.
+async fn keep_wireguard(exited: Arc<Notify>, worker: Worker<Runner>) {
+    loop {
+        exited.notified().await;
+        if let Err(error) = worker.run(Runner::restore_overlay).await {
+            tracing::error!(%error, "restart the WireGuard process");
+            exited.notify_one();
+        }
+        tokio::time::sleep(RESTART_PAUSE).await;
     }
 }

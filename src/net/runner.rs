@@ -26,6 +26,7 @@ use crate::addressing::ipam::{self, Taken, TakenBy};
 use crate::addressing::pools::{BridgeAddress, Pool};
 use crate::cluster::overlay::{self, Overlay};
 use crate::cluster::segments::{self, Segment};
+use crate::cluster::wireguard::userspace::Userspace;
 use crate::cluster::{policies, services};
 use crate::dns::cluster::Cluster;
 use crate::dns::listeners::Listeners;
@@ -73,6 +74,7 @@ pub(crate) struct Runner {
     dns: Listeners,
     ports: BTreeMap<Id, Ports>,
     overlay: Option<Overlay>,
+    userspace: Userspace,
     /// Unknown until somebody says; what an earlier daemon set goes on until then.
     services: Option<Vec<ServicePort>>,
     node_ports: NodePorts,
@@ -98,6 +100,7 @@ impl Runner {
         driver: Box<dyn Driver>,
         dns: Listeners,
         host: HostAccess,
+        userspace: Userspace,
     ) -> Result<Self> {
         Ok(Self {
             underlays: UnderlayDriver::open(&settings.table)?,
@@ -113,6 +116,7 @@ impl Runner {
             dns,
             ports: BTreeMap::new(),
             overlay: None,
+            userspace,
             services: None,
             node_ports: NodePorts::default(),
             segments: None,
@@ -707,6 +711,7 @@ impl Runner {
 
     /// Sets all rules again, after somebody else changed some.
     pub(crate) fn restore_rules(&mut self) -> Result<()> {
+        self.set_guard_rules()?;
         self.set_rules()?;
         self.set_service_rules()?;
         self.set_segment_rules()?;

@@ -9,6 +9,7 @@ use futures_util::StreamExt as _;
 use orc_apiserver::join::{self, Manager};
 use orc_apiserver::membership::{Certified, Members};
 use orc_base::{Error, Kind, Result};
+use orc_engine::Engine;
 use orc_kube::kinds::NODE;
 use orc_kube::node_keys;
 use orc_kube::pki::identity::Role;
@@ -37,6 +38,13 @@ const DOUBT: Duration = Duration::from_secs(3);
 /// How often a manager asks whether the cluster has begun again without it.
 const LOOK: Duration = Duration::from_secs(15);
 
+/// The age at which a node replaces its WireGuard key, as often as Docker Swarm replaces its own.
+const KEY_LIFE: Duration = Duration::from_secs(12 * 3600);
+/// The same while a node is not ready: its containers may still run, and it would not learn the new key.
+const POSTPONED_KEY_LIFE: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How often the key's age is checked although no Node changes.
+const KEY_CHECK: Duration = Duration::from_secs(600);
+
 /// Why a node cannot go on as it is.
 #[derive(Debug)]
 pub(crate) enum Turn {
@@ -52,6 +60,7 @@ pub(crate) enum Turn {
 
 /// What this node knows of the others, and how it keeps that.
 pub(crate) struct Follower {
+    pub(crate) engine: Arc<Engine>,
     pub(crate) identity: Arc<Identity>,
     pub(crate) objects: Arc<dyn Objects>,
     pub(crate) api: Arc<RemoteObjects>,
@@ -167,7 +176,10 @@ impl Follower {
             if self.learn(&nodes).await? {
                 return Ok(true);
             }
-            match watch.next().await.transpose()? {
+            let Ok(event) = tokio::time::timeout(KEY_CHECK, watch.next()).await else {
+                continue;
+            };
+            match event.transpose()? {
                 None => return Ok(false),
                 Some(WatchEvent::Bookmark(_)) => {}
                 Some(WatchEvent::Deleted(node)) => drop(nodes.remove(node.name())),
@@ -213,8 +225,31 @@ impl Follower {
         {
             return Ok(true);
         }
-        if annotations.get(node_keys::CERTIFIED) != Some(&is.as_str()) {
-            let patch = json!({ "metadata": { "annotations": { node_keys::CERTIFIED: is } } });
+        // A renewal brings these settings, and the virtual IP in the certificate.
+        let networks = record.welcome.networks;
+        let vip = own
+            .annotation(node_keys::VIP)
+            .and_then(|vip| vip.parse().ok());
+        if own.annotation(node_keys::ENCRYPTED).is_some() && !networks.encrypted
+            || is_manager(own) && vip.is_some() && vip != networks.vip
+        {
+            return Ok(true);
+        }
+        if vip.is_none() && networks.vip.is_some() {
+            self.identity
+                .update(|record| record.welcome.networks.vip = None)?;
+        }
+        let life = if nodes.values().all(is_ready) {
+            KEY_LIFE
+        } else {
+            POSTPONED_KEY_LIFE
+        };
+        let key = self.engine.overlay_key(&is, life)?.to_string();
+        if own.annotation(node_keys::CERTIFIED) != Some(&is)
+            || own.annotation(node_keys::WIREGUARD_KEY) != Some(&key)
+        {
+            let annotations = json!({ node_keys::CERTIFIED: is, node_keys::WIREGUARD_KEY: key });
+            let patch = json!({ "metadata": { "annotations": annotations } });
             let target = Target::new(&NODE, "", &record.node);
             let options = WriteOptions::by("orc-node");
             self.objects
@@ -288,4 +323,9 @@ fn fellow(node: &Object) -> (String, Fellow) {
 
 fn is_manager(node: &Object) -> bool {
     node.labels().contains_key(node_keys::MANAGER)
+}
+
+pub(crate) fn is_ready(node: &Object) -> bool {
+    let mut conditions = node.list(&["status", "conditions"]).iter();
+    conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")
 }

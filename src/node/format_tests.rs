@@ -7,16 +7,18 @@ use std::sync::Arc;
 use orc_apiserver::LocalObjects;
 use orc_apiserver::membership::{ClusterRecord, NodeRecord};
 use orc_apiserver::node_rpc::NodeClient;
+use orc_base::Kind;
 use orc_base::clock::SystemClock;
 use orc_cluster::swarm::Swarm;
 use orc_host::swarm::{Services, SourceKind};
 use orc_kube::pki::rotation::Roots;
 use orc_kube::pki::token::TokenRecord;
-use orc_store::{Loopback, Options, RaftStore, Range, Read, Store};
+use orc_store::{Loopback, Options, RaftStore, Range, Read, SecretKey, Store};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::autolock::parse_key;
 use crate::fixtures::{self, assert_preserved, documents};
 use crate::manager::settings;
 use crate::node::Nodes;
@@ -65,7 +67,7 @@ async fn open(options: Options, identity: &Arc<Identity>) -> (RaftStore, Swarm) 
 #[tokio::test]
 async fn released_store_and_backup_open() {
     fixtures::assert_round_trip::<Record>("records/member.json");
-    let identity = Identity::load(&fixtures::path("records"), Arc::new(SystemClock));
+    let identity = Identity::load(&fixtures::path("records"), None, Arc::new(SystemClock));
     let identity = identity.unwrap().unwrap();
     let record = identity.record();
     let directory = tempfile::tempdir().unwrap();
@@ -94,4 +96,29 @@ async fn released_store_and_backup_open() {
     orc_store::restore(&mut backup, &key, &options("restored")).unwrap();
     let (store, _) = open(options("restored"), &identity).await;
     store.stop().await.unwrap();
+}
+
+#[test]
+fn an_encrypted_record_opens_only_with_its_key_and_can_be_decrypted() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let record = include_bytes!("../../tests/fixtures/member-2/member.json");
+    std::fs::write(directory.join("member.json"), record).unwrap();
+    let key = parse_key(include_str!("../../tests/fixtures/member-2/unlock-key")).unwrap();
+    let load = |key| Identity::load(directory, key, Arc::new(SystemClock));
+    let wrong = SecretKey::generate();
+    assert!(Identity::is_locked(directory).unwrap());
+    assert_eq!(load(None).err().unwrap().kind(), Kind::Unavailable);
+    assert_eq!(load(Some(&wrong)).err().unwrap().kind(), Kind::Denied);
+
+    let identity = load(Some(&key)).unwrap().unwrap();
+    let store_key = identity.record().store_key.unwrap();
+    identity
+        .update(|record| record.welcome.unlock_key = None)
+        .unwrap();
+    assert_eq!(load(None).unwrap().unwrap().record().node, "fixture");
+    assert_eq!(
+        std::fs::read(directory.join("store.key")).unwrap(),
+        store_key.0
+    );
 }

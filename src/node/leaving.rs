@@ -1,11 +1,9 @@
 //! What is left to do when a machine is no longer a node.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use orc_apiserver::join;
-use orc_base::{Clock, Result};
+use orc_base::Result;
 use orc_engine::Engine;
 use orc_host::Host;
 use orc_host::container::{ContainerFilter, RemoveOptions};
@@ -18,13 +16,8 @@ const POD: &str = "io.kubernetes.pod.uid";
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Tells the managers, if they can be reached; otherwise someone has to remove the node there.
-pub(crate) async fn tell(directory: &Path, clock: Arc<dyn Clock>) {
-    let tell = async {
-        match Identity::load(directory, clock)? {
-            Some(identity) => join::leave(&identity.door()?).await,
-            None => Ok(()),
-        }
-    };
+pub(crate) async fn tell(identity: &Identity) {
+    let tell = async { join::leave(&identity.door()?).await };
     match tokio::time::timeout(PATIENCE, tell).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(%error, "notify the managers that this node is leaving"),
@@ -37,6 +30,7 @@ pub(crate) async fn clear(engine: &Engine) {
     if let Err(error) = remove_pods(engine).await {
         tracing::warn!(%error, "remove this node's pods");
     }
+    crate::vip::release();
     engine.set_cluster_port(None).await;
     if let Err(error) = engine.set_cluster_network(None).await {
         tracing::warn!(%error, "remove the cluster network");

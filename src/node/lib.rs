@@ -5,6 +5,7 @@
 //!                        │ removed by others, or it cannot begin
 //!                        ▼
 //!                      halted ──left──▶ none      (what only could not begin is tried again)
+//! locked ──unlock──▶ at work                    (a manager with autolock, after a restart)
 //! ```
 //!
 //! What it is stands in one file (`record`); everything else follows from that and from the cluster's objects,
@@ -12,6 +13,7 @@
 
 mod address;
 mod addresses;
+mod autolock;
 mod duty;
 #[cfg(test)]
 #[path = "../../tests/fixtures/mod.rs"]
@@ -35,10 +37,12 @@ mod pipe;
 mod record;
 mod recovery;
 mod running;
+mod settings;
 mod task_logs;
 mod telemetry;
 mod tokens;
 mod usage;
+mod vip;
 mod wiring;
 
 pub use manager::ManagerOptions;
@@ -75,7 +79,9 @@ use orc_host::telemetry::Telemetry;
 use orc_kube::pki::authority::NODE_LIFE;
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::token::JoinToken;
+use orc_net::cluster::wireguard;
 use orc_net::doctor::probe::check_node;
+use orc_store::SecretKey;
 use orc_swarm::id;
 use orc_telemetry::Meter;
 use tokio::sync::{Mutex, mpsc};
@@ -116,6 +122,13 @@ enum Part {
     None,
     AtWork(Running),
     Halted(Arc<Identity>, Error),
+    Locked,
+}
+
+impl Part {
+    fn starting(identity: Arc<Identity>) -> Self {
+        Self::Halted(identity, Error::unavailable("the node is starting"))
+    }
 }
 
 impl Member {
@@ -128,10 +141,11 @@ impl Member {
     ) -> Result<Arc<Self>> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let directory = dirs.cluster();
-        let known = Identity::load(&directory, clock.clone())?;
-        let part = match known {
-            None => Part::None,
-            Some(identity) => Part::Halted(identity, Error::unavailable("the node is starting")),
+        let part = if Identity::is_locked(&directory)? {
+            tracing::warn!("this manager is locked: run `orc swarm unlock`");
+            Part::Locked
+        } else {
+            Identity::load(&directory, None, clock.clone())?.map_or(Part::None, Part::starting)
         };
         let begins = matches!(part, Part::Halted(..));
         let (turns, taken) = mpsc::channel(TURNS);
@@ -179,6 +193,7 @@ impl Member {
             check_space(&self.directory)?;
         }
         let (directory, socket, turns) = (&self.directory, &self.socket, self.turns.clone());
+        let is_new = !matches!(beginning, Beginning::Again);
         let started = Running::start(
             directory,
             socket,
@@ -191,6 +206,9 @@ impl Member {
         .await;
         if started.is_err() {
             self.engine.set_cluster_port(None).await;
+            if is_new && let Err(error) = self.engine.set_cluster_network(None).await {
+                tracing::warn!(%error, "remove the cluster network");
+            }
         }
         started
     }
@@ -289,6 +307,7 @@ impl Member {
             Part::Halted(_, why) => Err(Error::unavailable(format!(
                 "this node is currently unavailable for cluster operations: {why}"
             ))),
+            Part::Locked => Err(autolock::locked()),
             Part::None => Err(Error::unavailable(
                 "This node is not a swarm manager. Use \"orc swarm init\" or \"orc swarm join\" to connect this node to swarm and try again.",
             )),
@@ -357,6 +376,14 @@ impl Membership for Member {
     async fn state(&self) -> Result<LocalState> {
         let (identity, why, manager) = match &*self.part.lock().await {
             Part::None => return Ok(LocalState::Inactive),
+            Part::Locked => {
+                let node = LocalNode {
+                    is_locked: true,
+                    ..LocalNode::default()
+                };
+                let error = autolock::locked().to_string();
+                return Ok(LocalState::Error { node, error });
+            }
             Part::AtWork(running) => (running.identity.clone(), None, running.manager.clone()),
             Part::Halted(identity, why) => (identity.clone(), Some(why.to_string()), None),
         };
@@ -367,6 +394,7 @@ impl Membership for Member {
             cluster: record.cluster().to_owned(),
             address: Some(record.welcome.address),
             has_lost_address: record.has_lost_address(),
+            is_locked: false,
             is_manager: record.role() == Role::Manager,
             managers: managers
                 .map(|manager| (id::of(&manager.node), manager.address))
@@ -396,16 +424,32 @@ impl Membership for Member {
         let networks = networks(spec)?;
         check_certificate_life(spec.settings.certificate_life)?;
         addresses::check(&networks)?;
+        // A cluster on loopback has one node, and no traffic to encrypt.
+        if networks.encrypted && !address.ip().is_loopback() {
+            wireguard::check_host()
+                .context(|| "encrypt the data path (`--encrypt-data-path=false` turns it off)")?;
+        }
+        let unlock_key = (spec.settings.autolock == Some(true)).then(SecretKey::generate);
         let cluster = orc_store::ClusterId::random().to_string();
         let number = new_member();
         let now = self.clock.now();
-        let founding = Founding::new(&cluster, &name, number, address, networks, now)?;
+        let founding = Founding::new(
+            &cluster,
+            &name,
+            number,
+            address,
+            networks,
+            unlock_key.clone(),
+            now,
+        )?;
         let record = Record {
             node: name.clone(),
             listen,
             key: founding.key.clone(),
+            store_key: None,
             owns_address: false,
             welcome: JoinResponse {
+                unlock_key,
                 answer: founding.answer.clone(),
                 address,
                 member: Some(number),
@@ -417,6 +461,9 @@ impl Membership for Member {
                 }],
             },
         };
+        if let Some(address) = networks.vip {
+            vip::check(address, &record)?;
+        }
         let begun = async {
             let identity = Identity::begin(&self.directory, record, self.clock.clone())?;
             self.start(identity, Beginning::Founding(&founding)).await
@@ -435,7 +482,7 @@ impl Membership for Member {
                 manager.members.set_heartbeat(every).await?;
             }
             if !spec.settings.is_empty() {
-                update_settings(manager, &spec.settings).await?;
+                settings::update(manager, &running.identity, &spec.settings).await?;
             }
         }
         *part = Part::AtWork(running);
@@ -477,17 +524,25 @@ impl Membership for Member {
             welcome,
             key,
             owns_address: false,
+            store_key: None,
         };
+        let networks = record.welcome.networks;
+        let identity = Identity::begin(&self.directory, record, self.clock.clone());
         let begun = async {
-            let identity = Identity::begin(&self.directory, record.clone(), self.clock.clone())?;
-            addresses::check(&record.welcome.networks)?;
+            let identity = identity.clone()?;
+            addresses::check(&networks)?;
+            if networks.encrypted {
+                wireguard::check_host()?;
+            }
             self.start(identity, Beginning::Joining).await
         };
         let running = match begun.await {
             Ok(running) => running,
             Err(error) => {
                 // Nothing half-made: the cluster forgets it as well.
-                leaving::tell(&self.directory, self.clock.clone()).await;
+                if let Ok(identity) = &identity {
+                    leaving::tell(identity).await;
+                }
                 let _ = fs::remove_dir_all(&self.directory);
                 return Err(error.within("join the cluster"));
             }
@@ -504,7 +559,12 @@ impl Membership for Member {
                 let members = manager.store.status().members;
                 members.len()
             }),
-            Part::Halted(..) => None,
+            Part::Locked if !force => {
+                return Err(Error::unavailable(
+                    "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.",
+                ));
+            }
+            Part::Halted(..) | Part::Locked => None,
         };
         if let (Some(managers), false) = (is_manager, force) {
             let what = match managers {
@@ -515,8 +575,10 @@ impl Membership for Member {
                 "You are attempting to leave the swarm on a node that is participating as a manager. {what} Use `--force` to ignore this message."
             )));
         }
-        if is_manager != Some(1) {
-            leaving::tell(&self.directory, self.clock.clone()).await;
+        if let Part::AtWork(Running { identity, .. }) | Part::Halted(identity, _) = &*part
+            && is_manager != Some(1)
+        {
+            leaving::tell(identity).await;
         }
         if let Part::AtWork(running) = std::mem::replace(&mut *part, Part::None)
             && let Err(error) = running.stop().await
@@ -547,6 +609,9 @@ impl Membership for Member {
             certificate_life: record.certificate_life.unwrap_or(NODE_LIFE),
             heartbeat: record.heartbeat,
             data_port: networks.data_port,
+            encrypted: networks.encrypted,
+            autolock: record.unlock_key.is_some(),
+            vip: networks.vip,
             recorded: record.recorded,
         })
     }
@@ -563,7 +628,38 @@ impl Membership for Member {
                 .await
                 .map(drop),
             Rotate::Root => members.rotate_root().await,
+            Rotate::UnlockKey => {
+                let Outreach {
+                    manager, identity, ..
+                } = self.outreach().await?;
+                settings::rotate_unlock_key(&manager, &identity).await
+            }
         }
+    }
+
+    async fn unlock_key(&self) -> Result<Option<String>> {
+        let cluster = self.manager().await?.members.cluster().await?;
+        Ok(cluster.unlock_key.as_ref().map(autolock::format_key))
+    }
+
+    async fn unlock(&self, key: &str) -> Result<()> {
+        let mut part = self.part.lock().await;
+        if !matches!(*part, Part::Locked) {
+            drop(part);
+            self.manager().await?;
+            return Err(Error::conflict("swarm is not locked"));
+        }
+        let key = autolock::parse_key(key)?;
+        let identity = Identity::load(&self.directory, Some(&key), self.clock.clone())?;
+        let identity = identity.ok_or_else(|| Error::not_found("the node's record is missing"))?;
+        // A crash may have left the store's key file. A full disk must not keep the manager locked.
+        let _ = identity.update(|_| ());
+        *part = Part::starting(identity);
+        drop(part);
+        // Also if the client goes away meanwhile.
+        let _ = self.turns.try_send(Turn::Again);
+        self.resume().await;
+        Ok(())
     }
 
     async fn invite(&self, invitation: &Invitation) -> Result<String> {
@@ -581,7 +677,10 @@ impl Membership for Member {
     }
 
     async fn update_settings(&self, settings: &ClusterSettings) -> Result<()> {
-        update_settings(&self.manager().await?, settings).await
+        let Outreach {
+            manager, identity, ..
+        } = self.outreach().await?;
+        settings::update(&manager, &identity, settings).await
     }
 
     async fn nodes(&self) -> Result<Vec<Node>> {
@@ -608,7 +707,9 @@ impl Membership for Member {
         let roots = manager.members.known_roots().await?.trusted().concat();
         let identity = self.outreach().await?.identity;
         let record = identity.record();
-        let server = if record.has_lost_address() {
+        let server = if let Some(vip) = record.welcome.networks.vip {
+            (vip, record.listen.port()).into()
+        } else if record.has_lost_address() {
             identity.local()
         } else {
             record.welcome.address
@@ -655,6 +756,7 @@ impl Membership for Member {
             Part::None => return Err(Error::unavailable("This node is not part of a swarm")),
             Part::AtWork(running) => (running.identity.clone(), running.manager.clone()),
             Part::Halted(identity, _) => (identity.clone(), None),
+            Part::Locked => return Err(autolock::locked()),
         };
         let (listen, address) = address::choose(&identity.record(), spec)?;
         let is_alone = match &manager {
@@ -706,7 +808,7 @@ impl Membership for Member {
 
     async fn telemetry(&self) -> Result<Arc<dyn Telemetry>> {
         let (node, manager) = match &*self.part.lock().await {
-            Part::None => (String::new(), None),
+            Part::None | Part::Locked => (String::new(), None),
             Part::Halted(identity, _) => (identity.record().node, None),
             Part::AtWork(running) => (running.identity.record().node, running.collector.clone()),
         };
@@ -822,14 +924,11 @@ impl Member {
     }
 }
 
-async fn update_settings(manager: &Manager, settings: &ClusterSettings) -> Result<()> {
-    let (members, life) = (&manager.members, settings.certificate_life);
-    members.update_settings(life, &settings.recorded).await
-}
-
 fn networks(spec: &InitSpec) -> Result<Networks> {
     let mut networks = Networks {
         data_port: spec.data_port,
+        encrypted: spec.settings.encrypted.unwrap_or(true),
+        vip: spec.settings.vip.flatten(),
         ..Networks::default()
     };
     if let Some(pods) = &spec.task_addresses {

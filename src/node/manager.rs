@@ -21,7 +21,7 @@ use orc_docker::Client;
 use orc_host::telemetry::Telemetry as _;
 use orc_kube::pki::tls::ClientCertificates::{Accepted, Required};
 use orc_kube::pki::trust::open_gate;
-use orc_store::{ClusterId, Options, RaftStore, Store, Timing};
+use orc_store::{ClusterId, KeySource, Options, RaftStore, Store, Timing};
 use rustix::fs::FallocateFlags;
 
 use crate::metrics;
@@ -72,6 +72,9 @@ impl Manager {
         };
         let mut options = Options::new(number, store, directory);
         options.timing = chosen.timing;
+        if let Some(key) = &record.store_key {
+            options.key = KeySource::Memory(key.clone());
+        }
         options.address = address(&record.node, record.welcome.address);
         let link = Link::new(number, record.cluster(), identity.client()?);
         let store = RaftStore::open(options, Arc::new(link))

@@ -17,6 +17,7 @@ use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::{ListOptions, Object, Objects, Patch, Scope, Target, WriteOptions};
 use serde_json::json;
 
+use crate::follow::is_ready;
 use crate::manager::Manager;
 use crate::node::OtherDaemon;
 use crate::record::Identity;
@@ -46,12 +47,8 @@ impl Outreach {
             .list(&Scope::all(&NODE), &ListOptions::default())
             .await?;
         let visits = nodes.items.iter().map(async |node| {
-            let conditions = node.list(&["status", "conditions"]);
-            let is_ready = conditions
-                .iter()
-                .any(|one| one["type"] == "Ready" && one["status"] == "True");
             let visit = async {
-                if is_ready && !has_moved {
+                if is_ready(node) && !has_moved {
                     self.report_volumes(node).await
                 } else {
                     self.announce(node).await

@@ -9,23 +9,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use orc_apiserver::join::{self, JoinResponse, ListenAddress, Manager};
-use orc_base::format::Format;
-use orc_base::fs::{self, Durability};
-use orc_base::{Clock, Error, Result};
+use orc_base::{Clock, Error, Result, fs};
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::live::Live;
 use orc_kube::pki::tls::{self, ClientCertificates};
 use orc_kube::pki::trust::{Gate, Trust, open_gate};
-use orc_store::NodeId;
+use orc_store::{NodeId, SecretKey};
 use serde::{Deserialize, Serialize};
 
-/// It also stands for the membership records in the cluster's store, which is opened after this file.
-const FORMAT: Format = Format {
-    name: "cluster member",
-    version: 1,
-};
-/// More of the file is not read.
-const MAX_BYTES: u64 = 1 << 20;
+use crate::autolock;
 
 /// The file as it is written.
 #[derive(Clone, Serialize, Deserialize)]
@@ -41,6 +33,9 @@ pub(crate) struct Record {
     /// The advertised address was seen on an interface, so it is not that of a NAT gateway.
     #[serde(default)]
     pub(crate) owns_address: bool,
+    /// With autolock, the key of the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) store_key: Option<SecretKey>,
 }
 
 impl Record {
@@ -92,6 +87,8 @@ pub(crate) struct Identity {
     nodes: Arc<RwLock<Option<Fellows>>>,
     /// Where this node reaches itself, once it listens.
     local: RwLock<Option<SocketAddr>>,
+    /// Held while the cluster's unlock key is read and applied.
+    pub(crate) unlock_key_turn: tokio::sync::Mutex<()>,
     live: Arc<Live>,
     trust: Arc<Trust>,
     clock: Arc<dyn Clock>,
@@ -107,14 +104,23 @@ impl Identity {
         fs::create_dir_all(directory, 0o700)?;
         let path = path(directory);
         let identity = Self::of(path, record, clock)?;
-        identity.write(&identity.record())?;
+        identity.update(|_| ())?;
         Ok(identity)
     }
 
+    /// Whether [`Self::load`] needs the unlock key.
+    pub(crate) fn is_locked(directory: &Path) -> Result<bool> {
+        autolock::is_locked(&path(directory))
+    }
+
     /// What is kept, if anything is.
-    pub(crate) fn load(directory: &Path, clock: Arc<dyn Clock>) -> Result<Option<Arc<Self>>> {
+    pub(crate) fn load(
+        directory: &Path,
+        unlock_key: Option<&SecretKey>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Option<Arc<Self>>> {
         let path = path(directory);
-        let record = FORMAT.read(&path, MAX_BYTES)?;
+        let record = autolock::read(&path, unlock_key)?;
         record
             .map(|record| Self::of(path, record, clock))
             .transpose()
@@ -129,12 +135,9 @@ impl Identity {
             record: RwLock::new(record),
             nodes: Arc::default(),
             local: RwLock::default(),
+            unlock_key_turn: tokio::sync::Mutex::default(),
             clock,
         }))
-    }
-
-    fn write(&self, record: &Record) -> Result<()> {
-        FORMAT.write(&self.path, record, Durability::Synced)
     }
 
     pub(crate) fn record(&self) -> Record {
@@ -149,11 +152,17 @@ impl Identity {
     }
 
     /// Takes over what the cluster says now; connections that begin from now on show it.
-    pub(crate) fn take(&self, welcome: JoinResponse, key: String) -> Result<()> {
+    pub(crate) fn take(&self, mut welcome: JoinResponse, key: String) -> Result<()> {
         // The trust first: whoever shows the new certificate is believed already.
         self.trust.replace([welcome.answer.roots.as_str()])?;
         self.live.replace(&welcome.answer.chain, &key)?;
-        self.update(|record| (record.welcome, record.key) = (welcome, key))
+        self.update(|record| {
+            // A manager follows the unlock key in its store, which may be newer than this answer.
+            if record.role() == welcome.answer.role {
+                welcome.unlock_key = record.welcome.unlock_key.take();
+            }
+            (record.welcome, record.key) = (welcome, key);
+        })
     }
 
     /// Changes the record, on disk first.
@@ -161,7 +170,7 @@ impl Identity {
         let mut record = self.record.write().unwrap_or_else(PoisonError::into_inner);
         let mut next = record.clone();
         change(&mut next);
-        self.write(&next)?;
+        autolock::write(&self.path, &mut next)?;
         *record = next;
         Ok(())
     }

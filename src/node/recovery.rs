@@ -16,7 +16,9 @@ use orc_apiserver::membership::Members;
 use orc_base::{Clock, Context as _, Error, Result, fs};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::Survivors;
-use orc_store::{ClusterId, Extent, Lost, Options, Peer, RaftStore, Survivor, Transport};
+use orc_store::{
+    ClusterId, Extent, KeySource, Lost, Options, Peer, RaftStore, Survivor, Transport,
+};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::manager::{Manager, address, settings, store_directory};
@@ -104,8 +106,11 @@ pub(crate) async fn begin_again(directory: &Path, identity: &Identity) -> Result
     }
     let mut options = Options::new(record.number()?, ClusterId::random(), new.clone());
     options.address = address(&record.node, record.welcome.address);
-    options.key_file = old.with_extension("key");
-    let survivor = Survivor::look(&old, &options.key_file).await?;
+    options.key = match record.store_key.clone() {
+        Some(key) => KeySource::Memory(key),
+        None => KeySource::File(old.with_extension("key")),
+    };
+    let survivor = Survivor::look(&old, &options.key).await?;
     orc_store::recover(&[survivor], &options).await?;
     let place = (record.node.as_str(), record.welcome.address);
     settle(options, place, identity.clock(), false).await?;
@@ -151,6 +156,7 @@ pub(crate) async fn restore(
         welcome,
         key,
         owns_address: false,
+        store_key: None,
     })
 }
 
@@ -166,7 +172,8 @@ async fn settle(
     let members = Members::new(Arc::new(store.clone()), clock.clone());
     let settled = async {
         let (answer, key) = members.begin_again(node, number, address).await?;
-        let networks = members.cluster().await?.networks;
+        let cluster = members.cluster().await?;
+        let networks = cluster.networks;
         if is_backup {
             let objects = LocalObjects::new(Arc::new(store.clone()), clock, settings(&networks));
             orc_cluster::volume::distrust_node(&objects, node).await?;
@@ -182,6 +189,7 @@ async fn settle(
             store: id.to_string(),
             networks,
             managers: vec![manager],
+            unlock_key: cluster.unlock_key,
         };
         Ok((welcome, key))
     };

@@ -33,7 +33,7 @@ use crate::outreach::Outreach;
 use crate::peers::Peers;
 use crate::record::Identity;
 use crate::task_logs::{self, Collector};
-use crate::{duty, metrics, overlays, wiring};
+use crate::{autolock, duty, metrics, overlays, vip, wiring};
 
 /// The directory of static pods, in the data root.
 const MANIFESTS: &str = "pod-manifests";
@@ -88,6 +88,10 @@ impl Running {
         engine
             .set_cluster_port(exposed.then_some(record.listen.port()))
             .await;
+        let networks = record.welcome.networks;
+        if networks.encrypted {
+            engine.guard_pod_range(networks.all_pods()).await?;
+        }
         let manager = match record.role() {
             Role::Manager => Some(Manager::open(directory, &identity, options).await?),
             Role::Worker => None,
@@ -107,8 +111,9 @@ impl Running {
         let settings = agent::Settings::default();
         let place = NodeAddressing {
             node: record.node.clone(),
-            pods: record.welcome.networks.all_pods(),
-            data_port: record.welcome.networks.data_port,
+            pods: networks.all_pods(),
+            data_port: networks.data_port,
+            encrypted: networks.encrypted,
             domain: settings.domain.clone(),
         };
         let heartbeat = watch::Sender::new(HEARTBEAT);
@@ -177,6 +182,11 @@ impl Running {
                 let _ = turns.send(Turn::StoreFailed).await;
             });
             tasks.spawn("token keys", learn_keys(manager.clone(), keys));
+            tasks.spawn(
+                "unlock key",
+                autolock::follow(manager.clone(), identity.clone()),
+            );
+            tasks.spawn("virtual IP", vip::follow_leader(manager.clone()));
             let outreach = Outreach {
                 manager: manager.clone(),
                 identity: identity.clone(),
@@ -222,6 +232,7 @@ impl Running {
             }
         });
         let follower = Follower {
+            engine: engine.clone(),
             identity: identity.clone(),
             objects,
             api,

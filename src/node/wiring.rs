@@ -18,18 +18,34 @@ const TAKEN: Duration = Duration::from_secs(3);
 
 /// Follows the cluster for good. What was made stays while nobody can be asked.
 pub(crate) async fn wire(engine: Arc<Engine>, objects: Arc<dyn Objects>, place: NodeAddressing) {
-    while let Err(error) = follow(&engine, &objects, &place).await {
+    let mut logged = String::new();
+    while let Err(error) = follow(&engine, &objects, &place, &mut logged).await {
         tracing::debug!(%error, "sync the cluster network");
         tokio::time::sleep(AGAIN).await;
     }
 }
 
-async fn follow(engine: &Engine, objects: &Arc<dyn Objects>, place: &NodeAddressing) -> Result<()> {
+/// `logged` is the last failure to apply a network, which is logged only once.
+async fn follow(
+    engine: &Engine,
+    objects: &Arc<dyn Objects>,
+    place: &NodeAddressing,
+    logged: &mut String,
+) -> Result<()> {
     let mut networks = Networks::open(objects.clone(), place.clone()).await?;
     let mut told = BTreeSet::new();
     let mut network = networks.next().await?;
     loop {
-        let refusals = engine.set_cluster_network(Some(network.clone())).await?;
+        let applied = engine.set_cluster_network(Some(network.clone())).await;
+        let failure = applied
+            .as_ref()
+            .err()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        if std::mem::replace(logged, failure) != *logged && applied.is_err() {
+            tracing::warn!("{logged}");
+        }
+        let refusals = applied?;
         let refusals: BTreeSet<String> = refusals.iter().map(ToString::to_string).collect();
         for refusal in refusals.difference(&told) {
             tracing::warn!("{refusal}: the service's node port is unavailable on this node");

@@ -107,6 +107,35 @@ impl Drop for Launcher {
     }
 }
 
+/// Starts this program, or the one at `exe`, with one argument and the given descriptors 0, 1 and 2. It outlives
+/// the daemon.
+pub(crate) fn spawn_detached(
+    exe: Option<&Path>,
+    cgroup: Option<&Cgroup>,
+    argument: &str,
+    [stdin, stdout, stderr]: [OwnedFd; 3],
+) -> Result<()> {
+    let program = readonly_program(exe)?;
+    let mut child = Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()))
+        .arg0("orc")
+        .arg(argument)
+        .env_clear()
+        .current_dir("/")
+        .process_group(0)
+        .stdin(stdin)
+        .stdout(stdout)
+        .stderr(stderr)
+        .spawn()?;
+    let placed = cgroup.map_or(Ok(()), |cgroup| cgroup.add_process(child.id()));
+    if placed.is_err() {
+        let _ = child.kill();
+    }
+    std::thread::Builder::new()
+        .name("orc-reap".into())
+        .spawn(move || child.wait())?;
+    placed
+}
+
 /// The program through a mount of its own that nobody can write through and no path leads to.
 fn readonly_program(exe: Option<&Path>) -> Result<OwnedFd> {
     const READONLY: u64 = libc::MOUNT_ATTR_RDONLY | libc::MOUNT_ATTR_NOSUID;

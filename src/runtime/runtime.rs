@@ -13,7 +13,7 @@ use orc_base::{Context, Error, Kind, Result};
 use crate::cgroup::{Cgroup, Layout};
 use crate::control::{Control, gone};
 use crate::exec::Exec;
-use crate::launcher::Launcher;
+use crate::launcher::{Launcher, spawn_detached};
 use crate::monitor::Monitor;
 use crate::spec::{ContainerSpec, ExecSpec, Exit};
 use crate::state::StateDir;
@@ -82,6 +82,16 @@ impl Runtime {
     /// Runs new and adopted shims in this cgroup instead of the daemon's.
     pub fn place_shims(&self, cgroup: &str) -> Result<()> {
         self.launcher().move_to(self.cgroup(cgroup)?)
+    }
+
+    /// A function that starts this program with `argument` and the given descriptors 0, 1 and 2. The process runs in
+    /// the cgroup of the shims, and outlives the daemon as they do.
+    pub fn spawner(
+        &self,
+        argument: &'static str,
+    ) -> impl Fn([OwnedFd; 3]) -> Result<()> + Send + Sync + use<> {
+        let (exe, cgroup) = (self.config.exe.clone(), self.launcher().cgroup.clone());
+        move |stdio| spawn_detached(exe.as_deref(), cgroup.as_ref(), argument, stdio)
     }
 
     /// The cgroup that a running container was started in, possibly under another parent.

@@ -3,10 +3,11 @@
 //! A ring of data keys (AES-256-GCM) seals what is written; each is named by a number, and the newest
 //! is the one in use. The ring lies beside the data, each key sealed by the key in the key file, so a
 //! copy of the data without that file is worth nothing. Whoever reads both reads all: the key file
-//! protects backups and lost disks, not a running machine.
+//! protects backups and lost disks, not a running machine. With autolock the caller holds that key, and there is no
+//! key file.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use orc_base::fs::{self, Durability};
 use orc_base::{Context as _, Error, Kind, Result, id};
@@ -20,6 +21,59 @@ const KEY_BYTES: usize = 32;
 /// Bytes of the file of the ring, at most: some thousand keys.
 const RING_BYTES: u64 = 1 << 20;
 
+/// An AES-256-GCM key.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretKey(pub [u8; KEY_BYTES]);
+
+impl SecretKey {
+    /// A new random key.
+    pub fn generate() -> Self {
+        Self(random_key())
+    }
+
+    /// Returns a random nonce, the ciphertext and the tag. `about` is the associated data.
+    pub fn encrypt(&self, about: &[u8], bytes: &[u8]) -> Result<Vec<u8>> {
+        seal(&sealing(&self.0), about, bytes)
+    }
+
+    /// The inverse of [`Self::encrypt`]. `Invalid` for another key or changed bytes.
+    pub fn decrypt(&self, about: &[u8], bytes: Vec<u8>) -> Result<Vec<u8>> {
+        open(&sealing(&self.0), about, bytes)
+    }
+}
+
+impl std::fmt::Debug for SecretKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SecretKey(..)")
+    }
+}
+
+/// Where the key is that encrypts the data keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeySource {
+    /// In this file, which is created along with a new store.
+    File(PathBuf),
+    /// Only in memory.
+    Memory(SecretKey),
+}
+
+impl KeySource {
+    /// The key. `NotFound` if its file is missing.
+    pub fn read(&self) -> Result<SecretKey> {
+        let path = match self {
+            Self::File(path) => path,
+            Self::Memory(key) => return Ok(key.clone()),
+        };
+        let bytes = fs::read_limited(path, KEY_BYTES as u64)?;
+        bytes.try_into().map(SecretKey).map_err(|_| {
+            Error::invalid(format!(
+                "key file {} must be exactly {KEY_BYTES} bytes",
+                path.display()
+            ))
+        })
+    }
+}
+
 /// The data keys of one member.
 pub(crate) struct Keys(BTreeMap<u32, LessSafeKey>);
 
@@ -31,12 +85,12 @@ struct RingFile {
 }
 
 impl Keys {
-    /// Reads the ring at `ring`, sealed by the key in `key_file`; makes both when there is no ring yet.
+    /// Reads the ring at `ring`, sealed by the key of `source`; makes both when there is no ring yet.
     /// `NotFound` when the ring is there and the key file is not, `Denied` when it is not the right one.
-    pub(crate) fn open(ring: &Path, key_file: &Path) -> Result<Self> {
+    pub(crate) fn open(ring: &Path, source: &KeySource) -> Result<Self> {
         let opened = match fs::read_json::<RingFile>(ring, RING_BYTES) {
-            Ok(file) => Self::read(&file, &read_key(key_file)?),
-            Err(error) if error.kind() == Kind::NotFound => Self::make(ring, key_file),
+            Ok(file) => Self::read(&file, &sealing(&source.read()?.0)),
+            Err(error) if error.kind() == Kind::NotFound => Self::make(ring, source),
             Err(error) => Err(error),
         };
         opened.context(|| format!("open store keyring {}", ring.display()))
@@ -74,14 +128,13 @@ impl Keys {
         Ok(Self(keys))
     }
 
-    fn make(ring: &Path, key_file: &Path) -> Result<Self> {
-        let wrapping = match read_key(key_file) {
-            Err(error) if error.kind() == Kind::NotFound => {
-                fs::write_atomic(key_file, &random_key(), Durability::Synced)?;
-                read_key(key_file)?
-            }
-            other => other?,
-        };
+    fn make(ring: &Path, source: &KeySource) -> Result<Self> {
+        if let KeySource::File(path) = source
+            && !path.try_exists()?
+        {
+            fs::write_atomic(path, &random_key(), Durability::Synced)?;
+        }
+        let wrapping = sealing(&source.read()?.0);
         let file = RingFile {
             version: 1,
             keys: BTreeMap::from([(1, seal(&wrapping, &about(1), &random_key())?)]),
@@ -124,17 +177,6 @@ fn about(number: u32) -> Vec<u8> {
 
 pub(crate) fn random_key() -> [u8; KEY_BYTES] {
     id::random_bytes()
-}
-
-fn read_key(path: &Path) -> Result<LessSafeKey> {
-    let bytes = fs::read_limited(path, KEY_BYTES as u64)?;
-    let key = <[u8; KEY_BYTES]>::try_from(bytes).map_err(|_| {
-        Error::invalid(format!(
-            "key file {} must be exactly {KEY_BYTES} bytes",
-            path.display()
-        ))
-    })?;
-    Ok(sealing(&key))
 }
 
 fn sealing(key: &[u8; KEY_BYTES]) -> LessSafeKey {
@@ -182,14 +224,15 @@ mod tests {
         use std::os::unix::fs::PermissionsExt as _;
         let place = tempfile::tempdir().unwrap();
         let (ring, key_file) = (place.path().join("keys"), place.path().join("key"));
-        let keys = Keys::open(&ring, &key_file).unwrap();
+        let source = KeySource::File(key_file.clone());
+        let keys = Keys::open(&ring, &source).unwrap();
         let sealed = keys.seal(keys.current(), b"about", b"planted").unwrap();
         for path in [&ring, &key_file] {
             let mode = std::fs::metadata(path).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600);
         }
 
-        let again = Keys::open(&ring, &key_file).unwrap();
+        let again = Keys::open(&ring, &source).unwrap();
         let opened = again.open_sealed(1, b"about", sealed.clone()).unwrap();
         assert_eq!(opened, b"planted");
         let unknown = again.open_sealed(2, b"about", sealed.clone());
@@ -208,13 +251,10 @@ mod tests {
         }
 
         std::fs::write(&key_file, [7; 32]).unwrap();
-        assert_eq!(
-            Keys::open(&ring, &key_file).unwrap_err().kind(),
-            Kind::Denied
-        );
+        assert_eq!(Keys::open(&ring, &source).unwrap_err().kind(), Kind::Denied);
         std::fs::remove_file(&key_file).unwrap();
         assert_eq!(
-            Keys::open(&ring, &key_file).unwrap_err().kind(),
+            Keys::open(&ring, &source).unwrap_err().kind(),
             Kind::NotFound
         );
     }

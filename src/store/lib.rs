@@ -31,6 +31,7 @@ pub mod contract;
 use async_trait::async_trait;
 use orc_base::Result;
 
+pub use keys::{KeySource, SecretKey};
 #[cfg(any(test, feature = "fake"))]
 pub use loopback::Loopback;
 pub use map::{Limits, Map};

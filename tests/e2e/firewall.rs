@@ -138,7 +138,8 @@ fn the_printed_ufw_command_opens_the_port() {
 
     // What `orc system uninstall` runs removes the rules of a cluster node too.
     host.script("orc rm -f web client; orc daemon run --shutdown");
-    let rules = host.script("nft list ruleset; ip -o link show type vxlan");
+    let rules = host
+        .script("nft list ruleset; ip -o link show type vxlan; ip -o link | grep orc-wg || true");
     assert!(!rules.to_lowercase().contains("orc"), "{rules}");
 }
 

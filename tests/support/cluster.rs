@@ -41,6 +41,26 @@ impl Cluster {
         cluster
     }
 
+    /// A fresh one that was created by `orc swarm init` with these flags. `$NET` in them is the first three
+    /// numbers of the machines' addresses.
+    pub(crate) fn with_flags(test: &str, managers: usize, workers: usize, flags: &str) -> Self {
+        let host = Lab::new(test);
+        let machines = managers + workers;
+        host.script(&format!(
+            r#"orc lab create --no-cluster --managers {managers} --workers {workers}
+            first=$(orc lab exec n1 -- ip -4 -o address show dev eth0 | awk -F'[ /]+' '{{print $4}}'); NET=${{first%.*}}
+            orc lab exec n1 -- orc swarm init --name n1 {flags}
+            for n in $(seq 2 {machines}); do
+                role=worker; [ $n -gt {managers} ] || role=manager
+                token=$(orc lab exec n1 -- orc swarm join-token -q $role)
+                orc lab exec n$n -- orc swarm join --name n$n --token $token $first
+            done"#
+        ));
+        let cluster = Self { host, machines };
+        cluster.import("n1");
+        cluster
+    }
+
     /// The machine that the lab is on. `host.orc_line("lab kill n1")` and the like break the cluster.
     pub(crate) fn host(&self) -> &Lab {
         &self.host

@@ -15,10 +15,12 @@ use orc_kube::node_keys;
 const RESTRICTED_LABELS: &[&str] = &["node-restriction.kubernetes.io", "node-role.kubernetes.io"];
 
 /// Annotations by which others know a node.
-const TOLD: [&str; 3] = [
+const TOLD: [&str; 5] = [
     node_keys::ADDRESS,
     node_keys::SHARE,
     node_keys::CERTIFICATES,
+    node_keys::ENCRYPTED,
+    node_keys::VIP,
 ];
 
 /// The rows for `node`.
@@ -174,6 +176,19 @@ pub(crate) fn check_mirror_pod(node: &str, pod: &Object) -> Result<(), &'static 
         return Err("a mirror pod must be controlled by its node");
     }
     Ok(())
+}
+
+/// Refuses a WireGuard key that another node has: peers would send it that node's packets, or drop them.
+pub(crate) fn check_own_key(next: &Object, nodes: &[Object]) -> Result<(), String> {
+    let key = next.annotation(node_keys::WIREGUARD_KEY);
+    let mut others = nodes.iter().filter(|node| node.name() != next.name());
+    match others.find(|node| key.is_some() && node.annotation(node_keys::WIREGUARD_KEY) == key) {
+        Some(node) => Err(format!(
+            "a node may not use the WireGuard key of node {}",
+            node.name()
+        )),
+        None => Ok(()),
+    }
 }
 
 /// What is wrong with a node's write to its own Node: `next` is the object as it would be, `current` as it is.

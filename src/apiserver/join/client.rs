@@ -48,7 +48,11 @@ pub async fn join(
     let (request, key) = join::ask(token, node, clock.now())?;
     let tls = tls::joining(token.digest, &[PROTOCOL], clock.clone())?;
     let name = ServerName::from(manager.ip());
-    let question = Question::Join { request, place };
+    let question = Question::Join {
+        request,
+        place,
+        wireguard: true,
+    };
     let welcome: JoinResponse = ask(manager, name, tls, &question)
         .await
         .context(|| format!("join the cluster via {manager}"))?;

@@ -14,7 +14,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use orc_base::Result;
-use orc_store::NodeId;
+use orc_store::{NodeId, SecretKey};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -66,6 +66,9 @@ pub struct JoinResponse {
     pub networks: Networks,
     /// All managers.
     pub managers: Vec<Manager>,
+    /// The cluster's unlock key, for a manager only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unlock_key: Option<SecretKey>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -73,6 +76,9 @@ enum Question {
     Join {
         request: JoinRequest,
         place: ListenAddress,
+        /// False for release 0.1.0, which knows neither WireGuard, autolock nor the virtual IP.
+        #[serde(default)]
+        wireguard: bool,
     },
     Renew {
         request: String,

@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use crate::frame;
 use crate::join::{JoinResponse, ListenAddress, Manager, Question, answer};
-use crate::membership::{Members, NodeRecord, ensure_node};
+use crate::membership::{Members, Networks, NodeRecord, ensure_node};
 use crate::port::{Answer, Client, Stop};
 use crate::raft_transport::MemberAddress;
 use orc_kube::Objects;
@@ -66,20 +66,36 @@ impl JoinServer {
         };
         let at = |place: ListenAddress| SocketAddr::new(place.address.unwrap_or(from), place.port);
         match question {
-            Question::Join { request, place } => {
+            Question::Join {
+                request,
+                place,
+                wireguard,
+            } => {
+                let cluster = self.members.cluster().await?;
+                let networks = cluster.networks;
+                if !wireguard
+                    && (networks.encrypted
+                        || networks.vip.is_some()
+                        || cluster.unlock_key.is_some())
+                {
+                    return Err(Error::unsupported(
+                        "this cluster uses encryption, autolock or a virtual IP, which this node's version of orc lacks: upgrade it",
+                    ));
+                }
                 let address = at(place);
                 let answer = self.members.admit(&request, Some(new_member()), address);
                 let answer = answer.await?;
                 tracing::info!(node = request.node, %address, role = %answer.role, "joined");
-                self.welcome(answer, &request.node).await
+                self.welcome(answer, &request.node, networks).await
             }
             Question::Renew { request, place } => {
                 let peer = node()?;
                 if !self.members.knows(peer).await? {
                     return Ok(Value::Null);
                 }
+                let networks = self.members.cluster().await?.networks;
                 let answer = self.members.renew(peer, &request, at(place)).await?;
-                self.welcome(answer, name(peer)?).await
+                self.welcome(answer, name(peer)?, networks).await
             }
             Question::TakeSeat => {
                 let (node, record) = self.record(node()?).await?;
@@ -118,8 +134,9 @@ impl JoinServer {
         nodes.find(|(name, _)| name == node).ok_or_else(removed)
     }
 
-    async fn welcome(&self, answer: JoinAnswer, node: &str) -> Result<Value> {
-        let networks = self.members.cluster().await?.networks;
+    /// `networks` must be older than the certificate, so that a node renews again if the virtual IP changed between.
+    async fn welcome(&self, answer: JoinAnswer, node: &str, networks: Networks) -> Result<Value> {
+        let unlock_key = self.members.cluster().await?.unlock_key;
         let nodes = self.members.nodes().await?;
         let own = nodes.iter().find(|(name, _)| name == node);
         let (_, own) =
@@ -132,6 +149,7 @@ impl JoinServer {
             address: record.address,
         });
         Ok(json!(JoinResponse {
+            unlock_key: unlock_key.filter(|_| answer.role == Role::Manager),
             answer,
             address: own.address,
             member: own.member,

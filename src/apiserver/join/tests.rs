@@ -142,6 +142,7 @@ async fn found(directory: &std::path::Path) -> (Running, SocketAddr) {
         1,
         address,
         networks,
+        None,
         clock().now(),
     );
     let Founding { answer, key, .. } = founding.as_ref().unwrap();
@@ -150,6 +151,7 @@ async fn found(directory: &std::path::Path) -> (Running, SocketAddr) {
         address,
     };
     let welcome = JoinResponse {
+        unlock_key: None,
         answer: answer.clone(),
         address,
         member: Some(1),

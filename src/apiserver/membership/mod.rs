@@ -28,7 +28,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use orc_base::{Clock, Error, Kind, Result, Time};
-use orc_store::{Change, Guard, NodeId, Read, Store, Transaction, Verdict};
+use orc_store::{Change, Guard, NodeId, Read, SecretKey, Store, Transaction, Verdict};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
@@ -87,13 +87,14 @@ impl Founding {
         member: NodeId,
         address: SocketAddr,
         networks: Networks,
+        unlock_key: Option<SecretKey>,
         now: Time,
     ) -> Result<Self> {
         networks.check()?;
         let identity = NodeIdentity::new(cluster, node, Role::Manager)?;
         let roots = Roots::first(cluster, now)?;
         let (request, key_of_node) = authority::request()?;
-        let names = served_names(Role::Manager, address.ip(), networks.api());
+        let names = served_names(Role::Manager, address.ip(), &networks.api_addresses());
         let answer = sign(&roots, &identity, &request, names, now, NODE_LIFE)?;
         let record = NodeRecord {
             role: Role::Manager,
@@ -110,6 +111,7 @@ impl Founding {
             heartbeat: HEARTBEAT,
             certificate_life: None,
             recorded: BTreeMap::new(),
+            unlock_key,
             again: 0,
         };
         let beginning = Transaction {
@@ -163,27 +165,23 @@ impl Members {
                 "heartbeat interval {every:?} is too short: the minimum is {FASTEST:?}"
             )));
         }
-        self.change(|records, _| {
-            let cluster = ClusterRecord {
-                heartbeat: every,
-                ..records.cluster.clone()
-            };
-            Ok(((), vec![], vec![records::put("cluster", "", &cluster)?]))
+        self.change_cluster(|cluster| {
+            cluster.heartbeat = every;
+            Ok(())
         })
         .await
     }
 
-    /// Sets the validity period of future node certificates, if given, and adds to the recorded settings.
-    pub async fn update_settings(
+    /// Changes the cluster's record. `change` runs again if another change came first.
+    pub async fn change_cluster(
         &self,
-        certificate_life: Option<Duration>,
-        recorded: &BTreeMap<String, String>,
+        change: impl Fn(&mut ClusterRecord) -> Result<()>,
     ) -> Result<()> {
-        check_certificate_life(certificate_life)?;
         self.change(|records, _| {
             let mut cluster = records.cluster.clone();
-            cluster.certificate_life = certificate_life.or(cluster.certificate_life);
-            cluster.recorded.extend(recorded.clone());
+            change(&mut cluster)?;
+            check_certificate_life(cluster.certificate_life)?;
+            cluster.networks.check()?;
             let change = records::put("cluster", "", &cluster)?;
             Ok(((), vec![records.cluster_unchanged()?], vec![change]))
         })
@@ -309,9 +307,9 @@ impl Members {
                 roots: &records.roots,
                 tokens: &tokens,
                 nodes: &nodes,
-                api: networks.api(),
+                api: &networks.api_addresses(),
                 now,
-life: records.cluster.node_life(),
+                life: records.cluster.node_life(),
             };
             let (answer, used) = join::admit(&cluster, request, address.ip())?;
             let record = NodeRecord {
@@ -361,8 +359,8 @@ life: records.cluster.node_life(),
         self.change(|records, now| {
             let (name, mut record) = records.node_of(peer)?;
             let identity = NodeIdentity::new(&records.cluster.id, &name, record.role)?;
-            let api = records.cluster.networks.api();
-            let names = served_names(record.role, address.ip(), api);
+            let api = records.cluster.networks.api_addresses();
+            let names = served_names(record.role, address.ip(), &api);
             let life = records.cluster.node_life();
             let answer = sign(&records.roots, &identity, &request, names, now, life)?;
             record.address = address;

@@ -1,4 +1,4 @@
-//! The addresses of a cluster: what it chooses once, before its first node.
+//! The addresses of a cluster, and how its nodes are connected.
 
 use std::net::Ipv4Addr;
 
@@ -15,9 +15,15 @@ pub struct Networks {
     pub pods: (Ipv4Addr, u8),
     /// The prefix length of one node's share of these.
     pub share: u8,
-    /// The UDP port of VXLAN, if it is not the default.
+    /// The UDP port of the overlay, if it is not the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_port: Option<u16>,
+    /// Whether the overlay is encrypted. It is never turned off again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
+    /// The virtual IP that the leader holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vip: Option<Ipv4Addr>,
 }
 
 impl Default for Networks {
@@ -28,6 +34,8 @@ impl Default for Networks {
             pods: (Ipv4Addr::new(10, 244, 0, 0), 16),
             share: 24,
             data_port: None,
+            encrypted: false,
+            vip: None,
         }
     }
 }
@@ -51,6 +59,11 @@ impl Networks {
         if services.overlaps(self.all_pods()) {
             return Err(Error::invalid(format!(
                 "{pods}/{length} overlaps the service CIDR {services}"
+            )));
+        }
+        if let Some((vip, others)) = self.vip.and_then(|vip| Some((vip, self.claim(vip)?))) {
+            return Err(Error::invalid(format!(
+                "virtual IP {vip} is within the cluster's address range for {others}: choose an address on the managers' network"
             )));
         }
         Ok(())
@@ -96,6 +109,11 @@ impl Networks {
     /// The address of the API itself: the first one of the services.
     pub fn api(&self) -> Ipv4Addr {
         self.all_services().first_host()
+    }
+
+    /// The addresses that the certificates of all managers name.
+    pub fn api_addresses(&self) -> Vec<Ipv4Addr> {
+        [self.api()].into_iter().chain(self.vip).collect()
     }
 }
 

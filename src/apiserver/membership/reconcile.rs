@@ -105,13 +105,27 @@ async fn make(
 ) -> Result<()> {
     let is_manager = record.role == Role::Manager;
     let options = WriteOptions::by(WRITER);
-    let annotations = json!({
+    let mut annotations = json!({
         node_keys::SHARE: record.share.to_string(),
         node_keys::ADDRESS: record.address.to_string(),
         node_keys::HEARTBEAT: cluster.heartbeat.as_millis().to_string(),
         node_keys::CERTIFICATES: record.certificates.join(","),
         node_keys::ROOTS: roots,
     });
+    let networks = &cluster.networks;
+    let optional = [
+        (
+            node_keys::ENCRYPTED,
+            networks.encrypted.then(|| "true".to_owned()),
+        ),
+        (node_keys::VIP, networks.vip.map(|vip| vip.to_string())),
+    ];
+    for (key, value) in optional {
+        // In a patch, null removes the annotation.
+        if value.is_some() || found.is_some() {
+            annotations[key] = json!(value);
+        }
+    }
     let Some(found) = found else {
         let pods = cluster.networks.pods_of(record.share);
         let mut node = json!({

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use orc_base::{Context as _, Error, Kind, Result, Time};
-use orc_store::{Change, Entry, Guard, Key, NodeId, Range, Read, Revision, Store};
+use orc_store::{Change, Entry, Guard, Key, NodeId, Range, Read, Revision, SecretKey, Store};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +35,9 @@ pub struct ClusterRecord {
     /// Swarm settings that are only read back.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub recorded: BTreeMap<String, String>,
+    /// With autolock, the key that managers encrypt their own keys with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unlock_key: Option<SecretKey>,
     /// How often it has begun again: who manages an earlier one is a worker of this.
     pub again: u32,
 }

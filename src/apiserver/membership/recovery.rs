@@ -31,7 +31,11 @@ impl Members {
         let (request, key_of_node) = authority::request()?;
         let answer = self.change(|records, now| {
             let identity = NodeIdentity::new(&records.cluster.id, node, Role::Manager)?;
-            let names = served_names(Role::Manager, address.ip(), records.cluster.networks.api());
+            let names = served_names(
+                Role::Manager,
+                address.ip(),
+                &records.cluster.networks.api_addresses(),
+            );
             let life = records.cluster.node_life();
             let answer = sign(&records.roots, &identity, &request, names, now, life)?;
             let cluster = ClusterRecord {

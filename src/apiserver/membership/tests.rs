@@ -29,7 +29,16 @@ fn address(last: u8) -> SocketAddr {
 }
 
 fn founding(cluster: &str) -> Founding {
-    Founding::new(cluster, "m1", 1, address(1), Networks::default(), noon()).unwrap()
+    Founding::new(
+        cluster,
+        "m1",
+        1,
+        address(1),
+        Networks::default(),
+        None,
+        noon(),
+    )
+    .unwrap()
 }
 
 struct World {

@@ -6,6 +6,7 @@ use crate::auth::{node, rules};
 use crate::local::LocalObjects;
 use orc_kube::Object;
 use orc_kube::kinds::{LEASE, NODE, PERSISTENT_VOLUME, POD};
+use orc_kube::node_keys::WIREGUARD_KEY;
 use orc_kube::selector::FieldSelector;
 use orc_kube::user::User;
 use orc_kube::{ListOptions, Objects, Patch, Scope, Target, WriteOptions};
@@ -154,6 +155,13 @@ pub(super) async fn check_write(
             wanted,
             "a node may only modify its own Node and Lease",
         ));
+    }
+    let key = |node: &Object| node.annotation(WIREGUARD_KEY).map(str::to_owned);
+    if key(next) != current.as_ref().and_then(key) {
+        let nodes = objects
+            .list(&Scope::all(&NODE), &ListOptions::default())
+            .await?;
+        node::check_own_key(next, &nodes.items).map_err(|why| forbidden(wanted, &why))?;
     }
     node::check_own_node(current.as_ref(), next).map_err(|why| forbidden(wanted, &why))
 }

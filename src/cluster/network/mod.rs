@@ -31,8 +31,10 @@ pub struct NodeAddressing {
     pub node: String,
     /// The addresses of the pods of all nodes.
     pub pods: Subnet,
-    /// The UDP port of VXLAN, if it is not the default.
+    /// The UDP port of the overlay, if it is not the default.
     pub data_port: Option<u16>,
+    /// Whether the overlay is known to be encrypted. The Nodes can turn that on, but never off.
+    pub encrypted: bool,
     /// What all names of the cluster end in.
     pub domain: String,
 }
@@ -74,6 +76,7 @@ impl Networks {
             self.follow_policies().await?;
             let network = table::network(&self.cache, &self.place);
             if let Some(network) = network.filter(|network| self.told.as_ref() != Some(network)) {
+                self.place.encrypted = network.encrypted;
                 self.told = Some(network.clone());
                 return Ok(network);
             }

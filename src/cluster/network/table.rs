@@ -10,7 +10,7 @@ use orc_host::cluster::{
     ClusterNetwork, HostName, Member, NameTarget, PortName, ServiceName, ServicePort,
 };
 use orc_host::network::Protocol;
-use orc_kube::node_keys::ADDRESS;
+use orc_kube::node_keys::{ADDRESS, ENCRYPTED, WIREGUARD_KEY};
 
 use crate::cache::Cache;
 use crate::network::NodeAddressing;
@@ -66,6 +66,11 @@ pub(crate) fn network(cache: &Cache, place: &NodeAddressing) -> Option<ClusterNe
         own,
         peers,
         data_port: place.data_port,
+        encrypted: place.encrypted
+            || cache
+                .nodes
+                .all()
+                .any(|node| node.annotations().contains_key(ENCRYPTED)),
         services,
         domain: place.domain.clone(),
         names,
@@ -84,6 +89,10 @@ fn member(node: &Node) -> Option<Member> {
     Some(Member {
         address: *address.ip(),
         pods: pods.filter(|pods| pods.address() == network)?,
+        key: node
+            .annotations()
+            .get(WIREGUARD_KEY)
+            .and_then(|key| key.parse().ok()),
     })
 }
 

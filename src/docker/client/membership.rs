@@ -75,6 +75,7 @@ impl Membership for Client {
         let (flag, settings) = match what {
             Rotate::WorkerToken => ("rotateWorkerToken", json!({})),
             Rotate::ManagerToken => ("rotateManagerToken", json!({})),
+            Rotate::UnlockKey => ("rotateManagerUnlockKey", json!({})),
             Rotate::Root => ("", json!({"CAConfig": {"ForceRotate": 1}})),
         };
         self.update_cluster(flag, &settings).await
@@ -94,6 +95,20 @@ impl Membership for Client {
 
     async fn update_settings(&self, settings: &swarm::ClusterSettings) -> Result<()> {
         self.update_cluster("", &cluster::settings_body(settings))
+            .await
+    }
+
+    async fn unlock_key(&self) -> Result<Option<String>> {
+        let ask = Ask::get(Address::new("/swarm/unlockkey"));
+        let found: wire::UnlockKey = ask.read(&self.connections).await?;
+        Ok(Some(found.unlock_key).filter(|key| !key.is_empty()))
+    }
+
+    async fn unlock(&self, key: &str) -> Result<()> {
+        let unlock_key = key.to_owned();
+        Ask::post(Address::new("/swarm/unlock"))
+            .json(&wire::UnlockKey { unlock_key })?
+            .done(&self.connections)
             .await
     }
 

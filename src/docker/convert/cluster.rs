@@ -29,6 +29,7 @@ pub(crate) fn header(state: &LocalState) -> &'static str {
         LocalState::Inactive => "inactive",
         LocalState::Active(node) if node.is_manager => "active/manager",
         LocalState::Active(_) => "active/worker",
+        LocalState::Error { node, .. } if node.is_locked => "locked",
         LocalState::Error { .. } => "error",
     }
 }
@@ -39,6 +40,13 @@ pub(crate) fn local(state: &LocalState, cluster: Option<wire::Cluster>) -> wire:
         LocalState::Inactive => {
             return wire::Local {
                 local_node_state: "inactive".into(),
+                ..Default::default()
+            };
+        }
+        LocalState::Error { node, error } if node.is_locked => {
+            return wire::Local {
+                local_node_state: "locked".into(),
+                error: error.clone(),
                 ..Default::default()
             };
         }
@@ -124,7 +132,7 @@ fn settings(cluster: &Cluster) -> Value {
         "Dispatcher": {"HeartbeatPeriod": time::nanos(Some(cluster.heartbeat))},
         "CAConfig": {"NodeCertExpiry": time::nanos(Some(cluster.certificate_life))},
         "TaskDefaults": {},
-        "EncryptionConfig": {"AutoLockManagers": false},
+        "EncryptionConfig": {"AutoLockManagers": cluster.autolock},
     });
     add_recorded(&mut spec, &cluster.recorded);
     spec
@@ -142,6 +150,11 @@ const RECORDED: [&str; 7] = [
 ];
 const LABELS: &str = "Labels";
 const CERT_EXPIRY: &str = "CAConfig.NodeCertExpiry";
+const AUTOLOCK: &str = "EncryptionConfig.AutoLockManagers";
+/// orc's own settings, which only requests have.
+const ENCRYPTED: &str = "OrcEncryptDataPath";
+/// An empty string removes the address.
+const VIP: &str = "OrcVirtualIP";
 
 fn add_recorded(spec: &mut Value, recorded: &BTreeMap<String, String>) {
     for path in RECORDED {
@@ -162,6 +175,15 @@ pub(crate) fn settings_body(settings: &ClusterSettings) -> Value {
     add_recorded(&mut spec, &settings.recorded);
     if settings.certificate_life.is_some() {
         spec["CAConfig"]["NodeCertExpiry"] = time::nanos(settings.certificate_life).into();
+    }
+    if let Some(autolock) = settings.autolock {
+        spec["EncryptionConfig"]["AutoLockManagers"] = autolock.into();
+    }
+    if let Some(encrypted) = settings.encrypted {
+        spec[ENCRYPTED] = encrypted.into();
+    }
+    if let Some(vip) = settings.vip {
+        spec[VIP] = vip.map(|vip| vip.to_string()).unwrap_or_default().into();
     }
     spec
 }
@@ -193,6 +215,20 @@ fn changed_settings(wanted: &Value, held: &Value) -> Result<ClusterSettings> {
         let nanos = value.as_i64().ok_or_else(|| invalid(CERT_EXPIRY))?;
         settings.certificate_life = time::from_nanos(CERT_EXPIRY, nanos)?;
     }
+    let flag = |path| {
+        let value = changed(path).map(|value| value.as_bool().ok_or_else(|| invalid(path)));
+        value.transpose()
+    };
+    settings.encrypted = flag(ENCRYPTED)?;
+    settings.autolock = flag(AUTOLOCK)?.filter(|on| *on || setting(held, AUTOLOCK) == true);
+    settings.vip = match changed(VIP).map(Value::as_str) {
+        None => None,
+        Some(Some("")) => Some(None),
+        Some(text) => Some(Some(
+            text.and_then(|text| text.parse().ok())
+                .ok_or_else(|| invalid(VIP))?,
+        )),
+    };
     Ok(settings)
 }
 
@@ -202,10 +238,6 @@ const FIXED: &[(&str, &str)] = &[
         "CAConfig.",
         "the cluster generates its own root CA certificates",
     ),
-    (
-        "EncryptionConfig.",
-        "managers restart without an unlock key",
-    ),
     ("TaskDefaults.", "set it on each service instead"),
     ("Name", "a cluster is always named default"),
     ("", "not supported"),
@@ -213,7 +245,10 @@ const FIXED: &[(&str, &str)] = &[
 
 /// Refuses settings other than those that hold, but for those that can be changed.
 fn check_settings(wanted: &Value, held: &Value, path: &str) -> Result<()> {
-    if RECORDED.contains(&path) || path == "Name" && wanted == "default" {
+    if RECORDED.contains(&path)
+        || [AUTOLOCK, ENCRYPTED, VIP].contains(&path)
+        || path == "Name" && wanted == "default"
+    {
         return Ok(());
     }
     if let Value::Object(members) = wanted {
@@ -284,10 +319,9 @@ pub(crate) fn init_spec(body: &wire::InitBody) -> Result<InitSpec> {
             "`ForceNewCluster` is not supported: use `orc swarm recover` to rebuild the cluster from the surviving state",
         ));
     }
+    let mut settings = changed_settings(&body.spec, &Value::Null)?;
     if body.auto_lock_managers {
-        return Err(Error::unsupported(
-            "`AutoLockManagers` is not supported: managers restart without an unlock key",
-        ));
+        settings.autolock = Some(true);
     }
     // All networks share one range, so further pools are never needed.
     let task_addresses = body.default_addr_pool.first().cloned();
@@ -304,7 +338,7 @@ pub(crate) fn init_spec(body: &wire::InitBody) -> Result<InitSpec> {
         task_prefix: (body.subnet_size > 0).then_some(body.subnet_size),
         heartbeat: heartbeat(&body.spec)?,
         data_port: Some(data_port).filter(|port| ![0, DATA_PORT].contains(port)),
-        settings: changed_settings(&body.spec, &Value::Null)?,
+        settings,
     })
 }
 
@@ -322,6 +356,7 @@ pub(crate) fn init_body(spec: &InitSpec) -> wire::InitBody {
         default_addr_pool: spec.task_addresses.iter().cloned().collect(),
         subnet_size: spec.task_prefix.unwrap_or_default(),
         spec: settings,
+        auto_lock_managers: spec.settings.autolock == Some(true),
         data_path_port: spec.data_port.map_or(0, u32::from),
         ..Default::default()
     }
@@ -522,6 +557,9 @@ mod tests {
             certificate_life: Duration::from_secs(3600),
             heartbeat: Duration::from_secs(2),
             data_port: None,
+            encrypted: true,
+            autolock: false,
+            vip: None,
             recorded: [(LABELS.to_owned(), r#"{"a":"b"}"#.to_owned())].into(),
         }
     }
@@ -571,6 +609,9 @@ mod tests {
                 data_port: Some(7789),
                 settings: ClusterSettings {
                     certificate_life: Some(Duration::from_secs(9000)),
+                    encrypted: Some(false),
+                    autolock: Some(true),
+                    vip: Some(Some(Ipv4Addr::new(10, 0, 0, 100))),
                     recorded: [("Raft.SnapshotInterval".to_owned(), "5".to_owned())].into(),
                 },
             };
@@ -599,7 +640,7 @@ mod tests {
     fn what_cannot_be_set_is_refused_by_name() {
         for (body, told) in [
             (r#"{"ForceNewCluster":true}"#, "orc swarm recover"),
-            (r#"{"AutoLockManagers":true}"#, "AutoLockManagers"),
+            (r#"{"Spec":{"OrcVirtualIP":"near"}}"#, "OrcVirtualIP"),
             (r#"{"DataPathAddr":"eth1"}"#, "DataPathAddr"),
             (r#"{"DataPathPort":70000}"#, "DataPathPort"),
             (r#"{"ListenAddr":"eth0"}"#, "ListenAddr"),

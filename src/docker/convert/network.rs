@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use orc_base::subnet::split_cidr;
 use orc_base::{Context, Error, Result};
 pub(crate) use orc_host::cluster::OVERLAY;
-use orc_host::cluster::is_encrypted;
 use orc_host::network::{AddressPool, Network, NetworkEndpoint, NetworkSpec, options_of};
 
 use crate::convert::resources;
@@ -99,24 +98,18 @@ pub(crate) fn is_overlay(body: &wire::CreateBody) -> bool {
     body.driver == OVERLAY
 }
 
-/// The overlay network that a body asks for, and what of it is not done. Whoever relies on encryption is
-/// refused.
+/// The overlay network that a body asks for, and what of it is not done.
 pub(crate) fn overlay(body: &wire::CreateBody) -> Result<(NetworkSpec, Vec<String>)> {
     let mut warnings = Vec::new();
     unsupported::check(Section::Network, &body.other, &mut warnings)?;
     refuse_members(body, body.scope == "local")?;
-    if is_encrypted(&body.options) {
-        return Err(Error::unsupported(
-            "`Options.encrypted` is not supported for overlay networks: traffic between nodes is not encrypted; omit the option",
-        ));
-    }
     let pools = body.ipam.as_ref().map(|ipam| ipam.config.len());
     if pools.unwrap_or_default() > 0 {
         warnings.push(
             "`IPAM` was ignored: task addresses are allocated from each node's subnet".into(),
         );
     }
-    for option in body.options.keys() {
+    for option in body.options.keys().filter(|option| *option != "encrypted") {
         warnings.push(format!(
             "network option `{}` is not supported and was ignored",
             unsupported::printable(option)
@@ -348,13 +341,9 @@ mod tests {
         assert!(spec.attachable && spec.internal && warnings.is_empty());
         let (_, warnings) = read(r#","IPAM":{"Config":[{"Subnet":"10.0.0.0/24"}]}"#).unwrap();
         assert!(warnings[0].contains("IPAM"), "{warnings:?}");
-        for (members, told) in [
-            (r#","Options":{"encrypted":""}"#, "encrypted"),
-            (r#","Scope":"local""#, "Scope"),
-        ] {
-            let error = read(members).unwrap_err().to_string();
-            assert!(error.contains(told), "{error}");
-        }
+        assert!(read(r#","Options":{"encrypted":""}"#).unwrap().1.is_empty());
+        let error = read(r#","Scope":"local""#).unwrap_err().to_string();
+        assert!(error.contains("Scope"), "{error}");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
-use orc_base::{Error, Result};
+use orc_base::{Error, Kind, Result};
 use orc_host::swarm::{InitSpec, Invitation, LocalState, Rotate};
 use serde_json::Value;
 
@@ -47,9 +47,6 @@ pub(crate) async fn update(mut call: Call) -> Result<Reply> {
     let settings = wire::canonical_spec(call.json().await?);
     let found = call.membership.cluster().await?;
     call.check_version(found.version)?;
-    if call.query.flag("rotateManagerUnlockKey") {
-        return Err(no_key());
-    }
     let changes = cluster::changes(&settings, &found)?;
     if !changes.settings.is_empty() {
         call.membership.update_settings(&changes.settings).await?;
@@ -61,6 +58,7 @@ pub(crate) async fn update(mut call: Call) -> Result<Reply> {
         (changes.rotates_root, Rotate::Root),
         (call.query.flag("rotateWorkerToken"), Rotate::WorkerToken),
         (call.query.flag("rotateManagerToken"), Rotate::ManagerToken),
+        (call.query.flag("rotateManagerUnlockKey"), Rotate::UnlockKey),
     ];
     for (_, deed) in deeds.into_iter().filter(|(asked, _)| *asked) {
         call.membership.rotate(deed).await?;
@@ -68,20 +66,21 @@ pub(crate) async fn update(mut call: Call) -> Result<Reply> {
     Ok(reply::empty(StatusCode::OK))
 }
 
-/// `GET /swarm/unlockkey`: empty, as in a Docker swarm without autolock.
+/// `GET /swarm/unlockkey`: empty without autolock.
 pub(crate) async fn unlock_key(call: Call) -> Result<Reply> {
-    call.membership.cluster().await?;
-    reply::ok(&serde_json::json!({"UnlockKey": ""}))
+    let unlock_key = call.membership.unlock_key().await?.unwrap_or_default();
+    reply::ok(&wire::UnlockKey { unlock_key })
 }
 
 /// `POST /swarm/unlock`
-pub(crate) async fn unlock(call: Call) -> Result<Reply> {
-    call.membership.cluster().await?;
-    Err(Error::conflict("swarm is not locked"))
-}
-
-fn no_key() -> Error {
-    Error::unsupported("no unlock key is set: managers restart without one")
+pub(crate) async fn unlock(mut call: Call) -> Result<Reply> {
+    let body: wire::UnlockKey = call.json().await?;
+    match call.membership.unlock(&body.unlock_key).await {
+        Err(error) if error.kind() == Kind::Denied => {
+            Ok(reply::refusal_as(StatusCode::UNAUTHORIZED, &error))
+        }
+        unlocked => unlocked.map(|()| reply::empty(StatusCode::OK)),
+    }
 }
 
 /// `GET /orc/cluster`: what part this machine has.

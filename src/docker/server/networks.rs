@@ -2,6 +2,7 @@
 
 use hyper::StatusCode;
 use orc_base::{Error, Kind, Result};
+use orc_host::cluster::is_encrypted;
 use orc_host::network::{EndpointSpec, Network};
 use orc_host::swarm;
 use orc_spec::name_filter::NameFilter;
@@ -167,6 +168,12 @@ pub(crate) async fn create(mut call: Call) -> Result<Reply> {
     let body: wire::CreateBody = call.json().await?;
     let (id, warnings) = if network::is_overlay(&body) {
         let (spec, warnings) = network::overlay(&body)?;
+        if is_encrypted(&spec.options) && !call.membership.cluster().await?.encrypted {
+            return Err(Error::invalid(format!(
+                "cannot create encrypted network {}: this cluster does not encrypt traffic between nodes: run `orc swarm update --encrypt-data-path`",
+                spec.name
+            )));
+        }
         let services = call.membership.services().await?;
         (services.create_network(&spec).await?, warnings)
     } else {

@@ -56,7 +56,10 @@ async fn docker_begins_a_cluster_and_leaves_it() {
     }
     for (refused, told) in [
         (&["swarm", "unlock-key"][..], "no unlock key"),
-        (&["swarm", "update", "--autolock"], "without an unlock key"),
+        (
+            &["swarm", "unlock-key", "--rotate"],
+            "autolock is not turned on",
+        ),
         (&["swarm", "leave"], "--force"),
     ] {
         docker.refused(refused, 1, told).await;
@@ -517,7 +520,8 @@ async fn docker_sees_networks_of_both() {
     assert_eq!(there.unwrap().spec.driver, "overlay");
     let line = ["network", "create", "-d", "overlay"];
     let sealed = [&line[..], &["--opt", "encrypted", "sealed"]].concat();
-    docker.refused(&sealed, 1, "encrypted").await;
+    docker.ok(&sealed).await;
+    docker.ok(&["network", "rm", "sealed"]).await;
     docker
         .ok(&[&line[..], &["--internal", "vault"]].concat())
         .await;

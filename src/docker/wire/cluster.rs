@@ -104,6 +104,13 @@ wire! {
 }
 
 wire! {
+    /// `GET /swarm/unlockkey` and `POST /swarm/unlock`.
+    UnlockKey {
+        unlock_key: String,
+    }
+}
+
+wire! {
     JoinBody {
         listen_addr: String,
         advertise_addr: String,

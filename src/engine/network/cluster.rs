@@ -15,16 +15,28 @@ use orc_host::cluster::{POD_NAMESPACE, POD_UID};
 use orc_host::network::{AddressPool, NetworkSpec};
 use orc_host::policy::PodPolicy;
 use orc_net::ClusterNames;
-use orc_net::cluster::overlay::{OVERHEAD, Overlay, PORT, Peer};
+use orc_net::cluster::overlay::{Overlay, PORT, Peer, Transport};
 use orc_net::cluster::segments::Segment;
 
 use crate::core::{Core, blocking};
-use crate::network::networks::OF_CLUSTER;
+use crate::network::networks::{MTU, OF_CLUSTER};
+use crate::network::overlay_keys::OverlayKeys;
 
 /// The number of the overlay: of the nodes of one cluster, all have the same.
 const VNI: u32 = 4096;
-/// What says how large packets may be.
-const MTU: &str = "com.docker.network.driver.mtu";
+
+pub(crate) fn keys(core: &Core) -> OverlayKeys {
+    OverlayKeys(core.store.dirs().run().join("wireguard.json"))
+}
+
+/// Keeps traffic between nodes flowing while containers are recovered. [`restore`] follows, and reports failures.
+pub(crate) async fn prepare(core: &Core) {
+    if let Ok(Some(network)) = core.store.load_cluster()
+        && let Ok(overlay) = overlay(core, &network).await
+    {
+        let _ = core.net.assume_overlay(overlay).await;
+    }
+}
 
 /// Goes on with what the last daemon was told. What cannot be done now is done when somebody says it
 /// again.
@@ -51,10 +63,15 @@ pub(crate) async fn set(core: &Arc<Core>, wanted: Option<ClusterNetwork>) -> Res
     let before = now.take();
     let Some(wanted) = wanted else {
         core.store.forget_cluster()?;
+        keys(core).forget()?;
         let left = leave(core).await;
         left.context(|| "leave the cluster network")?;
         return Ok(Vec::new());
     };
+    if wanted.encrypted && before.as_ref().is_some_and(|before| !before.encrypted) {
+        // A daemon that restarts during the switch must not go back to VXLAN.
+        core.store.save_cluster(&wanted)?;
+    }
     let joined = join(core, before.as_ref(), &wanted).await;
     let refusals = joined.context(|| "join the cluster network")?;
     let (inner, kept) = (core.clone(), wanted.clone());
@@ -110,12 +127,18 @@ async fn join(
     before: Option<&ClusterNetwork>,
     wanted: &ClusterNetwork,
 ) -> Result<Vec<Error>> {
-    let ways = |network: &ClusterNetwork| (network.pods, network.own, network.peers.clone());
+    let ways = |network: &ClusterNetwork| {
+        (
+            network.pods,
+            network.own,
+            network.peers.clone(),
+            network.encrypted,
+        )
+    };
     if before.is_none_or(|before| ways(before) != ways(wanted)) {
-        let mtu = core.net.mtu_of(wanted.own.address).await?;
-        let mtu = mtu.saturating_sub(OVERHEAD);
-        provide(core, wanted.own.pods, mtu).await?;
-        core.net.set_overlay(Some(overlay(wanted, mtu))).await?;
+        let overlay = overlay(core, wanted).await?;
+        provide(core, wanted.own.pods, overlay.mtu).await?;
+        core.net.set_overlay(Some(overlay)).await?;
     }
     core.net.set_segments(segments(core, wanted)).await?;
     core.net.set_policies(policies(core, wanted)).await?;
@@ -139,6 +162,10 @@ async fn provide(core: &Arc<Core>, pods: Subnet, mtu: u32) -> Result<()> {
             return Err(Error::conflict(format!(
                 "network {POD_NETWORK} already exists and is not managed by the cluster: remove it"
             )));
+        }
+        // WireGuard has more overhead than VXLAN.
+        Ok(found) if found.network.subnet == pods && found.network.mtu > mtu => {
+            return core.networks.set_mtu(&core.net, found, mtu).await;
         }
         Ok(found) if found.network.subnet == pods => return Ok(()),
         Ok(_) => remove(core).await?,
@@ -188,20 +215,28 @@ async fn leave(core: &Arc<Core>) -> Result<()> {
     Error::all(results.into_iter().filter_map(Result::err))
 }
 
-fn overlay(network: &ClusterNetwork, mtu: u32) -> Overlay {
+async fn overlay(core: &Core, network: &ClusterNetwork) -> Result<Overlay> {
+    let transport = if network.encrypted {
+        Transport::WireGuard(keys(core).private(network.own.key)?)
+    } else {
+        Transport::Vxlan
+    };
+    let mtu = core.net.mtu_of(network.own.address).await?;
     let peer = |peer: &cluster::Member| Peer {
         address: peer.address,
         pods: peer.pods,
+        key: peer.key,
     };
-    Overlay {
+    Ok(Overlay {
         vni: VNI,
         port: network.data_port.unwrap_or(PORT),
         address: network.own.address,
-        mtu,
+        mtu: mtu.saturating_sub(transport.overhead()),
         cluster: network.pods,
         own: network.own.pods,
         peers: network.peers.iter().map(peer).collect(),
-    }
+        transport,
+    })
 }
 
 /// The policies of this machine's isolated pods, by address.

@@ -6,5 +6,6 @@ pub(crate) mod default_bridge;
 pub(crate) mod endpoints;
 pub(crate) mod links;
 pub(crate) mod networks;
+pub(crate) mod overlay_keys;
 pub(crate) mod overlays;
 pub(crate) mod sysctls;

@@ -26,6 +26,8 @@ use crate::state::store::Store;
 pub(crate) const DEFAULT: &str = "bridge";
 /// The label of the network that the pods of a cluster are on.
 pub(crate) const OF_CLUSTER: &str = "orc.cluster";
+/// The option for a network's MTU.
+pub(crate) const MTU: &str = "com.docker.network.driver.mtu";
 /// Networks that are network modes: name and driver.
 const PSEUDO: [(&str, &str); 2] = [("host", "host"), ("none", "null")];
 
@@ -131,6 +133,22 @@ impl Networks {
         self.lock()
             .insert(record.network.id.clone(), record.clone());
         Ok(record)
+    }
+
+    /// Changes the MTU of a network that may be in use.
+    pub(crate) async fn set_mtu(
+        &self,
+        net: &Net,
+        mut record: NetworkRecord,
+        mtu: u32,
+    ) -> Result<()> {
+        let _turn = self.turn.lock().await;
+        net.set_network_mtu(&record.network.id, mtu).await?;
+        record.network.mtu = mtu;
+        record.spec.options.insert(MTU.to_owned(), mtu.to_string());
+        self.store.save_network(&record)?;
+        self.lock().insert(record.network.id.clone(), record);
+        Ok(())
     }
 
     /// Removes a network that no running container is on, for someone.

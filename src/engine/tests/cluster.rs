@@ -48,12 +48,15 @@ fn cluster(pods: &str, endpoints: &[Ipv4Addr]) -> ClusterNetwork {
         own: Member {
             address: NODE,
             pods: subnet(pods),
+            key: None,
         },
         peers: vec![Member {
             address: Ipv4Addr::new(192, 0, 2, 2),
             pods: subnet("10.244.9.0/24"),
+            key: None,
         }],
         data_port: None,
+        encrypted: false,
         services: vec![ServicePort {
             addresses: vec![SERVICE],
             port: 80,

@@ -41,6 +41,7 @@ struct World {
     tokens: [String; 2],
     roots: String,
     heartbeat: Duration,
+    encrypted: bool,
     nodes: Vec<Node>,
     services: BTreeMap<String, Service>,
     tasks: Vec<Task>,
@@ -318,6 +319,7 @@ impl Membership for FakeCluster {
         });
         Ok(LocalState::Active(LocalNode {
             has_lost_address: false,
+            is_locked: false,
             id: node.id.clone(),
             name: node.name.clone(),
             cluster: world.id.clone(),
@@ -341,6 +343,7 @@ impl Membership for FakeCluster {
             tokens: [token(), token()],
             roots: "root 1\n".into(),
             heartbeat: spec.heartbeat.unwrap_or(Duration::from_secs(2)),
+            encrypted: spec.settings.encrypted.unwrap_or(true),
             ..World::default()
         };
         let name = spec.name.as_deref().unwrap_or("machine");
@@ -415,6 +418,9 @@ impl Membership for FakeCluster {
             certificate_life: Duration::from_secs(30 * 86_400),
             heartbeat: world.heartbeat,
             data_port: None,
+            encrypted: world.encrypted,
+            autolock: false,
+            vip: None,
             recorded: BTreeMap::new(),
         })
     }
@@ -426,6 +432,7 @@ impl Membership for FakeCluster {
             Rotate::WorkerToken => world.tokens[0] = token(),
             Rotate::ManagerToken => world.tokens[1] = token(),
             Rotate::Root => world.roots = format!("root {version}\n"),
+            Rotate::UnlockKey => return Err(Error::invalid("autolock is not turned on")),
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The machines of a cluster: what part each has, how it gets one, and what is known of it.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use orc_base::Time;
@@ -39,6 +39,9 @@ pub struct LocalNode {
     /// The machine no longer has that address.
     #[serde(default)]
     pub has_lost_address: bool,
+    /// It is a manager that waits for its unlock key. Nothing else is known of it then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_locked: bool,
     /// Whether it is a manager.
     pub is_manager: bool,
     /// Where managers are, by the node's id.
@@ -67,7 +70,7 @@ pub struct InitSpec {
     pub task_prefix: Option<u8>,
     /// As in [`Membership::set_heartbeat`](super::Membership::set_heartbeat).
     pub heartbeat: Option<Duration>,
-    /// The UDP port of VXLAN on all nodes; 4789 when absent.
+    /// The UDP port of the overlay on all nodes; 4789 when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_port: Option<u16>,
     /// The settings that can also be changed later.
@@ -81,6 +84,15 @@ pub struct InitSpec {
 pub struct ClusterSettings {
     /// The validity period of node certificates that are issued from now on.
     pub certificate_life: Option<Duration>,
+    /// Whether traffic between nodes is encrypted. It is in a new cluster, and cannot be turned off later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
+    /// Whether managers need the unlock key after a restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autolock: Option<bool>,
+    /// The virtual IP of the managers, or `Some(None)` to remove it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vip: Option<Option<Ipv4Addr>>,
     /// Entries for [`Cluster::recorded`].
     pub recorded: BTreeMap<String, String>,
 }
@@ -145,9 +157,18 @@ pub struct Cluster {
     pub certificate_life: Duration,
     /// How often nodes say that they live.
     pub heartbeat: Duration,
-    /// The UDP port of VXLAN, if it is not the default.
+    /// The UDP port of the overlay, if it is not the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_port: Option<u16>,
+    /// Whether traffic between nodes is encrypted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
+    /// Whether managers need the unlock key after a restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub autolock: bool,
+    /// The virtual IP that moves between the managers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vip: Option<Ipv4Addr>,
     /// Settings that only read back, as JSON, by their path in Docker's swarm spec: `Raft.SnapshotInterval`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub recorded: BTreeMap<String, String>,
@@ -162,6 +183,8 @@ pub enum Rotate {
     ManagerToken,
     /// The root certificate, and all others after it.
     Root,
+    /// The unlock key of managers.
+    UnlockKey,
 }
 
 /// Whether a node takes tasks.

@@ -161,12 +161,12 @@ pub enum ServedName {
 }
 
 /// What a machine serves under beside its own name: its address, and for a manager all by which programs on
-/// it and in pods reach the API.
-pub fn served_names(role: Role, address: IpAddr, api: Ipv4Addr) -> Vec<ServedName> {
+/// it, in pods and elsewhere reach the API.
+pub fn served_names(role: Role, address: IpAddr, api: &[Ipv4Addr]) -> Vec<ServedName> {
     let mut names = vec![ServedName::Address(address)];
     if role == Role::Manager {
-        let addresses = [IpAddr::from(api), Ipv4Addr::LOCALHOST.into()];
-        names.extend(addresses.map(ServedName::Address));
+        let addresses = api.iter().chain(&[Ipv4Addr::LOCALHOST]);
+        names.extend(addresses.map(|address| ServedName::Address((*address).into())));
         names.extend(API_NAMES.map(|name| ServedName::Host(name.to_owned())));
     }
     names

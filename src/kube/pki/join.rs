@@ -60,8 +60,8 @@ pub struct Cluster<'c> {
     pub tokens: &'c [TokenRecord],
     /// The names of its machines.
     pub nodes: &'c [String],
-    /// The address of its API for pods.
-    pub api: std::net::Ipv4Addr,
+    /// The addresses of its API that all managers share.
+    pub api: &'c [std::net::Ipv4Addr],
     /// Its clock.
     pub now: Time,
     /// The validity period of its node certificates.
@@ -185,7 +185,7 @@ mod tests {
                 roots: &self.roots,
                 tokens: &self.tokens,
                 nodes: &self.nodes,
-                api: [10, 96, 0, 1].into(),
+                api: &[[10, 96, 0, 1].into()],
                 now: noon(),
             };
             admit(&cluster, request, [10, 0, 0, 2].into())

@@ -5,3 +5,5 @@ pub mod partition;
 pub mod policies;
 pub mod segments;
 pub mod services;
+pub mod vip;
+pub mod wireguard;

@@ -11,7 +11,8 @@
 //! ```
 //!
 //! What the kernel has is compared with the list and only the difference is written, so a change of
-//! the list disturbs no traffic but that of the nodes it is about. Packets are not encrypted.
+//! the list disturbs no traffic but that of the nodes it is about. Packets are not encrypted: an
+//! encrypted cluster uses [`super::wireguard`] instead.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -20,8 +21,10 @@ use std::path::Path;
 
 use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Result};
+use orc_host::cluster::PublicKey;
 
 use crate::addressing::address::Mac;
+use crate::cluster::wireguard::{self, PrivateKey};
 use crate::kernel::netlink::Request;
 use crate::kernel::netns;
 use crate::kernel::route::{self, Link, Routes, Tunnel};
@@ -45,7 +48,7 @@ pub struct Overlay {
     pub port: u16,
     /// The address of this node that the others send to.
     pub address: Ipv4Addr,
-    /// The largest packet that may go in: the nodes' own less [`OVERHEAD`].
+    /// The largest packet that may go in: the nodes' own less [`Transport::overhead`].
     pub mtu: u32,
     /// The addresses of all containers of all nodes.
     pub cluster: Subnet,
@@ -53,6 +56,27 @@ pub struct Overlay {
     pub own: Subnet,
     /// The other nodes.
     pub peers: Vec<Peer>,
+    /// How packets travel between nodes.
+    pub transport: Transport,
+}
+
+/// The encapsulation of an overlay.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Transport {
+    /// Unencrypted.
+    Vxlan,
+    /// Encrypted. While this node has no key, nothing passes.
+    WireGuard(Option<PrivateKey>),
+}
+
+impl Transport {
+    /// What it adds to a packet, in bytes.
+    pub fn overhead(&self) -> u32 {
+        match self {
+            Self::Vxlan => OVERHEAD,
+            Self::WireGuard(_) => wireguard::OVERHEAD,
+        }
+    }
 }
 
 /// Another node.
@@ -62,12 +86,18 @@ pub struct Peer {
     pub address: Ipv4Addr,
     /// Those of its containers.
     pub pods: Subnet,
+    /// Its WireGuard key.
+    pub key: Option<PublicKey>,
 }
 
 impl Overlay {
     /// What the interface is called.
     pub fn interface(&self) -> String {
-        format!("{INTERFACE}{:x}", self.vni)
+        let prefix = match self.transport {
+            Transport::Vxlan => INTERFACE,
+            Transport::WireGuard(_) => wireguard::INTERFACE,
+        };
+        format!("{prefix}{:x}", self.vni)
     }
 
     /// Refuses what the tables cannot say: a subnet that is not in the cluster's, or of two nodes.
@@ -81,6 +111,7 @@ impl Overlay {
         let own = Peer {
             address: self.address,
             pods: self.own,
+            key: None,
         };
         let mut nodes: Vec<&Peer> = std::iter::once(&own).chain(&self.peers).collect();
         for node in &nodes {
@@ -109,6 +140,42 @@ impl Overlay {
     fn alias(&self, tag: &str) -> String {
         let Self { port, address, .. } = self;
         format!("{tag}:overlay {address} {port}")
+    }
+
+    /// Removes the daemon's other overlay interfaces and sets this one up. If it is missing, `create` makes it with
+    /// the given alias.
+    pub(super) fn ensure_link(
+        &self,
+        routes: &mut Routes,
+        tag: &str,
+        create: impl FnOnce(&mut Routes, &str) -> Result<()>,
+    ) -> Result<Link> {
+        let (name, alias) = (self.interface(), self.alias(tag));
+        let context = || format!("set up overlay interface {name}");
+        for other in own_links(routes, tag)? {
+            if other.name != name || other.alias.as_deref() != Some(&alias) {
+                routes.delete(&[other.index]).context(context)?;
+            }
+        }
+        if routes.link(&name)?.is_none() {
+            create(routes, &alias).context(context)?;
+        }
+        let link = routes.existing(&name)?;
+        if link.alias.as_deref() != Some(&alias) {
+            return Err(Error::conflict(format!(
+                "interface {name} already exists and does not belong to this daemon; remove it"
+            )));
+        }
+        netns::sysctl(&format!("net/ipv6/conf/{name}/disable_ipv6"), "1")?;
+        // Lets answers to this host's 127.0.0.1 come back, as bridges do.
+        netns::sysctl(&format!("net/ipv4/conf/{name}/route_localnet"), "1")?;
+        let up = vec![
+            route::set_mtu(&name, self.mtu),
+            route::add_address(link.index, end(self.own).0, 32),
+            route::set_up(&name),
+        ];
+        routes.apply(up).context(context)?;
+        Ok(link)
     }
 
     fn tunnel(&self) -> Tunnel {
@@ -198,35 +265,12 @@ pub(crate) fn set(routes: &mut Routes, tag: &str, overlay: &Overlay) -> Result<(
     overlay.check()?;
     let name = overlay.interface();
     let context = || format!("set up overlay interface {name}");
-    let alias = overlay.alias(tag);
-    for other in own_links(routes, tag)? {
-        if other.name != name || other.alias.as_deref() != Some(&alias) {
-            routes.delete(&[other.index]).context(context)?;
-        }
-    }
-    if routes.link(&name)?.is_none() {
-        let made = vec![
+    let link = overlay.ensure_link(routes, tag, |routes, alias| {
+        routes.apply(vec![
             route::create_vxlan(&name, &overlay.tunnel()),
-            route::tag(&name, &alias),
-        ];
-        routes.apply(made).context(context)?;
-        netns::sysctl(&format!("net/ipv6/conf/{name}/disable_ipv6"), "1")?;
-        // Lets answers to this host's 127.0.0.1 come back, as bridges do.
-        netns::sysctl(&format!("net/ipv4/conf/{name}/route_localnet"), "1")?;
-    }
-    let link = routes.existing(&name)?;
-    if link.alias.as_deref() != Some(&alias) {
-        return Err(Error::conflict(format!(
-            "interface {name} already exists and does not belong to this daemon; remove it"
-        )));
-    }
-    let (address, _) = end(overlay.own);
-    let end_up = vec![
-        route::set_mtu(&name, overlay.mtu),
-        route::add_address(link.index, address, 32),
-        route::set_up(&name),
-    ];
-    routes.apply(end_up).context(context)?;
+            route::tag(&name, alias),
+        ])
+    })?;
     let tables = Tables::read(routes, link.index)?;
     let requests = tables.lead_to(&Tables::of(&overlay.peers), link.index);
     routes.apply(requests).context(context)
@@ -277,6 +321,7 @@ mod tests {
         let peer = |(address, pods): &(&str, &str)| Peer {
             address: address.parse().unwrap(),
             pods: pods.parse().unwrap(),
+            key: None,
         };
         Overlay {
             vni: 4096,
@@ -286,6 +331,7 @@ mod tests {
             cluster: "10.1.0.0/16".parse().unwrap(),
             own: "10.1.0.0/24".parse().unwrap(),
             peers: peers.iter().map(peer).collect(),
+            transport: Transport::Vxlan,
         }
     }
 

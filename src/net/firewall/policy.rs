@@ -26,7 +26,7 @@ pub(crate) struct Wanted {
     ipv6: bool,
     /// Open to every address, because nodes join through it. Mutual TLS protects it.
     pub(super) cluster_port: Option<u16>,
-    /// The other nodes and the UDP port. VXLAN has no authentication, so only they get access.
+    /// The other nodes and the UDP port. Only they get access, as VXLAN has no authentication.
     pub(super) vxlan: BTreeSet<(Ipv4Addr, u16)>,
 }
 

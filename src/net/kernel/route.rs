@@ -8,11 +8,12 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
+use std::time::Duration;
 
 use netlink_packet_core::{Emitable, NlaBuffer, NlasIterator, Parseable, ParseableParametrized};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{
-    AddressAttribute, AddressHeader, AddressHeaderFlags, AddressMessage,
+    AddressAttribute, AddressHeader, AddressHeaderFlags, AddressMessage, CacheInfo,
 };
 use netlink_packet_route::link::{
     InfoBridgePort, InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoPortData, InfoPortKind,
@@ -129,6 +130,39 @@ impl Routes {
             }
         }
         Ok(())
+    }
+
+    /// Removes the IPv4 addresses that have this label.
+    pub(crate) fn delete_labelled(&mut self, label: &str) -> Result<()> {
+        let header = AddressHeader {
+            family: AddressFamily::Inet,
+            ..AddressHeader::default()
+        };
+        for item in self.dump(libc::RTM_GETADDR, &header)? {
+            let found = item
+                .get(header.buffer_len()..)
+                .and_then(|attributes| find(attributes, libc::IFA_LABEL));
+            if found.is_some_and(|found| netlink::text(found.value()) == label)
+                && let Some((index, address, prefix)) = parse_address(&item)
+            {
+                self.delete_addresses(index, &[(address, prefix)])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The Ethernet address of a link, if it has one.
+    pub(crate) fn mac(&mut self, name: &str) -> Result<Option<Mac>> {
+        let message = encode(libc::RTM_GETLINK, 0, &named_link(name, []));
+        Ok(self.0.get(message)?.and_then(|answer| {
+            let attributes = answer.get(LinkHeader::default().buffer_len()..)?;
+            Mac::from_octets(
+                find(attributes, libc::IFLA_ADDRESS)?
+                    .value()
+                    .try_into()
+                    .ok()?,
+            )
+        }))
     }
 
     pub(crate) fn links(&mut self) -> Result<Vec<Link>> {
@@ -305,6 +339,12 @@ pub(crate) fn create_vxlan(name: &str, tunnel: &Tunnel) -> Request {
     Request::new(format!("create interface {name}"), message)
 }
 
+/// Creates a WireGuard interface, down.
+pub(crate) fn create_wireguard(name: &str) -> Request {
+    let info = vec![LinkInfo::Kind(InfoKind::Wireguard)];
+    new_link(name, vec![LinkAttribute::LinkInfo(info)])
+}
+
 /// Creates a bridge that stands in for a `dummy` link, which needs another kernel module. It must
 /// not be given a MAC address: that would turn its carrier off until it has a port.
 pub(crate) fn create_portless_bridge(name: &str) -> Request {
@@ -476,6 +516,27 @@ pub(crate) fn add_address(index: u32, address: impl Into<IpAddr>, prefix: u8) ->
     Request::new(format!("add address {address}/{prefix}"), message)
 }
 
+/// Adds or renews a labelled /32 address, which the kernel removes after `lease`.
+pub(crate) fn lease_address(
+    index: u32,
+    address: Ipv4Addr,
+    label: &str,
+    lease: Option<Duration>,
+) -> Request {
+    let seconds = lease.and_then(|lease| lease.as_secs().try_into().ok());
+    let mut lifetime = CacheInfo::default();
+    // The largest value means forever.
+    lifetime.ifa_valid = seconds.unwrap_or(u32::MAX);
+    lifetime.ifa_preferred = lifetime.ifa_valid;
+    let mut message = address_message(index, address.into(), 32);
+    message.attributes.extend([
+        AddressAttribute::Label(label.into()),
+        AddressAttribute::CacheInfo(lifetime),
+    ]);
+    let message = encode(libc::RTM_NEWADDR, CREATE_OR_REPLACE, &message);
+    Request::new(format!("add address {address}"), message)
+}
+
 /// Takes an address away, and the route to its subnet.
 pub(crate) fn delete_address(index: u32, address: impl Into<IpAddr>, prefix: u8) -> Request {
     let address = address.into();
@@ -512,6 +573,14 @@ pub(crate) fn add_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> Request {
     let route = onlink_route(index, to, gateway);
     let message = encode(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &route);
     Request::new(format!("add route to {to} via {gateway}"), message)
+}
+
+/// Routes a subnet into a link that has no link-layer addresses.
+pub(crate) fn add_link_route(index: u32, to: Subnet) -> Request {
+    let mut route = onlink_route(index, to, Ipv4Addr::UNSPECIFIED);
+    route.header.flags = RouteFlags::empty();
+    let message = encode(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &route);
+    Request::new(format!("add route to {to}"), message)
 }
 
 pub(crate) fn delete_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> Request {

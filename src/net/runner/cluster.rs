@@ -2,36 +2,99 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
-use orc_base::{Error, Result};
+use orc_base::subnet::Subnet;
+use orc_base::{Error, Id, Result};
 use orc_host::cluster::ServicePort;
 use orc_host::policy::PodPolicy;
 
-use crate::cluster::overlay::{self, Overlay};
+use crate::cluster::overlay::{self, Overlay, Transport};
 use crate::cluster::partition::{self, Cut};
 use crate::cluster::segments::{self, Own, Segment};
+use crate::cluster::wireguard::{self, guard};
 use crate::cluster::{policies, services};
 use crate::dns::cluster::{Cluster, ClusterNames};
-use crate::kernel::conntrack;
+use crate::firewall::ruleset::Ruleset;
+use crate::kernel::route::{self, Routes};
+use crate::kernel::{conntrack, netns};
 use crate::runner::Runner;
 
 impl Runner {
     /// Makes this the way to other nodes, or ends it.
     pub(crate) fn set_overlay(&mut self, overlay: Option<Overlay>) -> Result<()> {
-        match &overlay {
-            Some(overlay) => overlay::set(&mut self.routes, &self.settings.table, overlay)?,
-            None => overlay::remove(&mut self.routes, &self.settings.table)?,
-        }
+        overlay.as_ref().map_or(Ok(()), Overlay::check)?;
         self.overlay = overlay;
+        // The guard comes before the interfaces change, and goes after.
+        self.set_guard_rules()?;
+        self.restore_overlay()?;
+        if self.overlay.is_none() {
+            self.userspace.detach();
+            overlay::remove(&mut self.routes, &self.settings.table)?;
+        }
+        if self.encrypted_range().is_none() {
+            let table = guard::table(&self.settings.table);
+            self.nft.replace(&table, &Ruleset::default())?;
+        }
         self.restore_rules()
     }
 
-    pub(super) fn restore_overlay(&mut self) -> Result<()> {
-        match &self.overlay {
-            Some(overlay) => overlay::set(&mut self.routes, &self.settings.table, overlay),
-            None => Ok(()),
+    /// Makes the rules allow for an overlay that an earlier daemon set up.
+    pub(crate) fn assume_overlay(&mut self, overlay: Overlay) {
+        self.overlay = Some(overlay);
+    }
+
+    pub(crate) fn restore_overlay(&mut self) -> Result<()> {
+        let Some(overlay) = &self.overlay else {
+            return Ok(());
+        };
+        let (routes, tag) = (&mut self.routes, &self.settings.table);
+        match &overlay.transport {
+            Transport::Vxlan => overlay::set(routes, tag, overlay),
+            Transport::WireGuard(key) => {
+                wireguard::set(routes, &mut self.userspace, tag, overlay, key.as_ref())
+            }
         }
+    }
+
+    fn encrypted_range(&self) -> Option<Subnet> {
+        let overlay = self.overlay.as_ref()?;
+        (overlay.transport != Transport::Vxlan).then_some(overlay.cluster)
+    }
+
+    pub(super) fn set_guard_rules(&mut self) -> Result<()> {
+        self.encrypted_range()
+            .map_or(Ok(()), |pods| self.guard(pods))
+    }
+
+    pub(crate) fn guard(&mut self, pods: Subnet) -> Result<()> {
+        let table = guard::table(&self.settings.table);
+        self.nft.replace(&table, &guard::render(&table, pods))
+    }
+
+    /// Changes the MTU of a bridge network and of the containers that are on it.
+    pub(crate) fn set_network_mtu(&mut self, id: &Id, mtu: u32) -> Result<()> {
+        let bridge = self.registry().network(id)?.bridge.clone();
+        let sandboxes = self.registry().sandboxes.clone();
+        for sandbox in sandboxes.values() {
+            let Some(endpoint) = sandbox.endpoint(id) else {
+                continue;
+            };
+            // Only the inner end: the outer one would drop packets of the old size.
+            let changed = netns::open(&sandbox.namespace).and_then(|namespace| {
+                let request = route::set_mtu(&endpoint.interface, mtu);
+                netns::inside(namespace.as_fd(), || Routes::open()?.apply(vec![request]))
+            });
+            if let Err(error) = changed {
+                tracing::warn!(%error, container = %sandbox.name, "cannot change the MTU");
+            }
+        }
+        self.routes.apply(vec![route::set_mtu(&bridge, mtu)])?;
+        if let Some(network) = self.registry().networks.get_mut(id) {
+            network.mtu = mtu;
+        }
+        Ok(())
     }
 
     /// Makes these the services; UDP clients of endpoints that are gone meet others at once. Returns why some do

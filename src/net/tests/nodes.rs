@@ -10,7 +10,7 @@ use orc_host::cluster::ServicePort;
 use super::lab::{
     Lab, MACHINE, NEIGHBOUR, ask, inside_of, is_silent, on_a_machine, tcp, udp, until,
 };
-use crate::cluster::overlay::{OVERHEAD, Overlay, Peer};
+use crate::cluster::overlay::{OVERHEAD, Overlay, Peer, Transport};
 use crate::cluster::segments::Segment;
 use crate::cluster::services;
 use crate::kernel::route::{self, Routes};
@@ -180,11 +180,13 @@ fn overlay(own: u8, peers: &[(u8, Ipv4Addr)], address: Ipv4Addr) -> Overlay {
         mtu: 1500 - OVERHEAD,
         cluster: "10.1.0.0/16".parse().unwrap(),
         own: pods(own),
+        transport: Transport::Vxlan,
         peers: peers
             .iter()
             .map(|(number, address)| Peer {
                 address: *address,
                 pods: pods(*number),
+                key: None,
             })
             .collect(),
     }

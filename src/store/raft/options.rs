@@ -9,6 +9,7 @@ use openraft::{Config, SnapshotPolicy};
 use orc_base::{Error, Result, id};
 use serde::{Deserialize, Serialize};
 
+use crate::keys::KeySource;
 use crate::map::Limits;
 use crate::transport::NodeId;
 
@@ -54,8 +55,8 @@ pub struct Options {
     pub cluster: ClusterId,
     /// Its directory, which nothing else may use. Made when missing.
     pub directory: PathBuf,
-    /// The file with the key that the data keys are sealed by. Made, when there is no data yet.
-    pub key_file: PathBuf,
+    /// The key that encrypts the data keys.
+    pub key: KeySource,
     /// How much history is kept; the same on every member.
     pub limits: Limits,
     /// How patient it is.
@@ -73,7 +74,7 @@ impl Options {
             node,
             address: String::new(),
             cluster,
-            key_file: directory.with_extension("key"),
+            key: KeySource::File(directory.with_extension("key")),
             directory,
             limits: Limits::default(),
             timing: Timing::default(),

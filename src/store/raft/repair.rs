@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk::{Directory, Disk};
 use crate::frame::{self, HEAD, Head};
-use crate::keys::{self, Keys};
+use crate::keys::{self, KeySource, Keys};
 use crate::map::{Limits, Map};
 use crate::raft::log::{self, Kept};
 use crate::raft::machine::State;
@@ -167,10 +167,7 @@ fn begin(options: &Options, image: Image, term: u64) -> Result<()> {
             options.directory.display()
         )));
     }
-    let keys = Arc::new(Keys::open(
-        &options.directory.join("keys"),
-        &options.key_file,
-    )?);
+    let keys = Arc::new(Keys::open(&options.directory.join("keys"), &options.key)?);
     let old = State::of(&image)?;
     let applied = old.applied.unwrap_or(LogId::new_term_index(0, 0));
     let state = State {
@@ -232,31 +229,31 @@ pub struct Survivor {
     /// How much it has.
     pub extent: Extent,
     directory: PathBuf,
-    key_file: PathBuf,
+    key: KeySource,
 }
 
 impl Survivor {
     /// Looks at a member's directory; it must not be running.
-    pub async fn look(directory: &Path, key_file: &Path) -> Result<Self> {
+    pub async fn look(directory: &Path, key: &KeySource) -> Result<Self> {
         let belongs: Belongs = fs::read_json(&Belongs::path(directory), BELONGS_BYTES)?;
-        let (image, kept) = read_all(directory, key_file, Limits::default()).await?;
+        let (image, kept) = read_all(directory, key, Limits::default()).await?;
         let state = image.map(|image| State::of(&image)).transpose()?;
         let state = state.unwrap_or_default();
         Ok(Self {
             extent: Extent::of(belongs.node, belongs.cluster, &state, &kept),
             directory: directory.to_owned(),
-            key_file: key_file.to_owned(),
+            key: key.clone(),
         })
     }
 }
 
 async fn read_all(
     directory: &Path,
-    key_file: &Path,
+    key: &KeySource,
     limits: Limits,
 ) -> Result<(Option<Image>, Kept)> {
     let disk = Arc::new(Directory::lock(directory).await?);
-    let keys = Arc::new(Keys::open(&directory.join("keys"), key_file)?);
+    let keys = Arc::new(Keys::open(&directory.join("keys"), key)?);
     let name = snapshot::newest(&*disk)?;
     let image = name
         .map(|name| snapshot::read(&*disk, &keys, &name, limits))
@@ -346,7 +343,7 @@ pub async fn recover(survivors: &[Survivor], options: &Options) -> Result<Lost> 
             "a recovered cluster requires a new cluster ID",
         ));
     }
-    let (image, kept) = read_all(&best.directory, &best.key_file, options.limits).await?;
+    let (image, kept) = read_all(&best.directory, &best.key, options.limits).await?;
     let (mut state, mut map) = match image {
         Some(image) => (State::of(&image)?, image.map),
         None => (State::default(), Map::new(options.limits)),

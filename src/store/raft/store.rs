@@ -81,7 +81,7 @@ impl RaftStore {
     pub async fn open(options: Options, transport: Arc<dyn Transport>) -> Result<Self> {
         let disk = Directory::lock(&options.directory).await?;
         repair::belongs(&options)?;
-        let keys = Keys::open(&options.directory.join("keys"), &options.key_file)?;
+        let keys = Keys::open(&options.directory.join("keys"), &options.key)?;
         Self::start(
             options,
             transport,

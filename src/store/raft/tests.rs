@@ -393,7 +393,7 @@ async fn a_cluster_without_majority_begins_again_from_the_best_survivor() {
     }
     let look = async |node| {
         let options = cluster.options(node);
-        Survivor::look(&options.directory, &options.key_file)
+        Survivor::look(&options.directory, &options.key)
             .await
             .unwrap()
     };

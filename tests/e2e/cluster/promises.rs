@@ -3,6 +3,7 @@
 
 mod addresses;
 mod again;
+mod encryption;
 mod failures;
 mod members;
 mod silence;

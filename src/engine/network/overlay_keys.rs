@@ -1,0 +1,118 @@
+//! This node's WireGuard keys. They are in the run root, so they survive a daemon restart but not a reboot.
+//!
+//! The overlay uses the key that the cluster has published for this node. A new key therefore takes effect only when
+//! the other nodes can learn it, and a rotation that is interrupted changes nothing.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use orc_base::format::Format;
+use orc_base::fs::{self, Durability};
+use orc_base::{Result, Time};
+use orc_host::cluster::PublicKey;
+use orc_net::cluster::wireguard::PrivateKey;
+use serde::{Deserialize, Serialize};
+
+const FORMAT: Format = Format {
+    name: "WireGuard keys",
+    version: 1,
+};
+const MAX_BYTES: u64 = 1 << 16;
+/// Enough for the key in use to outlast the quick steps of a root CA rotation.
+const KEPT: usize = 4;
+
+/// The file of the keys.
+pub(crate) struct OverlayKeys(pub(crate) PathBuf);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Keys {
+    /// The newest first.
+    keys: Vec<Key>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Key {
+    private: PrivateKey,
+    created: Time,
+    generation: String,
+}
+
+impl OverlayKeys {
+    /// The key to publish: a new one if the newest is of another generation or older than `max_age`.
+    pub(crate) fn newest(
+        &self,
+        generation: &str,
+        max_age: Duration,
+        now: Time,
+    ) -> Result<PublicKey> {
+        let mut keys = self.read()?;
+        let is_current =
+            |key: &Key| key.generation == generation && now.since(key.created) < max_age;
+        if let Some(key) = keys.first().filter(|key| is_current(key)) {
+            return Ok(key.private.public());
+        }
+        let key = Key {
+            private: PrivateKey::generate(),
+            created: now,
+            generation: generation.to_owned(),
+        };
+        let public = key.private.public();
+        keys.insert(0, key);
+        keys.truncate(KEPT);
+        FORMAT.write(&self.0, &Keys { keys }, Durability::Process)?;
+        Ok(public)
+    }
+
+    /// The private half of a published key. After a reboot there is none until the new key is published.
+    pub(crate) fn private(&self, published: Option<PublicKey>) -> Result<Option<PrivateKey>> {
+        let mut keys = self.read()?.into_iter().map(|key| key.private);
+        Ok(keys.find(|key| Some(key.public()) == published))
+    }
+
+    pub(crate) fn forget(&self) -> Result<()> {
+        fs::remove_file(&self.0)
+    }
+
+    fn read(&self) -> Result<Vec<Key>> {
+        let keys: Option<Keys> = FORMAT.read(&self.0, MAX_BYTES)?;
+        Ok(keys.unwrap_or_default().keys)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    #[test]
+    fn rotates_by_age_and_generation_and_keeps_the_published_key() {
+        let directory = tempfile::tempdir().unwrap();
+        let keys = OverlayKeys(directory.path().join("wireguard.json"));
+        let newest = |generation, age| keys.newest(generation, DAY, Time::EPOCH + age).unwrap();
+        let first = newest("a", Duration::ZERO);
+        assert_eq!(newest("a", DAY / 2), first);
+        let second = newest("a", DAY);
+        assert_ne!(second, first);
+        assert_ne!(newest("b", DAY), second);
+        assert_eq!(keys.private(Some(first)).unwrap().unwrap().public(), first);
+        assert_eq!(keys.private(Some(PublicKey([9; 32]))).unwrap(), None);
+        assert_eq!(
+            keys.0.metadata().unwrap().permissions().mode() & 0o777,
+            0o600
+        );
+    }
+
+    /// The fixture has Alice's key of RFC 7748, section 6.1.
+    #[test]
+    fn reads_format_1() {
+        let fixture = "/../../tests/fixtures/wireguard-1/wireguard.json";
+        let keys = OverlayKeys(format!("{}{fixture}", env!("CARGO_MANIFEST_DIR")).into());
+        let alice = "hSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo="
+            .parse()
+            .unwrap();
+        assert!(keys.private(Some(alice)).unwrap().is_some());
+    }
+}

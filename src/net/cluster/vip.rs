@@ -1,0 +1,95 @@
+//! A virtual IP on this host: an extra address on the interface of its subnet, announced by gratuitous ARP.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::AsRawFd;
+use std::time::Duration;
+
+use orc_base::subnet::Subnet;
+use orc_base::{Context, Error, Result};
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
+
+use crate::kernel::route::{self, Link, Routes};
+
+/// The label that marks the address as orc's.
+const LABEL: &str = "orc-vip";
+
+/// `Invalid` unless `address` is a host address in the subnet of an interface.
+pub fn check(address: Ipv4Addr) -> Result<()> {
+    interface(&mut Routes::open()?, address).map(drop)
+}
+
+/// Adds the address, or renews it. The kernel removes it after `lease`, even if this process is dead by then.
+pub fn hold(address: Ipv4Addr, lease: Option<Duration>) -> Result<()> {
+    let mut routes = Routes::open()?;
+    let link = interface(&mut routes, address)?;
+    routes.apply(vec![route::lease_address(
+        link.index, address, LABEL, lease,
+    )])
+}
+
+/// Removes the virtual IP, if this host has one.
+pub fn release() -> Result<()> {
+    Routes::open()?.delete_labelled(LABEL)
+}
+
+/// Updates the neighbours' ARP caches with an announcement (RFC 5227, 2.3).
+pub fn announce(address: Ipv4Addr) -> Result<()> {
+    let mut routes = Routes::open()?;
+    let link = interface(&mut routes, address)?;
+    // An interface without an Ethernet address has no ARP.
+    let Some(mac) = routes.mac(&link.name)? else {
+        return Ok(());
+    };
+    // Ethernet, IPv4, the lengths of their addresses, and "request".
+    let (header, ip) = ([0, 1, 8, 0, 6, 4, 0, 1], address.octets());
+    let packet = [&header[..], &mac.octets(), &ip, &[0; 6], &ip].concat();
+    let broadcast = libc::sockaddr_ll {
+        sll_family: libc::AF_PACKET as u16,
+        sll_protocol: (libc::ETH_P_ARP as u16).to_be(),
+        sll_ifindex: link.index.cast_signed(),
+        sll_hatype: 0,
+        sll_pkttype: 0,
+        sll_halen: 6,
+        sll_addr: [0xff; 8],
+    };
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let socket = rustix::net::socket_with(AddressFamily::PACKET, SocketType::DGRAM, flags, None)?;
+    // SAFETY: both pointers are valid for the lengths given with them.
+    let sent = unsafe {
+        libc::sendto(
+            socket.as_raw_fd(),
+            packet.as_ptr().cast(),
+            packet.len(),
+            0,
+            (&raw const broadcast).cast(),
+            size_of_val(&broadcast) as libc::socklen_t,
+        )
+    };
+    if sent < 0 {
+        return Err(std::io::Error::last_os_error())
+            .context(|| format!("announce {address} on {}", link.name));
+    }
+    Ok(())
+}
+
+fn interface(routes: &mut Routes, address: Ipv4Addr) -> Result<Link> {
+    let on_link = |(_, own, prefix): &(u32, IpAddr, u8)| match *own {
+        IpAddr::V4(own) if !own.is_loopback() && own != address => {
+            Subnet::of(own, *prefix).is_ok_and(|subnet| subnet.is_host(address))
+        }
+        _ => false,
+    };
+    let addresses = routes.addresses()?.into_iter().filter(on_link);
+    let index = addresses
+        .max_by_key(|(.., prefix)| *prefix)
+        .map(|(index, ..)| index);
+    let link = routes
+        .links()?
+        .into_iter()
+        .find(|link| Some(link.index) == index);
+    link.ok_or_else(|| {
+        Error::invalid(format!(
+            "virtual IP {address} is not a free address in a subnet of this host: choose one on the managers' network"
+        ))
+    })
+}

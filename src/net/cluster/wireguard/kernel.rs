@@ -1,0 +1,98 @@
+//! Configures the kernel's WireGuard by generic netlink, as `include/uapi/linux/wireguard.h` describes.
+
+use orc_base::{Error, Result};
+use orc_host::cluster::PublicKey;
+use rustix::net::netlink::GENERIC;
+
+use super::{Device, KEEPALIVE_SECONDS, Peer};
+use crate::kernel::netlink::{Message, Request, Socket, attribute, attributes};
+
+const CMD_GET_DEVICE: u8 = 0;
+const CMD_SET_DEVICE: u8 = 1;
+const DEVICE_IFINDEX: u16 = 1;
+const DEVICE_PRIVATE_KEY: u16 = 3;
+const DEVICE_PUBLIC_KEY: u16 = 4;
+const DEVICE_LISTEN_PORT: u16 = 6;
+const DEVICE_PEERS: u16 = 8;
+const PEER_PUBLIC_KEY: u16 = 1;
+const PEER_FLAGS: u16 = 3;
+const PEER_ENDPOINT: u16 = 4;
+const PEER_KEEPALIVE: u16 = 5;
+const PEER_ALLOWED_IPS: u16 = 9;
+const PEER_F_REMOVE_ME: u32 = 1;
+const PEER_F_REPLACE_ALLOWED_IPS: u32 = 2;
+const ALLOWED_FAMILY: u16 = 1;
+const ALLOWED_ADDRESS: u16 = 2;
+const ALLOWED_PREFIX: u16 = 3;
+/// The length of `struct genlmsghdr`.
+const HEADER: usize = 4;
+const INET: [u8; 2] = (libc::AF_INET as u16).to_ne_bytes();
+
+pub(super) fn configure(link: u32, device: &Device) -> Result<()> {
+    let mut socket = Socket::open(Some(GENERIC), 0)?;
+    let family = family(&mut socket)?;
+    let command = |command| {
+        let mut message = Message::new(family, 0).fixed(&[command, 1, 0, 0]);
+        message.put_u32(DEVICE_IFINDEX, link);
+        message
+    };
+    let dump = socket.dump_with(&command(CMD_GET_DEVICE))?;
+    let parts = || dump.iter().filter_map(|part| part.get(HEADER..));
+    let has_key = parts().any(|part| key(part, DEVICE_PUBLIC_KEY) == Some(device.key.public()));
+    let known = parts()
+        .filter_map(|part| attribute(part, DEVICE_PEERS))
+        .flat_map(attributes)
+        .filter_map(|(_, peer)| key(peer, PEER_PUBLIC_KEY));
+    // One request per peer, as an attribute holds only 64 KiB.
+    let mut change = |key: PublicKey, content: &dyn Fn(&mut Message)| {
+        let mut message = command(CMD_SET_DEVICE);
+        message.nest(DEVICE_PEERS, |peers| {
+            peers.nest(0, |peer| content(peer.put(PEER_PUBLIC_KEY, &key.0)));
+        });
+        socket.apply(vec![Request::new(format!("configure peer {key}"), message)])
+    };
+    // A new private key ends all sessions. Adding the peers again starts their handshakes at once.
+    for key in known.filter(|key| !has_key || device.peers.iter().all(|peer| peer.key != *key)) {
+        change(key, &|peer| {
+            peer.put_u32(PEER_FLAGS, PEER_F_REMOVE_ME);
+        })?;
+    }
+    let mut message = command(CMD_SET_DEVICE);
+    message
+        .put(DEVICE_PRIVATE_KEY, &device.key.0)
+        .put(DEVICE_LISTEN_PORT, &device.port.to_ne_bytes());
+    let listen = Request::new(format!("listen on UDP port {}", device.port), message);
+    Socket::open(Some(GENERIC), 0)?.apply(vec![listen])?;
+    (device.peers.iter()).try_for_each(|peer| change(peer.key, &|into| describe(peer, into)))
+}
+
+fn describe(peer: &Peer, into: &mut Message) {
+    let (address, port) = (peer.endpoint.ip().octets(), peer.endpoint.port());
+    let sockaddr_in = [&INET[..], &port.to_be_bytes(), &address, &[0; 8]].concat();
+    into.put_u32(PEER_FLAGS, PEER_F_REPLACE_ALLOWED_IPS)
+        .put(PEER_ENDPOINT, &sockaddr_in)
+        .put(PEER_KEEPALIVE, &KEEPALIVE_SECONDS.to_ne_bytes())
+        .nest(PEER_ALLOWED_IPS, |all| {
+            all.nest(0, |one| {
+                one.put(ALLOWED_FAMILY, &INET)
+                    .put(ALLOWED_ADDRESS, &peer.allowed.address().octets())
+                    .put(ALLOWED_PREFIX, &[peer.allowed.prefix()]);
+            });
+        });
+}
+
+fn key(bytes: &[u8], kind: u16) -> Option<PublicKey> {
+    Some(PublicKey(attribute(bytes, kind)?.try_into().ok()?))
+}
+
+/// The message type that this kernel has assigned to WireGuard.
+fn family(socket: &mut Socket) -> Result<u16> {
+    let header = [libc::CTRL_CMD_GETFAMILY as u8, 1, 0, 0];
+    let mut message = Message::new(libc::GENL_ID_CTRL as u16, 0).fixed(&header);
+    message.put_str(libc::CTRL_ATTR_FAMILY_NAME as u16, "wireguard");
+    let id = socket.get(message)?.and_then(|answer| {
+        let id = attribute(answer.get(HEADER..)?, libc::CTRL_ATTR_FAMILY_ID as u16)?;
+        Some(u16::from_ne_bytes(id.try_into().ok()?))
+    });
+    id.ok_or_else(|| Error::unsupported("the kernel has no WireGuard netlink family"))
+}

@@ -1,0 +1,178 @@
+//! The daemon's side of user-space WireGuard: the TUN device, and starting and configuring [`super::process`].
+//!
+//! The device is persistent, so its route stays and drops packets while no process serves it. The daemon opens all
+//! descriptors, so the process needs no privileges.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::UdpSocket;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::task::Tasks;
+use orc_base::{Context, Error, Result};
+use rustix::net::sockopt;
+use tokio::io::AsyncReadExt;
+use tokio::sync::Notify;
+
+use super::Device;
+use super::process::Configuration;
+use crate::kernel::route::{self, Routes};
+
+const SOCKET: &str = "wireguard.sock";
+/// How long the process may take to start and acknowledge a configuration.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
+/// A process that is exiting may still hold the device and the port.
+const OPEN_TRIES: usize = 50;
+const OPEN_PAUSE: Duration = Duration::from_millis(20);
+/// Holds the bursts that arrive while the process is not scheduled.
+const SOCKET_BUFFER_BYTES: usize = 4 << 20;
+
+/// How to start the user-space WireGuard process.
+#[derive(Clone)]
+pub struct Launcher {
+    /// The directory of its control socket.
+    pub directory: PathBuf,
+    /// Runs [`super::process::run`] with these as its descriptors 0, 1 and 2, so that it outlives the daemon.
+    pub spawn: Arc<dyn Fn([OwnedFd; 3]) -> Result<()> + Send + Sync>,
+}
+
+impl fmt::Debug for Launcher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Launcher").field(&self.directory).finish()
+    }
+}
+
+/// The daemon's handle on the process.
+pub(crate) struct Userspace {
+    launcher: Option<Launcher>,
+    runtime: tokio::runtime::Handle,
+    /// Notified when the process exits.
+    exited: Arc<Notify>,
+    watcher: Option<Tasks>,
+}
+
+impl Userspace {
+    /// Must be called within a runtime.
+    pub(crate) fn new(launcher: Option<Launcher>, exited: Arc<Notify>) -> Self {
+        Self {
+            launcher,
+            runtime: tokio::runtime::Handle::current(),
+            exited,
+            watcher: None,
+        }
+    }
+
+    /// Stops watching the process, which exits when its device is deleted.
+    pub(crate) fn detach(&mut self) {
+        if let (Some(_), Some(launcher)) = (self.watcher.take(), &self.launcher) {
+            let _ = std::fs::remove_file(launcher.directory.join(SOCKET));
+        }
+    }
+
+    /// Configures the running process, or starts one.
+    pub(super) fn configure(&mut self, interface: &str, device: Device) -> Result<()> {
+        let launcher = self.launcher.as_ref().ok_or_else(|| {
+            Error::unsupported("this kernel has no WireGuard: run `modprobe wireguard`")
+        })?;
+        // The path of a socket is limited to 108 bytes.
+        let directory = File::open(&launcher.directory)?;
+        let socket = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
+        let program = std::fs::metadata("/proc/self/exe")?;
+        let configuration = Configuration {
+            program: (program.dev(), program.ino()),
+            device,
+        };
+        self.watcher = None;
+        let control = send(&socket, &configuration).or_else(|_| {
+            start(launcher, &socket, interface, &configuration.device)?;
+            send(&socket, &configuration).context(|| "configure the WireGuard process")
+        })?;
+        let _runtime = self.runtime.enter();
+        control.set_nonblocking(true)?;
+        let mut control = tokio::net::UnixStream::from_std(control)?;
+        let (exited, watcher) = (self.exited.clone(), Tasks::default());
+        watcher.spawn("wireguard-watch", async move {
+            let _ = control.read(&mut [0]).await;
+            exited.notify_one();
+        });
+        self.watcher = Some(watcher);
+        Ok(())
+    }
+}
+
+/// Returns the connection, which stays open as long as the process runs.
+fn send(socket: &str, configuration: &Configuration) -> Result<UnixStream> {
+    let mut control = UnixStream::connect(socket)?;
+    control.set_read_timeout(Some(REPLY_TIMEOUT))?;
+    control.set_write_timeout(Some(REPLY_TIMEOUT))?;
+    let mut line = serde_json::to_vec(configuration)?;
+    line.push(b'\n');
+    control.write_all(&line)?;
+    control.read_exact(&mut [0])?;
+    Ok(control)
+}
+
+fn start(launcher: &Launcher, socket: &str, interface: &str, device: &Device) -> Result<()> {
+    let open = || -> Result<_> {
+        let udp = UdpSocket::bind((device.address, device.port))
+            .context(|| format!("listen on UDP port {}", device.port))?;
+        Ok((attach_tun(interface)?, udp))
+    };
+    let mut tries = 1..OPEN_TRIES;
+    let (tun, udp) = loop {
+        match open() {
+            Err(_) if tries.next().is_some() => std::thread::sleep(OPEN_PAUSE),
+            opened => break opened?,
+        }
+    };
+    // Refused in a user namespace, where the default size has to do.
+    let _ = sockopt::set_socket_recv_buffer_size_force(&udp, SOCKET_BUFFER_BYTES);
+    let _ = sockopt::set_socket_send_buffer_size_force(&udp, SOCKET_BUFFER_BYTES);
+    // As in the kernel's WireGuard, routers may fragment the outer packets.
+    sockopt::set_ip_mtu_discover(&udp, sockopt::Ipv4PathMtuDiscovery::DONT)?;
+    orc_base::fs::remove_file(socket.as_ref())?;
+    let listener = UnixListener::bind(socket).context(|| format!("create {SOCKET}"))?;
+    std::fs::set_permissions(socket, PermissionsExt::from_mode(0o600))?;
+    (launcher.spawn)([tun.into(), udp.into(), listener.into()])
+        .context(|| "start the WireGuard process")
+}
+
+/// Creates the device. It becomes persistent only once it has its owner tag.
+pub(super) fn create_tun(routes: &mut Routes, name: &str, alias: &str) -> Result<()> {
+    let tun = attach_tun(name)?;
+    routes.apply(vec![route::tag(name, alias)])?;
+    // SAFETY: TUNSETPERSIST takes its argument by value.
+    if unsafe { libc::ioctl(tun.as_raw_fd(), libc::TUNSETPERSIST, 1_usize) } < 0 {
+        return Err(std::io::Error::last_os_error().into());
+    }
+    Ok(())
+}
+
+pub(super) fn open_tun_driver() -> Result<File> {
+    let opened = File::options().read(true).write(true).open("/dev/net/tun");
+    opened.context(|| "open /dev/net/tun")
+}
+
+fn attach_tun(name: &str) -> Result<File> {
+    let tun = open_tun_driver()?;
+    // SAFETY: `ifreq` is plain data, for which all zeros are valid.
+    let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+    for (to, from) in request.ifr_name[..libc::IFNAMSIZ - 1]
+        .iter_mut()
+        .zip(name.bytes())
+    {
+        *to = libc::c_char::from_ne_bytes([from]);
+    }
+    request.ifr_ifru.ifru_flags = (libc::IFF_TUN | libc::IFF_NO_PI) as libc::c_short;
+    // SAFETY: TUNSETIFF reads and writes one `ifreq`, which outlives the call.
+    if unsafe { libc::ioctl(tun.as_raw_fd(), libc::TUNSETIFF, &raw mut request) } < 0 {
+        return Err(std::io::Error::last_os_error()).context(|| format!("attach to {name}"));
+    }
+    Ok(tun)
+}

@@ -1,0 +1,108 @@
+//! Changes to the settings of a running cluster.
+
+use std::time::Duration;
+
+use orc_apiserver::membership::ClusterRecord;
+use orc_base::{Error, Result};
+use orc_host::swarm::ClusterSettings;
+use orc_kube::kinds::NODE;
+use orc_kube::node_keys::WIREGUARD_KEY;
+use orc_kube::{ListOptions, Objects, Scope};
+use orc_store::SecretKey;
+
+use crate::manager::Manager;
+use crate::record::Identity;
+use crate::{autolock, vip};
+
+/// A node that has just joined publishes its key a moment later.
+const KEY_POLLS: usize = 25;
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(crate) async fn update(
+    manager: &Manager,
+    identity: &Identity,
+    settings: &ClusterSettings,
+) -> Result<()> {
+    let cluster = manager.members.cluster().await?;
+    let new_vip = settings.vip.flatten();
+    let new_vip = new_vip.filter(|address| cluster.networks.vip != Some(*address));
+    if let Some(address) = new_vip {
+        vip::check(address, &identity.record())?;
+        let nodes = manager.members.nodes().await?;
+        if let Some((name, _)) = nodes.iter().find(|(_, node)| node.address.ip() == address) {
+            return Err(Error::conflict(format!(
+                "virtual IP {address} is the address of node {name}: choose an unused address"
+            )));
+        }
+    }
+    if new_vip.is_some()
+        || settings.encrypted == Some(true) && !cluster.networks.encrypted
+        || settings.autolock == Some(true) && cluster.unlock_key.is_none()
+    {
+        check_upgraded(manager).await?;
+    }
+    manager
+        .members
+        .change_cluster(|cluster| apply(settings, cluster))
+        .await?;
+    autolock::apply(manager, identity).await
+}
+
+fn apply(settings: &ClusterSettings, cluster: &mut ClusterRecord) -> Result<()> {
+    let ClusterSettings {
+        certificate_life,
+        encrypted,
+        autolock,
+        vip,
+        recorded,
+    } = settings;
+    if cluster.networks.encrypted && *encrypted == Some(false) {
+        return Err(Error::invalid(
+            "encryption of the data path cannot be turned off: create a cluster with `orc swarm init --encrypt-data-path=false`",
+        ));
+    }
+    cluster.networks.encrypted |= *encrypted == Some(true);
+    cluster.networks.vip = vip.unwrap_or(cluster.networks.vip);
+    cluster.certificate_life = certificate_life.or(cluster.certificate_life);
+    cluster.recorded.extend(recorded.clone());
+    if let Some(autolock) = autolock {
+        let key = cluster.unlock_key.take();
+        cluster.unlock_key = autolock.then(|| key.unwrap_or_else(SecretKey::generate));
+    }
+    Ok(())
+}
+
+pub(crate) async fn rotate_unlock_key(manager: &Manager, identity: &Identity) -> Result<()> {
+    let rotate = |cluster: &mut ClusterRecord| {
+        let old = cluster.unlock_key.replace(SecretKey::generate());
+        old.map(drop)
+            .ok_or_else(|| Error::invalid("cannot rotate because autolock is not turned on"))
+    };
+    manager.members.change_cluster(rotate).await?;
+    autolock::apply(manager, identity).await
+}
+
+/// Nodes of release 0.1.0 know none of these settings, and publish no WireGuard key.
+async fn check_upgraded(manager: &Manager) -> Result<()> {
+    let mut polls = 0..KEY_POLLS;
+    loop {
+        let (scope, options) = (Scope::all(&NODE), ListOptions::default());
+        let nodes = manager.objects.list(&scope, &options).await?.items;
+        let mut members = manager.members.nodes().await?;
+        members.retain(|(name, _)| {
+            let node = nodes.iter().find(|node| node.name() == name);
+            node.is_none_or(|node| node.annotation(WIREGUARD_KEY).is_none())
+        });
+        if members.is_empty() {
+            return Ok(());
+        }
+        if polls.next().is_none() {
+            let names = Vec::from_iter(members.into_iter().map(|(name, _)| name));
+            return Err(Error::conflict(format!(
+                "these nodes run an older version of orc that lacks this setting: {}: upgrade or remove them first",
+                names.join(", ")
+            )));
+        }
+        tokio::time::sleep(KEY_POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,102 @@
+//! Keeps the cluster's virtual IP on the raft leader.
+//!
+//! The address has a lifetime in the kernel, which the leader renews only after a majority has confirmed it. So a
+//! leader that is partitioned, stalled or killed loses the address within [`LEASE`], without doing anything.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use orc_base::{Error, Result};
+use orc_net::cluster::vip;
+use orc_store::Status;
+
+use crate::addresses::is_local;
+use crate::manager::Manager;
+use crate::record::Record;
+
+const LEASE: Duration = Duration::from_secs(3);
+const RENEWAL: Duration = Duration::from_millis(500);
+/// A new holder announces the address at each renewal, until the previous holder's lease must have ended. After that
+/// it announces it once in so many renewals.
+const ANNOUNCEMENTS: u64 = 10;
+
+/// Refuses an address that this manager could not serve.
+pub(crate) fn check(address: Ipv4Addr, record: &Record) -> Result<()> {
+    if !record.listen.ip().is_unspecified() {
+        return Err(Error::invalid(format!(
+            "this manager listens only on {}: a virtual IP requires `--listen-addr 0.0.0.0`",
+            record.listen
+        )));
+    }
+    if is_local(address.into()) {
+        return Err(Error::conflict(format!(
+            "virtual IP {address} is already an address of this host: choose an unused address"
+        )));
+    }
+    vip::check(address)
+}
+
+/// Holds the address whenever this manager is the leader, until its store stops.
+pub(crate) async fn follow_leader(manager: Manager) {
+    while manager.store.wait(leads).await.is_ok() {
+        let lost = tokio::select! {
+            lost = manager.store.wait(|status| !leads(status)) => lost,
+            () = hold(&manager) => return,
+        };
+        // The only manager keeps the address while its daemon restarts.
+        if lost.is_ok() || !is_alone(&manager) {
+            release();
+        }
+        if lost.is_err() {
+            return;
+        }
+    }
+}
+
+/// Removes the address from this host.
+pub(crate) fn release() {
+    if let Err(error) = vip::release() {
+        tracing::warn!(%error, "remove the virtual IP");
+    }
+}
+
+fn leads(status: &Status) -> bool {
+    status.leader == Some(status.node)
+}
+
+fn is_alone(manager: &Manager) -> bool {
+    manager.store.status().members.len() == 1
+}
+
+async fn hold(manager: &Manager) {
+    let mut revision = manager.known.revision();
+    let (mut held, mut renewals, mut failing) = (None, 0, false);
+    loop {
+        revision.mark_unchanged();
+        // A linearizable read, which a deposed leader cannot complete by itself.
+        let read = manager.members.cluster().await;
+        if let (Ok(cluster), true) = (read, leads(&manager.store.status())) {
+            let wanted = cluster.networks.vip;
+            if held.is_some() && held != wanted {
+                release();
+                renewals = 0;
+            }
+            held = wanted;
+            let Some(address) = wanted else {
+                if revision.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            };
+            let mut renewed = vip::hold(address, (!is_alone(manager)).then_some(LEASE));
+            if renewals < ANNOUNCEMENTS || renewals % ANNOUNCEMENTS == 0 {
+                renewed = renewed.and_then(|()| vip::announce(address));
+            }
+            if let (Err(error), false) = (&renewed, failing) {
+                tracing::warn!(%error, "hold the virtual IP");
+            }
+            (failing, renewals) = (renewed.is_err(), renewals + 1);
+        }
+        tokio::time::sleep(RENEWAL).await;
+    }
+}
