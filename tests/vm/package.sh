@@ -31,7 +31,7 @@ expect "$container" container_pid
 
 step "a purge removes the units and firewall rules, also those of a cluster node"
 vm root 'orc swarm init --advertise-addr 10.77.0.1' >/dev/null
-eventually vm root 'ip -o link show type vxlan | grep orc'
+eventually vm root 'nft list table ip orc_wireguard'
 vm root 'orc rm -f kept && dpkg --purge orc'
 expect '' vm root 'find /etc/systemd /lib/systemd -name "orc*"'
 expect '' vm root 'systemctl list-units --no-legend --type service,socket --state active,failed "orc*"'
