@@ -215,6 +215,9 @@ pub(crate) struct Init {
     /// UDP port for traffic between tasks on different nodes [default: 4789]
     #[arg(long, value_name = "PORT")]
     data_path_port: Option<u16>,
+    /// Give pods, and services that ask for it, IPv6 addresses as well; cannot be changed later
+    #[arg(long)]
+    dual_stack: bool,
     #[command(flatten)]
     settings: SettingsFlags,
 }
@@ -232,6 +235,7 @@ impl Init {
             task_prefix: self.default_addr_pool_mask_length,
             heartbeat: self.dispatcher_heartbeat,
             data_port: self.data_path_port,
+            dual_stack: self.dual_stack,
             settings: self.settings.settings(),
         };
         let membership = session.membership().await?;

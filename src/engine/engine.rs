@@ -222,8 +222,12 @@ impl Engine {
     }
 
     /// Keeps pods that start before the encrypted overlay is set up from sending in plain text.
-    pub async fn guard_pod_range(&self, pods: orc_base::subnet::Subnet) -> Result<()> {
-        self.core.net.guard_pod_range(pods).await
+    pub async fn guard_pod_range(
+        &self,
+        pods: orc_base::subnet::Subnet,
+        ipv6: Option<orc_host::cluster::Ipv6Prefix>,
+    ) -> Result<()> {
+        self.core.net.guard_pod_range(pods, ipv6).await
     }
 
     /// The WireGuard key that this node should publish. It is replaced when `generation` changes and after

@@ -1,18 +1,18 @@
 //! What a machine's network is told of the cluster that the machine is a node of.
 //!
-//! Complete and decided: whoever gets a [`ClusterNetwork`] makes it so and forgets the one before. IPv4
-//! only, as the cluster's networks are.
+//! Complete and decided: whoever gets a [`ClusterNetwork`] makes it so and forgets the one before. All
+//! addresses are IPv4; see [`DualStack`] for IPv6.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::str::FromStr;
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
-use orc_base::subnet::Subnet;
+use orc_base::subnet::{Subnet, Subnet6};
 use orc_base::{Error, Result};
 use serde::{Deserialize, Serialize};
 
@@ -76,6 +76,46 @@ pub struct ClusterNetwork {
     /// The network policies of this node's pods.
     #[serde(default, skip_serializing_if = "Policies::is_empty")]
     pub policies: Policies,
+    /// What a dual-stack cluster adds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<DualStack>,
+}
+
+/// The IPv6 side of a cluster's network. Its addresses are written without the prefix, as IPv4 addresses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DualStack {
+    /// The prefix of all addresses. A pod has its IPv4 address behind it.
+    pub prefix: Ipv6Prefix,
+    /// The ports of the services that have this family.
+    pub services: Vec<ServicePort>,
+    /// Their names.
+    pub names: Vec<ServiceName>,
+}
+
+/// A /96 prefix, which leaves room for an IPv4 address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ipv6Prefix(pub Ipv6Addr);
+
+impl Ipv6Prefix {
+    /// Its length in bits.
+    pub const LENGTH: u8 = 96;
+
+    /// The IPv6 address that ends in `address`.
+    pub fn embed(self, address: Ipv4Addr) -> Ipv6Addr {
+        (self.0.to_bits() | u128::from(address.to_bits())).into()
+    }
+
+    /// The inverse of [`Self::embed`]; `None` for an address with another prefix.
+    pub fn extract(self, address: Ipv6Addr) -> Option<Ipv4Addr> {
+        let rest = u32::try_from(address.to_bits() ^ self.0.to_bits());
+        rest.ok().map(Ipv4Addr::from)
+    }
+
+    /// [`Self::embed`] for a subnet.
+    pub fn subnet(self, subnet: Subnet) -> Subnet6 {
+        Subnet6::of(self.embed(subnet.address()), subnet.prefix() + Self::LENGTH)
+            .expect("an IPv4 prefix has at most 32 bits")
+    }
 }
 
 /// A machine of the cluster.

@@ -1,7 +1,7 @@
 //! Network policies, as a node enforces them for its own pods.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +46,9 @@ pub struct Allowed {
     pub peers: Peers,
     /// To which ports. `None` is any protocol.
     pub ports: Option<Ports>,
+    /// A range of IPv6 peers, which replaces `peers` for that family.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<Block<Ipv6Addr>>,
 }
 
 /// The other ends of connections.
@@ -62,11 +65,11 @@ pub enum Peers {
 
 /// A subnet without some of its parts, each as an address and a prefix length.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Block {
+pub struct Block<A = Ipv4Addr> {
     /// The subnet.
-    pub subnet: (Ipv4Addr, u8),
+    pub subnet: (A, u8),
     /// The parts.
-    pub except: Vec<(Ipv4Addr, u8)>,
+    pub except: Vec<(A, u8)>,
 }
 
 impl Block {

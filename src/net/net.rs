@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use orc_base::task::Tasks;
 use orc_base::{Context, Error, Id, Name, Result};
-use orc_host::cluster::ServicePort;
+use orc_host::cluster::{Ipv6Prefix, ServicePort};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{Notify, oneshot};
 
@@ -342,8 +342,14 @@ impl Net {
     }
 
     /// Keeps packets of this range off the host's other interfaces, before the encrypted overlay is set up.
-    pub async fn guard_pod_range(&self, pods: orc_base::subnet::Subnet) -> Result<()> {
-        self.worker.run(move |runner| runner.guard(pods)).await
+    pub async fn guard_pod_range(
+        &self,
+        pods: orc_base::subnet::Subnet,
+        ipv6: Option<Ipv6Prefix>,
+    ) -> Result<()> {
+        self.worker
+            .run(move |runner| runner.guard(pods, ipv6))
+            .await
     }
 
     /// Changes the MTU of a bridge network, also for the containers that are on it.
@@ -408,8 +414,17 @@ impl Net {
     /// Makes these all the services there are. Until the first call those that an earlier daemon set
     /// go on. A port of this node that one of its programs has stays that program's: the errors say whose.
     pub async fn set_services(&self, services: Vec<ServicePort>) -> Result<Vec<Error>> {
+        self.set_dual_stack_services(services, Vec::new()).await
+    }
+
+    /// [`Net::set_services`] for both families. The IPv6 addresses are given without the overlay's prefix.
+    pub async fn set_dual_stack_services(
+        &self,
+        ipv4: Vec<ServicePort>,
+        ipv6: Vec<ServicePort>,
+    ) -> Result<Vec<Error>> {
         self.worker
-            .run(move |runner| runner.set_services(services))
+            .run(move |runner| runner.set_services(ipv4, ipv6))
             .await
     }
 
@@ -508,7 +523,8 @@ async fn keep_rules(
     worker: Worker<Runner>,
     changes: Changes,
 ) {
-    let tables = [
+    let mut tables = crate::runner::cluster::ipv6_tables(&table).to_vec();
+    tables.extend([
         services::table(&table),
         segments::table(&table),
         policies::table(&table),
@@ -516,7 +532,7 @@ async fn keep_rules(
         table,
         forwarding::IPV4.guard.into(),
         forwarding::IPV6.guard.into(),
-    ];
+    ]);
     loop {
         match watch
             .hear_of_rules(&tables, own, |table| changes.notify(Some(table)))
@@ -546,7 +562,7 @@ async fn keep_links(mut watch: Watch, registry: Arc<RwLock<Registry>>, worker: W
         let registry = registry.read().unwrap_or_else(PoisonError::into_inner);
         registry.wants_link(name)
             || name.starts_with(overlay::INTERFACE)
-            || name.starts_with(wireguard::INTERFACE)
+            || name.starts_with(overlay::WIREGUARD_INTERFACE)
     };
     loop {
         match watch.hear_of_removal(ours).await {

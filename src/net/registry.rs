@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use orc_base::error::excerpt;
 use orc_base::subnet::{Address, Subnet, Subnet6};
 use orc_base::{Error, Id, Name, Result};
+use orc_host::cluster::{Ipv6Prefix, POD_NETWORK};
 
 use crate::addressing::address::Mac;
 use crate::addressing::ipam::{self, Taken, TakenBy, Used};
@@ -301,7 +302,7 @@ impl Registry {
         check_names(&links)?;
         let used = self.used(network, |endpoint| Some(endpoint.address));
         let address = ipam::choose_address(&network.ipv4(), &used, spec.address)?;
-        let ipv6 = self.plan_ipv6_place(network, spec)?;
+        let ipv6 = self.plan_ipv6_place(network, spec, address)?;
         check_link_local(spec, network)?;
         let underlay = network.underlay.as_ref().map(|underlay| underlay.mode);
         if spec.mac.is_some() && underlay.is_some_and(|mode| !mode.has_own_mac()) {
@@ -331,6 +332,7 @@ impl Registry {
         &self,
         network: &Network,
         spec: &EndpointSpec,
+        ipv4: Ipv4Addr,
     ) -> Result<Option<Ipv6Endpoint>> {
         let Some(plan) = network.ipv6 else {
             return match spec.ipv6 {
@@ -342,7 +344,10 @@ impl Registry {
             };
         };
         let used = self.used(network, |endpoint| Some(endpoint.ipv6?.address));
-        let address = ipam::choose_address(&plan, &used, spec.ipv6)?;
+        // The cluster's rules rely on a pod's IPv6 address ending in its IPv4 address.
+        let derived = (network.name.as_str() == POD_NETWORK)
+            .then(|| Ipv6Prefix(plan.subnet.address()).embed(ipv4));
+        let address = ipam::choose_address(&plan, &used, derived.or(spec.ipv6))?;
         Ok(Some(Ipv6Endpoint {
             address,
             prefix: plan.subnet.prefix(),

@@ -9,7 +9,7 @@
 //! A step that fails undoes the steps before it. What is recorded is what the rules and names are
 //! made of: they are always made anew from all of it, never changed in part.
 
-mod cluster;
+pub(crate) mod cluster;
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -17,7 +17,6 @@ use std::os::fd::AsFd;
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 use orc_base::{Context, Error, Id, Kind, Name, Result};
-use orc_host::cluster::ServicePort;
 use orc_host::policy::PodPolicy;
 use tokio::sync::oneshot;
 
@@ -76,7 +75,7 @@ pub(crate) struct Runner {
     overlay: Option<Overlay>,
     userspace: Userspace,
     /// Unknown until somebody says; what an earlier daemon set goes on until then.
-    services: Option<Vec<ServicePort>>,
+    services: Option<Arc<cluster::Services>>,
     node_ports: NodePorts,
     /// As `services`.
     segments: Option<Arc<[Segment]>>,

@@ -35,6 +35,7 @@ mod overlays;
 mod peers;
 mod pipe;
 mod record;
+mod record_file;
 mod recovery;
 mod running;
 mod settings;
@@ -307,7 +308,7 @@ impl Member {
             Part::Halted(_, why) => Err(Error::unavailable(format!(
                 "this node is currently unavailable for cluster operations: {why}"
             ))),
-            Part::Locked => Err(autolock::locked()),
+            Part::Locked => Err(record_file::locked()),
             Part::None => Err(Error::unavailable(
                 "This node is not a swarm manager. Use \"orc swarm init\" or \"orc swarm join\" to connect this node to swarm and try again.",
             )),
@@ -381,7 +382,7 @@ impl Membership for Member {
                     is_locked: true,
                     ..LocalNode::default()
                 };
-                let error = autolock::locked().to_string();
+                let error = record_file::locked().to_string();
                 return Ok(LocalState::Error { node, error });
             }
             Part::AtWork(running) => (running.identity.clone(), None, running.manager.clone()),
@@ -756,7 +757,7 @@ impl Membership for Member {
             Part::None => return Err(Error::unavailable("This node is not part of a swarm")),
             Part::AtWork(running) => (running.identity.clone(), running.manager.clone()),
             Part::Halted(identity, _) => (identity.clone(), None),
-            Part::Locked => return Err(autolock::locked()),
+            Part::Locked => return Err(record_file::locked()),
         };
         let (listen, address) = address::choose(&identity.record(), spec)?;
         let is_alone = match &manager {
@@ -924,11 +925,20 @@ impl Member {
     }
 }
 
+/// A unique local prefix with a random global ID (RFC 4193, 3.1).
+fn unique_local_prefix() -> std::net::Ipv6Addr {
+    let mut octets = [0; 16];
+    octets[0] = 0xfd;
+    octets[1..6].copy_from_slice(&orc_base::id::random_bytes::<5>());
+    octets.into()
+}
+
 fn networks(spec: &InitSpec) -> Result<Networks> {
     let mut networks = Networks {
         data_port: spec.data_port,
         encrypted: spec.settings.encrypted.unwrap_or(true),
         vip: spec.settings.vip.flatten(),
+        ipv6: spec.dual_stack.then(unique_local_prefix),
         ..Networks::default()
     };
     if let Some(pods) = &spec.task_addresses {

@@ -208,6 +208,7 @@ pub(crate) fn settings(networks: &Networks) -> Settings {
     let [control, data] = defaults.own_ports;
     Settings {
         service_network: networks.all_services(),
+        ipv6_prefix: networks.ipv6,
         own_ports: [control, networks.data_port.unwrap_or(data)],
         ..defaults
     }

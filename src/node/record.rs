@@ -9,15 +9,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use orc_apiserver::join::{self, JoinResponse, ListenAddress, Manager};
-use orc_base::{Clock, Error, Result, fs};
+use orc_base::fs::{self, Durability};
+use orc_base::{Clock, Error, Result};
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::live::Live;
 use orc_kube::pki::tls::{self, ClientCertificates};
 use orc_kube::pki::trust::{Gate, Trust, open_gate};
-use orc_store::{NodeId, SecretKey};
+use orc_store::{KeySource, NodeId, SecretKey};
 use serde::{Deserialize, Serialize};
 
-use crate::autolock;
+use crate::record_file;
 
 /// The file as it is written.
 #[derive(Clone, Serialize, Deserialize)]
@@ -110,7 +111,7 @@ impl Identity {
 
     /// Whether [`Self::load`] needs the unlock key.
     pub(crate) fn is_locked(directory: &Path) -> Result<bool> {
-        autolock::is_locked(&path(directory))
+        record_file::is_locked(&path(directory))
     }
 
     /// What is kept, if anything is.
@@ -120,7 +121,7 @@ impl Identity {
         clock: Arc<dyn Clock>,
     ) -> Result<Option<Arc<Self>>> {
         let path = path(directory);
-        let record = autolock::read(&path, unlock_key)?;
+        let record = record_file::read(&path, unlock_key)?;
         record
             .map(|record| Self::of(path, record, clock))
             .transpose()
@@ -170,7 +171,7 @@ impl Identity {
         let mut record = self.record.write().unwrap_or_else(PoisonError::into_inner);
         let mut next = record.clone();
         change(&mut next);
-        autolock::write(&self.path, &mut next)?;
+        write(&self.path, &mut next)?;
         *record = next;
         Ok(())
     }
@@ -259,6 +260,29 @@ impl Identity {
             managers,
         })
     }
+}
+
+/// Writes the record, encrypted if it has an unlock key, and moves the store's key into or out of it.
+fn write(path: &Path, record: &mut Record) -> Result<()> {
+    let key_file = path.with_file_name("store.key");
+    let Some(unlock_key) = record.welcome.unlock_key.clone() else {
+        if let Some(key) = record.store_key.take() {
+            fs::write_atomic(&key_file, &key.0, Durability::Synced)?;
+        }
+        return record_file::write(path, record, None);
+    };
+    let has_key_file = key_file.try_exists()?;
+    if record.store_key.is_none() {
+        let kept = has_key_file.then(|| KeySource::File(key_file.clone()).read());
+        record.store_key = Some(kept.transpose()?.unwrap_or_else(SecretKey::generate));
+    }
+    record_file::write(path, record, Some(&unlock_key))?;
+    if has_key_file {
+        fs::remove_file(&key_file)?;
+        // Otherwise a power failure could bring the file back.
+        std::fs::File::open(path.with_file_name("."))?.sync_all()?;
+    }
+    Ok(())
 }
 
 fn path(directory: &Path) -> PathBuf {

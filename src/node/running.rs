@@ -15,6 +15,7 @@ use orc_base::{Context as _, Result};
 use orc_cluster::agent::{self, Agent};
 use orc_cluster::network::NodeAddressing;
 use orc_engine::Engine;
+use orc_host::cluster::Ipv6Prefix;
 use orc_kube::Objects;
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::tls::ClientCertificates;
@@ -90,7 +91,9 @@ impl Running {
             .await;
         let networks = record.welcome.networks;
         if networks.encrypted {
-            engine.guard_pod_range(networks.all_pods()).await?;
+            engine
+                .guard_pod_range(networks.all_pods(), networks.ipv6.map(Ipv6Prefix))
+                .await?;
         }
         let manager = match record.role() {
             Role::Manager => Some(Manager::open(directory, &identity, options).await?),
@@ -114,6 +117,7 @@ impl Running {
             pods: networks.all_pods(),
             data_port: networks.data_port,
             encrypted: networks.encrypted,
+            ipv6: networks.ipv6.map(Ipv6Prefix),
             domain: settings.domain.clone(),
         };
         let heartbeat = watch::Sender::new(HEARTBEAT);

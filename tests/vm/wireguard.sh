@@ -35,7 +35,7 @@ import_busybox orc
 
 step "the guest joins with the kernel's WireGuard"
 # The guest's clock runs slower than this machine's.
-neighbour swarm init --name neighbour --advertise-addr 10.77.0.2 --dispatcher-heartbeat 60s >/dev/null
+neighbour swarm init --name neighbour --dual-stack --advertise-addr 10.77.0.2 --dispatcher-heartbeat 60s >/dev/null
 vm root "date -s @$(date +%s) && orc swarm join --token $(neighbour swarm join-token -q worker) 10.77.0.2" >/dev/null
 eventually vm root 'ip -o link show type wireguard | grep orc-wg'
 expect '' vm root 'pgrep -x orc-wireguard || true'
@@ -47,6 +47,9 @@ step "full-sized packets pass in both directions, and the link shows no plain te
 eventually echoes 60000
 export -f echoes vm
 expect 'absent wireguard' vm neighbour env "task=$task" python3 tests/support/capture.py lan MARKER bash -c 'echoes 60000'
+
+step "so does IPv6"
+task=$(get pods -o 'jsonpath={.items[0].status.podIPs[1].ip}') echoes 60000
 
 step "traffic flows while the guest's daemon is down"
 vm root 'orc daemon stop' >/dev/null

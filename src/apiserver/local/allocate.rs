@@ -11,11 +11,12 @@ use orc_base::id::random_bytes;
 use orc_store::{Change, Guard, Key, Range, Read, Store};
 use serde_json::Value;
 
-use crate::local::keys;
 use crate::local::settings::Settings;
+use crate::local::{families, keys};
 use orc_kube::Object;
 use orc_kube::field::{Causes, Path};
 use orc_kube::kind::ObjectKind;
+use orc_kube::kinds::SERVICE;
 use orc_kube::{Claim, Pool};
 use orc_kube::{Reason, Result, Status};
 
@@ -25,7 +26,9 @@ pub(crate) async fn give(
     settings: &Settings,
     kind: &ObjectKind,
     object: &mut Object,
+    old: Option<&Object>,
 ) -> Result<()> {
+    let had_no_address = object.text(&["spec", "clusterIP"]).is_empty();
     let mut given: BTreeMap<Pool, BTreeSet<u64>> = BTreeMap::new();
     for want in (kind.wants)(object) {
         let taken = match given.entry(want.pool) {
@@ -46,6 +49,9 @@ pub(crate) async fn give(
         for pointer in &want.pointers {
             put(object, pointer, shown(want.pool, number));
         }
+    }
+    if kind == &SERVICE && object.at(&["spec"]).is_some() {
+        families::assign(settings, object, old, had_no_address)?;
     }
     Ok(())
 }

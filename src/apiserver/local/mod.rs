@@ -10,6 +10,7 @@ mod commit;
 pub(crate) mod context;
 mod delete;
 mod evict;
+pub(crate) mod families;
 mod keys;
 mod plan;
 mod quota;

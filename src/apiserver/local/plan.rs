@@ -182,7 +182,7 @@ impl Planner<'_> {
         let definition = self.definition_guard(&object)?;
         let admission = self.admission(Operation::Create);
         admission.mutate(&mut object).await?;
-        allocate::give(store, settings, kind, &mut object).await?;
+        allocate::give(store, settings, kind, &mut object, None).await?;
         bounded(kind, &object)?;
         self.strategy.validate(&object, None)?;
         admission.validate(&object).await?;
@@ -421,7 +421,7 @@ impl Planner<'_> {
         admission.mutate(&mut new).await?;
         self.strategy.default(&mut new);
         self.prepared(target, old, &mut new);
-        allocate::give(store, settings, kind, &mut new).await?;
+        allocate::give(store, settings, kind, &mut new, Some(old)).await?;
         bounded(kind, &new)?;
         match target.subresource {
             Some(Subresource::Resize) => orc_kube::kinds::validate_resize(&new, old)?,

@@ -1,5 +1,6 @@
 //! What a cluster chooses once, before its first object.
 
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use crate::config::Config;
 pub struct Settings {
     /// The addresses of services.
     pub service_network: Subnet,
+    /// In a dual-stack cluster, the /96 prefix that makes IPv6 addresses of them.
+    pub ipv6_prefix: Option<Ipv6Addr>,
     /// The ports of services on nodes that nobody chose, first and last.
     pub node_ports: (u16, u16),
     /// Those on which the nodes themselves meet: no service can have them.
@@ -29,6 +32,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             service_network: Subnet::literal([10, 96, 0, 0], 16),
+            ipv6_prefix: None,
             node_ports: (30_000, 32_767),
             own_ports: [2377, 4789],
             bookmarks: Duration::from_secs(60),

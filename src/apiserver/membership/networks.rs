@@ -1,10 +1,12 @@
 //! The addresses of a cluster, and how its nodes are connected.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use orc_base::subnet::Subnet;
 use orc_base::{Error, Result};
 use serde::{Deserialize, Serialize};
+
+use crate::local::families::embed;
 
 /// Networks as address and prefix length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +26,9 @@ pub struct Networks {
     /// The virtual IP that the leader holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vip: Option<Ipv4Addr>,
+    /// In a dual-stack cluster, the /96 prefix that makes IPv6 addresses of those of pods and services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<Ipv6Addr>,
 }
 
 impl Default for Networks {
@@ -36,6 +41,7 @@ impl Default for Networks {
             data_port: None,
             encrypted: false,
             vip: None,
+            ipv6: None,
         }
     }
 }
@@ -60,6 +66,11 @@ impl Networks {
             return Err(Error::invalid(format!(
                 "{pods}/{length} overlaps the service CIDR {services}"
             )));
+        }
+        if self.ipv6.is_some() && !self.encrypted {
+            return Err(Error::invalid(
+                "a dual-stack cluster needs the encrypted data path: remove `--encrypt-data-path=false`",
+            ));
         }
         if let Some((vip, others)) = self.vip.and_then(|vip| Some((vip, self.claim(vip)?))) {
             return Err(Error::invalid(format!(
@@ -99,6 +110,15 @@ impl Networks {
     pub fn pods_of(&self, share: u32) -> Subnet {
         let start = self.all_pods().address().to_bits() | share << (32 - self.share);
         subnet((start.into(), self.share))
+    }
+
+    /// `spec.podCIDRs` of the node with this share.
+    pub fn pod_cidrs(&self, share: u32) -> Vec<String> {
+        let pods = self.pods_of(share);
+        let ipv6 = self
+            .ipv6
+            .map(|prefix| format!("{}/{}", embed(prefix, pods.address()), pods.prefix() + 96));
+        [pods.to_string()].into_iter().chain(ipv6).collect()
     }
 
     /// The address that the node with this share has on the network of its pods.

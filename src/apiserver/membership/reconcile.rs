@@ -136,7 +136,7 @@ async fn make(
                 "annotations": annotations,
                 "labels": { "kubernetes.io/hostname": name, "kubernetes.io/os": "linux" },
             },
-            "spec": { "podCIDR": pods, "podCIDRs": [pods] },
+            "spec": { "podCIDR": pods, "podCIDRs": networks.pod_cidrs(record.share) },
         });
         if is_manager {
             node["metadata"]["labels"][node_keys::MANAGER] = "".into();

@@ -100,7 +100,7 @@ fn selected<'c>(
 ) -> impl Iterator<Item = (&'c Pod, Ipv4Addr)> {
     let selects = move |peer: &NetworkPolicyPeer, pod: &Pod, address: Ipv4Addr| {
         if let Some(given) = &peer.ip_block {
-            return block(given).is_some_and(|block| block.contains(address));
+            return block::<Ipv4Addr>(given).is_some_and(|block| block.contains(address));
         }
         let is_near = match &peer.namespace_selector {
             Some(own) => cache

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Node;
 use orc_base::subnet::Subnet;
 use orc_base::{Result, Time};
-use orc_host::cluster::ClusterNetwork;
+use orc_host::cluster::{ClusterNetwork, Ipv6Prefix};
 use orc_kube::kinds::{ENDPOINT_SLICE, NETWORK_POLICY, NODE, POD, SERVICE};
 use orc_kube::{FieldSelector, Objects};
 
@@ -35,6 +35,8 @@ pub struct NodeAddressing {
     pub data_port: Option<u16>,
     /// Whether the overlay is known to be encrypted. The Nodes can turn that on, but never off.
     pub encrypted: bool,
+    /// The prefix of a dual-stack cluster.
+    pub ipv6: Option<Ipv6Prefix>,
     /// What all names of the cluster end in.
     pub domain: String,
 }

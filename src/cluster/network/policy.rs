@@ -1,7 +1,8 @@
 //! From NetworkPolicies to what each pod of this node may send and receive. Pure.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddrV4;
+use std::net::{Ipv6Addr, SocketAddrV4};
+use std::str::FromStr;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{
@@ -33,8 +34,8 @@ pub(crate) fn protocol(port: &NetworkPolicyPort) -> &str {
     port.protocol.as_deref().unwrap_or("TCP")
 }
 
-/// `None` for IPv6, which pods do not have.
-pub(crate) fn block(given: &IPBlock) -> Option<Block> {
+/// `None` for a block of the other family.
+pub(crate) fn block<A: FromStr>(given: &IPBlock) -> Option<Block<A>> {
     Some(Block {
         subnet: split_cidr(&given.cidr)?,
         except: given
@@ -118,21 +119,28 @@ fn allowed(
 ) -> Vec<Allowed> {
     let (peers, ports) = (peers.unwrap_or_default(), ports.unwrap_or_default());
     let listed = |key: String| resolved.get(&key).into_iter().flatten();
-    let mut others: Vec<Peers> = peers
+    let mut others: Vec<(Peers, Option<Block<Ipv6Addr>>)> = peers
         .iter()
-        .filter_map(|peer| match &peer.ip_block {
-            Some(given) => block(given).map(Peers::Block),
-            None => Some(Peers::Pods(
-                listed(peer_key(peer))
-                    .filter_map(|address| address.parse().ok())
-                    .collect(),
-            )),
+        .map(|peer| match &peer.ip_block {
+            Some(given) => (
+                block(given).map_or(Peers::Pods(Vec::new()), Peers::Block),
+                block(given),
+            ),
+            None => (
+                Peers::Pods(
+                    listed(peer_key(peer))
+                        .filter_map(|address| address.parse().ok())
+                        .collect(),
+                ),
+                None,
+            ),
         })
         .collect();
-    others.extend(peers.is_empty().then_some(Peers::Any));
+    others.extend(peers.is_empty().then_some((Peers::Any, None)));
     let with = |ports: Option<Ports>| {
-        others.iter().map(move |peers| Allowed {
+        others.iter().map(move |(peers, ipv6)| Allowed {
             peers: peers.clone(),
+            ipv6: ipv6.clone(),
             ports,
         })
     };
@@ -167,6 +175,7 @@ fn allowed(
                     .filter_map(|address| address.parse::<SocketAddrV4>().ok());
                 all.extend(found.map(|to| Allowed {
                     peers: Peers::Pods(vec![*to.ip()]),
+                    ipv6: None,
                     ports: range(to.port().into(), to.port().into()),
                 }));
             }

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::Endpoint;
+use orc_host::cluster::Ipv6Prefix;
 
 use crate::object::Facts;
 
@@ -29,5 +30,34 @@ pub(super) fn still_serves(endpoint: &Endpoint) -> bool {
 }
 
 pub(super) fn addresses(all: &[String]) -> impl Iterator<Item = Ipv4Addr> {
-    all.iter().filter_map(|text| text.parse().ok())
+    Family::Ipv4.addresses(all)
+}
+
+/// An IP family.
+#[derive(Clone, Copy)]
+pub(super) enum Family {
+    Ipv4,
+    Ipv6(Ipv6Prefix),
+}
+
+impl Family {
+    /// The addresses of this family, those of IPv6 without the prefix. Addresses with another prefix are left out.
+    pub(super) fn addresses(self, all: &[String]) -> impl Iterator<Item = Ipv4Addr> {
+        all.iter().filter_map(move |text| match self {
+            Self::Ipv4 => text.parse().ok(),
+            Self::Ipv6(prefix) => prefix.extract(text.parse().ok()?),
+        })
+    }
+
+    pub(super) fn is_of(self, service: &Service) -> bool {
+        let spec = service.spec.as_ref();
+        let families = spec
+            .and_then(|spec| spec.ip_families.as_deref())
+            .unwrap_or_default();
+        let has = |name| families.iter().any(|family| family == name);
+        match self {
+            Self::Ipv4 => has("IPv4") || !has("IPv6"),
+            Self::Ipv6(_) => has("IPv6"),
+        }
+    }
 }

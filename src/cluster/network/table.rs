@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Service, ServicePort as Port};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use orc_base::subnet::{Subnet, split_cidr};
 use orc_host::cluster::{
-    ClusterNetwork, HostName, Member, NameTarget, PortName, ServiceName, ServicePort,
+    ClusterNetwork, DualStack, HostName, Member, NameTarget, PortName, ServiceName, ServicePort,
 };
 use orc_host::network::Protocol;
 use orc_kube::node_keys::{ADDRESS, ENCRYPTED, WIREGUARD_KEY};
@@ -16,7 +16,7 @@ use crate::cache::Cache;
 use crate::network::NodeAddressing;
 use crate::network::overlays::{Overlays, virtual_port};
 use crate::network::policy::policies;
-use crate::network::slices::{addresses, is_ready, listed, still_serves};
+use crate::network::slices::{Family, is_ready, listed, still_serves};
 use crate::object::Facts;
 use orc_swarm::keys::{ALIASES, LOOPBACK, SERVICE};
 
@@ -41,6 +41,11 @@ pub(crate) fn network(cache: &Cache, place: &NodeAddressing) -> Option<ClusterNe
         }
     }
     let (mut services, mut names) = (Vec::new(), Vec::new());
+    let mut ipv6 = place.ipv6.map(|prefix| DualStack {
+        prefix,
+        services: Vec::new(),
+        names: Vec::new(),
+    });
     let mut segments = Overlays::default();
     let mut peers = Vec::new();
     for node in others {
@@ -52,10 +57,27 @@ pub(crate) fn network(cache: &Cache, place: &NodeAddressing) -> Option<ClusterNe
     for service in cache.services.all() {
         let of = (service.namespace(), service.name());
         let slices = slices.get(&of).map_or(&[][..], Vec::as_slice);
-        services.extend(ports(service, slices, &place.node, own.address));
+        if let Some(ipv6) = &mut ipv6
+            && let family = Family::Ipv6(ipv6.prefix)
+            && family.is_of(service)
+        {
+            ipv6.services
+                .extend(ports(service, slices, family, &place.node, own.address));
+            ipv6.names.extend(name(service, slices, family));
+            if !Family::Ipv4.is_of(service) {
+                continue;
+            }
+        }
+        services.extend(ports(
+            service,
+            slices,
+            Family::Ipv4,
+            &place.node,
+            own.address,
+        ));
         services.extend(virtual_port(service, slices));
         segments.add(service, slices);
-        let name = name(service, slices);
+        let name = name(service, slices, Family::Ipv4);
         let also = name.iter().flat_map(|name| also_called(service, name));
         let also: Vec<ServiceName> = also.collect();
         names.extend(name);
@@ -76,6 +98,7 @@ pub(crate) fn network(cache: &Cache, place: &NodeAddressing) -> Option<ClusterNe
         names,
         segments: segments.into_list(),
         policies: policies(cache),
+        ipv6,
     })
 }
 
@@ -101,6 +124,7 @@ fn member(node: &Node) -> Option<Member> {
 fn ports(
     service: &Service,
     slices: &[&EndpointSlice],
+    family: Family,
     node: &str,
     address: Ipv4Addr,
 ) -> Vec<ServicePort> {
@@ -108,7 +132,10 @@ fn ports(
         return Vec::new();
     };
     let is_local = |policy: &Option<String>| policy.as_deref() == Some("Local");
-    let (inside, outside) = (own_addresses(service), outer_addresses(service));
+    let (inside, outside) = (
+        own_addresses(service, family),
+        outer_addresses(service, family),
+    );
     let mut all = Vec::new();
     for port in spec.ports.iter().flatten() {
         let Some(made) = open(port, spec.session_affinity.as_deref()) else {
@@ -116,14 +143,26 @@ fn ports(
         };
         let within = ServicePort {
             addresses: inside.clone(),
-            endpoints: endpoints(port, slices, is_local(&spec.internal_traffic_policy), node),
+            endpoints: endpoints(
+                port,
+                slices,
+                family,
+                is_local(&spec.internal_traffic_policy),
+                node,
+            ),
             ..made.clone()
         };
         let from_outside = ServicePort {
             addresses: outside.clone(),
             node_port: number(port.node_port),
             loopback: listed(service, LOOPBACK).any(|name| port.name.as_deref() == Some(name)),
-            endpoints: endpoints(port, slices, is_local(&spec.external_traffic_policy), node),
+            endpoints: endpoints(
+                port,
+                slices,
+                family,
+                is_local(&spec.external_traffic_policy),
+                node,
+            ),
             ..made
         };
         if balanced(service, true).any(|ip| ip == address.to_string())
@@ -162,7 +201,13 @@ fn open(port: &Port, affinity: Option<&str>) -> Option<ServicePort> {
 }
 
 /// Where a port leads: to who is ready, else to who still serves although it is leaving.
-fn endpoints(port: &Port, slices: &[&EndpointSlice], local: bool, node: &str) -> Vec<SocketAddrV4> {
+fn endpoints(
+    port: &Port,
+    slices: &[&EndpointSlice],
+    family: Family,
+    local: bool,
+    node: &str,
+) -> Vec<SocketAddrV4> {
     let find = |answers: fn(&Endpoint) -> bool| {
         let mut found = Vec::new();
         for slice in slices {
@@ -180,7 +225,9 @@ fn endpoints(port: &Port, slices: &[&EndpointSlice], local: bool, node: &str) ->
                 .filter(|one| answers(one))
                 .filter(|one| !local || one.node_name.as_deref() == Some(node));
             found.extend(there.flat_map(|one| {
-                addresses(&one.addresses).map(|address| SocketAddrV4::new(address, target))
+                family
+                    .addresses(&one.addresses)
+                    .map(|address| SocketAddrV4::new(address, target))
             }));
         }
         found.sort_unstable();
@@ -195,9 +242,9 @@ fn endpoints(port: &Port, slices: &[&EndpointSlice], local: bool, node: &str) ->
 }
 
 /// The name of a service, and who answers to it.
-fn name(service: &Service, slices: &[&EndpointSlice]) -> Option<ServiceName> {
+fn name(service: &Service, slices: &[&EndpointSlice], family: Family) -> Option<ServiceName> {
     let spec = service.spec.as_ref()?;
-    let own = own_addresses(service);
+    let own = own_addresses(service, family);
     let target = match spec.type_.as_deref() {
         Some("ExternalName") => NameTarget::Name(spec.external_name.clone()?),
         _ if own.is_empty() => NameTarget::Hosts,
@@ -217,7 +264,7 @@ fn name(service: &Service, slices: &[&EndpointSlice]) -> Option<ServiceName> {
         .then(|| TASKS.to_owned());
     let answering = slices.iter().flat_map(|slice| &slice.endpoints).flatten();
     let hosts = answering.filter(|one| is_ready(one)).flat_map(|one| {
-        addresses(&one.addresses).map(|address| HostName {
+        family.addresses(&one.addresses).map(|address| HostName {
             address,
             name: one.hostname.clone().or_else(|| task.clone()),
         })
@@ -250,23 +297,26 @@ fn also_called(service: &Service, name: &ServiceName) -> Vec<ServiceName> {
 }
 
 /// The addresses within the cluster; none when it is headless.
-fn own_addresses(service: &Service) -> Vec<Ipv4Addr> {
-    let spec = service.spec.as_ref();
-    let own = spec.and_then(|spec| spec.cluster_ip.as_slice().first());
-    own.into_iter()
-        .flat_map(|ip| addresses(std::slice::from_ref(ip)))
-        .collect()
+fn own_addresses(service: &Service, family: Family) -> Vec<Ipv4Addr> {
+    let Some(spec) = &service.spec else {
+        return Vec::new();
+    };
+    let all = spec.cluster_ips.as_deref().unwrap_or_default();
+    let mut own = family
+        .addresses(spec.cluster_ip.as_slice())
+        .chain(family.addresses(all));
+    own.next().into_iter().collect()
 }
 
 /// The addresses by which the world knows it.
-fn outer_addresses(service: &Service) -> Vec<Ipv4Addr> {
+fn outer_addresses(service: &Service, family: Family) -> Vec<Ipv4Addr> {
     let given = service.spec.iter().flat_map(|spec| &spec.external_ips);
     let all: Vec<String> = given
         .flatten()
         .cloned()
         .chain(balanced(service, false))
         .collect();
-    addresses(&all).collect()
+    family.addresses(&all).collect()
 }
 
 /// The addresses of a service's load balancer: either those of proxies, such as the nodes, or the virtual ones.

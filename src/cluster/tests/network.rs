@@ -31,6 +31,7 @@ fn told(state: &str) -> String {
     let place = NodeAddressing {
         data_port: None,
         encrypted: false,
+        ipv6: None,
         node: "n1".into(),
         pods: "10.244.0.0/16".parse().unwrap(),
         domain: "cluster.local".into(),

@@ -338,6 +338,7 @@ pub(crate) fn init_spec(body: &wire::InitBody) -> Result<InitSpec> {
         task_prefix: (body.subnet_size > 0).then_some(body.subnet_size),
         heartbeat: heartbeat(&body.spec)?,
         data_port: Some(data_port).filter(|port| ![0, DATA_PORT].contains(port)),
+        dual_stack: body.orc_dual_stack,
         settings,
     })
 }
@@ -356,6 +357,7 @@ pub(crate) fn init_body(spec: &InitSpec) -> wire::InitBody {
         default_addr_pool: spec.task_addresses.iter().cloned().collect(),
         subnet_size: spec.task_prefix.unwrap_or_default(),
         spec: settings,
+        orc_dual_stack: spec.dual_stack,
         auto_lock_managers: spec.settings.autolock == Some(true),
         data_path_port: spec.data_port.map_or(0, u32::from),
         ..Default::default()
@@ -607,6 +609,7 @@ mod tests {
                 task_prefix: Some(25),
                 heartbeat: Some(Duration::from_millis(1500)),
                 data_port: Some(7789),
+                dual_stack: true,
                 settings: ClusterSettings {
                     certificate_life: Some(Duration::from_secs(9000)),
                     encrypted: Some(false),

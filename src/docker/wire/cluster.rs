@@ -99,6 +99,8 @@ wire! {
         subnet_size: u8,
         #[serde(skip_serializing_if = "is_zero")]
         orc_name: String,
+        #[serde(skip_serializing_if = "is_zero")]
+        orc_dual_stack: bool,
         ..other
     }
 }

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::cluster::{self, ClusterNetwork, POD_NETWORK};
 use orc_host::cluster::{POD_NAMESPACE, POD_UID};
@@ -17,6 +16,7 @@ use orc_host::policy::PodPolicy;
 use orc_net::ClusterNames;
 use orc_net::cluster::overlay::{Overlay, PORT, Peer, Transport};
 use orc_net::cluster::segments::Segment;
+use orc_net::model::Network;
 
 use crate::core::{Core, blocking};
 use crate::network::networks::{MTU, OF_CLUSTER};
@@ -117,6 +117,10 @@ fn names(core: &Core, network: &ClusterNetwork) -> ClusterNames {
     ClusterNames {
         domain: network.domain.clone(),
         services: network.names.clone(),
+        ipv6: network
+            .ipv6
+            .as_ref()
+            .map(|ipv6| (ipv6.prefix, ipv6.names.clone())),
         networks,
     }
 }
@@ -137,15 +141,28 @@ async fn join(
     };
     if before.is_none_or(|before| ways(before) != ways(wanted)) {
         let overlay = overlay(core, wanted).await?;
-        provide(core, wanted.own.pods, overlay.mtu).await?;
+        provide(core, &overlay).await?;
         core.net.set_overlay(Some(overlay)).await?;
     }
     core.net.set_segments(segments(core, wanted)).await?;
     core.net.set_policies(policies(core, wanted)).await?;
-    let refusals = core.net.set_services(wanted.services.clone()).await?;
+    let ipv6 = wanted.ipv6.as_ref().map(|ipv6| ipv6.services.clone());
+    let refusals = core
+        .net
+        .set_dual_stack_services(wanted.services.clone(), ipv6.unwrap_or_default())
+        .await?;
     let has_same_names = |before: &ClusterNetwork| {
-        (&before.domain, &before.names, &before.segments)
-            == (&wanted.domain, &wanted.names, &wanted.segments)
+        (
+            &before.domain,
+            &before.names,
+            &before.segments,
+            &before.ipv6,
+        ) == (
+            &wanted.domain,
+            &wanted.names,
+            &wanted.segments,
+            &wanted.ipv6,
+        )
     };
     if !before.is_some_and(has_same_names) {
         core.net
@@ -156,7 +173,11 @@ async fn join(
 }
 
 /// Sees to it that there is a network for this node's pods.
-async fn provide(core: &Arc<Core>, pods: Subnet, mtu: u32) -> Result<()> {
+async fn provide(core: &Arc<Core>, overlay: &Overlay) -> Result<()> {
+    let (pods, mtu) = (overlay.own, overlay.mtu);
+    let ipv6 = overlay.ipv6.map(|prefix| prefix.subnet(pods));
+    let is_same =
+        |network: &Network| (network.subnet, network.ipv6.map(|plan| plan.subnet)) == (pods, ipv6);
     match core.networks.find(POD_NETWORK) {
         Ok(found) if !found.spec.labels.contains_key(OF_CLUSTER) => {
             return Err(Error::conflict(format!(
@@ -164,24 +185,29 @@ async fn provide(core: &Arc<Core>, pods: Subnet, mtu: u32) -> Result<()> {
             )));
         }
         // WireGuard has more overhead than VXLAN.
-        Ok(found) if found.network.subnet == pods && found.network.mtu > mtu => {
+        Ok(found) if is_same(&found.network) && found.network.mtu > mtu => {
             return core.networks.set_mtu(&core.net, found, mtu).await;
         }
-        Ok(found) if found.network.subnet == pods => return Ok(()),
+        Ok(found) if is_same(&found.network) => return Ok(()),
         Ok(_) => remove(core).await?,
         Err(error) if error.kind() != Kind::NotFound => return Err(error),
         Err(_) => {}
     }
     // The way to the node that had these addresses before would be in the way.
     core.net.set_overlay(None).await?;
+    let pool = |subnet| AddressPool {
+        subnet: Some(subnet),
+        ..AddressPool::default()
+    };
     let spec = NetworkSpec {
         name: POD_NETWORK.into(),
         labels: [(OF_CLUSTER.to_owned(), "pods".to_owned())].into(),
         options: [(MTU.to_owned(), mtu.to_string())].into(),
-        ipam: vec![AddressPool {
-            subnet: Some(pods.to_string()),
-            ..AddressPool::default()
-        }],
+        ipam: [pool(pods.to_string())]
+            .into_iter()
+            .chain(ipv6.map(|subnet| pool(subnet.to_string())))
+            .collect(),
+        ipv6: ipv6.is_some(),
         ..NetworkSpec::default()
     };
     let made = core.networks.create(&core.net, &spec, core.now()).await?;
@@ -236,6 +262,7 @@ async fn overlay(core: &Core, network: &ClusterNetwork) -> Result<Overlay> {
         own: network.own.pods,
         peers: network.peers.iter().map(peer).collect(),
         transport,
+        ipv6: network.ipv6.as_ref().map(|ipv6| ipv6.prefix),
     })
 }
 

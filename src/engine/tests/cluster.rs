@@ -57,6 +57,7 @@ fn cluster(pods: &str, endpoints: &[Ipv4Addr]) -> ClusterNetwork {
         }],
         data_port: None,
         encrypted: false,
+        ipv6: None,
         services: vec![ServicePort {
             addresses: vec![SERVICE],
             port: 80,

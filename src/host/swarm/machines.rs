@@ -73,6 +73,9 @@ pub struct InitSpec {
     /// The UDP port of the overlay on all nodes; 4789 when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_port: Option<u16>,
+    /// Whether pods and services also get IPv6 addresses.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dual_stack: bool,
     /// The settings that can also be changed later.
     #[serde(skip_serializing_if = "ClusterSettings::is_empty")]
     pub settings: ClusterSettings,

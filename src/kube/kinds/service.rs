@@ -2,6 +2,8 @@
 //!
 //! Addresses and ports on nodes are claims, so no two services hold the same (design decision 8).
 
+use std::net::{Ipv4Addr, Ipv6Addr};
+
 use k8s_openapi::api::core::v1 as api;
 use serde_json::{Value, json};
 
@@ -97,7 +99,17 @@ fn default(service: &mut Object) {
         "ExternalName" => {}
         _ => {
             service.set_default(&["spec", "internalTrafficPolicy"], "Cluster");
-            service.set_default(&["spec", "ipFamilies"], json!(["IPv4"]));
+            let first = service
+                .list(&["spec", "clusterIPs"])
+                .first()
+                .or(service.at(&["spec", "clusterIP"]));
+            let is_ipv6 = first
+                .and_then(Value::as_str)
+                .is_some_and(|text| text.contains(':'));
+            service.set_default(
+                &["spec", "ipFamilies"],
+                json!([if is_ipv6 { "IPv6" } else { "IPv4" }]),
+            );
             service.set_default(&["spec", "ipFamilyPolicy"], "SingleStack");
         }
     }
@@ -141,6 +153,12 @@ fn keep_allocated(new: &mut Object, old: &Object) {
             if let Some(value) = old.at(&["spec", kept]).cloned() {
                 new.set(&["spec", kept], value);
             }
+        }
+        // The default family was chosen without knowing that address.
+        if new.list(&["spec", "ipFamilies"]) == ["IPv4"]
+            && old.text(&["spec", "clusterIP"]).contains(':')
+        {
+            new.set(&["spec", "ipFamilies"], json!(["IPv6"]));
         }
     }
     drop_foreign(new, old, (&kinds.0, &kinds.1));
@@ -236,7 +254,7 @@ fn wants(service: &Object) -> Vec<Want> {
 fn claims(service: &Object) -> Vec<Claim> {
     let mut claims = Vec::new();
     let virtual_ip = service.annotation(VIRTUAL_IP);
-    if let Some(address) = virtual_ip.filter(|text| text.parse::<std::net::Ipv4Addr>().is_ok()) {
+    if let Some(address) = virtual_ip.filter(|text| text.parse::<Ipv4Addr>().is_ok()) {
         claims.push(Claim {
             pool: Pool::Addresses,
             value: address.to_owned(),
@@ -245,11 +263,22 @@ fn claims(service: &Object) -> Vec<Claim> {
     }
     let address = service.text(&["spec", "clusterIP"]);
     if !matches!(address, "" | HEADLESS) && service.text(&["spec", "type"]) != "ExternalName" {
-        claims.push(Claim {
-            pool: Pool::Addresses,
-            value: address.to_owned(),
-            field: "spec.clusterIPs".to_owned(),
-        });
+        let second = service
+            .list(&["spec", "clusterIPs"])
+            .get(1)
+            .and_then(Value::as_str);
+        let is_dual = service.list(&["spec", "ipFamilies"]).len() > 1;
+        for address in [address].into_iter().chain(second.filter(|_| is_dual)) {
+            // An IPv6 cluster IP ends in an IPv4 one, and stands for it.
+            let ipv4 = address
+                .parse()
+                .map(|ipv6: Ipv6Addr| Ipv4Addr::from(ipv6.to_bits() as u32));
+            claims.push(Claim {
+                pool: Pool::Addresses,
+                value: ipv4.map_or_else(|_| address.to_owned(), |ipv4| ipv4.to_string()),
+                field: "spec.clusterIPs".to_owned(),
+            });
+        }
     }
     for (index, port) in service.list(&["spec", "ports"]).iter().enumerate() {
         if let Some(number) = port["nodePort"].as_i64().filter(|number| *number != 0) {
@@ -268,19 +297,6 @@ fn validate(service: &Object, causes: &mut Causes) {
     let empty = json!({});
     let spec = service.at(&["spec"]).unwrap_or(&empty);
     let kind = text_of(spec, "type");
-    if spec["ipFamilyPolicy"] == "RequireDualStack" {
-        let why = "this cluster is not configured for dual-stack services";
-        causes.invalid(&path.child("ipFamilyPolicy"), "RequireDualStack", why);
-    }
-    // A headless service without a selector needs no address of any family.
-    let is_manual = spec["clusterIP"] == HEADLESS && spec["selector"].is_null();
-    if spec["ipFamilies"][0] == "IPv6" && !is_manual {
-        causes.invalid(
-            &path.child("ipFamilies").index(0),
-            "IPv6",
-            "not configured on this cluster",
-        );
-    }
     let kinds = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
     match kind {
         "" => causes.required(&path.child("type"), ""),

@@ -1,8 +1,10 @@
 //! The networks of a cluster: the overlay, isolation between networks, and service addresses.
 
+pub(crate) mod ipv6;
 pub mod overlay;
 pub mod partition;
 pub mod policies;
+mod private_key;
 pub mod segments;
 pub mod services;
 pub mod vip;

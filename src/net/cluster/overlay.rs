@@ -21,10 +21,10 @@ use std::path::Path;
 
 use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Result};
-use orc_host::cluster::PublicKey;
+use orc_host::cluster::{Ipv6Prefix, PublicKey};
 
 use crate::addressing::address::Mac;
-use crate::cluster::wireguard::{self, PrivateKey};
+use crate::cluster::private_key::PrivateKey;
 use crate::kernel::netlink::Request;
 use crate::kernel::netns;
 use crate::kernel::route::{self, Link, Routes, Tunnel};
@@ -33,11 +33,15 @@ use crate::model::Endpoint;
 /// What VXLAN adds to a packet, in bytes: Ethernet, IP, UDP and its own header.
 pub const OVERHEAD: u32 = 50;
 
-/// The UDP port for it (RFC 7348, 8).
+/// What WireGuard adds: IPv4, UDP, its own header and the authentication tag.
+const WIREGUARD_OVERHEAD: u32 = 60;
+
+/// The UDP port for VXLAN (RFC 7348, 8), which WireGuard uses too.
 pub const PORT: u16 = 4789;
 
 /// What the names of its interfaces begin with.
 pub(crate) const INTERFACE: &str = "orc-vx";
+pub(crate) const WIREGUARD_INTERFACE: &str = "orc-wg";
 
 /// The overlay as one node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +62,8 @@ pub struct Overlay {
     pub peers: Vec<Peer>,
     /// How packets travel between nodes.
     pub transport: Transport,
+    /// The prefix of a dual-stack cluster. Only WireGuard carries IPv6.
+    pub ipv6: Option<Ipv6Prefix>,
 }
 
 /// The encapsulation of an overlay.
@@ -74,7 +80,7 @@ impl Transport {
     pub fn overhead(&self) -> u32 {
         match self {
             Self::Vxlan => OVERHEAD,
-            Self::WireGuard(_) => wireguard::OVERHEAD,
+            Self::WireGuard(_) => WIREGUARD_OVERHEAD,
         }
     }
 }
@@ -95,7 +101,7 @@ impl Overlay {
     pub fn interface(&self) -> String {
         let prefix = match self.transport {
             Transport::Vxlan => INTERFACE,
-            Transport::WireGuard(_) => wireguard::INTERFACE,
+            Transport::WireGuard(_) => WIREGUARD_INTERFACE,
         };
         format!("{prefix}{:x}", self.vni)
     }
@@ -166,7 +172,8 @@ impl Overlay {
                 "interface {name} already exists and does not belong to this daemon; remove it"
             )));
         }
-        netns::sysctl(&format!("net/ipv6/conf/{name}/disable_ipv6"), "1")?;
+        let disabled = if self.ipv6.is_some() { "0" } else { "1" };
+        netns::sysctl(&format!("net/ipv6/conf/{name}/disable_ipv6"), disabled)?;
         // Lets answers to this host's 127.0.0.1 come back, as bridges do.
         netns::sysctl(&format!("net/ipv4/conf/{name}/route_localnet"), "1")?;
         let up = vec![
@@ -332,6 +339,7 @@ mod tests {
             own: "10.1.0.0/24".parse().unwrap(),
             peers: peers.iter().map(peer).collect(),
             transport: Transport::Vxlan,
+            ipv6: None,
         }
     }
 

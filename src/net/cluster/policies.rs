@@ -6,10 +6,10 @@
 //! node's DNS server.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use ipnet::{IpNet, Ipv4Net};
-use orc_host::policy::{Allowed, Peers, PodPolicy, Ports};
+use ipnet::IpNet;
+use orc_host::policy::{Allowed, Block, Peers, PodPolicy, Ports};
 
 use crate::addressing::address::Mac;
 use crate::cluster::segments::{Own, addresses, resolver, resolvers};
@@ -26,7 +26,13 @@ pub(crate) fn table(networks: &str) -> String {
     format!("{networks}_policies")
 }
 
-pub(crate) fn render(name: &str, pods: &BTreeMap<Ipv4Addr, PodPolicy>, own: Own) -> Ruleset {
+/// With `ipv6`, the rules are for [`crate::cluster::ipv6::translate`]: they have the IPv6 blocks instead.
+pub(crate) fn render(
+    name: &str,
+    pods: &BTreeMap<Ipv4Addr, PodPolicy>,
+    own: Own,
+    ipv6: bool,
+) -> Ruleset {
     if pods.is_empty() {
         return Ruleset::default();
     }
@@ -53,7 +59,7 @@ pub(crate) fn render(name: &str, pods: &BTreeMap<Ipv4Addr, PodPolicy>, own: Own)
             let chain = format!("{direction}_{}", address.to_bits());
             let rules = allowed
                 .iter()
-                .map(|allowed| rule(allowed, peer_field, &mut peer_sets));
+                .filter_map(|allowed| rule(allowed, ipv6, peer_field, &mut peer_sets));
             table.chains.push(Chain::plain(
                 &chain,
                 rules.chain([vec![Statement::Do(Verdict::Drop)]]).collect(),
@@ -103,19 +109,15 @@ pub(crate) fn render(name: &str, pods: &BTreeMap<Ipv4Addr, PodPolicy>, own: Own)
     }
 }
 
+/// `None` if it allows nothing in this family.
 fn rule<'a>(
     allowed: &'a Allowed,
+    ipv6: bool,
     peer: Field,
     sets: &mut BTreeMap<&'a [Ipv4Addr], String>,
-) -> Rule {
-    let subnet = |(address, prefix): (Ipv4Addr, u8)| {
-        IpNet::from(
-            Ipv4Net::new(address, prefix)
-                .unwrap_or(address.into())
-                .trunc(),
-        )
-    };
+) -> Option<Rule> {
     let mut rule = match &allowed.peers {
+        _ if ipv6 && let Some(block) = &allowed.ipv6 => within(peer, block),
         Peers::Any => Vec::new(),
         Peers::Pods(pods) => {
             let name = format!("peers_{}", sets.len());
@@ -124,16 +126,8 @@ fn rule<'a>(
                 sets.entry(pods).or_insert(name).clone().into(),
             )]
         }
-        Peers::Block(block) => {
-            let except = block
-                .except
-                .iter()
-                .map(|part| Statement::NotWithin(peer, subnet(*part)));
-            [Statement::Within(peer, subnet(block.subnet))]
-                .into_iter()
-                .chain(except)
-                .collect()
-        }
+        Peers::Block(_) if ipv6 => return None,
+        Peers::Block(block) => within(peer, block),
     };
     rule.extend(allowed.ports.map(
         |Ports {
@@ -143,7 +137,22 @@ fn rule<'a>(
          }| Statement::ToPorts(protocol, first, last),
     ));
     rule.push(Statement::Do(Verdict::Accept));
-    rule
+    Some(rule)
+}
+
+fn within<A: Copy + Into<IpAddr>>(peer: Field, block: &Block<A>) -> Rule {
+    let subnet = |(address, prefix): (A, u8)| {
+        let address = address.into();
+        IpNet::new(address, prefix)
+            .unwrap_or(address.into())
+            .trunc()
+    };
+    let except = block.except.iter();
+    let except = except.map(|part| Statement::NotWithin(peer, subnet(*part)));
+    [Statement::Within(peer, subnet(block.subnet))]
+        .into_iter()
+        .chain(except)
+        .collect()
 }
 
 fn detour(name: &str, pods: &BTreeMap<Ipv4Addr, PodPolicy>, own: Own) -> Table {

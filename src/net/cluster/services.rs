@@ -221,7 +221,7 @@ impl Target<'_> {
         if is_virtual_ip(self.service) {
             return vec![Statement::SpreadAddress(self.by(), name.to_owned())];
         }
-        vec![Statement::Spread(self.by(), name.to_owned())]
+        vec![Statement::Spread(Family::Ip, self.by(), name.to_owned())]
     }
 
     fn map(&self, name: &str) -> Set {
@@ -289,11 +289,16 @@ fn base_chains(pods: Option<Subnet>, overlay: Option<&str>, has_virtual_ips: boo
     };
     // What was led somewhere has another destination by now.
     let refuse = |name, point, rule| Chain::base(name, HookKind::Filter, point, 0, vec![rule]);
-    let address = || vec![In(vec![Destination], "addresses".into()), Reject];
+    let address = || {
+        vec![
+            In(vec![Destination], "addresses".into()),
+            Reject(Family::Ip),
+        ]
+    };
     let port = vec![
         Unredirected,
         In(vec![Field::Protocol, DestinationPort], "unanswered".into()),
-        Reject,
+        Reject(Family::Ip),
     ];
     let as_node = match (pods, overlay) {
         (Some(pods), Some(overlay)) => vec![vec![

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use hickory_proto::rr::RecordType;
-use orc_host::cluster::{HostName, NameTarget, ServiceName};
+use orc_host::cluster::{HostName, Ipv6Prefix, NameTarget, ServiceName};
 
 use crate::dns::answer::Answer;
 
@@ -28,6 +28,8 @@ pub struct ClusterNames {
     pub domain: String,
     /// The services.
     pub services: Vec<ServiceName>,
+    /// The services that have IPv6, with the prefix of their addresses.
+    pub ipv6: Option<(Ipv6Prefix, Vec<ServiceName>)>,
     /// By overlay network, the names that only its members resolve.
     pub networks: BTreeMap<String, BTreeMap<String, Vec<Ipv4Addr>>>,
 }
@@ -63,7 +65,12 @@ impl Cluster {
             short: HashSet::new(),
         };
         for service in &names.services {
-            cluster.add(service);
+            cluster.add(service, &IpAddr::V4);
+        }
+        if let Some((prefix, services)) = &names.ipv6 {
+            for service in services {
+                cluster.add(service, &|address| prefix.embed(address).into());
+            }
         }
         let all: Vec<String> = cluster
             .addresses
@@ -78,7 +85,8 @@ impl Cluster {
         cluster
     }
 
-    fn add(&mut self, service: &ServiceName) {
+    /// Adds the records of one family. `ip` gives an address its form in that family.
+    fn add(&mut self, service: &ServiceName, ip: &dyn Fn(Ipv4Addr) -> IpAddr) {
         let ServiceName {
             name, namespace, ..
         } = service;
@@ -96,7 +104,7 @@ impl Cluster {
             }
         };
         let mut answering = Vec::new();
-        for address in addresses.iter().copied().map(IpAddr::V4) {
+        for address in addresses.iter().copied().map(ip) {
             self.addresses.entry(own.clone()).or_default().push(address);
             self.names.insert(address, own.clone());
         }
@@ -106,17 +114,13 @@ impl Cluster {
                 // There is such a name even while nobody answers.
                 self.addresses.entry(own.clone()).or_default();
                 for host in &service.hosts {
-                    answering.push(self.add_host(&own, host));
+                    answering.push(self.add_host(&own, host, ip(host.address)));
                 }
             }
         }
         let all = self.addresses[&own].clone();
         self.addresses.insert(swarm.clone(), all);
-        let hosts: Vec<IpAddr> = service
-            .hosts
-            .iter()
-            .map(|host| host.address.into())
-            .collect();
+        let hosts: Vec<IpAddr> = service.hosts.iter().map(|host| ip(host.address)).collect();
         for name in [own.clone(), swarm] {
             // One of a service's hosts may be called so.
             let tasks = self.addresses.entry(format!("tasks.{name}"));
@@ -125,12 +129,14 @@ impl Cluster {
         for port in &service.ports {
             let name = format!("_{}._{}.{own}", port.name, port.protocol).to_ascii_lowercase();
             let all = answering.iter().map(|host| (port.port, host.clone()));
-            self.ports.entry(name).or_default().extend(all);
+            let known = self.ports.entry(name).or_default();
+            // The other family may have added the same targets.
+            let other: HashSet<_> = known.iter().cloned().collect();
+            known.extend(all.filter(|target| !other.contains(target)));
         }
     }
 
-    fn add_host(&mut self, service: &str, host: &HostName) -> String {
-        let address = IpAddr::V4(host.address);
+    fn add_host(&mut self, service: &str, host: &HostName, address: IpAddr) -> String {
         let label = host.name.clone().unwrap_or_else(|| dashed(address));
         let name = format!("{label}.{service}").to_ascii_lowercase();
         for name in [service, &name] {
@@ -269,6 +275,7 @@ mod tests {
         Cluster::new(&ClusterNames {
             domain: "Cluster.local".into(),
             networks: Default::default(),
+            ipv6: None,
             services: vec![
                 service("web", vec![ip("10.96.0.7")], vec![host(None, "10.1.0.2")]),
                 service(

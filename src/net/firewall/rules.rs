@@ -120,6 +120,11 @@ impl Side {
         self.family == Family::Ip6
     }
 
+    /// The overlay, if it carries this protocol.
+    fn overlay<'a>(&self, model: &Model<'a>) -> Option<&'a Overlay> {
+        (model.overlay).filter(|overlay| !self.is_ipv6() || overlay.ipv6.is_some())
+    }
+
     /// The addresses of this host that are on no wire.
     fn loopback(&self) -> IpNet {
         if self.is_ipv6() {
@@ -195,7 +200,7 @@ fn network_sets(model: &Model<'_>, side: &Side) -> [Set; 4] {
 
 /// From other nodes to the containers that the overlay is for.
 fn from_nodes(model: &Model<'_>, side: &Side) -> Option<Vec<Value>> {
-    let overlay = model.overlay.filter(|_| !side.is_ipv6())?;
+    let overlay = side.overlay(model)?;
     let mut networks = model.networks.values();
     let network = networks.find(|network| network.subnet == overlay.own)?;
     Some(vec![Value::Interface(overlay.interface()), bridge(network)])
@@ -219,7 +224,7 @@ fn resolvers_set(model: &Model<'_>) -> Set {
 }
 
 /// The messages without which nobody is found on a wire.
-fn neighbours() -> Set {
+pub(crate) fn neighbours() -> Set {
     let messages = [Icmp6::NeighbourSolicitation, Icmp6::NeighbourAdvertisement];
     Set::keys(
         "neighbours",
@@ -403,7 +408,7 @@ fn nat_chains(model: &Model<'_>, side: &Side) -> [Chain; 4] {
         Within(side.destination, side.loopback()),
         Do(Verdict::Accept),
     ];
-    let to_nodes = model.overlay.filter(|_| !side.is_ipv6());
+    let to_nodes = side.overlay(model);
     let sent = match side.is_ipv6() {
         true => vec![to_itself, local()],
         false => vec![local()],

@@ -218,9 +218,9 @@ pub(crate) enum Statement {
     /// Rewrite the destination to what the map has for the key, if it has. The family is that of
     /// the table.
     Redirect(Family, Vec<Field>, &'static str),
-    /// Rewrite the destination of an IPv4 packet to what the map has for a number.
-    Spread(By, String),
-    /// As [`Statement::Spread`], with a map of addresses: the port stays.
+    /// Rewrite the destination to what the map has for a number. The family is that of the table.
+    Spread(Family, By, String),
+    /// As [`Statement::Spread`], with a map of IPv4 addresses: the port stays.
     SpreadAddress(By, String),
     /// Do what the map has for the key, if it has.
     Choose(Vec<Field>, &'static str),
@@ -231,7 +231,7 @@ pub(crate) enum Statement {
     /// Rewrite the source to the address of the interface it leaves by.
     Masquerade,
     /// Drop it and tell the client that the port is closed.
-    Reject,
+    Reject(Family),
     Do(Verdict),
 }
 

@@ -494,14 +494,18 @@ pub(crate) fn put_statement(list: &mut Message, statement: &Statement) {
             lookup(list, map, Some(REGISTER));
             rewrite_destination(list, *family, address);
         }
-        Statement::Spread(by, map) => {
-            choose_number(list, *by);
+        Statement::Spread(family, by, map) => {
+            let (source, address) = match family {
+                Family::Ip6 => (Field::Source6, Type::Address6),
+                _ => (Field::Source, Type::Address),
+            };
+            choose_number(list, *by, source, address);
             lookup(list, map, Some(REGISTER));
-            rewrite_destination(list, Family::Ip, Type::Address);
+            rewrite_destination(list, *family, address);
         }
         Statement::SpreadAddress(by, map) => {
             const DESTINATION: u32 = 1;
-            choose_number(list, *by);
+            choose_number(list, *by, Field::Source, Type::Address);
             lookup(list, map, Some(REGISTER));
             expression(list, "nat", |data| {
                 data.put_be32(1, DESTINATION)
@@ -523,10 +527,11 @@ pub(crate) fn put_statement(list: &mut Message, statement: &Statement) {
         }
         Statement::SetPort(protocol, field, port) => set_port(list, *protocol, *field, *port),
         Statement::Masquerade => expression(list, "masq", |_| {}),
-        Statement::Reject => expression(list, "reject", |data| {
+        Statement::Reject(family) => expression(list, "reject", |data| {
             const UNREACHABLE: u32 = 0;
-            const PORT: u8 = 3;
-            data.put_be32(1, UNREACHABLE).put(2, &[PORT]);
+            // The code for "port unreachable" in ICMPv6 and in ICMP.
+            let port = if *family == Family::Ip6 { 4 } else { 3 };
+            data.put_be32(1, UNREACHABLE).put(2, &[port]);
         }),
         Statement::Do(verdict) => expression(list, "immediate", |data| {
             data.put_be32(1, VERDICT_REGISTER)
@@ -581,7 +586,7 @@ fn load(list: &mut Message, fields: &[Field]) {
 }
 
 /// Puts a number into the first register, in the machine's byte order.
-fn choose_number(list: &mut Message, by: By) {
+fn choose_number(list: &mut Message, by: By, source: Field, address: Type) {
     match by {
         By::Turn(places) => expression(list, "numgen", |data| {
             const IN_TURN: u32 = 0;
@@ -591,11 +596,11 @@ fn choose_number(list: &mut Message, by: By) {
         }),
         By::Client { places, seed } => {
             const JENKINS: u32 = 0;
-            load(list, &[Field::Source]);
+            load(list, &[source]);
             expression(list, "hash", |data| {
                 data.put_be32(1, REGISTER)
                     .put_be32(2, REGISTER)
-                    .put_be32(3, 4)
+                    .put_be32(3, length(&[address]))
                     .put_be32(4, places)
                     .put_be32(5, seed)
                     .put_be32(7, JENKINS);

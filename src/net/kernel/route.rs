@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 
+use ipnet::IpNet;
 use netlink_packet_core::{Emitable, NlaBuffer, NlasIterator, Parseable, ParseableParametrized};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{
@@ -576,9 +577,16 @@ pub(crate) fn add_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> Request {
 }
 
 /// Routes a subnet into a link that has no link-layer addresses.
-pub(crate) fn add_link_route(index: u32, to: Subnet) -> Request {
-    let mut route = onlink_route(index, to, Ipv4Addr::UNSPECIFIED);
-    route.header.flags = RouteFlags::empty();
+pub(crate) fn add_link_route(index: u32, to: IpNet) -> Request {
+    let none = match to {
+        IpNet::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        IpNet::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let mut route = route_via(index, none);
+    route.header.destination_prefix_length = to.prefix_len();
+    route
+        .attributes
+        .push(RouteAttribute::Destination(to.network().into()));
     let message = encode(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &route);
     Request::new(format!("add route to {to}"), message)
 }

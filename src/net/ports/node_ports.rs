@@ -30,7 +30,10 @@ impl NodePorts {
 
     /// Holds the ports of these services and no others. What somebody else has is taken out of the services; the
     /// errors say who it is. Must be called within a runtime, as [`Relays::start`].
-    pub(crate) fn hold(&mut self, services: &mut [ServicePort]) -> Vec<Error> {
+    pub(crate) fn hold<'s>(
+        &mut self,
+        services: impl IntoIterator<Item = &'s mut ServicePort>,
+    ) -> Vec<Error> {
         let mut before = std::mem::take(&mut self.0);
         let mut refusals = Vec::new();
         for service in services {
@@ -38,6 +41,10 @@ impl NodePorts {
                 continue;
             };
             let key = (service.protocol, number, service.loopback);
+            // Both families of a service share the port.
+            if self.0.contains_key(&key) {
+                continue;
+            }
             // One that was held on other addresses before is in the way.
             drop(before.remove(&(service.protocol, number, !service.loopback)));
             let held = match before.remove(&key) {

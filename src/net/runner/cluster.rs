@@ -7,19 +7,39 @@ use std::sync::Arc;
 
 use orc_base::subnet::Subnet;
 use orc_base::{Error, Id, Result};
-use orc_host::cluster::ServicePort;
+use orc_host::cluster::{Ipv6Prefix, ServicePort};
 use orc_host::policy::PodPolicy;
 
 use crate::cluster::overlay::{self, Overlay, Transport};
 use crate::cluster::partition::{self, Cut};
 use crate::cluster::segments::{self, Own, Segment};
 use crate::cluster::wireguard::{self, guard};
-use crate::cluster::{policies, services};
+use crate::cluster::{ipv6, policies, services};
 use crate::dns::cluster::{Cluster, ClusterNames};
+use crate::firewall::rules;
 use crate::firewall::ruleset::Ruleset;
 use crate::kernel::route::{self, Routes};
 use crate::kernel::{conntrack, netns};
 use crate::runner::Runner;
+
+/// The ports of all services, by family.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Services {
+    ipv4: Vec<ServicePort>,
+    /// Without the cluster's prefix.
+    ipv6: Vec<ServicePort>,
+}
+
+/// The tables that only a dual-stack cluster has.
+pub(crate) fn ipv6_tables(networks: &str) -> [String; 4] {
+    [
+        guard::table,
+        services::table,
+        segments::table,
+        policies::table,
+    ]
+    .map(|table| ipv6::table(&table(networks)))
+}
 
 impl Runner {
     /// Makes this the way to other nodes, or ends it.
@@ -36,6 +56,11 @@ impl Runner {
         if self.encrypted_range().is_none() {
             let table = guard::table(&self.settings.table);
             self.nft.replace(&table, &Ruleset::default())?;
+            if self.overlay.is_none() {
+                for table in ipv6_tables(&self.settings.table) {
+                    self.nft.replace(&table, &Ruleset::default())?;
+                }
+            }
         }
         self.restore_rules()
     }
@@ -65,12 +90,34 @@ impl Runner {
 
     pub(super) fn set_guard_rules(&mut self) -> Result<()> {
         self.encrypted_range()
-            .map_or(Ok(()), |pods| self.guard(pods))
+            .map_or(Ok(()), |pods| self.guard(pods, self.ipv6_prefix()))
     }
 
-    pub(crate) fn guard(&mut self, pods: Subnet) -> Result<()> {
+    pub(crate) fn guard(&mut self, pods: Subnet, ipv6: Option<Ipv6Prefix>) -> Result<()> {
         let table = guard::table(&self.settings.table);
-        self.nft.replace(&table, &guard::render(&table, pods))
+        self.replace_tables(&table, ipv6, |_| guard::render(&table, pods))
+    }
+
+    fn ipv6_prefix(&self) -> Option<Ipv6Prefix> {
+        self.overlay.as_ref()?.ipv6
+    }
+
+    /// Replaces a table and, in a dual-stack cluster, its IPv6 twin. `render` is told whether it is for the twin.
+    fn replace_tables(
+        &mut self,
+        table: &str,
+        prefix: Option<Ipv6Prefix>,
+        render: impl Fn(bool) -> Ruleset,
+    ) -> Result<()> {
+        self.nft.replace(table, &render(false))?;
+        let Some(prefix) = prefix else {
+            return Ok(());
+        };
+        let mut ruleset = ipv6::translate(render(true), prefix);
+        if !self.fib_ipv6 {
+            ruleset = rules::without_ipv6_fib(ruleset);
+        }
+        self.nft.replace(&ipv6::table(table), &ruleset)
     }
 
     /// Changes the MTU of a bridge network and of the containers that are on it.
@@ -99,23 +146,36 @@ impl Runner {
 
     /// Makes these the services; UDP clients of endpoints that are gone meet others at once. Returns why some do
     /// not answer on a port of this node.
-    pub(crate) fn set_services(&mut self, mut services: Vec<ServicePort>) -> Result<Vec<Error>> {
+    pub(crate) fn set_services(
+        &mut self,
+        mut ipv4: Vec<ServicePort>,
+        mut ipv6: Vec<ServicePort>,
+    ) -> Result<Vec<Error>> {
+        // The daemon relays `::1` to 127.0.0.1.
+        for service in ipv6.iter_mut().filter(|service| service.loopback) {
+            service.node_port = None;
+        }
         let refusals = {
             let _runtime = self.runtime.enter();
-            self.node_ports.hold(&mut services)
+            self.node_ports.hold(ipv4.iter_mut().chain(&mut ipv6))
         };
+        let services = Arc::new(Services { ipv4, ipv6 });
         if self.services.as_ref() == Some(&services) {
             return Ok(refusals);
         }
-        let gone = services::gone_for_udp(self.services.as_deref().unwrap_or_default(), &services);
-        let before = self.services.replace(services);
+        let before = self.services.replace(services.clone());
         self.set_service_rules()
-            .inspect_err(|_| self.services = before)?;
-        if gone.is_empty() {
-            return Ok(refusals);
+            .inspect_err(|_| self.services.clone_from(&before))?;
+        let before = before.unwrap_or_default();
+        let gone = services::gone_for_udp(&before.ipv4, &services.ipv4);
+        let mut gone: Vec<_> = gone.into_iter().map(IpAddr::V4).collect();
+        if let Some(prefix) = self.ipv6_prefix() {
+            let more = services::gone_for_udp(&before.ipv6, &services.ipv6).into_iter();
+            gone.extend(more.map(|address| IpAddr::V6(prefix.embed(address))));
         }
-        let gone: Vec<_> = gone.into_iter().map(IpAddr::V4).collect();
-        conntrack::forget_udp(&gone, &[])?;
+        if !gone.is_empty() {
+            conntrack::forget_udp(&gone, &[])?;
+        }
         Ok(refusals)
     }
 
@@ -132,14 +192,15 @@ impl Runner {
     }
 
     pub(super) fn set_segment_rules(&mut self) -> Result<()> {
-        let Some(segments) = &self.segments else {
+        let Some(segments) = self.segments.clone() else {
             return Ok(());
         };
         let table = segments::table(&self.settings.table);
-        let ruleset = self
-            .own_pods()
-            .map(|own| segments::render(&table, segments, own));
-        self.nft.replace(&table, &ruleset.unwrap_or_default())
+        let own = self.own_pods();
+        self.replace_tables(&table, self.ipv6_prefix(), |_| {
+            own.map(|own| segments::render(&table, &segments, own))
+                .unwrap_or_default()
+        })
     }
 
     fn own_pods(&self) -> Option<Own> {
@@ -173,14 +234,15 @@ impl Runner {
     }
 
     pub(super) fn set_policy_rules(&mut self) -> Result<()> {
-        let Some(pods) = &self.policies else {
+        let Some(pods) = self.policies.clone() else {
             return Ok(());
         };
         let table = policies::table(&self.settings.table);
-        let ruleset = self
-            .own_pods()
-            .map(|own| policies::render(&table, pods, own));
-        self.nft.replace(&table, &ruleset.unwrap_or_default())
+        let own = self.own_pods();
+        self.replace_tables(&table, self.ipv6_prefix(), |ipv6| {
+            own.map(|own| policies::render(&table, &pods, own, ipv6))
+                .unwrap_or_default()
+        })
     }
 
     /// Makes these the names of the cluster.
@@ -190,14 +252,16 @@ impl Runner {
     }
 
     pub(super) fn set_service_rules(&mut self) -> Result<()> {
-        let Some(services) = &self.services else {
+        let Some(services) = self.services.clone() else {
             return Ok(());
         };
         let table = services::table(&self.settings.table);
         let interface = self.overlay.as_ref().map(Overlay::interface);
         let cluster = self.overlay.as_ref().map(|overlay| overlay.cluster);
-        let ruleset = services::render(&table, services, cluster, interface.as_deref());
-        self.nft.replace(&table, &ruleset)
+        self.replace_tables(&table, self.ipv6_prefix(), |ipv6| {
+            let services = if ipv6 { &services.ipv6 } else { &services.ipv4 };
+            services::render(&table, services, cluster, interface.as_deref())
+        })
     }
 
     /// Makes these the cuts between containers.

@@ -405,6 +405,7 @@ fn services_of_the_cluster_have_names() {
         };
         let names = ClusterNames {
             domain: "cluster.local".into(),
+            ipv6: None,
             networks: Default::default(),
             services: vec![
                 away,

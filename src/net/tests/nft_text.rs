@@ -131,14 +131,15 @@ impl fmt::Display for Statement {
             Self::Redirect(family, fields, map) => {
                 write!(f, "dnat {family} to {} map @{map}", joined(fields, " . "))
             }
-            Self::Spread(by, map) | Self::SpreadAddress(by, map) => {
+            Self::Spread(family, by, map) => write!(f, "dnat {family} to {by} map @{map}"),
+            Self::SpreadAddress(by, map) => {
                 write!(f, "dnat ip to {by} map @{map}")
             }
             Self::Choose(fields, map) => write!(f, "{} vmap @{map}", joined(fields, " . ")),
             Self::Equals(field, value) => write!(f, "{field} {value}"),
             Self::SetPort(_, field, port) => write!(f, "{field} set {port}"),
             Self::Masquerade => f.write_str("masquerade"),
-            Self::Reject => f.write_str("reject"),
+            Self::Reject(_) => f.write_str("reject"),
             Self::Do(verdict) => verdict.fmt(f),
         }
     }

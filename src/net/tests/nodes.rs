@@ -181,6 +181,7 @@ fn overlay(own: u8, peers: &[(u8, Ipv4Addr)], address: Ipv4Addr) -> Overlay {
         cluster: "10.1.0.0/16".parse().unwrap(),
         own: pods(own),
         transport: Transport::Vxlan,
+        ipv6: None,
         peers: peers
             .iter()
             .map(|(number, address)| Peer {

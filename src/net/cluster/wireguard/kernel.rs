@@ -1,11 +1,13 @@
 //! Configures the kernel's WireGuard by generic netlink, as `include/uapi/linux/wireguard.h` describes.
 
+use ipnet::IpNet;
 use orc_base::{Error, Result};
-use orc_host::cluster::PublicKey;
+use orc_host::cluster::{Ipv6Prefix, PublicKey};
 use rustix::net::netlink::GENERIC;
 
 use super::{Device, KEEPALIVE_SECONDS, Peer};
 use crate::kernel::netlink::{Message, Request, Socket, attribute, attributes};
+use crate::kernel::nft::octets;
 
 const CMD_GET_DEVICE: u8 = 0;
 const CMD_SET_DEVICE: u8 = 1;
@@ -27,6 +29,7 @@ const ALLOWED_PREFIX: u16 = 3;
 /// The length of `struct genlmsghdr`.
 const HEADER: usize = 4;
 const INET: [u8; 2] = (libc::AF_INET as u16).to_ne_bytes();
+const INET6: [u8; 2] = (libc::AF_INET6 as u16).to_ne_bytes();
 
 pub(super) fn configure(link: u32, device: &Device) -> Result<()> {
     let mut socket = Socket::open(Some(GENERIC), 0)?;
@@ -63,21 +66,25 @@ pub(super) fn configure(link: u32, device: &Device) -> Result<()> {
         .put(DEVICE_LISTEN_PORT, &device.port.to_ne_bytes());
     let listen = Request::new(format!("listen on UDP port {}", device.port), message);
     Socket::open(Some(GENERIC), 0)?.apply(vec![listen])?;
-    (device.peers.iter()).try_for_each(|peer| change(peer.key, &|into| describe(peer, into)))
+    (device.peers.iter())
+        .try_for_each(|peer| change(peer.key, &|into| describe(peer, device.ipv6, into)))
 }
 
-fn describe(peer: &Peer, into: &mut Message) {
+fn describe(peer: &Peer, ipv6: Option<Ipv6Prefix>, into: &mut Message) {
     let (address, port) = (peer.endpoint.ip().octets(), peer.endpoint.port());
     let sockaddr_in = [&INET[..], &port.to_be_bytes(), &address, &[0; 8]].concat();
     into.put_u32(PEER_FLAGS, PEER_F_REPLACE_ALLOWED_IPS)
         .put(PEER_ENDPOINT, &sockaddr_in)
         .put(PEER_KEEPALIVE, &KEEPALIVE_SECONDS.to_ne_bytes())
         .nest(PEER_ALLOWED_IPS, |all| {
-            all.nest(0, |one| {
-                one.put(ALLOWED_FAMILY, &INET)
-                    .put(ALLOWED_ADDRESS, &peer.allowed.address().octets())
-                    .put(ALLOWED_PREFIX, &[peer.allowed.prefix()]);
-            });
+            let ipv6 = ipv6.map(|prefix| (INET6, prefix.subnet(peer.allowed).into()));
+            for (family, subnet) in [(INET, IpNet::from(peer.allowed))].into_iter().chain(ipv6) {
+                all.nest(0, |one| {
+                    one.put(ALLOWED_FAMILY, &family)
+                        .put(ALLOWED_ADDRESS, &octets(subnet.network()))
+                        .put(ALLOWED_PREFIX, &[subnet.prefix_len()]);
+                });
+            }
         });
 }
 

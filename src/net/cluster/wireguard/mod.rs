@@ -9,53 +9,22 @@ mod kernel;
 pub mod process;
 pub(crate) mod userspace;
 
-use std::fmt;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use boringtun::x25519;
 use orc_base::subnet::Subnet;
 use orc_base::{Context, Kind, Result};
-use orc_host::cluster::PublicKey;
+use orc_host::cluster::{Ipv6Prefix, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::overlay::{self, Overlay};
+pub use crate::cluster::private_key::PrivateKey;
 use crate::kernel::netns;
 use crate::kernel::route::{self, Routes};
 pub use userspace::Launcher;
 use userspace::Userspace;
 
-/// What WireGuard adds to a packet, in bytes: IPv4, UDP, its own header and the authentication tag.
-pub const OVERHEAD: u32 = 60;
-/// The prefix of the interface's name.
-pub(crate) const INTERFACE: &str = "orc-wg";
 /// Keeps sessions established, so that no first packet waits for a handshake.
 const KEEPALIVE_SECONDS: u16 = 25;
-
-/// A node's static Curve25519 key.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PrivateKey([u8; 32]);
-
-impl PrivateKey {
-    /// A new random key.
-    pub fn generate() -> Self {
-        Self(orc_base::id::random_bytes())
-    }
-
-    /// The key by which peers know this node.
-    pub fn public(&self) -> PublicKey {
-        PublicKey(x25519::PublicKey::from(&self.secret()).to_bytes())
-    }
-
-    fn secret(&self) -> x25519::StaticSecret {
-        self.0.into()
-    }
-}
-
-impl fmt::Debug for PrivateKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("PrivateKey(..)")
-    }
-}
 
 /// The configuration of an interface.
 #[derive(Debug, Serialize, Deserialize)]
@@ -63,6 +32,8 @@ struct Device {
     key: PrivateKey,
     address: Ipv4Addr,
     port: u16,
+    /// With it, each peer is also allowed its subnet behind this prefix.
+    ipv6: Option<Ipv6Prefix>,
     peers: Vec<Peer>,
 }
 
@@ -86,6 +57,7 @@ impl Device {
             key: key.clone(),
             address: overlay.address,
             port: overlay.port,
+            ipv6: overlay.ipv6,
             peers: peers.collect(),
         }
     }
@@ -118,9 +90,18 @@ pub(crate) fn set(
         }
     })?;
     let context = || format!("set up WireGuard interface {name}");
-    routes
-        .apply(vec![route::add_link_route(link.index, overlay.cluster)])
-        .context(context)?;
+    let mut requests = vec![route::add_link_route(link.index, overlay.cluster.into())];
+    if let Some(prefix) = overlay.ipv6 {
+        // The bridge's address again: the first one of the subnet is its anycast address.
+        let address = prefix.embed(overlay.own.first_host());
+        // Services too, as a host without a default route could not send to them.
+        let all = prefix.subnet(Subnet::literal([0; 4], 0));
+        requests.extend([
+            route::add_address(link.index, address, 128),
+            route::add_link_route(link.index, all.into()),
+        ]);
+    }
+    routes.apply(requests).context(context)?;
     let device = Device::of(overlay, key);
     if link.kind.as_deref() == Some("wireguard") {
         kernel::configure(link.index, &device).context(context)
@@ -139,20 +120,4 @@ pub fn check_host() -> Result<()> {
             "the encrypted overlay needs WireGuard or TUN in the kernel ({error}): run `modprobe wireguard` or `modprobe tun`"
         ))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Alice's key pair of RFC 7748, section 6.1.
-    #[test]
-    fn derives_the_public_key() {
-        let hex = "77076d0a7318a57d3c16c17251b26645df4c2f87ebc0992ab177fba51db92c2a";
-        let byte = |at: usize| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap();
-        assert_eq!(
-            orc_base::id::hex(&PrivateKey(std::array::from_fn(byte)).public().0),
-            "8520f0098930a754748b7ddcb43ef75a0dbf3a0d26381af4eba4a98eaa9b4e6a"
-        );
-    }
 }

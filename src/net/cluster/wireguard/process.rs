@@ -16,6 +16,7 @@ use boringtun::noise::handshake::parse_handshake_anon;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519;
+use orc_host::cluster::Ipv6Prefix;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::thread::{self, CapabilitySet, CapabilitySets, Gid, Uid};
 use serde::{Deserialize, Serialize};
@@ -138,6 +139,7 @@ struct Tunnels {
     tun: File,
     udp: UdpSocket,
     own: Option<Identity>,
+    ipv6: Option<Ipv6Prefix>,
     by_index: HashMap<u32, (Peer, Tunn)>,
     /// The index of the peer whose subnet starts at an address.
     routes: BTreeMap<Ipv4Addr, u32>,
@@ -156,6 +158,7 @@ impl Tunnels {
             tun,
             udp,
             own: None,
+            ipv6: None,
             by_index: HashMap::new(),
             routes: BTreeMap::new(),
             next_index: u32::from_ne_bytes(orc_base::id::random_bytes()),
@@ -163,6 +166,7 @@ impl Tunnels {
     }
 
     fn configure(&mut self, device: &Device, buffer: &mut [u8]) {
+        self.ipv6 = device.ipv6;
         if self.own.take_if(|own| own.key != device.key).is_some() {
             self.by_index.clear();
         }
@@ -204,7 +208,11 @@ impl Tunnels {
     }
 
     fn send(&mut self, packet: &[u8], buffer: &mut [u8]) {
-        if let Some(IpAddr::V4(to)) = Tunn::dst_address(packet)
+        let to = Tunn::dst_address(packet).and_then(|to| match to {
+            IpAddr::V4(to) => Some(to),
+            IpAddr::V6(to) => self.ipv6?.extract(to),
+        });
+        if let Some(to) = to
             && let Some((_, index)) = self.routes.range(..=to).next_back()
             && let Some((peer, tunnel)) = self.by_index.get_mut(index)
             && peer.allowed.contains(to)
@@ -221,6 +229,12 @@ impl Tunnels {
         match tunnel.decapsulate(Some(from.ip()), datagram, buffer) {
             TunnResult::WriteToTunnelV4(packet, source) if peer.allowed.contains(source) => {
                 let _ = (&self.tun).write(packet);
+            }
+            TunnResult::WriteToTunnelV6(packet, source) => {
+                let source = self.ipv6.and_then(|prefix| prefix.extract(source));
+                if source.is_some_and(|source| peer.allowed.contains(source)) {
+                    let _ = (&self.tun).write(packet);
+                }
             }
             result @ (TunnResult::WriteToNetwork(_) | TunnResult::Done) => {
                 transmit(&self.udp, peer, &result);

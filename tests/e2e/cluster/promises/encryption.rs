@@ -1,4 +1,4 @@
-//! The encrypted overlay, autolock and the virtual IP.
+//! The encrypted overlay, autolock, the virtual IP and dual-stack clusters.
 
 use super::session;
 use crate::support::cluster::Cluster;
@@ -16,4 +16,12 @@ fn managers_lock_and_the_virtual_ip_follows_the_leader() {
     let flags = "--autolock --vip $NET.200 --dispatcher-heartbeat 30s";
     let cluster = Cluster::with_flags("autolock", 3, 0, flags);
     session(&cluster, include_str!("autolock.txt"));
+}
+
+#[test]
+fn pods_and_services_of_a_dual_stack_cluster_have_ipv6() {
+    let flags = "--dual-stack --dispatcher-heartbeat 30s";
+    let cluster = Cluster::with_flags("dual-stack", 1, 1, flags);
+    cluster.file("capture.py", include_str!("../../../support/capture.py"));
+    session(&cluster, include_str!("dual_stack.txt"));
 }

@@ -1,0 +1,123 @@
+//! Translates the cluster's IPv4 rules to IPv6. Pure.
+//!
+//! Each IPv6 address of a dual-stack cluster is an IPv4 address behind its [`Ipv6Prefix`], so the two families
+//! need only one set of renderers, and cannot disagree about who may reach whom.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use ipnet::{IpNet, Ipv6Net};
+use orc_host::cluster::Ipv6Prefix;
+
+use crate::firewall::rules::neighbours;
+use crate::firewall::ruleset::{
+    Chain, Elements, Family, Field, Frame, HookKind, MapTo, Ruleset, Set, Statement, Type, Value,
+    Verdict,
+};
+
+/// The name of the IPv6 twin of a table. The bridge family has both protocols, so the name must differ.
+pub(crate) fn table(ipv4: &str) -> String {
+    format!("{ipv4}6")
+}
+
+/// IPv6 subnets in `ruleset` stay as they are.
+pub(crate) fn translate(mut ruleset: Ruleset, prefix: Ipv6Prefix) -> Ruleset {
+    for one in &mut ruleset.tables {
+        one.name = table(&one.name);
+        if one.family == Family::Ip {
+            one.family = Family::Ip6;
+        }
+        for set in &mut one.sets {
+            translate_set(set, prefix);
+        }
+        for chain in &mut one.chains {
+            for statement in chain.rules.iter_mut().flatten() {
+                translate_statement(statement, prefix);
+            }
+            add_exemption(chain, one.family);
+        }
+        one.sets.push(neighbours());
+    }
+    ruleset
+}
+
+fn add_exemption(chain: &mut Chain, family: Family) {
+    let mut rule = match chain.hook.map(|hook| hook.kind) {
+        None => return,
+        // Neighbour discovery does the work of ARP, which the IPv4 rules never see.
+        Some(HookKind::Filter) => vec![
+            Statement::IsIcmp6,
+            Statement::In(vec![Field::Icmp6Type], "neighbours".into()),
+        ],
+        // The kernel would drop the replies to a redirected `::1`; the daemon relays it instead.
+        Some(HookKind::Nat) => vec![Statement::Within(
+            Field::Destination6,
+            IpNet::V6(Ipv6Addr::LOCALHOST.into()),
+        )],
+    };
+    if family == Family::Bridge {
+        rule.insert(0, Statement::Carries(Frame::Ip6));
+    }
+    rule.push(Statement::Do(Verdict::Accept));
+    chain.rules.insert(0, rule);
+}
+
+fn translate_set(set: &mut Set, prefix: Ipv6Prefix) {
+    let data = match &mut set.to {
+        Some(MapTo::Data(types)) => &mut types[..],
+        _ => &mut [],
+    };
+    for kind in set.key.iter_mut().chain(data) {
+        if *kind == Type::Address {
+            *kind = Type::Address6;
+        }
+    }
+    let values = |all: &mut Vec<Value>| all.iter_mut().for_each(|one| value(one, prefix));
+    match &mut set.elements {
+        Elements::Keys(keys) => keys.iter_mut().for_each(values),
+        Elements::Subnets(all) => all.iter_mut().for_each(|one| subnet(one, prefix)),
+        Elements::Verdicts(pairs) => pairs.iter_mut().for_each(|(key, _)| values(key)),
+        Elements::Data(pairs) => (pairs.iter_mut())
+            .flat_map(|(key, data)| [key, data])
+            .for_each(values),
+    }
+}
+
+fn translate_statement(statement: &mut Statement, prefix: Ipv6Prefix) {
+    match statement {
+        Statement::In(fields, _) | Statement::Choose(fields, _) => {
+            fields.iter_mut().for_each(field);
+        }
+        Statement::Within(one, range) | Statement::NotWithin(one, range) => {
+            field(one);
+            subnet(range, prefix);
+        }
+        Statement::Equals(one, wanted) => {
+            field(one);
+            value(wanted, prefix);
+        }
+        Statement::Carries(frame @ Frame::Ip) => *frame = Frame::Ip6,
+        Statement::Spread(family, ..) | Statement::Reject(family) => *family = Family::Ip6,
+        _ => {}
+    }
+}
+
+fn field(field: &mut Field) {
+    match field {
+        Field::Source => *field = Field::Source6,
+        Field::Destination => *field = Field::Destination6,
+        _ => {}
+    }
+}
+
+fn value(value: &mut Value, prefix: Ipv6Prefix) {
+    if let Value::Address(IpAddr::V4(address)) = *value {
+        *value = Value::Address(prefix.embed(address).into());
+    }
+}
+
+fn subnet(subnet: &mut IpNet, prefix: Ipv6Prefix) {
+    if let IpNet::V4(ipv4) = *subnet {
+        let length = ipv4.prefix_len() + Ipv6Prefix::LENGTH;
+        *subnet = Ipv6Net::new_assert(prefix.embed(ipv4.network()), length).into();
+    }
+}
