@@ -1,15 +1,19 @@
 //! What a machine's network is told of the cluster that the machine is a node of.
 //!
-//! Complete and decided: whoever gets a [`ClusterNetwork`] makes it so and forgets the one before. IPv4
-//! only, as the cluster's networks are.
+//! Complete and decided: whoever gets a [`ClusterNetwork`] makes it so and forgets the one before. All
+//! addresses are IPv4; see [`DualStack`] for IPv6.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::fmt;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
+use std::str::FromStr;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
-use orc_base::Result;
-use orc_base::subnet::Subnet;
+use orc_base::subnet::{Subnet, Subnet6};
+use orc_base::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::network::{Network, Protocol};
@@ -54,9 +58,12 @@ pub struct ClusterNetwork {
     pub own: Member,
     /// All others.
     pub peers: Vec<Member>,
-    /// The UDP port of VXLAN, if it is not the default.
+    /// The UDP port of the overlay, if it is not the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_port: Option<u16>,
+    /// Whether the overlay is WireGuard instead of VXLAN.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
     /// Ports that stand for whoever answers now.
     pub services: Vec<ServicePort>,
     /// What all names of the cluster end in.
@@ -69,6 +76,46 @@ pub struct ClusterNetwork {
     /// The network policies of this node's pods.
     #[serde(default, skip_serializing_if = "Policies::is_empty")]
     pub policies: Policies,
+    /// What a dual-stack cluster adds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<DualStack>,
+}
+
+/// The IPv6 side of a cluster's network. Its addresses are written without the prefix, as IPv4 addresses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DualStack {
+    /// The prefix of all addresses. A pod has its IPv4 address behind it.
+    pub prefix: Ipv6Prefix,
+    /// The ports of the services that have this family.
+    pub services: Vec<ServicePort>,
+    /// Their names.
+    pub names: Vec<ServiceName>,
+}
+
+/// A /96 prefix, which leaves room for an IPv4 address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ipv6Prefix(pub Ipv6Addr);
+
+impl Ipv6Prefix {
+    /// Its length in bits.
+    pub const LENGTH: u8 = 96;
+
+    /// The IPv6 address that ends in `address`.
+    pub fn embed(self, address: Ipv4Addr) -> Ipv6Addr {
+        (self.0.to_bits() | u128::from(address.to_bits())).into()
+    }
+
+    /// The inverse of [`Self::embed`]; `None` for an address with another prefix.
+    pub fn extract(self, address: Ipv6Addr) -> Option<Ipv4Addr> {
+        let rest = u32::try_from(address.to_bits() ^ self.0.to_bits());
+        rest.ok().map(Ipv4Addr::from)
+    }
+
+    /// [`Self::embed`] for a subnet.
+    pub fn subnet(self, subnet: Subnet) -> Subnet6 {
+        Subnet6::of(self.embed(subnet.address()), subnet.prefix() + Self::LENGTH)
+            .expect("an IPv4 prefix has at most 32 bits")
+    }
 }
 
 /// A machine of the cluster.
@@ -78,6 +125,44 @@ pub struct Member {
     pub address: Ipv4Addr,
     /// The addresses of its pods.
     pub pods: Subnet,
+    /// Its WireGuard key, once it has published one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<PublicKey>,
+}
+
+/// A WireGuard public key, written in Base64 as by wg(8).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct PublicKey(pub [u8; 32]);
+
+impl FromStr for PublicKey {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let bytes = STANDARD.decode(text).ok();
+        let key = bytes.and_then(|bytes| bytes.try_into().ok()).map(Self);
+        key.ok_or_else(|| Error::invalid("invalid WireGuard key: expected 32 bytes in Base64"))
+    }
+}
+
+impl fmt::Display for PublicKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&STANDARD.encode(self.0))
+    }
+}
+
+impl TryFrom<String> for PublicKey {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Self> {
+        text.parse()
+    }
+}
+
+impl From<PublicKey> for String {
+    fn from(key: PublicKey) -> Self {
+        key.to_string()
+    }
 }
 
 /// One port of a service.

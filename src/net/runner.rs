@@ -9,7 +9,7 @@
 //! A step that fails undoes the steps before it. What is recorded is what the rules and names are
 //! made of: they are always made anew from all of it, never changed in part.
 
-mod cluster;
+pub(crate) mod cluster;
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -17,7 +17,6 @@ use std::os::fd::AsFd;
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 use orc_base::{Context, Error, Id, Kind, Name, Result};
-use orc_host::cluster::ServicePort;
 use orc_host::policy::PodPolicy;
 use tokio::sync::oneshot;
 
@@ -26,6 +25,7 @@ use crate::addressing::ipam::{self, Taken, TakenBy};
 use crate::addressing::pools::{BridgeAddress, Pool};
 use crate::cluster::overlay::{self, Overlay};
 use crate::cluster::segments::{self, Segment};
+use crate::cluster::wireguard::userspace::Userspace;
 use crate::cluster::{policies, services};
 use crate::dns::cluster::Cluster;
 use crate::dns::listeners::Listeners;
@@ -73,8 +73,9 @@ pub(crate) struct Runner {
     dns: Listeners,
     ports: BTreeMap<Id, Ports>,
     overlay: Option<Overlay>,
+    userspace: Userspace,
     /// Unknown until somebody says; what an earlier daemon set goes on until then.
-    services: Option<Vec<ServicePort>>,
+    services: Option<Arc<cluster::Services>>,
     node_ports: NodePorts,
     /// As `services`.
     segments: Option<Arc<[Segment]>>,
@@ -98,6 +99,7 @@ impl Runner {
         driver: Box<dyn Driver>,
         dns: Listeners,
         host: HostAccess,
+        userspace: Userspace,
     ) -> Result<Self> {
         Ok(Self {
             underlays: UnderlayDriver::open(&settings.table)?,
@@ -113,6 +115,7 @@ impl Runner {
             dns,
             ports: BTreeMap::new(),
             overlay: None,
+            userspace,
             services: None,
             node_ports: NodePorts::default(),
             segments: None,
@@ -707,6 +710,7 @@ impl Runner {
 
     /// Sets all rules again, after somebody else changed some.
     pub(crate) fn restore_rules(&mut self) -> Result<()> {
+        self.set_guard_rules()?;
         self.set_rules()?;
         self.set_service_rules()?;
         self.set_segment_rules()?;

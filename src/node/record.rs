@@ -9,23 +9,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use orc_apiserver::join::{self, JoinResponse, ListenAddress, Manager};
-use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Clock, Error, Result};
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::live::Live;
 use orc_kube::pki::tls::{self, ClientCertificates};
 use orc_kube::pki::trust::{Gate, Trust, open_gate};
-use orc_store::NodeId;
+use orc_store::{KeySource, NodeId, SecretKey};
 use serde::{Deserialize, Serialize};
 
-/// It also stands for the membership records in the cluster's store, which is opened after this file.
-const FORMAT: Format = Format {
-    name: "cluster member",
-    version: 1,
-};
-/// More of the file is not read.
-const MAX_BYTES: u64 = 1 << 20;
+use crate::record_file;
 
 /// The file as it is written.
 #[derive(Clone, Serialize, Deserialize)]
@@ -41,6 +34,9 @@ pub(crate) struct Record {
     /// The advertised address was seen on an interface, so it is not that of a NAT gateway.
     #[serde(default)]
     pub(crate) owns_address: bool,
+    /// With autolock, the key of the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) store_key: Option<SecretKey>,
 }
 
 impl Record {
@@ -92,6 +88,8 @@ pub(crate) struct Identity {
     nodes: Arc<RwLock<Option<Fellows>>>,
     /// Where this node reaches itself, once it listens.
     local: RwLock<Option<SocketAddr>>,
+    /// Held while the cluster's unlock key is read and applied.
+    pub(crate) unlock_key_turn: tokio::sync::Mutex<()>,
     live: Arc<Live>,
     trust: Arc<Trust>,
     clock: Arc<dyn Clock>,
@@ -107,14 +105,23 @@ impl Identity {
         fs::create_dir_all(directory, 0o700)?;
         let path = path(directory);
         let identity = Self::of(path, record, clock)?;
-        identity.write(&identity.record())?;
+        identity.update(|_| ())?;
         Ok(identity)
     }
 
+    /// Whether [`Self::load`] needs the unlock key.
+    pub(crate) fn is_locked(directory: &Path) -> Result<bool> {
+        record_file::is_locked(&path(directory))
+    }
+
     /// What is kept, if anything is.
-    pub(crate) fn load(directory: &Path, clock: Arc<dyn Clock>) -> Result<Option<Arc<Self>>> {
+    pub(crate) fn load(
+        directory: &Path,
+        unlock_key: Option<&SecretKey>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Option<Arc<Self>>> {
         let path = path(directory);
-        let record = FORMAT.read(&path, MAX_BYTES)?;
+        let record = record_file::read(&path, unlock_key)?;
         record
             .map(|record| Self::of(path, record, clock))
             .transpose()
@@ -129,12 +136,9 @@ impl Identity {
             record: RwLock::new(record),
             nodes: Arc::default(),
             local: RwLock::default(),
+            unlock_key_turn: tokio::sync::Mutex::default(),
             clock,
         }))
-    }
-
-    fn write(&self, record: &Record) -> Result<()> {
-        FORMAT.write(&self.path, record, Durability::Synced)
     }
 
     pub(crate) fn record(&self) -> Record {
@@ -149,11 +153,17 @@ impl Identity {
     }
 
     /// Takes over what the cluster says now; connections that begin from now on show it.
-    pub(crate) fn take(&self, welcome: JoinResponse, key: String) -> Result<()> {
+    pub(crate) fn take(&self, mut welcome: JoinResponse, key: String) -> Result<()> {
         // The trust first: whoever shows the new certificate is believed already.
         self.trust.replace([welcome.answer.roots.as_str()])?;
         self.live.replace(&welcome.answer.chain, &key)?;
-        self.update(|record| (record.welcome, record.key) = (welcome, key))
+        self.update(|record| {
+            // A manager follows the unlock key in its store, which may be newer than this answer.
+            if record.role() == welcome.answer.role {
+                welcome.unlock_key = record.welcome.unlock_key.take();
+            }
+            (record.welcome, record.key) = (welcome, key);
+        })
     }
 
     /// Changes the record, on disk first.
@@ -161,7 +171,7 @@ impl Identity {
         let mut record = self.record.write().unwrap_or_else(PoisonError::into_inner);
         let mut next = record.clone();
         change(&mut next);
-        self.write(&next)?;
+        write(&self.path, &mut next)?;
         *record = next;
         Ok(())
     }
@@ -250,6 +260,29 @@ impl Identity {
             managers,
         })
     }
+}
+
+/// Writes the record, encrypted if it has an unlock key, and moves the store's key into or out of it.
+fn write(path: &Path, record: &mut Record) -> Result<()> {
+    let key_file = path.with_file_name("store.key");
+    let Some(unlock_key) = record.welcome.unlock_key.clone() else {
+        if let Some(key) = record.store_key.take() {
+            fs::write_atomic(&key_file, &key.0, Durability::Synced)?;
+        }
+        return record_file::write(path, record, None);
+    };
+    let has_key_file = key_file.try_exists()?;
+    if record.store_key.is_none() {
+        let kept = has_key_file.then(|| KeySource::File(key_file.clone()).read());
+        record.store_key = Some(kept.transpose()?.unwrap_or_else(SecretKey::generate));
+    }
+    record_file::write(path, record, Some(&unlock_key))?;
+    if has_key_file {
+        fs::remove_file(&key_file)?;
+        // Otherwise a power failure could bring the file back.
+        std::fs::File::open(path.with_file_name("."))?.sync_all()?;
+    }
+    Ok(())
 }
 
 fn path(directory: &Path) -> PathBuf {

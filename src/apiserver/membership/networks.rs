@@ -1,10 +1,12 @@
-//! The addresses of a cluster: what it chooses once, before its first node.
+//! The addresses of a cluster, and how its nodes are connected.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use orc_base::subnet::Subnet;
 use orc_base::{Error, Result};
 use serde::{Deserialize, Serialize};
+
+use crate::local::families::embed;
 
 /// Networks as address and prefix length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,9 +17,18 @@ pub struct Networks {
     pub pods: (Ipv4Addr, u8),
     /// The prefix length of one node's share of these.
     pub share: u8,
-    /// The UDP port of VXLAN, if it is not the default.
+    /// The UDP port of the overlay, if it is not the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_port: Option<u16>,
+    /// Whether the overlay is encrypted. It is never turned off again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
+    /// The virtual IP that the leader holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vip: Option<Ipv4Addr>,
+    /// In a dual-stack cluster, the /96 prefix that makes IPv6 addresses of those of pods and services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<Ipv6Addr>,
 }
 
 impl Default for Networks {
@@ -28,6 +39,9 @@ impl Default for Networks {
             pods: (Ipv4Addr::new(10, 244, 0, 0), 16),
             share: 24,
             data_port: None,
+            encrypted: false,
+            vip: None,
+            ipv6: None,
         }
     }
 }
@@ -51,6 +65,16 @@ impl Networks {
         if services.overlaps(self.all_pods()) {
             return Err(Error::invalid(format!(
                 "{pods}/{length} overlaps the service CIDR {services}"
+            )));
+        }
+        if self.ipv6.is_some() && !self.encrypted {
+            return Err(Error::invalid(
+                "a dual-stack cluster needs the encrypted data path: remove `--encrypt-data-path=false`",
+            ));
+        }
+        if let Some((vip, others)) = self.vip.and_then(|vip| Some((vip, self.claim(vip)?))) {
+            return Err(Error::invalid(format!(
+                "virtual IP {vip} is within the cluster's address range for {others}: choose an address on the managers' network"
             )));
         }
         Ok(())
@@ -88,6 +112,15 @@ impl Networks {
         subnet((start.into(), self.share))
     }
 
+    /// `spec.podCIDRs` of the node with this share.
+    pub fn pod_cidrs(&self, share: u32) -> Vec<String> {
+        let pods = self.pods_of(share);
+        let ipv6 = self
+            .ipv6
+            .map(|prefix| format!("{}/{}", embed(prefix, pods.address()), pods.prefix() + 96));
+        [pods.to_string()].into_iter().chain(ipv6).collect()
+    }
+
     /// The address that the node with this share has on the network of its pods.
     pub fn gateway_of(&self, share: u32) -> Ipv4Addr {
         self.pods_of(share).first_host()
@@ -96,6 +129,11 @@ impl Networks {
     /// The address of the API itself: the first one of the services.
     pub fn api(&self) -> Ipv4Addr {
         self.all_services().first_host()
+    }
+
+    /// The addresses that the certificates of all managers name.
+    pub fn api_addresses(&self) -> Vec<Ipv4Addr> {
+        [self.api()].into_iter().chain(self.vip).collect()
     }
 }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Node;
 use orc_base::subnet::Subnet;
 use orc_base::{Result, Time};
-use orc_host::cluster::ClusterNetwork;
+use orc_host::cluster::{ClusterNetwork, Ipv6Prefix};
 use orc_kube::kinds::{ENDPOINT_SLICE, NETWORK_POLICY, NODE, POD, SERVICE};
 use orc_kube::{FieldSelector, Objects};
 
@@ -31,8 +31,12 @@ pub struct NodeAddressing {
     pub node: String,
     /// The addresses of the pods of all nodes.
     pub pods: Subnet,
-    /// The UDP port of VXLAN, if it is not the default.
+    /// The UDP port of the overlay, if it is not the default.
     pub data_port: Option<u16>,
+    /// Whether the overlay is known to be encrypted. The Nodes can turn that on, but never off.
+    pub encrypted: bool,
+    /// The prefix of a dual-stack cluster.
+    pub ipv6: Option<Ipv6Prefix>,
     /// What all names of the cluster end in.
     pub domain: String,
 }
@@ -74,6 +78,7 @@ impl Networks {
             self.follow_policies().await?;
             let network = table::network(&self.cache, &self.place);
             if let Some(network) = network.filter(|network| self.told.as_ref() != Some(network)) {
+                self.place.encrypted = network.encrypted;
                 self.told = Some(network.clone());
                 return Ok(network);
             }

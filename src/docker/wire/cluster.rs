@@ -99,7 +99,16 @@ wire! {
         subnet_size: u8,
         #[serde(skip_serializing_if = "is_zero")]
         orc_name: String,
+        #[serde(skip_serializing_if = "is_zero")]
+        orc_dual_stack: bool,
         ..other
+    }
+}
+
+wire! {
+    /// `GET /swarm/unlockkey` and `POST /swarm/unlock`.
+    UnlockKey {
+        unlock_key: String,
     }
 }
 

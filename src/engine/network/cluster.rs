@@ -8,23 +8,35 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::cluster::{self, ClusterNetwork, POD_NETWORK};
 use orc_host::cluster::{POD_NAMESPACE, POD_UID};
 use orc_host::network::{AddressPool, NetworkSpec};
 use orc_host::policy::PodPolicy;
 use orc_net::ClusterNames;
-use orc_net::cluster::overlay::{OVERHEAD, Overlay, PORT, Peer};
+use orc_net::cluster::overlay::{Overlay, PORT, Peer, Transport};
 use orc_net::cluster::segments::Segment;
+use orc_net::model::Network;
 
 use crate::core::{Core, blocking};
-use crate::network::networks::OF_CLUSTER;
+use crate::network::networks::{MTU, OF_CLUSTER};
+use crate::network::overlay_keys::OverlayKeys;
 
 /// The number of the overlay: of the nodes of one cluster, all have the same.
 const VNI: u32 = 4096;
-/// What says how large packets may be.
-const MTU: &str = "com.docker.network.driver.mtu";
+
+pub(crate) fn keys(core: &Core) -> OverlayKeys {
+    OverlayKeys(core.store.dirs().run().join("wireguard.json"))
+}
+
+/// Keeps traffic between nodes flowing while containers are recovered. [`restore`] follows, and reports failures.
+pub(crate) async fn prepare(core: &Core) {
+    if let Ok(Some(network)) = core.store.load_cluster()
+        && let Ok(overlay) = overlay(core, &network).await
+    {
+        let _ = core.net.assume_overlay(overlay).await;
+    }
+}
 
 /// Goes on with what the last daemon was told. What cannot be done now is done when somebody says it
 /// again.
@@ -51,10 +63,15 @@ pub(crate) async fn set(core: &Arc<Core>, wanted: Option<ClusterNetwork>) -> Res
     let before = now.take();
     let Some(wanted) = wanted else {
         core.store.forget_cluster()?;
+        keys(core).forget()?;
         let left = leave(core).await;
         left.context(|| "leave the cluster network")?;
         return Ok(Vec::new());
     };
+    if wanted.encrypted && before.as_ref().is_some_and(|before| !before.encrypted) {
+        // A daemon that restarts during the switch must not go back to VXLAN.
+        core.store.save_cluster(&wanted)?;
+    }
     let joined = join(core, before.as_ref(), &wanted).await;
     let refusals = joined.context(|| "join the cluster network")?;
     let (inner, kept) = (core.clone(), wanted.clone());
@@ -100,6 +117,10 @@ fn names(core: &Core, network: &ClusterNetwork) -> ClusterNames {
     ClusterNames {
         domain: network.domain.clone(),
         services: network.names.clone(),
+        ipv6: network
+            .ipv6
+            .as_ref()
+            .map(|ipv6| (ipv6.prefix, ipv6.names.clone())),
         networks,
     }
 }
@@ -110,19 +131,38 @@ async fn join(
     before: Option<&ClusterNetwork>,
     wanted: &ClusterNetwork,
 ) -> Result<Vec<Error>> {
-    let ways = |network: &ClusterNetwork| (network.pods, network.own, network.peers.clone());
+    let ways = |network: &ClusterNetwork| {
+        (
+            network.pods,
+            network.own,
+            network.peers.clone(),
+            network.encrypted,
+        )
+    };
     if before.is_none_or(|before| ways(before) != ways(wanted)) {
-        let mtu = core.net.mtu_of(wanted.own.address).await?;
-        let mtu = mtu.saturating_sub(OVERHEAD);
-        provide(core, wanted.own.pods, mtu).await?;
-        core.net.set_overlay(Some(overlay(wanted, mtu))).await?;
+        let overlay = overlay(core, wanted).await?;
+        provide(core, &overlay).await?;
+        core.net.set_overlay(Some(overlay)).await?;
     }
     core.net.set_segments(segments(core, wanted)).await?;
     core.net.set_policies(policies(core, wanted)).await?;
-    let refusals = core.net.set_services(wanted.services.clone()).await?;
+    let ipv6 = wanted.ipv6.as_ref().map(|ipv6| ipv6.services.clone());
+    let refusals = core
+        .net
+        .set_dual_stack_services(wanted.services.clone(), ipv6.unwrap_or_default())
+        .await?;
     let has_same_names = |before: &ClusterNetwork| {
-        (&before.domain, &before.names, &before.segments)
-            == (&wanted.domain, &wanted.names, &wanted.segments)
+        (
+            &before.domain,
+            &before.names,
+            &before.segments,
+            &before.ipv6,
+        ) == (
+            &wanted.domain,
+            &wanted.names,
+            &wanted.segments,
+            &wanted.ipv6,
+        )
     };
     if !before.is_some_and(has_same_names) {
         core.net
@@ -133,28 +173,41 @@ async fn join(
 }
 
 /// Sees to it that there is a network for this node's pods.
-async fn provide(core: &Arc<Core>, pods: Subnet, mtu: u32) -> Result<()> {
+async fn provide(core: &Arc<Core>, overlay: &Overlay) -> Result<()> {
+    let (pods, mtu) = (overlay.own, overlay.mtu);
+    let ipv6 = overlay.ipv6.map(|prefix| prefix.subnet(pods));
+    let is_same =
+        |network: &Network| (network.subnet, network.ipv6.map(|plan| plan.subnet)) == (pods, ipv6);
     match core.networks.find(POD_NETWORK) {
         Ok(found) if !found.spec.labels.contains_key(OF_CLUSTER) => {
             return Err(Error::conflict(format!(
                 "network {POD_NETWORK} already exists and is not managed by the cluster: remove it"
             )));
         }
-        Ok(found) if found.network.subnet == pods => return Ok(()),
+        // WireGuard has more overhead than VXLAN.
+        Ok(found) if is_same(&found.network) && found.network.mtu > mtu => {
+            return core.networks.set_mtu(&core.net, found, mtu).await;
+        }
+        Ok(found) if is_same(&found.network) => return Ok(()),
         Ok(_) => remove(core).await?,
         Err(error) if error.kind() != Kind::NotFound => return Err(error),
         Err(_) => {}
     }
     // The way to the node that had these addresses before would be in the way.
     core.net.set_overlay(None).await?;
+    let pool = |subnet| AddressPool {
+        subnet: Some(subnet),
+        ..AddressPool::default()
+    };
     let spec = NetworkSpec {
         name: POD_NETWORK.into(),
         labels: [(OF_CLUSTER.to_owned(), "pods".to_owned())].into(),
         options: [(MTU.to_owned(), mtu.to_string())].into(),
-        ipam: vec![AddressPool {
-            subnet: Some(pods.to_string()),
-            ..AddressPool::default()
-        }],
+        ipam: [pool(pods.to_string())]
+            .into_iter()
+            .chain(ipv6.map(|subnet| pool(subnet.to_string())))
+            .collect(),
+        ipv6: ipv6.is_some(),
         ..NetworkSpec::default()
     };
     let made = core.networks.create(&core.net, &spec, core.now()).await?;
@@ -188,20 +241,29 @@ async fn leave(core: &Arc<Core>) -> Result<()> {
     Error::all(results.into_iter().filter_map(Result::err))
 }
 
-fn overlay(network: &ClusterNetwork, mtu: u32) -> Overlay {
+async fn overlay(core: &Core, network: &ClusterNetwork) -> Result<Overlay> {
+    let transport = if network.encrypted {
+        Transport::WireGuard(keys(core).private(network.own.key)?)
+    } else {
+        Transport::Vxlan
+    };
+    let mtu = core.net.mtu_of(network.own.address).await?;
     let peer = |peer: &cluster::Member| Peer {
         address: peer.address,
         pods: peer.pods,
+        key: peer.key,
     };
-    Overlay {
+    Ok(Overlay {
         vni: VNI,
         port: network.data_port.unwrap_or(PORT),
         address: network.own.address,
-        mtu,
+        mtu: mtu.saturating_sub(transport.overhead()),
         cluster: network.pods,
         own: network.own.pods,
         peers: network.peers.iter().map(peer).collect(),
-    }
+        transport,
+        ipv6: network.ipv6.as_ref().map(|ipv6| ipv6.prefix),
+    })
 }
 
 /// The policies of this machine's isolated pods, by address.

@@ -1,0 +1,56 @@
+//! Autolock: a manager's record is encrypted with the cluster's unlock key, which is on no disk in the clear.
+//!
+//! The record has the private key of the node's certificate. While it is encrypted it also has the key of the
+//! store, whose own file is removed. Each change is one atomic write of the record.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use orc_base::{Error, Result};
+use orc_store::SecretKey;
+
+use crate::manager::Manager;
+use crate::record::Identity;
+
+/// As in Docker Swarm.
+const KEY_PREFIX: &str = "SWMKEY-1-";
+const RETRY: Duration = Duration::from_secs(1);
+
+pub(crate) fn format_key(key: &SecretKey) -> String {
+    format!("{KEY_PREFIX}{}", STANDARD_NO_PAD.encode(key.0))
+}
+
+pub(crate) fn parse_key(text: &str) -> Result<SecretKey> {
+    let digits = text.trim().strip_prefix(KEY_PREFIX);
+    let bytes = digits.and_then(|digits| STANDARD_NO_PAD.decode(digits).ok());
+    let key = bytes.and_then(|bytes| bytes.try_into().ok());
+    key.map(SecretKey)
+        .ok_or_else(|| Error::invalid("invalid key string"))
+}
+
+/// Keeps this manager's record encrypted with the cluster's current key.
+pub(crate) async fn follow(manager: Manager, identity: Arc<Identity>) {
+    let mut revision = manager.known.revision();
+    loop {
+        revision.mark_unchanged();
+        if let Err(error) = apply(&manager, &identity).await {
+            tracing::debug!(%error, "apply the cluster's unlock key");
+            tokio::time::sleep(RETRY).await;
+        } else if revision.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+pub(crate) async fn apply(manager: &Manager, identity: &Identity) -> Result<()> {
+    // Otherwise a slow caller could write a key that was replaced meanwhile.
+    let _turn = identity.unlock_key_turn.lock().await;
+    // Not a local read: a manager that replays the log would see the time before autolock.
+    let key = manager.members.cluster().await?.unlock_key;
+    if identity.record().welcome.unlock_key == key {
+        return Ok(());
+    }
+    identity.update(|record| record.welcome.unlock_key = key)
+}
