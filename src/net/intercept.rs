@@ -100,9 +100,11 @@ fn render(name: &str, networks: &[Calls<'_>], port: u16) -> Ruleset {
             to_host,
         ]);
         bridged.sets.push(keys.clone());
-        routed.chains[0]
-            .rules
-            .push(vec![from, to, Statement::Spread(Family::Ip, By::Turn(1), map.clone())]);
+        routed.chains[0].rules.push(vec![
+            from,
+            to,
+            Statement::Spread(Family::Ip, By::Turn(1), map.clone()),
+        ]);
         let proxy = vec![Value::Address((*gateway).into()), Value::Port(port)];
         let proxy = Set {
             name: map.into(),

@@ -376,6 +376,8 @@ fn filter_chains(side: &Side) -> [Chain; 3] {
             vec![
                 vec![Established, accept()],
                 needed_of_host(side),
+                // An intercepted call to a neighbour: the proxy listens on an ephemeral TCP port.
+                vec![Redirected, Statement::ToPorts(6, 32768, u16::MAX), accept()],
                 vec![drop()],
             ],
         ),
