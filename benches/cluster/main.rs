@@ -1,4 +1,4 @@
-//! A cluster at work: replicas until they run, a leader that dies, many pods, memory.
+//! A cluster at work: replicas until they run, a leader that dies, many pods, memory, overlay throughput.
 //!
 //! Everything runs on one machine, as a lab of three managers and a worker, so all of them share its processors and
 //! its disk. Times are those that a client sees who speaks to one manager over TLS. The limits are promises of the
@@ -8,6 +8,7 @@ mod client;
 #[path = "../measure.rs"]
 #[expect(dead_code, reason = "nothing here has the kernel's floor beside it")]
 mod measure;
+mod overlay;
 #[path = "../../tests/support/mod.rs"]
 #[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]
 mod support;
@@ -43,17 +44,20 @@ fn main() {
                 .expect("a runtime")
                 .block_on(client::run(&words[2..]));
         }
+        Some("sink") => overlay::sink(),
+        Some("source") => overlay::source(&words[2]),
         _ => compare(&words),
     }
 }
 
 /// Each part has a cluster of its own. `cargo bench --bench cluster -- loss` is that part alone.
 fn compare(words: &[String]) {
-    let parts: [(&str, fn()); 4] = [
+    let parts: [(&str, fn()); 5] = [
         ("load", load),
         ("admission", admission),
         ("loss", loss),
         ("failover", failover),
+        ("overlay", overlay::compare),
     ];
     let only = parts
         .iter()

@@ -1,0 +1,108 @@
+//! The throughput of one TCP connection between pods on two nodes, over VXLAN and then over WireGuard.
+
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::time::{Duration, Instant};
+
+use crate::support::cluster::{BUSYBOX, Cluster};
+use crate::support::lab::until;
+use crate::{ROUNDS, this};
+
+const PORT: u16 = 5201;
+const ROUND: Duration = Duration::from_secs(2);
+const BUFFER: usize = 128 << 10;
+
+pub(crate) fn compare() {
+    let cluster = Cluster::with_flags("overlay", 1, 1, "--encrypt-data-path=false");
+    let [client, server] = ["n1", "n2"].map(|node| enter_pod(&cluster, node));
+    let address = cluster
+        .kubectl("get pod n2 -o jsonpath={.status.podIP}")
+        .ok();
+    let mut sink = cluster.host().spawn(format!("{server} sink").split(' '));
+    let source = format!("{client} source {}", address.trim());
+    let measure = || {
+        let round = || {
+            cluster
+                .host()
+                .host(source.split(' '))
+                .stdout
+                .trim()
+                .parse()
+                .ok()
+        };
+        let mut rates: Vec<f64> = (0..ROUNDS).map(|_| until("a transfer", round)).collect();
+        rates.sort_by(f64::total_cmp);
+        rates[ROUNDS / 2]
+    };
+    let plain = measure();
+    cluster.line("orc swarm update --encrypt-data-path").ok();
+    let links = ["n1", "n2"].map(|node| {
+        until("the WireGuard interface", || {
+            let link = cluster.line_on(node, "ip -d link show orc-wg1000");
+            (link.code == 0).then_some(link.stdout)
+        })
+    });
+    let kind = if links[0].contains(" tun ") {
+        "user-space"
+    } else {
+        "kernel"
+    };
+    let encrypted = measure();
+    println!("one TCP connection between pods on two nodes, median of {ROUNDS}:");
+    println!("  {:26} {plain:6.0} Mbit/s", "VXLAN");
+    println!(
+        "  {:26} {encrypted:6.0} Mbit/s, {:.2} of VXLAN",
+        format!("{kind} WireGuard"),
+        encrypted / plain
+    );
+    let _ = sink.kill();
+    let _ = sink.wait();
+}
+
+/// Starts a pod named after its node. Returns the command that runs this program in its network namespace.
+fn enter_pod(cluster: &Cluster, node: &str) -> String {
+    let placed = format!(r#"--overrides={{"spec":{{"nodeName":"{node}"}}}}"#);
+    cluster
+        .kubectl(&format!(
+            "run {node} --image {BUSYBOX} {placed} -- sleep 3600"
+        ))
+        .ok();
+    cluster
+        .kubectl(&format!(
+            "wait --for condition=Ready --timeout 60s pod/{node}"
+        ))
+        .ok();
+    let pid = cluster
+        .on(
+            node,
+            ["sh", "-c", "orc inspect -f {{.State.Pid}} $(orc ps -q)"],
+        )
+        .ok();
+    format!(
+        "orc lab exec {node} -- nsenter -n -t {} {}",
+        pid.trim(),
+        this()
+    )
+}
+
+/// Discards what its clients send.
+pub(crate) fn sink() {
+    let listener = TcpListener::bind(("0.0.0.0", PORT)).expect("a port");
+    let mut buffer = vec![0; BUFFER];
+    for mut stream in listener.incoming().flatten() {
+        while stream.read(&mut buffer).is_ok_and(|length| length > 0) {}
+    }
+}
+
+/// Sends for one round, and prints the Mbit/s until the sink had read all of it.
+pub(crate) fn source(address: &str) {
+    let mut stream = TcpStream::connect((address, PORT)).expect("a connection");
+    let (buffer, started, mut bytes) = (vec![0; BUFFER], Instant::now(), 0);
+    while started.elapsed() < ROUND {
+        stream.write_all(&buffer).expect("a write");
+        bytes += BUFFER;
+    }
+    stream.shutdown(Shutdown::Write).expect("a shutdown");
+    assert_eq!(stream.read(&mut [0]).expect("the end"), 0);
+    println!("{}", bytes as f64 * 8e-6 / started.elapsed().as_secs_f64());
+}
