@@ -190,7 +190,7 @@ fuzz: ## Fuzzes the parsers that docs/fuzzing.md lists
 	done
 
 # Each stage is a script in tests/vm; tests/vm/README.md describes them.
-VM_STAGES ?= runtime engine systemd drivers package app power
+VM_STAGES ?= runtime engine systemd drivers wireguard package app power
 VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils
 
 vm: deps-test images dist ## Tests the packages on Debian 12 in QEMU, with systemd, cgroup v2, ufw and dockerd

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use orc_base::{Error, Result};
-use orc_host::cluster::{OVERLAY, is_encrypted};
+use orc_host::cluster::OVERLAY;
 use orc_host::container::Content;
 use orc_host::network::NetworkSpec;
 use orc_host::swarm::{
@@ -37,7 +37,7 @@ pub fn lower(project: &Project, given: Given<'_>) -> Result<Stack> {
     let mut refusals = findings(project, &mut stack);
     refusals.extend(underlay_networks(project));
     let sources = sources(project, given.contents, &mut stack)?;
-    refusals.extend(networks(project, &mut stack));
+    networks(project, &mut stack);
     let mut beside = Vec::new();
     // What a provider stands for was there before.
     for one in project
@@ -214,8 +214,7 @@ fn free(project: &Project, path: &Path, taken: &BTreeSet<String>) -> String {
 }
 
 /// Adds the networks that services join. The answer is what cannot be done.
-fn networks(project: &Project, stack: &mut Stack) -> Vec<Error> {
-    let mut refusals = Vec::new();
+fn networks(project: &Project, stack: &mut Stack) {
     let joined: BTreeSet<&String> = project
         .services
         .values()
@@ -224,11 +223,6 @@ fn networks(project: &Project, stack: &mut Stack) -> Vec<Error> {
     for (key, network) in &project.networks {
         if !joined.contains(key) || network.external {
             continue;
-        }
-        if is_encrypted(&network.driver_opts) {
-            refusals.push(Error::unsupported(format!(
-                "networks.{key}.driver_opts.encrypted: not supported: traffic between nodes is not encrypted: remove the option"
-            )));
         }
         if network.ipam.is_some() {
             let text = format!(
@@ -248,5 +242,4 @@ fn networks(project: &Project, stack: &mut Stack) -> Vec<Error> {
             ..NetworkSpec::default()
         });
     }
-    refusals
 }

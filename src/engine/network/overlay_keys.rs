@@ -91,7 +91,7 @@ mod tests {
     fn rotates_by_age_and_generation_and_keeps_the_published_key() {
         let directory = tempfile::tempdir().unwrap();
         let keys = OverlayKeys(directory.path().join("wireguard.json"));
-        let newest = |generation, age| keys.newest(generation, DAY, Time::EPOCH + age).unwrap();
+        let newest = |generation, age| keys.newest(generation, DAY, Time::EPOCH.plus(age)).unwrap();
         let first = newest("a", Duration::ZERO);
         assert_eq!(newest("a", DAY / 2), first);
         let second = newest("a", DAY);

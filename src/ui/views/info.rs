@@ -22,7 +22,10 @@ fn cluster(part: &LocalState) -> Vec<(&'static str, String)> {
         LocalState::Active(known) => ("active", node(known)),
         LocalState::Error { node: known, error } => {
             let why = (" Error", error.clone());
-            ("error", node(known).into_iter().chain([why]).collect())
+            (
+                if known.is_locked { "locked" } else { "error" },
+                node(known).into_iter().chain([why]).collect(),
+            )
         }
     };
     std::iter::once(("Swarm", word.to_owned()))
