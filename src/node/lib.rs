@@ -425,10 +425,11 @@ impl Membership for Member {
         let networks = networks(spec)?;
         check_certificate_life(spec.settings.certificate_life)?;
         addresses::check(&networks)?;
-        // A cluster on loopback has one node, and no traffic to encrypt.
-        if networks.encrypted && !address.ip().is_loopback() {
-            wireguard::check_host()
-                .context(|| "encrypt the data path (`--encrypt-data-path=false` turns it off)")?;
+        // One node needs no overlay, so this must not keep a cluster from starting.
+        if networks.encrypted
+            && let Err(error) = wireguard::check_host()
+        {
+            tracing::warn!(%error, "containers on this node will not reach those on other nodes");
         }
         let unlock_key = (spec.settings.autolock == Some(true)).then(SecretKey::generate);
         let cluster = orc_store::ClusterId::random().to_string();
