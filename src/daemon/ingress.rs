@@ -33,10 +33,13 @@ pub(crate) struct Settings {
 /// Where the proxy listens.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct Listen {
+    /// Address to listen on [default: all]
     #[arg(long)]
     address: Option<IpAddr>,
+    /// Port for HTTP [default: 80]
     #[arg(long)]
     http_port: Option<u16>,
+    /// Port for HTTPS [default: 443]
     #[arg(long)]
     https_port: Option<u16>,
 }

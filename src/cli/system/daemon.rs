@@ -34,6 +34,7 @@ enum Command {
     /// Run the proxy that serves routes; the daemon starts it
     #[command(hide = true)]
     Proxy {
+        /// Path of its control socket
         control: std::path::PathBuf,
         #[command(flatten)]
         listen: daemon::ingress::Listen,

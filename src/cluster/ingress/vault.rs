@@ -11,6 +11,7 @@ use orc_kube::{Object, Objects, Patch, Reason, Target, WriteOptions};
 use orc_swarm::keys::PART;
 
 use crate::ingress::class::MANAGER;
+use crate::ingress::view::decode;
 
 const KEY: &str = "value";
 
@@ -43,9 +44,4 @@ impl Vault for Secrets {
             .await?;
         Ok(())
     }
-}
-
-/// A value of a Secret as text.
-pub(super) fn decode(value: &str) -> String {
-    String::from_utf8_lossy(&BASE64_STANDARD.decode(value).unwrap_or_default()).into_owned()
 }

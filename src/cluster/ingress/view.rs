@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::{Context as _, Error, Result};
 use orc_host::ingress::settings::{CANARY, IDLE_TIMEOUT};
 use orc_host::ingress::table::KeyPair;
@@ -13,8 +14,6 @@ use orc_kube::kinds::VIRTUAL_IP;
 use orc_kube::node_keys::ADDRESS;
 use orc_swarm::keys::{CANARY_STATE, IDLE_REPLICAS};
 use serde_json::{Value, json};
-
-use crate::ingress::vault::decode;
 
 pub(super) const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 const OF_SERVICE: &str = "kubernetes.io/service-name";
@@ -280,4 +279,9 @@ fn essence(kind: &str, object: Object) -> Option<Object> {
         _ => return Some(object),
     }
     Some(brief)
+}
+
+/// A value of a Secret as text.
+pub(super) fn decode(value: &str) -> String {
+    String::from_utf8_lossy(&BASE64_STANDARD.decode(value).unwrap_or_default()).into_owned()
 }

@@ -2,6 +2,7 @@
 
 import http.client
 import itertools
+import pathlib
 import signal
 import sys
 import threading
@@ -14,10 +15,13 @@ results = set()
 connection = http.client.HTTPConnection(address, timeout=50)
 connection.connect()
 connection.auto_open = 0
-for method in itertools.cycle(methods):
+for count, method in enumerate(itertools.cycle(methods)):
+    is_last = stop.wait(0.01)
     connection.request(method, "/", headers={"Host": host})
     response = connection.getresponse()
     results.add(f"{response.status} {response.read().decode().strip()}")
-    if stop.wait(0.01):
+    if count == 8:
+        pathlib.Path("loading").touch()
+    if is_last:
         break
 print("\n".join(sorted(results)))
