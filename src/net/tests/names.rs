@@ -376,13 +376,17 @@ fn many_containers_of_one_name_need_tcp_and_take_turns() {
         let short = ask(&place, EMBEDDED, "web", RecordType::A);
         assert!(short.metadata.truncation && !short.answers.is_empty());
         let mut firsts = std::collections::BTreeSet::new();
-        for _ in 0..40 {
+        // Other tests' queries advance the same counter, so 40 of ours may not see every turn.
+        for _ in 0..1000 {
             let mut all = addresses(&ask_tcp(&place, EMBEDDED, "web", RecordType::A));
             firsts.insert(all[0]);
             all.sort();
             assert_eq!(all, expected);
+            if firsts.len() == expected.len() {
+                break;
+            }
         }
-        assert!(firsts.len() > 30);
+        assert_eq!(firsts.len(), expected.len());
     });
 }
 
