@@ -21,6 +21,8 @@ mod fixtures;
 mod follow;
 #[cfg(test)]
 mod format_tests;
+mod founding;
+mod joining;
 mod leaving;
 mod listeners;
 pub mod lock;
@@ -57,13 +59,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use orc_apiserver::join::{self, JoinResponse, ListenAddress, new_member};
-use orc_apiserver::membership::{Founding, Networks, check_certificate_life};
+use orc_apiserver::membership::{Founding, check_certificate_life};
 use orc_apiserver::server::kubeconfig;
 use orc_base::clock::SystemClock;
 use orc_base::dirs::Dirs;
-use orc_base::subnet::{Subnet, split_cidr};
 use orc_base::task::Tasks;
-use orc_base::{Clock, Context as _, Error, Kind, Result, fs};
+use orc_base::{Clock, Context as _, Error, Result, fs};
 use orc_cluster::swarm::{self, Swarm};
 use orc_cluster::volume::{NodeDaemon, Volumes};
 use orc_docker::Client;
@@ -422,7 +423,7 @@ impl Membership for Member {
             interface: spec.interface.as_deref(),
         })?;
         let name = self.name(spec.name.as_deref()).await?;
-        let networks = networks(spec)?;
+        let networks = founding::networks(spec)?;
         check_certificate_life(spec.settings.certificate_life)?;
         addresses::check(&networks)?;
         // One node needs no overlay, so this must not keep a cluster from starting.
@@ -519,7 +520,7 @@ impl Membership for Member {
             },
         };
         let name = self.name(spec.name.as_deref()).await?;
-        let (welcome, key) = self.knock(&token, spec, &name, place).await?;
+        let (welcome, key) = joining::request(&self.clock, &token, spec, &name, place).await?;
         let record = Record {
             node: name.clone(),
             listen,
@@ -891,72 +892,4 @@ impl Member {
         }
         begun.context(|| "recover the cluster")
     }
-
-    /// Asks the members one after the other to be let in.
-    async fn knock(
-        &self,
-        token: &JoinToken,
-        spec: &JoinSpec,
-        name: &str,
-        place: ListenAddress,
-    ) -> Result<(JoinResponse, String)> {
-        let mut failures = Vec::new();
-        for remote in &spec.remote {
-            let address = orc_host::swarm::address(remote).ok_or_else(|| {
-                Error::invalid(format!(
-                    "invalid manager address `{remote}`: use an address such as 10.0.0.5:{PORT}"
-                ))
-            })?;
-            let port = if address.port() == 0 {
-                PORT
-            } else {
-                address.port()
-            };
-            let manager = (address.ip(), port).into();
-            match join::join(token, manager, name, place, self.clock.clone()).await {
-                Err(error) if matches!(error.kind(), Kind::Unavailable | Kind::Timeout) => {
-                    failures.push(error);
-                }
-                other => return other,
-            }
-        }
-        Err(Error::all(failures).err().unwrap_or_else(|| {
-            Error::invalid("a manager address is required, such as 10.0.0.5:2377")
-        }))
-    }
-}
-
-/// A unique local prefix with a random global ID (RFC 4193, 3.1).
-fn unique_local_prefix() -> std::net::Ipv6Addr {
-    let mut octets = [0; 16];
-    octets[0] = 0xfd;
-    octets[1..6].copy_from_slice(&orc_base::id::random_bytes::<5>());
-    octets.into()
-}
-
-fn networks(spec: &InitSpec) -> Result<Networks> {
-    let mut networks = Networks {
-        data_port: spec.data_port,
-        encrypted: spec.settings.encrypted.unwrap_or(true),
-        vip: spec.settings.vip.flatten(),
-        ipv6: spec.dual_stack.then(unique_local_prefix),
-        ..Networks::default()
-    };
-    if let Some(pods) = &spec.task_addresses {
-        let (address, prefix) = split_cidr(pods).ok_or_else(|| {
-            Error::invalid(format!(
-                "invalid address pool `{pods}`: use a CIDR such as 10.244.0.0/16"
-            ))
-        })?;
-        // Clients send Docker's default, 10.0.0.0/8, which has room for both default ranges.
-        let pool = Subnet::of(address, prefix)?;
-        if !(pool.covers(networks.all_pods()) && pool.covers(networks.all_services())) {
-            networks.pods = (address, prefix);
-        }
-    }
-    if let Some(prefix) = spec.task_prefix {
-        networks.share = prefix;
-    }
-    networks.check()?;
-    Ok(networks)
 }
