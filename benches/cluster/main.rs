@@ -12,6 +12,7 @@ mod overlay;
 #[path = "../../tests/support/mod.rs"]
 #[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]
 mod support;
+mod wake;
 
 use std::io::{BufRead as _, BufReader};
 use std::time::{Duration, Instant};
@@ -29,6 +30,7 @@ const KILLS: usize = 20;
 /// What the design promises, in milliseconds.
 const REPLICAS_LIMIT_MS: f64 = 2000.0;
 const FAILOVER_LIMIT_MS: f64 = 1000.0;
+const VIP_LIMIT_MS: f64 = 2000.0;
 const LOSS_LIMIT_MS: f64 = 15_000.0;
 const QUICK_LOSS_LIMIT_MS: f64 = 3000.0;
 const WITHDRAWN_LIMIT_MS: f64 = 1000.0;
@@ -46,18 +48,22 @@ fn main() {
         }
         Some("sink") => overlay::sink(),
         Some("source") => overlay::source(&words[2]),
+        Some("request") => wake::request(),
+        Some("program") => wake::program(),
         _ => compare(&words),
     }
 }
 
 /// Each part has a cluster of its own. `cargo bench --bench cluster -- loss` is that part alone.
 fn compare(words: &[String]) {
-    let parts: [(&str, fn()); 5] = [
+    let parts: [(&str, fn()); 7] = [
         ("load", load),
         ("admission", admission),
         ("loss", loss),
         ("failover", failover),
+        ("vip", vip),
         ("overlay", overlay::compare),
+        ("wake", wake::compare),
     ];
     let only = parts
         .iter()
@@ -308,10 +314,25 @@ fn memory(cluster: &Cluster, when: &str) {
 
 /// Kills the leader while somebody writes through another manager.
 fn failover() {
-    let cluster = &Cluster::new("failover", 3, 0);
+    let cluster = Cluster::new("failover", 3, 0);
+    kill_leaders(&cluster, &|other| kubeconfig(&cluster, other), FAILOVER_LIMIT_MS);
+}
+
+/// Kills the leader while somebody writes through the virtual IP, which it holds.
+fn vip() {
+    let cluster = Cluster::with_flags("vip", 3, 0, "--vip $NET.200");
+    let script = "orc kube config >vip.yaml; kubectl --kubeconfig vip.yaml config view --raw -o json";
+    cluster.file("vip.json", &cluster.sh(script).ok());
+    let file = cluster.host().path().join("vip.json");
+    print!("through the virtual IP: ");
+    kill_leaders(&cluster, &|_| file.display().to_string(), VIP_LIMIT_MS);
+}
+
+/// `config` is the writer's kubeconfig, given a manager that survives.
+fn kill_leaders(cluster: &Cluster, config: &dyn Fn(&str) -> String, limit_ms: f64) {
     let kills = std::env::var("BENCH_RUNS").ok();
     let kills = kills.and_then(|text| text.parse().ok()).unwrap_or(KILLS);
-    let mut gaps: Vec<Duration> = (0..kills).map(|_| kill(cluster)).collect();
+    let mut gaps: Vec<Duration> = (0..kills).map(|_| kill(cluster, config)).collect();
     gaps.sort_unstable();
     let at = |part: usize| gaps[(gaps.len() * part / 100).min(gaps.len() - 1)].as_millis();
     println!(
@@ -320,12 +341,12 @@ fn failover() {
         at(90),
         at(100)
     );
-    print_limit("to the next accepted write", &gaps, FAILOVER_LIMIT_MS);
+    print_limit("to the next accepted write", &gaps, limit_ms);
 }
 
-fn kill(cluster: &Cluster) -> Duration {
+fn kill(cluster: &Cluster, config: &dyn Fn(&str) -> String) -> Duration {
     let (leader, other) = leader(cluster);
-    let file = kubeconfig(cluster, &other);
+    let file = config(&other);
     let mut writer = cluster
         .host()
         .spawn([&this(), "client", &file, "writes", "0"]);

@@ -1,0 +1,83 @@
+//! What a request to a service that was scaled to zero takes, beside the start of the same program without a container.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::measure::{median, print_limit};
+use crate::support::cluster::{BUSYBOX, Cluster};
+use crate::support::lab::Lab;
+use crate::{micros, this};
+
+const ROUNDS: usize = 9;
+const LIMIT_MS: f64 = 100.0;
+const PROGRAM: &str = "httpd -f -p 8000";
+
+pub(crate) fn compare() {
+    let file = format!(
+        "{{name: wake, services: {{web: {{image: '{BUSYBOX}', command: {PROGRAM}, init: true, stop_grace_period: 0s,
+          x-orc-route: {{host: wake.localhost, port: 8000, idle_timeout: 1s}}}}}}}}"
+    );
+    let host = Lab::with_busybox("wake");
+    std::fs::write(host.path().join("compose.yaml"), &file).expect("a file");
+    measure("on a host", &host, "", "");
+    drop(host);
+    let cluster = Cluster::new("wake", 1, 0);
+    cluster.file("compose.yaml", &file);
+    let node = "orc lab exec n1 --";
+    measure("in a cluster", cluster.host(), node, "--cluster");
+}
+
+/// `enter` is the prefix of commands for the node.
+fn measure(place: &str, host: &Lab, enter: &str, flags: &str) {
+    host.script(&format!("{enter} orc up -d {flags}"));
+    let time = |what| micros(host.script(&format!("{enter} {} {what}", this())).trim());
+    let (mut whole, mut own) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        host.eventually(&format!(r#"test -z "$({enter} orc ps -q)""#));
+        // The teardown of the previous replica is not part of a wake.
+        std::thread::sleep(Duration::from_secs(1));
+        own.push(time("program"));
+        whole.push(time("request"));
+    }
+    let start = median(&own);
+    println!(
+        "wake from zero {place}, median of {ROUNDS}: {:.1?}; the program alone {start:.1?}",
+        median(&whole)
+    );
+    let added = Vec::from_iter(whole.iter().map(|time| time.saturating_sub(start)));
+    print_limit("added by orc", &added, LIMIT_MS);
+}
+
+/// Prints the microseconds until the program behind the route responds.
+pub(crate) fn request() {
+    let start = Instant::now();
+    assert!(responds(80));
+    println!("{}", start.elapsed().as_micros());
+}
+
+/// Prints the microseconds from the program's exec to its first response.
+pub(crate) fn program() {
+    let start = Instant::now();
+    let child = Command::new("busybox").args(PROGRAM.split(' ')).spawn();
+    let mut child = child.expect("busybox");
+    while !responds(8000) {
+        assert!(start.elapsed().as_secs() < 10, "httpd did not start");
+        std::thread::sleep(Duration::from_micros(200));
+    }
+    println!("{}", start.elapsed().as_micros());
+    child.kill().expect("a signal");
+    child.wait().expect("its exit");
+}
+
+/// Whether the response is httpd's error page, which the proxy does not have.
+fn responds(port: u16) -> bool {
+    let exchange = || {
+        let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+        stream.write_all(b"GET /none HTTP/1.0\r\nHost: wake.localhost\r\n\r\n")?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).map(|_| response)
+    };
+    exchange().is_ok_and(|response| response.contains("<HTML>"))
+}
