@@ -315,13 +315,18 @@ fn memory(cluster: &Cluster, when: &str) {
 /// Kills the leader while somebody writes through another manager.
 fn failover() {
     let cluster = Cluster::new("failover", 3, 0);
-    kill_leaders(&cluster, &|other| kubeconfig(&cluster, other), FAILOVER_LIMIT_MS);
+    kill_leaders(
+        &cluster,
+        &|other| kubeconfig(&cluster, other),
+        FAILOVER_LIMIT_MS,
+    );
 }
 
 /// Kills the leader while somebody writes through the virtual IP, which it holds.
 fn vip() {
     let cluster = Cluster::with_flags("vip", 3, 0, "--vip $NET.200");
-    let script = "orc kube config >vip.yaml; kubectl --kubeconfig vip.yaml config view --raw -o json";
+    let script =
+        "orc kube config >vip.yaml; kubectl --kubeconfig vip.yaml config view --raw -o json";
     cluster.file("vip.json", &cluster.sh(script).ok());
     let file = cluster.host().path().join("vip.json");
     print!("through the virtual IP: ");
