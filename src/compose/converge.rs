@@ -497,7 +497,7 @@ impl<'a> Step<'a> {
     fn keep(&self, put: impl FnOnce(&mut Provided) -> bool) {
         let given = self.world.given.lock();
         let new = put(&mut given.unwrap_or_else(PoisonError::into_inner));
-        debug_assert!(new, "a provider runs only once per plan");
+        assert!(new, "a provider runs only once per plan");
     }
 
     async fn build(&self, build: &ImageBuild) -> Result<()> {

@@ -635,7 +635,7 @@ impl Plan {
         let id = self.operations.len();
         after.sort_unstable();
         after.dedup();
-        debug_assert!(after.iter().all(|other| *other < id));
+        assert!(after.iter().all(|other| *other < id));
         self.operations.push(Operation {
             id,
             action,

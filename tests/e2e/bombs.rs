@@ -10,10 +10,13 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 /// Processor time for a refusal. Unoptimised code takes tens of times as long.
-const TIME: Duration = match cfg!(debug_assertions) {
-    true => Duration::from_secs(10),
-    false => Duration::from_millis(200),
-};
+fn limit() -> Duration {
+    match env!("CARGO_BIN_EXE_orc").ends_with("/debug/orc") {
+        true => Duration::from_secs(10),
+        false => Duration::from_millis(200),
+    }
+}
+
 /// How often a slow run is done again.
 const TRIES: usize = 4;
 /// Memory that the program may have beside its own code, in KiB: `ulimit -d`. One that takes more is
@@ -37,7 +40,7 @@ fn each_is_refused_in_little_time_and_memory() {
         let mut ended = run(directory.path(), MEMORY_KIB);
         // A machine that does other things, too, is slow at times, but not each time.
         for _ in 0..TRIES {
-            if ended.time >= TIME {
+            if ended.time >= limit() {
                 ended = run(directory.path(), MEMORY_KIB);
             }
         }
@@ -46,7 +49,7 @@ fn each_is_refused_in_little_time_and_memory() {
         assert_eq!(status.code(), Some(1), "{}: {status}: {said}", bomb.name);
         let first = said.lines().next().unwrap_or_default();
         assert!(first.ends_with(bomb.refusal), "{}: {first}", bomb.name);
-        assert!(time < TIME, "{}: {time:?}", bomb.name);
+        assert!(time < limit(), "{}: {time:?}", bomb.name);
         let left = std::fs::read_dir(directory.path()).expect("the directory");
         let left = left.count();
         assert_eq!(left, bomb.files.len(), "{}: nothing is made", bomb.name);

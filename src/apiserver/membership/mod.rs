@@ -367,7 +367,7 @@ impl Members {
             // What it shows now, and what it will show.
             record.certificates.retain(|serial| *serial == peer.serial);
             record.certificates.push(serial(&answer)?);
-            debug_assert!(record.certificates.len() <= CERTIFICATES);
+            assert!(record.certificates.len() <= CERTIFICATES);
             let guards = vec![records.roots_unchanged()?, records.node_unchanged(&name)?];
             Ok((answer, guards, vec![records::put("nodes", &name, &record)?]))
         })

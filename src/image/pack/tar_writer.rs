@@ -60,7 +60,7 @@ impl<'o> TarWriter<'o> {
 
     /// Begins an entry. Its data must follow, all of it.
     pub(super) fn header(&mut self, header: &Header) -> Result<()> {
-        debug_assert_eq!(self.expected, 0, "the previous entry is incomplete");
+        assert_eq!(self.expected, 0, "the previous entry is incomplete");
         let table = sparse_table(&header.kind);
         let size = match &header.kind {
             EntryKind::File(size) => *size,
@@ -87,7 +87,7 @@ impl<'o> TarWriter<'o> {
 
     /// Adds to the data of the entry.
     pub(super) fn data(&mut self, bytes: &[u8]) -> Result<()> {
-        debug_assert!(
+        assert!(
             bytes.len() as u64 <= self.expected,
             "data exceeds the size in the header"
         );
