@@ -106,6 +106,16 @@ impl Dirs {
         self.run.join("ns")
     }
 
+    /// Where the user namespaces of containers and sandboxes are pinned, with their ID ranges.
+    pub fn user_namespaces(&self) -> PathBuf {
+        self.run.join("userns")
+    }
+
+    /// The network namespace of a rootless daemon, and the files of the processes that keep it.
+    pub fn rootless(&self) -> PathBuf {
+        self.run.join("rootless")
+    }
+
     /// One directory for each lab of several machines on this one.
     pub fn labs(&self) -> PathBuf {
         self.data.join("labs")

@@ -3,6 +3,7 @@
 //! Nothing here knows what a container is. A thing belongs in this crate only when at least two
 //! layers that do not know each other need it.
 
+pub mod bridge_net;
 pub mod clock;
 pub mod dirs;
 pub mod error;

@@ -1,0 +1,128 @@
+//! The network namespace that has the containers' bridges.
+//!
+//! Under root it is the host's, and these functions add nothing. A rootless process stays in the host's namespace,
+//! so that it reaches registries and publishes ports as its user does, and goes through here for the other one.
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::{OnceLock, mpsc};
+
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
+use rustix::thread::{CapabilitySet, CapabilitySets, LinkNameSpaceType};
+use tokio::net::{TcpSocket, TcpStream};
+
+use crate::error::{Context, Result};
+
+type Job = Box<dyn FnOnce() + Send>;
+
+struct Separate {
+    namespace: OwnedFd,
+    /// A thread inside, which keeps working after the process has dropped its capabilities.
+    sockets: Thread,
+    /// One that stays outside, for threads that have entered.
+    host: Thread,
+}
+
+static SEPARATE: OnceLock<Separate> = OnceLock::new();
+
+struct Thread(mpsc::Sender<Job>);
+
+impl Thread {
+    fn start(name: &str) -> io::Result<Self> {
+        let (sender, jobs) = mpsc::channel::<Job>();
+        let thread = std::thread::Builder::new().name(name.into());
+        thread.spawn(move || jobs.into_iter().for_each(|job| job()))?;
+        Ok(Self(sender))
+    }
+
+    fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let (done, result) = mpsc::sync_channel(1);
+        let _ = self.0.send(Box::new(move || drop(done.send(work()))));
+        result.recv().expect("a job has panicked")
+    }
+}
+
+/// Makes `namespace` that of the bridges, for the rest of this process. Call it from the host's.
+pub fn set(namespace: OwnedFd) -> Result<()> {
+    let separate = Separate {
+        namespace,
+        sockets: Thread::start("orc-bridge-net")?,
+        host: Thread::start("orc-host-net")?,
+    };
+    let separate = SEPARATE.get_or_init(|| separate);
+    separate.sockets.run(enter)?;
+    let none = CapabilitySets {
+        effective: CapabilitySet::empty(),
+        permitted: CapabilitySet::empty(),
+        inheritable: CapabilitySet::empty(),
+    };
+    [&separate.sockets, &separate.host]
+        .into_iter()
+        .try_for_each(
+            |thread| Ok(thread.run(move || rustix::thread::set_capabilities(None, none))?),
+        )
+}
+
+/// Runs `work` in the host's namespace, without capabilities if that is another one.
+pub fn on_host<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match SEPARATE.get() {
+        Some(separate) => separate.host.run(work),
+        None => work(),
+    }
+}
+
+/// Whether the bridges are outside the host's namespace, which means that the daemon is rootless.
+pub fn is_separate() -> bool {
+    SEPARATE.get().is_some()
+}
+
+/// Moves the calling thread there. It cannot return.
+pub fn enter() -> Result<()> {
+    let Some(separate) = SEPARATE.get() else {
+        return Ok(());
+    };
+    let kind = Some(LinkNameSpaceType::Network);
+    rustix::thread::move_into_link_name_space(separate.namespace.as_fd(), kind)
+        .context(|| "enter the rootless network namespace")
+}
+
+/// Runs `work` there.
+pub fn inside<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    if !is_separate() {
+        return work();
+    }
+    let runtime = tokio::runtime::Handle::try_current().ok();
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, || {
+            let _runtime = runtime.as_ref().map(tokio::runtime::Handle::enter);
+            enter().and_then(|()| work())
+        });
+        let joined = thread?.join();
+        joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+/// A non-blocking socket there, in the family of `address`.
+pub fn socket(address: SocketAddr, kind: SocketType) -> io::Result<OwnedFd> {
+    let family = match address {
+        SocketAddr::V4(_) => AddressFamily::INET,
+        SocketAddr::V6(_) => AddressFamily::INET6,
+    };
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let create = move || Ok(rustix::net::socket_with(family, kind, flags, None)?);
+    match SEPARATE.get() {
+        Some(separate) => separate.sockets.run(create),
+        None => create(),
+    }
+}
+
+/// A TCP socket there, to bind or connect to `address`.
+pub fn tcp_socket(address: SocketAddr) -> io::Result<TcpSocket> {
+    socket(address, SocketType::STREAM).map(|socket| TcpSocket::from_std_stream(socket.into()))
+}
+
+/// Connects to a container.
+pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    tcp_socket(address)?.connect(address).await
+}
