@@ -2,3 +2,4 @@
 
 pub mod overlay;
 pub mod root;
+pub mod userns;

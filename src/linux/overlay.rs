@@ -24,14 +24,35 @@ use rustix::thread::{UnshareFlags, unshare_unsafe};
 
 use orc_base::{Context, Error, Result};
 
+use crate::userns;
+
 /// The longest value that fsconfig(2) takes.
 const MAX_VALUE: usize = 255;
 /// The longest option string of mount(2), which silently truncates at the page size.
 const MAX_OPTIONS: usize = 4095;
 /// Features that would leave references to lower layers in the upper directory.
 const DISABLED: [&str; 3] = ["index", "metacopy", "redirect_dir"];
+/// With `userxattr`, the other two are off and cannot be named.
+const DISABLED_IN_USERNS: [&str; 1] = ["index"];
 /// What overlayfs takes for itself in a path.
 const SPECIAL: &[char] = &[',', ':', '\\'];
+
+/// The extended attribute that makes a directory hide those of lower layers. Only the host's root can set `trusted.*`.
+pub fn opaque_xattr() -> &'static str {
+    if userns::is_nested() {
+        "user.overlay.opaque"
+    } else {
+        "trusted.overlay.opaque"
+    }
+}
+
+fn disabled() -> &'static [&'static str] {
+    if userns::is_nested() {
+        &DISABLED_IN_USERNS
+    } else {
+        &DISABLED
+    }
+}
 
 /// Where changes go.
 #[derive(Debug, Clone, Copy)]
@@ -52,7 +73,18 @@ pub fn stack(
     writable: Option<Writable<'_>>,
     attributes: MountAttrFlags,
 ) -> Result<OwnedFd> {
+    stack_labelled(lowers, writable, attributes, None)
+}
+
+/// [`stack`] with an SELinux context for all files.
+pub fn stack_labelled(
+    lowers: &[impl AsRef<Path>],
+    writable: Option<Writable<'_>>,
+    attributes: MountAttrFlags,
+    label: Option<&str>,
+) -> Result<OwnedFd> {
     let layers = Layers {
+        label: label.map(str::to_owned),
         lowers: lowers.iter().map(open).collect::<Result<_>>()?,
         changes: writable
             .map(|writable| Ok::<_, Error>([open(writable.upper)?, open(writable.work)?]))
@@ -103,6 +135,7 @@ struct Layers {
     changes: Option<[Layer; 2]>,
     volatile: bool,
     attributes: MountAttrFlags,
+    label: Option<String>,
 }
 
 enum Failed {
@@ -201,7 +234,15 @@ impl Layers {
         if self.volatile {
             options += ",volatile";
         }
-        options.extend(DISABLED.map(|key| format!(",{key}=off")));
+        if userns::is_nested() {
+            options += ",userxattr";
+        }
+        options.extend(
+            self.label
+                .iter()
+                .map(|label| format!(",context=\"{label}\"")),
+        );
+        options.extend(disabled().iter().map(|key| format!(",{key}=off")));
         if options.len() > MAX_OPTIONS {
             return Err(Error::unsupported(
                 "too many layers for this kernel: use Linux 6.7 or newer, or an image with fewer layers",
@@ -220,8 +261,15 @@ impl Layers {
         if self.volatile {
             fsconfig_set_flag(overlay, "volatile").context(|| "set volatile")?;
         }
-        for key in DISABLED {
-            fsconfig_set_string(overlay, key, "off").context(|| format!("set {key}=off"))?;
+        if userns::is_nested() {
+            fsconfig_set_flag(overlay, "userxattr").context(|| "set userxattr")?;
+        }
+        if let Some(label) = &self.label {
+            fsconfig_set_string(overlay, "context", label)
+                .context(|| format!("set the SELinux context {label}"))?;
+        }
+        for key in disabled() {
+            fsconfig_set_string(overlay, *key, "off").context(|| format!("set {key}=off"))?;
         }
         let what = || format!("mount an overlay of {} layers", self.lowers.len());
         fsconfig_create(overlay).context(what)?;
@@ -293,6 +341,7 @@ mod tests {
     fn layers(lowers: &[PathBuf], changes: Option<[&Path; 2]>) -> Layers {
         Layers {
             volatile: changes.is_some(),
+            label: None,
             lowers: lowers.iter().map(open).collect::<Result<_>>().unwrap(),
             changes: changes.map(|both| both.map(|path| open(path).unwrap())),
             attributes: MountAttrFlags::MOUNT_ATTR_NODEV,

@@ -44,7 +44,10 @@ impl Interceptor {
 
     /// Replaces the rules if they differ or another program has deleted them.
     pub fn set(&mut self, networks: &[Calls<'_>], port: u16) -> Result<()> {
-        let (ruleset, mut nft) = (render(&self.table, networks, port), Nft::open()?);
+        let (ruleset, mut nft) = (
+            render(&self.table, networks, port),
+            orc_base::bridge_net::inside(Nft::open)?,
+        );
         if self.applied.as_ref() != Some(&ruleset)
             || !networks.is_empty() && !nft.has_table(Family::Ip, &self.table)?
         {

@@ -22,6 +22,7 @@
 //! ```
 
 pub mod addressing;
+mod bandwidth;
 pub mod cluster;
 pub mod doctor;
 pub mod firewall;
@@ -42,4 +43,5 @@ mod worker;
 mod tests;
 
 pub use crate::dns::cluster::ClusterNames;
+pub use crate::kernel::netns::adopt as pin_namespace;
 pub use crate::net::{Config, Net};

@@ -330,7 +330,7 @@ pub struct PublishedPort {
 impl PublishedPort {
     /// Whether the daemon may have to answer on it: where no rule leads ([`crate::ports::relay`]).
     pub(crate) fn is_answered(&self) -> bool {
-        self.host_ip.is_ipv6()
+        self.host_ip.is_ipv6() || orc_base::bridge_net::is_separate()
     }
 
     /// Whether one socket of the host cannot be both.

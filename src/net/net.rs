@@ -13,7 +13,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use orc_base::task::Tasks;
-use orc_base::{Context, Error, Id, Name, Result};
+use orc_base::{Context, Error, Id, Name, Result, bridge_net};
 use orc_host::cluster::{Ipv6Prefix, ServicePort};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{Notify, oneshot};
@@ -133,9 +133,10 @@ impl Net {
             config.resolv_conf.clone(),
             servers.collect(),
         ));
-        let (rules, links) = (Watch::rules()?, Watch::links()?);
+        let (rules, links) = bridge_net::inside(|| Ok((Watch::rules()?, Watch::links()?)))?;
         let (tag, mode) = (config.table.clone(), config.firewall.mode);
-        let firewall = Worker::start("orc-firewall", move || HostFirewall::open(tag, mode)).await?;
+        let open = move || bridge_net::enter().and_then(|()| HostFirewall::open(tag, mode));
+        let firewall = Worker::start("orc-firewall", open).await?;
         let host = HostAccess::new(
             config.firewall,
             &config.table,
@@ -154,6 +155,7 @@ impl Net {
                 resolv_conf: config.resolv_conf.clone(),
             };
             Worker::start("orc-net", move || {
+                bridge_net::enter()?;
                 let driver = Box::new(Bridge::open(&table)?);
                 Runner::new(settings, runtime, registry, driver, dns, host, userspace)
             })
@@ -226,6 +228,24 @@ impl Net {
         let made = path.clone();
         blocking(move || netns::create(&made)).await?;
         Ok(path)
+    }
+
+    /// [`Net::create_namespace`] with the namespace at `source`, which another user namespace owns.
+    pub async fn adopt_namespace(&self, container: &Id, source: PathBuf) -> Result<PathBuf> {
+        let path = self.namespace_path(container);
+        let made = path.clone();
+        blocking(move || netns::adopt(&source, &made)).await?;
+        Ok(path)
+    }
+
+    /// Limits each interface of a container to these bits per second, inbound and outbound.
+    pub async fn limit_bandwidth(&self, container: &Id, rates: [Option<u64>; 2]) -> Result<()> {
+        let Some(sandbox) = self.sandbox(container).filter(|_| rates != [None; 2]) else {
+            return Ok(());
+        };
+        self.worker
+            .run(move |_| crate::bandwidth::limit(&sandbox, rates))
+            .await
     }
 
     /// Unpins the network namespace of a container; fine when there is none.

@@ -16,7 +16,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd;
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
-use orc_base::{Context, Error, Id, Kind, Name, Result};
+use orc_base::{Context, Error, Id, Kind, Name, Result, bridge_net};
 use orc_host::policy::PodPolicy;
 use tokio::sync::oneshot;
 
@@ -160,6 +160,11 @@ impl Runner {
 
     /// Creates a network, but leaves forwarding and the host's firewall as they are.
     pub(crate) fn create_bare_network(&mut self, spec: NetworkSpec) -> Result<Network> {
+        if spec.underlay.is_some() && bridge_net::is_separate() {
+            return Err(Error::unsupported(
+                "macvlan and ipvlan networks need a daemon that runs as root",
+            ));
+        }
         let taken = self.elsewhere(&spec)?;
         let network = self
             .registry()
@@ -245,8 +250,12 @@ impl Runner {
             .values()
             .map(|network| network.bridge.clone())
             .collect();
-        let mut elsewhere =
-            host_subnets::read(&mut self.routes, &bridges, &self.settings.resolv_conf)?;
+        let resolv_conf = &self.settings.resolv_conf;
+        let mut elsewhere = if bridge_net::is_separate() {
+            host_subnets::read(&mut bridge_net::on_host(Routes::open)?, &[], resolv_conf)?
+        } else {
+            host_subnets::read(&mut self.routes, &bridges, resolv_conf)?
+        };
         // The default bridge may still have to move there.
         if let (None, Some(address)) = (spec.subnet, self.settings.bridge_address) {
             elsewhere.ipv4.push(Taken {

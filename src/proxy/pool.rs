@@ -192,7 +192,7 @@ impl Pool {
 }
 
 async fn dial(address: SocketAddr) -> io::Result<TokioIo<TcpStream>> {
-    let stream = TcpStream::connect(address).await?;
+    let stream = orc_base::bridge_net::connect(address).await?;
     stream.set_nodelay(true)?;
     // Ends streams and WebSockets to a node that has vanished.
     sockopt::set_socket_keepalive(&stream, true)?;

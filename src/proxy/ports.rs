@@ -76,7 +76,7 @@ impl Ports {
         };
         self.close(|port| !needed(port)).await;
         if self.reservation.is_none() && (self.internal_port != 0 || needed(Port::Internal)) {
-            self.reservation = bind(self.addresses(Port::Internal)[0]).ok();
+            self.reservation = bind(Port::Internal, self.addresses(Port::Internal)[0]).ok();
             if let Some(Ok(address)) = self.reservation.as_ref().map(TcpSocket::local_addr) {
                 self.internal_port = address.port();
             }
@@ -90,7 +90,7 @@ impl Ports {
                 }
                 match inherited
                     .remove(&address)
-                    .map_or_else(|| listen(address), Ok)
+                    .map_or_else(|| listen(port, address), Ok)
                 {
                     Ok(listener) => self.accept(port, address, listener),
                     Err(error) if self.options.address.is_none() && lacks_ipv6(&error) => {}
@@ -156,8 +156,10 @@ fn lacks_ipv6(error: &std::io::Error) -> bool {
     matches!(errno, Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL))
 }
 
-pub(crate) fn bind(address: SocketAddr) -> std::io::Result<TcpSocket> {
-    let socket = if address.is_ipv4() {
+pub(crate) fn bind(port: Port, address: SocketAddr) -> std::io::Result<TcpSocket> {
+    let socket = if port == Port::Internal {
+        orc_base::bridge_net::tcp_socket(address)?
+    } else if address.is_ipv4() {
         TcpSocket::new_v4()?
     } else {
         let socket = TcpSocket::new_v6()?;
@@ -169,8 +171,8 @@ pub(crate) fn bind(address: SocketAddr) -> std::io::Result<TcpSocket> {
     Ok(socket)
 }
 
-fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
-    let socket = bind(address)?;
+fn listen(port: Port, address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = bind(port, address)?;
     // Accepted sockets inherit these options.
     socket.set_nodelay(true)?;
     socket.set_keepalive(true)?;

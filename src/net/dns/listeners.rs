@@ -33,6 +33,9 @@ const TABLE: &str = "orc_dns";
 /// Hook priorities before and after all standard chains.
 const FIRST: i32 = -500;
 const LAST: i32 = 500;
+const NAT: i32 = -100;
+const TO_SERVER: [Field; 2] = [Field::Destination, Field::DestinationPort];
+const FROM_SERVER: [Field; 2] = [Field::Source, Field::SourcePort];
 
 /// All listeners of a daemon.
 pub(crate) struct Listeners {
@@ -72,7 +75,13 @@ impl Listeners {
         let sockets = netns::inside(namespace.as_fd(), || {
             let sockets = Sockets::bind_high(EMBEDDED)?;
             let mut nft = Nft::open()?;
-            if let Err(error) = nft.replace(TABLE, &port_mapping(sockets.port)) {
+            let mut map = |chains| nft.replace(TABLE, &table(chains));
+            // Recent kernels let no rule rewrite a packet in a user namespace.
+            let mapped = match orc_linux::userns::is_nested() {
+                true => map(by_nat(sockets.port)),
+                false => map(by_rewriting(sockets.port)).or_else(|_| map(by_nat(sockets.port))),
+            };
+            if let Err(error) = mapped {
                 tracing::warn!(%error, container = %sandbox.name, "cannot redirect DNS traffic; the DNS server binds port 53 in this container instead");
                 return Ok((Sockets::bind(EMBEDDED, DNS_PORT)?, nft));
             }
@@ -118,34 +127,56 @@ impl Listeners {
 /// Maps 127.0.0.11:53 to `port` without NAT, which would turn on connection tracking for all of the
 /// container's traffic. Queries are rewritten last and responses first, so a firewall inside the
 /// container sees port 53 in both directions.
-fn port_mapping(port: u16) -> Ruleset {
-    let rewrite = |address, field, from, to| {
-        Vec::from([Protocol::Udp, Protocol::Tcp].map(|protocol| {
-            vec![
-                Statement::Equals(address, Value::Address(EMBEDDED.into())),
-                Statement::Equals(Field::Protocol, Value::Protocol(protocol)),
-                Statement::Equals(field, Value::Port(from)),
-                Statement::SetPort(protocol, field, to),
-            ]
-        }))
-    };
-    let queries = rewrite(Field::Destination, Field::DestinationPort, DNS_PORT, port);
-    let responses = rewrite(Field::Source, Field::SourcePort, port, DNS_PORT);
+fn by_rewriting(port: u16) -> Vec<Chain> {
+    let set = |field, to| move |protocol| Statement::SetPort(protocol, field, to);
+    let queries = rules(TO_SERVER, DNS_PORT, set(Field::DestinationPort, port));
+    let responses = rules(FROM_SERVER, port, set(Field::SourcePort, DNS_PORT));
+    vec![
+        Chain::base("queries", HookKind::Filter, HookPoint::Input, LAST, queries),
+        Chain::base(
+            "responses",
+            HookKind::Filter,
+            HookPoint::Output,
+            FIRST,
+            responses,
+        ),
+    ]
+}
+
+/// Maps 127.0.0.11:53 to `port` as Docker does.
+fn by_nat(port: u16) -> Vec<Chain> {
+    let queries = rules(TO_SERVER, DNS_PORT, |_| Statement::RedirectPort(port));
+    vec![Chain::base(
+        "queries",
+        HookKind::Nat,
+        HookPoint::Output,
+        NAT,
+        queries,
+    )]
+}
+
+fn rules(
+    [address, field]: [Field; 2],
+    port: u16,
+    action: impl Fn(Protocol) -> Statement,
+) -> Vec<Vec<Statement>> {
+    Vec::from([Protocol::Udp, Protocol::Tcp].map(|protocol| {
+        vec![
+            Statement::Equals(address, Value::Address(EMBEDDED.into())),
+            Statement::Equals(Field::Protocol, Value::Protocol(protocol)),
+            Statement::Equals(field, Value::Port(port)),
+            action(protocol),
+        ]
+    }))
+}
+
+fn table(chains: Vec<Chain>) -> Ruleset {
     Ruleset {
         tables: vec![Table {
             family: Family::Ip,
             name: TABLE.into(),
             sets: Vec::new(),
-            chains: vec![
-                Chain::base("queries", HookKind::Filter, HookPoint::Input, LAST, queries),
-                Chain::base(
-                    "responses",
-                    HookKind::Filter,
-                    HookPoint::Output,
-                    FIRST,
-                    responses,
-                ),
-            ],
+            chains,
         }],
     }
 }

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, U
 use std::os::fd::{AsFd, OwnedFd};
 
 use orc_base::subnet::Subnet;
-use orc_base::{Context, Error, Id, Result};
+use orc_base::{Context, Error, Id, Result, bridge_net};
 
 use crate::addressing::address::Mac;
 use crate::addressing::ipam;
@@ -75,7 +75,7 @@ impl Net {
         };
         let probed = async {
             let topology = self.build(&ids, ipv6).await?;
-            blocking(move || topology.probe(!ufw_decides, &fix)).await
+            blocking(move || topology.probe(!ufw_decides && !bridge_net::is_separate(), &fix)).await
         };
         let probed = probed.await;
         let outcome = self.dismantle(&ids).await.and(probed);
@@ -108,7 +108,10 @@ impl Net {
             })
             .await
         };
-        let ports = [Ipv4Addr::LOCALHOST.into(), remote.links[0].near].map(|address| PortSpec {
+        let mut addresses = vec![Ipv4Addr::LOCALHOST.into()];
+        // The simulated host is not beside the ports of a rootless daemon.
+        addresses.extend((!bridge_net::is_separate()).then_some(remote.links[0].near));
+        let ports = addresses.into_iter().map(|address| PortSpec {
             host_ip: Some(address),
             host_port: None,
             container_port: PORT,
@@ -116,7 +119,7 @@ impl Net {
         });
         Ok(Topology {
             client: attach(&ids.client, "orc-doctor-client", Vec::new()).await?,
-            server: attach(&ids.server, "orc-doctor-server", ports.into()).await?,
+            server: attach(&ids.server, "orc-doctor-server", ports.collect()).await?,
             host: self.worker.run(|_| netns::current()).await?,
             remote,
         })
@@ -304,7 +307,12 @@ impl Topology {
                 self.server.ports[index].host_port,
             )
         };
-        let endpoint = &self.server.endpoints[0];
+        let (endpoint, localhost) = (&self.server.endpoints[0], netns::current()?);
+        let localhost = if bridge_net::is_separate() {
+            &localhost
+        } else {
+            &self.host
+        };
         routed(
             endpoint.resolver.into(),
             endpoint.address.into(),
@@ -318,7 +326,7 @@ impl Topology {
                 &client,
                 (endpoint.address, PORT).into(),
             ),
-            ("published ports from localhost", &self.host, published(0)),
+            ("published ports from localhost", localhost, published(0)),
         ];
         let mut findings = Vec::new();
         for (link, name) in self

@@ -228,6 +228,8 @@ pub(crate) enum Statement {
     Equals(Field, Value),
     /// Overwrite a port field in a packet of this protocol, without connection tracking.
     SetPort(Protocol, Field, u16),
+    /// Rewrite the destination port by NAT.
+    RedirectPort(u16),
     /// Rewrite the source to the address of the interface it leaves by.
     Masquerade,
     /// Drop it and tell the client that the port is closed.

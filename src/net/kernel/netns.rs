@@ -24,9 +24,18 @@ const UNMOUNT_LIMIT: usize = 64;
 
 /// Makes a namespace with its loopback up and pins it at `path`, replacing what a crash left there.
 pub(crate) fn create(path: &Path) -> Result<()> {
+    set_up(path, unshare)
+}
+
+/// Brings up the loopback of the new namespace at `source`, and pins it at `path`.
+pub fn adopt(source: &Path, path: &Path) -> Result<()> {
+    set_up(path, || enter(open(source)?.as_fd()))
+}
+
+fn set_up(path: &Path, enter: impl FnOnce() -> Result<()> + Send) -> Result<()> {
     remove(path)?;
     let made = on_a_thread(|| {
-        unshare()?;
+        enter()?;
         prepare()?;
         pin(path)
     });
@@ -65,11 +74,16 @@ pub(crate) fn inside<T: Send>(
     namespace: BorrowedFd<'_>,
     work: impl FnOnce() -> Result<T> + Send,
 ) -> Result<T> {
-    on_a_thread(|| {
-        rustix::thread::move_into_link_name_space(namespace, Some(LinkNameSpaceType::Network))
-            .context(|| "enter a network namespace")?;
-        work()
-    })
+    on_a_thread(|| enter(namespace).and_then(|()| work()))
+}
+
+fn enter(namespace: BorrowedFd<'_>) -> Result<()> {
+    let inode = |file: BorrowedFd<'_>| rustix::fs::fstat(file).map(|stat| stat.st_ino);
+    match rustix::thread::move_into_link_name_space(namespace, Some(LinkNameSpaceType::Network)) {
+        // A rootless daemon may not enter the host's, even when it is there.
+        Err(_) if inode(namespace)? == inode(current()?.as_fd())? => Ok(()),
+        entered => entered.context(|| "enter a network namespace"),
+    }
 }
 
 /// A socket for one TCP connection, which belongs to `namespace` wherever it is used.

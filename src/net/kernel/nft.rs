@@ -526,6 +526,15 @@ pub(crate) fn put_statement(list: &mut Message, statement: &Statement) {
             }
         }
         Statement::SetPort(protocol, field, port) => set_port(list, *protocol, *field, *port),
+        Statement::RedirectPort(port) => {
+            const DESTINATION: u32 = 1;
+            immediate(list, &port.to_be_bytes());
+            expression(list, "nat", |data| {
+                data.put_be32(1, DESTINATION)
+                    .put_be32(2, u32::from(number(Family::Ip)))
+                    .put_be32(5, REGISTER);
+            });
+        }
         Statement::Masquerade => expression(list, "masq", |_| {}),
         Statement::Reject(family) => expression(list, "reject", |data| {
             const UNREACHABLE: u32 = 0;

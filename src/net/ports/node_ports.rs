@@ -19,13 +19,14 @@ use crate::ports::relay::Relays;
 pub(crate) struct NodePorts(BTreeMap<(Protocol, u16, bool), Held>);
 
 struct Held {
-    reservation: Reservation,
-    _localhost: Option<Relays>,
+    port: PublishedPort,
+    _kept: Vec<Reservation>,
+    _relays: Relays,
 }
 
 impl NodePorts {
     pub(crate) fn ports(&self) -> impl Iterator<Item = PublishedPort> {
-        self.0.values().map(|held| held.reservation.port)
+        self.0.values().map(|held| held.port)
     }
 
     /// Holds the ports of these services and no others. What somebody else has is taken out of the services; the
@@ -71,23 +72,22 @@ impl NodePorts {
     }
 }
 
+/// Relayed clients go where the rules lead those of 127.0.0.1. `::1` is left out if it is somebody else's.
 fn hold(port: PublishedPort) -> Result<Held> {
-    Ok(Held {
-        reservation: port::reserve_again(port)?,
-        _localhost: localhost(port),
-    })
-}
-
-/// Leads clients of `::1` to where the rules lead those of 127.0.0.1; nothing where that port is somebody else's.
-fn localhost(port: PublishedPort) -> Option<Relays> {
-    let port = PublishedPort {
-        host_ip: Ipv6Addr::LOCALHOST.into(),
+    let on = |host_ip| PublishedPort {
+        host_ip,
         container_port: port.host_port,
         ..port
     };
-    let (relays, _) = Relays::start(vec![port::reserve_again(port).ok()?]).ok()?;
+    let mut reservations = vec![port::reserve_again(on(port.host_ip))?];
+    reservations.extend(port::reserve_again(on(Ipv6Addr::LOCALHOST.into())));
+    let (relays, kept) = Relays::start(reservations)?;
     relays.lead_to(vec![Ipv4Addr::LOCALHOST.into()]);
-    Some(relays)
+    Ok(Held {
+        port,
+        _kept: kept,
+        _relays: relays,
+    })
 }
 
 #[cfg(test)]

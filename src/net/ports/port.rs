@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 
-use orc_base::{Error, Kind, Name, Result};
+use orc_base::{Error, Kind, Name, Result, bridge_net};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
@@ -218,7 +218,7 @@ fn check_leads(address: IpAddr, spec: &PortSpec, reach: Reach) -> Result<IpAddr>
 fn refusal(errno: Errno, port: PublishedPort) -> Error {
     match errno {
         Errno::ADDRINUSE => {
-            let owner = port_owner::find(port).map_or_else(
+            let owner = bridge_net::on_host(move || port_owner::find(port)).map_or_else(
                 || "by an unidentified process".to_owned(),
                 |process| format!("by `{}` (pid {})", process.name, process.pid),
             );
@@ -226,6 +226,10 @@ fn refusal(errno: Errno, port: PublishedPort) -> Error {
         }
         Errno::ADDRNOTAVAIL => Error::invalid(format!(
             "port {port} cannot be published: the address is not assigned to this host"
+        )),
+        Errno::ACCESS if bridge_net::is_separate() => Error::invalid(format!(
+            "port {port} cannot be published without root: use a port from 1024, or run `sudo sysctl net.ipv4.ip_unprivileged_port_start={}`",
+            port.host_port
         )),
         Errno::MFILE => Error::exhausted(format!(
             "port {port} cannot be published: each port needs a file descriptor, and the daemon has none left; raise its hard limit (`LimitNOFILE`, `ulimit -Hn`) or use the host network"
@@ -240,7 +244,9 @@ fn bind(port: PublishedPort) -> Result<Reservation, Errno> {
     match bind_socket(port, port.is_answered() && port.protocol == Protocol::Tcp) {
         // Connections that have ended keep a port busy for a minute unless the socket says that it
         // does not mind; a real owner minds, and is found.
-        Err(Errno::ADDRINUSE) if port_owner::only_lingers(port) => bind_socket(port, true),
+        Err(Errno::ADDRINUSE) if bridge_net::on_host(move || port_owner::only_lingers(port)) => {
+            bind_socket(port, true)
+        }
         other => other,
     }
 }
@@ -254,7 +260,8 @@ fn bind_socket(mut port: PublishedPort, reuse: bool) -> Result<Reservation, Errn
         IpAddr::V4(_) => AddressFamily::INET,
         IpAddr::V6(_) => AddressFamily::INET6,
     };
-    let socket = rustix::net::socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
+    let create = move || rustix::net::socket_with(family, kind, SocketFlags::CLOEXEC, None);
+    let socket = bridge_net::on_host(create)?;
     if port.host_ip.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, true)?;
     }

@@ -7,6 +7,8 @@
 //! host's address on its network. While no daemon runs, such clients are refused and go on to
 //! 127.0.0.1.
 //!
+//! A rootless daemon has no rules in the host's network namespace, so it answers all ports.
+//!
 //! This file passes on connections; [`datagrams`] does what is sent by UDP. A container has so many
 //! connections and no more; further clients wait in the kernel's queue.
 
@@ -33,9 +35,9 @@ mod door;
 mod targets;
 
 /// Clients that the kernel lets wait.
-const BACKLOG: i32 = 128;
+const BACKLOG: i32 = 4096;
 /// Connections of one container at a time.
-const CONNECTIONS: usize = 512;
+const CONNECTIONS: usize = 8192;
 /// How long a container may take to accept a connection.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// A pause after an error that will not be gone at once, such as too many open files.
@@ -176,7 +178,7 @@ async fn pass_on(mut client: TcpStream, targets: Vec<IpAddr>, port: u16) {
 async fn connect(targets: Vec<IpAddr>, port: u16) -> Option<TcpStream> {
     for target in targets {
         let target = SocketAddr::new(target, port);
-        match timeout(PATIENCE, TcpStream::connect(target)).await {
+        match timeout(PATIENCE, orc_base::bridge_net::connect(target)).await {
             Ok(Ok(stream)) => return Some(stream),
             Ok(Err(error)) => tracing::debug!(%error, %target, "cannot connect to the container"),
             Err(_) => tracing::debug!(%target, "connection to the container timed out"),

@@ -71,7 +71,12 @@ impl Runner {
     }
 
     pub(crate) fn restore_overlay(&mut self) -> Result<()> {
-        let Some(overlay) = &self.overlay else {
+        // A rootless cluster has one node.
+        let Some(overlay) = self
+            .overlay
+            .as_ref()
+            .filter(|_| !orc_base::bridge_net::is_separate())
+        else {
             return Ok(());
         };
         let (routes, tag) = (&mut self.routes, &self.settings.table);

@@ -138,6 +138,7 @@ impl fmt::Display for Statement {
             Self::Choose(fields, map) => write!(f, "{} vmap @{map}", joined(fields, " . ")),
             Self::Equals(field, value) => write!(f, "{field} {value}"),
             Self::SetPort(_, field, port) => write!(f, "{field} set {port}"),
+            Self::RedirectPort(port) => write!(f, "dnat to :{port}"),
             Self::Masquerade => f.write_str("masquerade"),
             Self::Reject(_) => f.write_str("reject"),
             Self::Do(verdict) => verdict.fmt(f),

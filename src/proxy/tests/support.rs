@@ -63,7 +63,11 @@ pub(super) struct Reserved {
 
 impl Reserved {
     pub(super) fn new() -> Self {
-        let socket = crate::ports::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let socket = crate::ports::bind(
+            crate::connection::Port::Http,
+            (Ipv4Addr::LOCALHOST, 0).into(),
+        )
+        .unwrap();
         Self {
             address: socket.local_addr().unwrap(),
             socket,

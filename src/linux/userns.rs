@@ -1,0 +1,267 @@
+//! User namespaces: their ID maps, how one is created, and what differs for a process inside one.
+//!
+//! See user_namespaces(7).
+
+use std::ffi::{c_int, c_void};
+use std::fmt;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::{PoisonError, RwLock};
+
+use orc_base::{Context, Result};
+use rustix::fs::{FileType, Gid, Mode, OFlags, Uid};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions};
+use rustix::thread::{CapabilitiesSecureBits, UnshareFlags};
+use serde::{Deserialize, Serialize};
+
+const OVERFLOW_ID: u32 = 65_534;
+const HOLDER_STACK_BYTES: usize = 64 << 10;
+/// The holder outlives a parent that was killed by at most this.
+const HOLDER_SECONDS: i64 = 30;
+
+/// One line of `uid_map` or `gid_map`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdRange {
+    /// The first ID in the namespace.
+    pub inside: u32,
+    /// What that is in the parent namespace.
+    pub outside: u32,
+    /// The number of IDs.
+    pub count: u32,
+}
+
+/// The user or group IDs of a namespace. Displays as the kernel reads it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdMap(pub Vec<IdRange>);
+
+impl IdMap {
+    /// Numbers the IDs of `(first, count)` ranges from 0.
+    pub fn of(ranges: impl IntoIterator<Item = (u32, u32)>) -> Self {
+        let mut next = 0_u32;
+        let ranges = ranges.into_iter().filter(|(_, count)| *count > 0);
+        let numbered = ranges.map_while(|(outside, count)| {
+            let inside = next;
+            next = next.checked_add(count)?;
+            Some(IdRange {
+                inside,
+                outside,
+                count,
+            })
+        });
+        Self(numbered.collect())
+    }
+
+    fn parse(text: &str) -> Self {
+        let range = |line: &str| {
+            let mut numbers = line.split_whitespace().map(|word| word.parse().ok());
+            Some(IdRange {
+                inside: numbers.next()??,
+                outside: numbers.next()??,
+                count: numbers.next()??,
+            })
+        };
+        Self(text.lines().filter_map(range).collect())
+    }
+
+    /// What `id` is in the parent namespace.
+    pub fn outside(&self, id: u32) -> Option<u32> {
+        self.0.iter().find_map(|range| {
+            let offset = id.checked_sub(range.inside)?;
+            (offset < range.count).then(|| range.outside + offset)
+        })
+    }
+
+    /// What `id` of the parent namespace is in this one.
+    fn inside(&self, id: u32) -> Option<u32> {
+        self.0.iter().find_map(|range| {
+            let offset = id.checked_sub(range.outside)?;
+            (offset < range.count).then(|| range.inside + offset)
+        })
+    }
+
+    /// The number of IDs.
+    pub fn count(&self) -> u32 {
+        self.0.iter().map(|range| range.count).sum()
+    }
+}
+
+impl fmt::Display for IdMap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut ranges = self.0.iter();
+        ranges.try_for_each(|one| writeln!(f, "{} {} {}", one.inside, one.outside, one.count))
+    }
+}
+
+/// Both maps of a namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdMaps {
+    /// Its users.
+    pub uids: IdMap,
+    /// Its groups.
+    pub gids: IdMap,
+}
+
+impl IdMaps {
+    /// A file's user and group as the namespace sees them: `nobody` where it lacks them.
+    pub fn inside(&self, (uid, gid): (u32, u32)) -> (u32, u32) {
+        let of = |map: &IdMap, id| map.inside(id).unwrap_or(OVERFLOW_ID);
+        (of(&self.uids, uid), of(&self.gids, gid))
+    }
+
+    /// The reverse. Root owns the files of IDs that the namespace lacks.
+    pub fn outside(&self, (uid, gid): (u32, u32)) -> (u32, u32) {
+        let of = |map: &IdMap, id| map.outside(id).or(map.outside(0)).unwrap_or(OVERFLOW_ID);
+        (of(&self.uids, uid), of(&self.gids, gid))
+    }
+}
+
+/// Makes this thread create files for a user and group, with its capabilities intact. An ID-mapped mount refuses
+/// to create them for anybody outside its map.
+pub fn create_files_as((uid, gid): (u32, u32)) -> Result<()> {
+    let bits = rustix::thread::capabilities_secure_bits()?;
+    rustix::thread::set_capabilities_secure_bits(bits | CapabilitiesSecureBits::NO_SETUID_FIXUP)?;
+    // SAFETY: both take plain numbers. They report no errors.
+    unsafe {
+        libc::setfsgid(gid);
+        libc::setfsuid(uid);
+    }
+    Ok(rustix::thread::set_capabilities_secure_bits(bits)?)
+}
+
+/// The outer `None` is unknown.
+static CURRENT: RwLock<Option<Option<&'static IdMaps>>> = RwLock::new(None);
+
+/// The maps of this process's namespace, unless it has all of the host's IDs. A forked process keeps the answer.
+pub fn current() -> Option<&'static IdMaps> {
+    let known = *CURRENT.read().unwrap_or_else(PoisonError::into_inner);
+    known.unwrap_or_else(refresh)
+}
+
+/// Reads [`current`] again, after the process has entered another namespace.
+pub fn refresh() -> Option<&'static IdMaps> {
+    let read = |file| std::fs::read_to_string(file).map(|text| IdMap::parse(&text));
+    let maps = match (read("/proc/self/uid_map"), read("/proc/self/gid_map")) {
+        (Ok(uids), Ok(gids)) if uids.count() != u32::MAX => {
+            Some(&*Box::leak(Box::new(IdMaps { uids, gids })))
+        }
+        _ => None,
+    };
+    *CURRENT.write().unwrap_or_else(PoisonError::into_inner) = Some(maps);
+    maps
+}
+
+/// Whether this process is in a user namespace, where root has no power over the host.
+pub fn is_nested() -> bool {
+    current().is_some()
+}
+
+/// The argument of chown(2) for `uid`. Files whose owner this namespace lacks stay root's.
+pub fn owner(uid: u32) -> Option<Uid> {
+    let exists = current().is_none_or(|maps| maps.uids.outside(uid).is_some());
+    exists.then(|| Uid::from_raw_unchecked(uid))
+}
+
+/// [`owner`] for a group.
+pub fn group(gid: u32) -> Option<Gid> {
+    let exists = current().is_none_or(|maps| maps.gids.outside(gid).is_some());
+    exists.then(|| Gid::from_raw_unchecked(gid))
+}
+
+/// Whether mknod(2) is refused here for any such file. The device 0:0 is an overlayfs whiteout.
+pub fn forbids_node(kind: FileType, device: u64) -> bool {
+    matches!(kind, FileType::CharacterDevice | FileType::BlockDevice) && device != 0 && is_nested()
+}
+
+/// A process that only sits in new namespaces, until it is dropped. Unlike unshare(2), it works in a threaded program.
+#[derive(Debug)]
+pub struct Holder {
+    pid: Pid,
+    _stack: Vec<u128>,
+}
+
+impl Holder {
+    /// Creates a user namespace without ID maps, and the `others` that it owns.
+    pub fn new(others: UnshareFlags) -> Result<Self, Errno> {
+        extern "C" fn wait(_: *mut c_void) -> c_int {
+            let time = rustix::time::Timespec {
+                tv_sec: HOLDER_SECONDS,
+                tv_nsec: 0,
+            };
+            let _ = rustix::thread::nanosleep(&time);
+            0
+        }
+        let mut stack = vec![0_u128; HOLDER_STACK_BYTES / size_of::<u128>()];
+        let namespaces = (others | UnshareFlags::NEWUSER).bits().cast_signed();
+        // Sharing the memory and the descriptors makes it cheap, and keeps no file open.
+        let flags = namespaces | libc::CLONE_VM | libc::CLONE_FILES | libc::SIGCHLD;
+        let top = stack.as_mut_ptr_range().end.cast();
+        // SAFETY: the child uses only its own stack, which is freed after it was reaped, and makes one raw system
+        // call. A signal handler that it inherited is async-signal-safe.
+        let pid = unsafe { libc::clone(wait, top, flags, std::ptr::null_mut()) };
+        match Pid::from_raw(pid.max(0)) {
+            Some(pid) => Ok(Self { pid, _stack: stack }),
+            None => {
+                Err(Errno::from_io_error(&std::io::Error::last_os_error()).unwrap_or(Errno::PERM))
+            }
+        }
+    }
+
+    /// Its process ID.
+    pub fn pid(&self) -> Pid {
+        self.pid
+    }
+
+    /// A file in its directory of `/proc`.
+    pub fn path(&self, name: &str) -> PathBuf {
+        format!("/proc/{}/{name}", self.pid).into()
+    }
+
+    /// Sets the maps, which takes `CAP_SETUID` and `CAP_SETGID` unless they have only the caller's IDs.
+    pub fn map(&self, maps: &IdMaps) -> Result<()> {
+        for (name, map) in [("uid_map", &maps.uids), ("gid_map", &maps.gids)] {
+            std::fs::write(self.path(name), map.to_string()).context(|| format!("write {name}"))?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        let _ = rustix::process::kill_process(self.pid, Signal::KILL);
+        let wait = || rustix::process::waitpid(Some(self.pid), WaitOptions::empty());
+        let _ = rustix::io::retry_on_intr(wait);
+    }
+}
+
+/// Opens the namespace `kind` of a process.
+pub fn open_namespace(pid: Pid, kind: &str) -> Result<OwnedFd> {
+    let path = format!("/proc/{pid}/ns/{kind}");
+    rustix::fs::open(&path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
+        .context(|| format!("open {path}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kernel_reads_the_maps_as_they_were_meant() {
+        let uids = IdMap::of([(1000, 1), (5, 0), (100_000, 65_536)]);
+        let found = [0, 1, 65_536, 65_537].map(|id| uids.outside(id));
+        assert_eq!(found, [Some(1000), Some(100_000), Some(165_535), None]);
+        let holder = Holder::new(UnshareFlags::NEWNET).unwrap();
+        let gids = IdMap::of([(7, 2)]);
+        holder
+            .map(&IdMaps {
+                uids: uids.clone(),
+                gids,
+            })
+            .unwrap();
+        let text = std::fs::read_to_string(holder.path("uid_map")).unwrap();
+        assert_eq!(IdMap::parse(&text), uids);
+        let directory = holder.path("");
+        drop(holder);
+        assert!(!directory.exists());
+    }
+}
